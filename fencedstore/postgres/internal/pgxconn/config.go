@@ -8,8 +8,9 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 )
 
-// Only this file reads pgx's configurations, because there are two kinds. ParseConfig fills in
-// every field. New2 and Connect2 leave most fields empty, and keep their own arguments instead.
+// pgx has two kinds of configuration, and only this file deals with the difference. ParseConfig
+// fills in every field. New2 and Connect2 leave most fields empty, and set New2Options or
+// Connect2Options instead.
 
 // OpenSpare returns a pool of one connection with the settings of pool. It does not connect.
 func OpenSpare(pool *pgxpool.Pool) (*pgxpool.Pool, error) {
@@ -27,7 +28,7 @@ func OpenSpare(pool *pgxpool.Pool) (*pgxpool.Pool, error) {
 }
 
 // NeverPrepares reports whether db is known to send even a batch without preparing it. It may read
-// the files that the pool's address names, so keep the result.
+// files that the connection string names, so cache the result.
 func NeverPrepares(db DB) bool {
 	pool, ok := db.(*pgxpool.Pool)
 	if !ok {
@@ -53,8 +54,9 @@ func execMode(config *pgx.ConnConfig) pgx.QueryExecMode {
 	return parsed.DefaultQueryExecMode
 }
 
-// hasDefaultContextWatcher reports whether conn has pgx's default, which stops reading when a context ends. A
-// success has then arrived in time, even if the caller closes its batch much later.
+// hasDefaultContextWatcher reports whether conn handles an ended context in pgx's default way: it
+// stops reading, and the call fails. On such a connection, a successful reply arrived before the
+// context ended, even if the caller closes its batch much later.
 func hasDefaultContextWatcher(conn *pgx.Conn) bool {
 	config := conn.Config()
 	buildHandler := config.BuildContextWatcherHandler

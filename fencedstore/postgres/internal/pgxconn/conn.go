@@ -26,10 +26,10 @@ type DB interface {
 // never takes a second connection.
 type Conn struct {
 	DB
-	conn *pgx.Conn     // nil if DB does not show it
+	conn *pgx.Conn     // nil if DB is a wrapper that hides its connection
 	pool *pgxpool.Pool // nil unless DB was taken from a pool
-	// resultConn is a connection that only the results of DB have shown. It may already serve another call,
-	// so only its configuration may be read.
+	// resultConn is the connection behind a wrapper DB, as obtained from Rows.Conn. It may already
+	// serve another call, so only its configuration may be read.
 	resultConn *pgx.Conn
 }
 
@@ -42,7 +42,8 @@ func Acquire(ctx context.Context, db DB) (*Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	// Statements would join an open transaction, and be reported as done without a commit.
+	// Refuse a connection with an open transaction. Our statements would join it, and report
+	// success without having committed.
 	if c.alive() && c.conn.PgConn().TxStatus() != 'I' {
 		c.Release()
 		return nil, pgerr.Package.Invalid("db", "is a connection with an open transaction: end it first, or use Guard")
@@ -75,23 +76,24 @@ func (c *Conn) Release() {
 	}
 }
 
-// Pgx returns the connection, or nil if DB does not show it.
+// Pgx returns the underlying connection, or nil if DB is a wrapper that hides it.
 func (c *Conn) Pgx() *pgx.Conn { return c.conn }
 
-// alive reports whether the connection is known to be in step with its server.
+// alive reports whether the underlying connection is known and still open.
 func (c *Conn) alive() bool { return c.conn != nil && !c.conn.IsClosed() }
 
-// Sent reports whether a call may have reached the server before it failed. If the connection
-// survives an error that is not the server's, the client found the error before sending.
+// Sent reports whether a call that failed with a client-side error may have reached the server. pgx
+// closes the connection if such an error occurs after sending, so an open connection means that
+// nothing was sent.
 func (c *Conn) Sent() bool { return !c.alive() }
 
-// Retry repeats try as [pgerr.Retry] does, and after replacing a read-only session.
+// Retry runs try with the retries of both [pgerr.Retry] and [Conn.RetryIfReadOnly].
 func (c *Conn) Retry(ctx context.Context, try func() error) error {
 	return c.RetryIfReadOnly(ctx, func() error { return pgerr.Retry(try) })
 }
 
-// Autocommit runs try, which commits by itself, as [Conn.Retry] does. After a success it returns
-// the result of [Conn.Replicated].
+// Autocommit runs try, which sends statements outside a transaction, through [Conn.Retry]. If try
+// succeeds, it checks the commit with [Conn.Replicated].
 func (c *Conn) Autocommit(ctx context.Context, try func() error) error {
 	if err := c.Retry(ctx, try); err != nil {
 		return err

@@ -33,8 +33,9 @@ func (c *Conn) RetryIfReadOnly(ctx context.Context, try func() error) error {
 	return c.DropIfReadOnly(ctx, try())
 }
 
-// DropIfReadOnly returns err of a transaction that has ended. If the session, and not just the
-// transaction, is read-only, it returns an ErrReadOnly and has the pool reconnect.
+// DropIfReadOnly checks whether err was caused by a read-only session, and not just a read-only
+// transaction. If so, it resets the pool and wraps err in ErrReadOnly. Otherwise it returns err. It
+// may query the server, so the failed transaction must have ended.
 func (c *Conn) DropIfReadOnly(ctx context.Context, err error) error {
 	if !pgerr.MayBeFormerPrimary(err) && !pgerr.MayBeOutdatedClaim(err) {
 		return err
@@ -53,7 +54,8 @@ func (c *Conn) DropIfReadOnly(ctx context.Context, err error) error {
 // resetEvery bounds how often a pool reconnects, so that a database that stays read-only stays usable.
 const resetEvery = time.Second
 
-// recentResets maps a *pgxpool.Pool to a *sync.Once. It is global because RunOnce has no store.
+// recentResets has a *sync.Once for each *pgxpool.Pool that was reset within the last resetEvery.
+// It is global because RunOnce takes a bare pool, with no Store to keep this state.
 var recentResets sync.Map
 
 func resetPool(pool *pgxpool.Pool) {

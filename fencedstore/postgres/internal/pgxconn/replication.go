@@ -20,7 +20,7 @@ const (
 func WatchReplication(cfg *pgx.ConnConfig) {
 	next := cfg.OnNotice
 	cfg.OnNotice = func(conn *pgconn.PgConn, n *pgconn.Notice) {
-		if n.Routine == waitRoutine { // the text is translated, and its SQLSTATE that of any warning
+		if n.Routine == waitRoutine { // match the routine, because the message is translated and the SQLSTATE is generic
 			conn.CustomData()[unreplicatedKey] = true
 		}
 		if next != nil {
@@ -29,15 +29,17 @@ func WatchReplication(cfg *pgx.ConnConfig) {
 	}
 }
 
-// ResetReplicated clears what earlier commits have noted. conn may be nil.
+// ResetReplicated clears the "not replicated" flag that an earlier commit may have left on conn.
+// conn may be nil.
 func ResetReplicated(conn *pgx.Conn) {
 	if conn != nil {
 		delete(conn.PgConn().CustomData(), unreplicatedKey)
 	}
 }
 
-// Replicated follows a commit that has succeeded under ctx. It returns ErrNotReplicated if the
-// commit's wait for a standby was cancelled, and otherwise the result of [CheckLate]. conn may be nil.
+// Replicated checks whether a synchronous standby may lack a commit that has just succeeded. It
+// returns ErrNotReplicated if the server warned that its wait was canceled, and otherwise the
+// result of [CheckLate]. conn may be nil.
 func Replicated(ctx context.Context, conn *pgx.Conn) error {
 	if conn != nil && conn.PgConn().CustomData()[unreplicatedKey] != nil {
 		return storekit.WithContextErr(ctx, pgerr.ErrNotReplicated)
@@ -45,7 +47,8 @@ func Replicated(ctx context.Context, conn *pgx.Conn) error {
 	return CheckLate(ctx, conn)
 }
 
-// Replicated is the function [Replicated] for the commits since Acquire.
+// Replicated returns an error if a synchronous standby may lack a commit made since Acquire. See
+// the function [Replicated].
 func (c *Conn) Replicated(ctx context.Context) error {
 	if c.conn == nil {
 		return CheckLate(ctx, c.resultConn)
@@ -53,8 +56,8 @@ func (c *Conn) Replicated(ctx context.Context) error {
 	return Replicated(ctx, c.conn)
 }
 
-// SkipResult reads the next result of a batch. If DB hides its connection, the result tells
-// [Conn.Replicated] whether that connection sends cancel requests.
+// SkipResult reads and discards the next result of a batch. If DB is a wrapper, it also saves the
+// result's connection, whose configuration [Conn.Replicated] needs.
 func (c *Conn) SkipResult(results pgx.BatchResults) error {
 	if c.conn != nil {
 		_, err := results.Exec()
@@ -69,9 +72,9 @@ func (c *Conn) SkipResult(results pgx.BatchResults) error {
 	return rows.Err()
 }
 
-// CheckLate follows a commit that has succeeded under ctx, and returns an ErrLateCommit if ctx has
-// ended. The driver may then have sent a cancel request, which ends the wait for a standby, and the
-// server reports success all the same. conn is nil for a driver that is not known to be pgx.
+// CheckLate returns an ErrLateCommit if ctx has ended by the time that a commit succeeds. The
+// driver may then have sent a cancel request, which makes the server report success without waiting
+// for the standby. conn is nil unless the driver is known to be pgx.
 func CheckLate(ctx context.Context, conn *pgx.Conn) error {
 	if ctx.Err() == nil || (conn != nil && hasDefaultContextWatcher(conn)) {
 		return nil

@@ -10,7 +10,8 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgsql"
 )
 
-// errNoTx is for a wrapper that does not pass batches on as they are.
+// errNoTx means that a batch with BeginTx returned no transaction, because a wrapper around the DB
+// did not forward the batch unchanged.
 var errNoTx = errors.New("the DB does not pass on Batch.BeginTx")
 
 // Begin sends a batch that begins a transaction. After an error the transaction has ended.
@@ -39,8 +40,9 @@ func ClaimThenBegin(claim pgsql.Statement, opts pgx.TxOptions) *pgx.Batch {
 	return b
 }
 
-// BeginAfterClaim is [Begin] for a batch of [ClaimThenBegin]. It also fails if the standby may lack
-// the claim. conn is the connection of db, or nil.
+// BeginAfterClaim sends a batch from [ClaimThenBegin], and returns the open transaction. It rolls
+// back and fails if a synchronous standby may lack the claim. conn is the connection behind db, or
+// nil.
 func BeginAfterClaim(ctx context.Context, db Sender, conn *pgx.Conn, b *pgx.Batch) (pgx.Tx, error) {
 	ResetReplicated(conn)
 	tx, err := Begin(ctx, db, b)
@@ -54,7 +56,7 @@ func BeginAfterClaim(ctx context.Context, db Sender, conn *pgx.Conn, b *pgx.Batc
 	return tx, nil
 }
 
-// Commit commits unless ctx has ended. sent says that an error may hide a commit.
+// Commit commits tx unless ctx has ended. If sent is true, tx may have committed despite an error.
 func (c *Conn) Commit(ctx context.Context, tx pgx.Tx) (sent bool, err error) {
 	if ctx.Err() != nil {
 		return false, ctx.Err()
@@ -68,19 +70,22 @@ func (c *Conn) Commit(ctx context.Context, tx pgx.Tx) (sent bool, err error) {
 // rollbackTimeout bounds a rollback, which runs after its context has ended.
 const rollbackTimeout = 5 * time.Second
 
-// Rollback ends a transaction even if ctx has ended, so that the connection can be used again and
-// tx cannot. Call it even after the server has ended the transaction: tx may own a connection.
+// Rollback rolls tx back even if ctx has ended, so that the connection stays usable. Call it even
+// if the server has already ended the transaction: it closes tx, and releases any connection that
+// tx owns.
 func Rollback(ctx context.Context, tx pgx.Tx) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), rollbackTimeout)
 	defer cancel()
 	_ = tx.Rollback(ctx) // pgx closes the connection when it fails
 }
 
-// DefaultAccess leaves the access mode to the session's default, by which a former primary refuses writes.
+// DefaultAccess begins a transaction in the session's default access mode. An explicit READ WRITE
+// would override default_transaction_read_only, and could write to a former primary.
 const DefaultAccess pgx.TxAccessMode = ""
 
-// InOwnTx commits fn in a READ COMMITTED transaction that has no statements of the caller's. If the
-// session is read-only, fn runs again on another session. sent says that an error may hide a commit.
+// InOwnTx runs fn, which sends only this library's SQL, in a READ COMMITTED transaction, and
+// commits. If the session is read-only, it retries on a new connection. If sent is true, the
+// transaction may have committed despite an error.
 func (c *Conn) InOwnTx(ctx context.Context, access pgx.TxAccessMode, fn func(tx pgx.Tx) error) (sent bool, err error) {
 	err = c.RetryIfReadOnly(ctx, func() error {
 		b := &pgx.Batch{}
