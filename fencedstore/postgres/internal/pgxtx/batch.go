@@ -32,7 +32,7 @@ func (r *Runner) SendBatch(ctx context.Context, fs txguard.Fences, b *pgx.Batch)
 	return r.send(ctx, "batch", fs, b.QueuedQueries).Close()
 }
 
-// Exec runs one text under the guard of fs.
+// Exec runs sql under the guard of fs.
 func (r *Runner) Exec(ctx context.Context, fs txguard.Fences, sql string, args ...any) (pgconn.CommandTag, error) {
 	if err := pgerr.Package.CheckCall(ctx, "exec", fs.All...); err != nil {
 		return pgconn.CommandTag{}, err
@@ -44,24 +44,28 @@ func (r *Runner) Exec(ctx context.Context, fs txguard.Fences, sql string, args .
 	return r.exec(ctx, fs, text, sql, args)
 }
 
-// exec runs a text that CheckAutocommit accepts.
+// exec runs sql under the guard of fs. The caller has already checked text with
+// [pgguard.CheckAutocommit].
 func (r *Runner) exec(ctx context.Context, fs txguard.Fences, text sqltext.Text, sql string, args []any) (pgconn.CommandTag, error) {
 	tag, err := r.execOnce(ctx, fs, text, sql, args)
-	if errors.Is(err, pgerr.ErrReadOnly) { // a guard passes where only the default is read-only
+	// With default_transaction_read_only, the guard can succeed and only the write fail. execOnce
+	// retries only a failed guard, so retry the write here, now that the pool has been reset.
+	if errors.Is(err, pgerr.ErrReadOnly) {
 		return r.execOnce(ctx, fs, text, sql, args)
 	}
 	return tag, err
 }
 
 func (r *Runner) execOnce(ctx context.Context, fs txguard.Fences, text sqltext.Text, sql string, args []any) (pgconn.CommandTag, error) {
-	// Exec sends a statement without parameters unprepared. A batch may prepare it, and keep it in the session.
+	// pgx's Exec never prepares a statement without parameters, but a batch may prepare and cache
+	// it. To behave like pgx, use a batch only where that makes no difference.
 	preparedAlike := hasParameters(ctx, sql, args) || r.NeverPrepares()
 	runner := r
 	switch {
 	case !fitsBatch(text, args):
 	case !preparedAlike:
 		runner = new(*r)
-		runner.op = "exec" // as with parameters
+		runner.op = "exec" // so that errors name the same operation as on the batched path
 	default:
 		tag, err := r.execBatched(ctx, fs, sql, args)
 		if !errors.Is(err, errNotPrepared) {
@@ -71,8 +75,9 @@ func (r *Runner) execOnce(ctx context.Context, fs txguard.Fences, text sqltext.T
 	return resultInTx(ctx, runner, fs, func(tx pgx.Tx) (pgconn.CommandTag, error) { return tx.Exec(ctx, sql, args...) })
 }
 
-// errNotPrepared says that the server refused to prepare a lone statement, and nothing has run.
-// Sent in a transaction, the statement gets the error that it has without a guard.
+// errNotPrepared says that the server refused to prepare a statement that was batched with its
+// guard, so nothing has run. The statement is then resent in an explicit transaction, to get the
+// same error as with plain pgx.
 var errNotPrepared = errors.New("postgres: the statement was not prepared")
 
 // execBatched sends the guard of fs and one statement together. It may return errNotPrepared.
@@ -86,7 +91,8 @@ func (r *Runner) execBatched(ctx context.Context, fs txguard.Fences, sql string,
 	return tag, nil
 }
 
-// unwrapBatchError removes from err what pgx adds for a batch.
+// unwrapBatchError removes pgx's batch wrapper from the error of a single Exec or Query. It returns
+// errNotPrepared if the server refused to prepare the statement.
 func unwrapBatchError(err error) error {
 	early, ok := err.(pgx.ErrPreprocessingBatch) //nolint:errorlint // an outer error has more to say
 	if !ok || !pgguard.BehindGuard(err) {
@@ -98,7 +104,8 @@ func unwrapBatchError(err error) error {
 	return early.Unwrap()
 }
 
-// queryBatched is execBatched for a query. The rows report every error.
+// queryBatched sends the guard of fs and one query in a single batch. Any error is reported through
+// the returned rows.
 func (r *Runner) queryBatched(ctx context.Context, fs txguard.Fences, sql string, args []any) (result *rows) {
 	res := r.send(ctx, "query", fs, []*pgx.QueuedQuery{{SQL: sql, Arguments: args}})
 	if res.closed {
@@ -117,8 +124,9 @@ func (r *Runner) queryBatched(ctx context.Context, fs txguard.Fences, sql string
 	return result
 }
 
-// send sends the guard and queries, both checked, together, and waits for the guard's
-// verdict. After a refusal, the results are closed already.
+// send sends the guard of fs and queries in one batch, and reads the guard's result. The caller has
+// validated fs and queries. If the guard fails, the returned results are already closed and hold
+// the error.
 func (r *Runner) send(ctx context.Context, op string, fs txguard.Fences, queries []*pgx.QueuedQuery) (sent *results) {
 	conn, err := pgxconn.Acquire(ctx, r.DB)
 	if err != nil {
@@ -130,7 +138,7 @@ func (r *Runner) send(ctx context.Context, op string, fs txguard.Fences, queries
 		}
 	}()
 	res := &results{ctx: ctx, op: op, fence: fs.First(), conn: conn, queries: queries}
-	opening := pgsql.Guard(fs, 0) // no idle time inside a batch
+	opening := pgsql.Guard(fs, 0) // a batch needs no idle timeout
 	err = conn.Retry(ctx, func() error {
 		res.inner = conn.SendBatch(ctx, newBatch(opening, queries))
 		for range opening {
@@ -150,8 +158,8 @@ func (r *Runner) send(ctx context.Context, op string, fs txguard.Fences, queries
 	return res
 }
 
-// newBatch is a batch of opening and copies of queries, without callbacks:
-// pgx writes to what it sends, and results runs the callbacks.
+// newBatch returns a batch of opening followed by queries. It copies the queries, because pgx
+// modifies them. It leaves out their callbacks, which results.Close runs itself.
 func newBatch(opening []pgsql.Statement, queries []*pgx.QueuedQuery) *pgx.Batch {
 	b := &pgx.Batch{}
 	pgxconn.Queue(b, opening...)

@@ -13,9 +13,9 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/sqlscan"
 )
 
-// checkQueued refuses a text that a guarded batch cannot hold. The simple protocol joins
-// the texts of a batch, so the next text would begin inside an unterminated string or
-// comment. A text without a statement has no result there, and pgx panics for some.
+// checkQueued rejects SQL that cannot be part of a guarded batch. The simple protocol concatenates
+// a batch's SQL strings, so an unterminated literal or comment would swallow the next query. SQL
+// without a statement yields no result in that protocol, and can make pgx panic.
 func checkQueued(text sqltext.Text) error {
 	switch err := pgguard.CheckAutocommit(text); {
 	case err != nil:
@@ -28,8 +28,8 @@ func checkQueued(text sqltext.Text) error {
 	return nil
 }
 
-// checkBatch is checkQueued for all of queries. mayCommit names the first statement that
-// needs a transaction block, because it could commit the implicit transaction of a batch.
+// checkBatch calls checkQueued for each query. mayCommit names the first command, such as CALL,
+// that could commit midway and so end the guard. Such a batch needs an explicit transaction.
 func checkBatch(queries []*pgx.QueuedQuery) (mayCommit string, err error) {
 	for _, q := range queries {
 		text := sqlscan.Scan(q.SQL)
@@ -43,8 +43,8 @@ func checkBatch(queries []*pgx.QueuedQuery) (mayCommit string, err error) {
 	return mayCommit, nil
 }
 
-// refuseMayCommit returns the error for a command that may commit, in a call without a
-// transaction block. It returns nil for no command.
+// refuseMayCommit returns the error for a command, such as CALL, that could commit if it ran
+// without an explicit transaction. It returns nil if command is empty.
 func refuseMayCommit(command string) error {
 	if command == "" {
 		return nil
@@ -52,7 +52,8 @@ func refuseMayCommit(command string) error {
 	return pgerr.Package.Invalid("sql", fmt.Sprintf("has a statement %s, which may end the guard with its transaction: use InTx or Repo", command))
 }
 
-// fitsBatch reports whether a call of Exec or Query means the same in a batch with its guard.
+// fitsBatch reports whether an Exec or Query can be sent in one batch with its guard without
+// changing its behavior.
 func fitsBatch(text sqltext.Text, args []any) bool {
 	for _, arg := range args {
 		switch arg.(type) {
@@ -63,7 +64,8 @@ func fitsBatch(text sqltext.Text, args []any) bool {
 	return text.Statements == 1 && !text.Unterminated && !text.Has(sqltext.MayCommit|sqltext.SetTransaction)
 }
 
-// hasParameters reports whether args are sure to leave a statement with parameters.
+// hasParameters reports whether the statement is certain to have bind parameters after any query
+// rewriter in args has run.
 func hasParameters(ctx context.Context, sql string, args []any) bool {
 	if len(args) == 0 {
 		return false
@@ -73,15 +75,16 @@ func hasParameters(ctx context.Context, sql string, args []any) bool {
 		return true
 	}
 	switch rewriter.(type) {
-	case pgx.NamedArgs, pgx.StrictNamedArgs: // these need no connection, and have no effects
+	case pgx.NamedArgs, pgx.StrictNamedArgs: // safe to run here: these rewriters need no connection, and have no side effects
 		_, rewritten, _ := rewriter.RewriteQuery(ctx, nil, sql, nil)
 		return len(rewritten) > 0
 	}
 	return false
 }
 
-// errBatchBeginsTx is about a batch made with Batch.BeginTx.
+// errBatchBeginsTx rejects a batch on which Batch.BeginTx was called.
 var errBatchBeginsTx = errors.New("the batch begins a transaction of its own: use InTxOptions")
 
-// beginsTx reports whether Batch.BeginTx was called, which pgx shows in no other way.
+// beginsTx reports whether Batch.BeginTx was called on b. pgx has no accessor for that, but only
+// such a batch's results have a Tx.
 func beginsTx(b *pgx.Batch) bool { return pgx.FailedBatchResults(b, errBatchBeginsTx).Tx() != nil }

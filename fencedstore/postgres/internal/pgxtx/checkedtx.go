@@ -12,19 +12,21 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/sqlscan"
 )
 
-// checkedTx is a transaction, or a savepoint in it, that sends only what state admits.
+// checkedTx wraps a pgx transaction or savepoint, and checks each statement with state.admit before
+// sending it.
 type checkedTx struct {
 	pgx.Tx
 	state *transaction
 }
 
-// ordinaryStatement stands for a statement whose text pgx writes.
+// ordinaryStatement is passed to admit for calls that have no SQL string to scan, such as CopyFrom.
 var ordinaryStatement = sqltext.Text{Statements: 1}
 
 // Begin implements pgx.Tx.
 func (c *checkedTx) Begin(ctx context.Context) (pgx.Tx, error) {
 	c.state.savepoints++
-	name := "sp_" + strconv.Itoa(c.state.savepoints) // as pgx names it, for a replay
+	// Use the same savepoint name as pgx, because a restart of the transaction replays this SQL.
+	name := "sp_" + strconv.Itoa(c.state.savepoints)
 	if err := c.state.admit(ctx, sqlscan.Scan("savepoint "+name)); err != nil {
 		return nil, err
 	}
@@ -72,7 +74,7 @@ func (c *checkedTx) SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResult
 	for i, q := range b.QueuedQueries {
 		texts[i] = c.state.describe(q.SQL, q.Arguments)
 		if len(q.Arguments) > 0 {
-			texts[i].Prologue = sqltext.Prologue{} // it could not be replayed as part of one text
+			texts[i].Prologue = sqltext.Prologue{} // a restart replays the batch as one SQL string, which cannot carry arguments
 		}
 	}
 	if err := c.state.admit(ctx, sqltext.Join(texts)); err != nil {
@@ -93,7 +95,7 @@ func (c *checkedTx) CopyFrom(ctx context.Context, table pgx.Identifier, columns 
 func (c *checkedTx) Prepare(ctx context.Context, name, sql string) (*pgconn.StatementDescription, error) {
 	text := c.state.describe(sql, nil)
 	if text.Prologue.Whole {
-		text = sqltext.Text{} // preparing it neither runs it nor takes the snapshot
+		text = sqltext.Text{} // merely preparing a SET, LOCK or the like does not affect the transaction
 	}
 	if err := c.state.admit(ctx, text); err != nil {
 		return nil, err
@@ -131,7 +133,7 @@ type nestedTx struct {
 func (n *nestedTx) Rollback(ctx context.Context) error {
 	err := n.Tx.Rollback(ctx)
 	if t := n.state; t.tracker != nil && !errors.Is(err, pgx.ErrTxClosed) {
-		_ = t.tracker.Before(ctx, sqlscan.Scan("rollback to "+n.name)) // it sends nothing, and cannot fail
+		_ = t.tracker.Before(ctx, sqlscan.Scan("rollback to "+n.name)) // only records the rollback, and cannot fail
 	}
 	return err
 }
@@ -145,7 +147,9 @@ func (r *rootTx) Commit(ctx context.Context) error {
 		return r.state.closedError()
 	}
 	r.state.endedByCaller = true
-	if r.state.rawAccess { // the fences of ctx stand in for those of the calls that were not seen
+	// Calls through Conn or LargeObjects bypass this wrapper, so the fences in their contexts were
+	// not guarded. Guard the fences of Commit's context instead.
+	if r.state.rawAccess {
 		if err := r.state.admit(ctx, ordinaryStatement); err != nil {
 			return err
 		}

@@ -32,9 +32,10 @@ type Repo struct {
 	AllowUnfenced bool
 }
 
-// route returns the fences of a call, or else the DB to pass it to unguarded.
+// route returns the fences in ctx. If there are none and AllowUnfenced is set, it returns the DB on
+// which to run the call unguarded.
 func (r *Repo) route(ctx context.Context, op string) (fs txguard.Fences, unguarded DBTX, err error) {
-	if ctx == nil { // released programs match ErrNoFence
+	if ctx == nil { // the error also matches ErrNoFence, for backward compatibility
 		return fs, nil, &fencedstore.ArgumentError{Package: string(pgerr.Package), Name: "ctx", Reason: "is nil", Err: fencedstore.ErrNoFence}
 	}
 	if fs = r.Runner.Database.Fences(ctx); !fs.None() {

@@ -12,7 +12,8 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/sqlscan"
 )
 
-// BeginTx begins a transaction that follows the fences of its statements' contexts.
+// BeginTx begins a transaction that is guarded by the fences of ctx, and by any further fences in
+// its statements' contexts.
 func (r *Repo) BeginTx(ctx context.Context, opts pgx.TxOptions) (pgx.Tx, error) {
 	fs, _, err := r.route(ctx, "begin")
 	if err != nil {
@@ -27,7 +28,7 @@ func (r *Repo) BeginTx(ctx context.Context, opts pgx.TxOptions) (pgx.Tx, error) 
 
 type txOptions struct {
 	pgx.TxOptions
-	plainQuery bool // see Guarder.PlainQuery
+	plainQuery bool // the transaction only wraps one query that locks no row
 }
 
 func (r *Repo) begin(ctx context.Context, fs txguard.Fences, opts txOptions) (*transaction, error) {
@@ -49,8 +50,8 @@ func (r *Repo) begin(ctx context.Context, fs txguard.Fences, opts txOptions) (*t
 	return r.Runner.track(conn, tx, fs, g, follow), nil
 }
 
-// start begins a transaction and calls send, whose results will end it. If send panics, in
-// a tracer or a query rewriter, the transaction is rolled back.
+// start begins a transaction and calls send. The transaction stays open until the rows or results
+// that send creates are closed. If send panics, in a tracer or a query rewriter, start rolls back.
 func (r *Repo) start(ctx context.Context, fs txguard.Fences, opts txOptions, send func(t *transaction)) error {
 	t, err := r.begin(ctx, fs, opts)
 	if err != nil {

@@ -22,8 +22,8 @@ type results struct {
 	ctx        context.Context
 	op         string
 	fence      fencedstore.Fence // the first fence of the guard
-	conn       *pgxconn.Conn     // of a batch that is its own transaction
-	explicitTx *transaction      // instead of conn: the transaction block around the batch
+	conn       *pgxconn.Conn     // set if the batch runs in autocommit
+	explicitTx *transaction      // set in place of conn if the batch runs between BEGIN and COMMIT
 	inner      pgx.BatchResults
 	queries    []*pgx.QueuedQuery
 	next       int // the query whose result comes next
@@ -75,8 +75,7 @@ func (r *results) query() *rows {
 // Tx implements pgx.BatchResults: the batch began no transaction.
 func (r *results) Tx() pgx.Tx { return nil }
 
-// Close reads what is left, runs its callbacks, and says what became of the
-// batch.
+// Close reads the remaining results, runs their callbacks, and returns the batch's outcome.
 func (r *results) Close() error {
 	if r.closed {
 		return r.err
@@ -99,15 +98,16 @@ func (r *results) finish(err error) error {
 	if err == nil {
 		err = r.checkReplicated()
 	}
-	// The guard's answer has arrived, so an error that is not the server's comes from after the
-	// batch was sent. A pooler that has lost its server closes the connection.
+	// The guard has answered, so the batch was sent, and may have committed despite a client-side
+	// error. If the connection is gone, even an error with a SQLSTATE may come from a pooler that
+	// lost its server after the commit.
 	code, _ := pgerr.SQLState(err)
 	sent := code == "" || r.conn.Sent()
 	return r.wrapError(r.conn.DropIfReadOnly(r.ctx, err), sent)
 }
 
-// checkReplicated follows the commit of a batch that is its own transaction. A late commit of plain reads
-// has nothing to lose.
+// checkReplicated returns an error if a synchronous standby may lack the batch's commit. It ignores
+// ErrLateCommit if the batch only reads, because there is nothing to replicate.
 func (r *results) checkReplicated() error {
 	err := r.conn.Replicated(r.ctx)
 	mayWrite := func(q *pgx.QueuedQuery) bool { return !sqlscan.WritesNothing(sqlscan.Classify(q.SQL)) }
@@ -117,8 +117,9 @@ func (r *results) checkReplicated() error {
 	return err
 }
 
-// wrapError returns the caller's error for a batch that is its own transaction. Queries may have called
-// a function that writes, but their unknown outcome is not worth an alert.
+// wrapError converts the error of a batch that ran in autocommit. Even a batch of SELECTs can have
+// an unknown outcome, because they may call functions that write. But that is not worth an alert,
+// so observers are not told.
 func (r *results) wrapError(err error, sent bool) error {
 	mayWrite := func(q *pgx.QueuedQuery) bool { return !sqlscan.Classify(q.SQL).Reads }
 	if err == nil || pgerr.NotCommitted(err, sent) || slices.ContainsFunc(r.queries, mayWrite) {
@@ -145,8 +146,8 @@ func (r *results) runCallbacks() error {
 	return nil
 }
 
-// abandon gives the connection back when code of the caller's panicked, or ended its
-// goroutine. The batch was sent, and nobody asks any more what became of it.
+// abandon releases the connection if the results are still open, and discards the batch's outcome.
+// It is deferred in case a callback or tracer panics, or calls runtime.Goexit.
 func (r *results) abandon() {
 	if !r.closed {
 		defer r.end(errClosed)

@@ -6,12 +6,12 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgerr"
 )
 
-// rows are the rows of one guarded query. pgx mixes errors of reading a value with the
-// outcome of the batch; to keep them apart, rows reads the values itself.
+// rows are the rows of one guarded query. pgx would report a Scan error as the whole batch's error,
+// and hide whether the batch committed. So rows scans the values itself.
 type rows struct {
 	pgx.Rows
-	err error        // of the query, of a scan, or of the end
-	end func() error // ends the batch of a lone query; nil inside a batch
+	err error        // the error of the query, of a Scan, or of the commit
+	end func() error // finishes the transaction of a single Query; nil for rows of the caller's batch
 }
 
 func failedRows(err error) *rows {
@@ -28,10 +28,10 @@ func (r *rows) Next() bool {
 	return false
 }
 
-// Close ends the rows and, for a lone query, its batch: only then is it known whether
-// that was committed. If not, that error replaces any error of reading.
+// Close closes the rows. For a single Query it also finishes the transaction, whose outcome is
+// known only now. A commit error replaces any earlier error from reading the rows.
 func (r *rows) Close() {
-	defer r.endBatch() // also when a tracer panics
+	defer r.endBatch() // even if a tracer panics
 	r.Rows.Close()
 	if r.err == nil {
 		r.err = pgerr.AsUnfencedError(r.Rows.Err())
@@ -83,7 +83,7 @@ func (r *rows) scan(dest []any) error {
 	return pgx.ScanRow(conn.TypeMap(), r.FieldDescriptions(), r.RawValues(), dest...)
 }
 
-// row is the first of rows.
+// row implements pgx.Row by scanning the first row of rows.
 type row struct{ rows *rows }
 
 // Scan implements pgx.Row.

@@ -31,7 +31,8 @@ type Runner struct {
 	op string // names the call in the error of its commit; empty means "commit"
 }
 
-// InTx runs fn in a transaction that fs guard, and commits if fn returns nil. Locks that fn takes join it.
+// InTx runs fn in a transaction guarded by fs, and commits if fn returns nil. Locks that fn
+// acquires also guard the transaction.
 func (r *Runner) InTx(ctx context.Context, fs txguard.Fences, opts pgx.TxOptions, fn func(tx pgx.Tx) error) error {
 	if err := pgerr.Package.CheckCall(ctx, "begin", fs.All...); err != nil {
 		return err
@@ -46,8 +47,9 @@ func (r *Runner) InTx(ctx context.Context, fs txguard.Fences, opts pgx.TxOptions
 	return t.run(ctx, fn)
 }
 
-// Begin is the first half of [Runner.InTx], and returns the second. Unlike there, all fences of the
-// statements' contexts join the transaction, and it may be read-only at every isolation level.
+// Begin begins a guarded transaction for DoTx, and returns the function that runs the callback and
+// commits. Unlike [Runner.InTx], it guards every fence in a statement's context, and supports
+// read-only transactions at every isolation level.
 func (r *Runner) Begin(ctx context.Context, fs txguard.Fences, opts pgx.TxOptions) (onetx.Run[pgx.Tx], error) {
 	g := r.guarder(ctx)
 	opts = deferReadOnly(g, opts)
@@ -58,10 +60,10 @@ func (r *Runner) Begin(ctx context.Context, fs txguard.Fences, opts pgx.TxOption
 	return t.run, nil
 }
 
-// ClaimAndBegin is [Runner.Begin] on conn, which it takes over, with claim in the same round trip.
-// It returns nil after any error.
+// ClaimAndBegin commits claim and then begins a transaction like [Runner.Begin], in one round trip.
+// It takes ownership of conn, and returns nil after any error.
 func (r *Runner) ClaimAndBegin(ctx context.Context, conn *pgxconn.Conn, claim pgsql.Statement, fs txguard.Fences, opts pgx.TxOptions) (run onetx.Run[pgx.Tx]) {
-	defer func() { // also when a tracer panics
+	defer func() { // deferred in case a tracer panics
 		if run == nil {
 			conn.Release()
 		}
@@ -81,7 +83,8 @@ func (r *Runner) guarder(ctx context.Context) *pgguard.Guarder {
 	return &pgguard.Guarder{Idle: func(lease fencedstore.Lease) time.Duration { return pgsql.Timeout(ctx, r.Idle(lease)) }}
 }
 
-// deferReadOnly returns the options for BEGIN, and leaves a read-only mode to g: see Guarder.ReadOnly.
+// deferReadOnly moves a read-only access mode from opts to g, which sets it after the guard. The
+// guard may have to lock a row, which a read-only transaction cannot do.
 func deferReadOnly(g *pgguard.Guarder, opts pgx.TxOptions) pgx.TxOptions {
 	g.ReadOnly = opts.AccessMode == pgx.ReadOnly
 	if g.ReadOnly {
@@ -90,14 +93,16 @@ func deferReadOnly(g *pgguard.Guarder, opts pgx.TxOptions) pgx.TxOptions {
 	return opts
 }
 
-// Run is the rest of [Runner.InTx] for a transaction that another package has begun on conn, with
-// pgsql.MarkTx. A nil fn only commits.
+// Run calls fn in tx, and then commits or rolls back as [Runner.InTx] does. The caller has begun tx
+// on conn, and has sent pgsql.MarkTx in it. If fn is nil, Run only commits.
 func Run(ctx context.Context, conn *pgxconn.Conn, tx pgx.Tx, wrap WrapCommitFunc, fn func(tx pgx.Tx) error) (committed bool, err error) {
 	if fn == nil {
 		fn = func(pgx.Tx) error { return nil }
 	}
 	t := &transaction{conn: conn, tx: tx}
-	if root, ok := tx.(*rootTx); ok { // a Repo began tx, and the Repo's guards may end the transaction
+	// If a Repo began tx, share its state, so that Run notices when a failed guard ends the
+	// transaction.
+	if root, ok := tx.(*rootTx); ok {
 		t = root.state
 	}
 	t.isJob = true
@@ -119,14 +124,15 @@ func resultInTx[T any](ctx context.Context, r *Runner, fs txguard.Fences, call f
 	return result, nil
 }
 
-// begin takes a connection, which the transaction gives back, and sends BEGIN together with
-// the guard of fs. follow is that of [txguard.NewTracker].
+// begin acquires a connection, and sends BEGIN together with the guard of fs. The transaction
+// releases the connection when it ends. follow picks the fences to guard from the contexts of later
+// statements.
 func (r *Runner) begin(ctx context.Context, fs txguard.Fences, opts pgx.TxOptions, g *pgguard.Guarder, follow txguard.Source) (t *transaction, err error) {
 	conn, err := pgxconn.Acquire(ctx, r.DB)
 	if err != nil {
 		return nil, pgerr.Wrap(ctx, "begin", fs.First(), err)
 	}
-	defer func() { // also when a tracer panics
+	defer func() { // deferred in case a tracer panics
 		if t == nil {
 			conn.Release()
 		}
@@ -140,7 +146,7 @@ func (r *Runner) begin(ctx context.Context, fs txguard.Fences, opts pgx.TxOption
 		return err
 	})
 	if early, ok := errors.AsType[pgx.ErrPreprocessingBatch](err); ok && pgguard.BehindGuard(err) {
-		return nil, early.Unwrap() // of BEGIN
+		return nil, early.Unwrap() // preparing BEGIN failed, not the guard: return the plain error
 	}
 	if err != nil {
 		return nil, pgerr.WrapBegin(ctx, fs.First(), pgguard.AsGuardError(fs, err))

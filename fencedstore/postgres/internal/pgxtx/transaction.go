@@ -24,27 +24,28 @@ var (
 	errEscaped    = fmt.Errorf("a statement on its connection ended the transaction: %w", pgx.ErrTxClosed)
 )
 
-// transaction is a pgx transaction that this package began and hands to its caller, as a
-// checkedTx. It lets no statement outlive the guard, and records its own end.
+// transaction is the state behind the pgx.Tx that the application gets (see checkedTx). It refuses
+// statements once the guard has ended, and records the transaction's outcome.
 type transaction struct {
 	conn        *pgxconn.Conn
 	tx          pgx.Tx
 	wrapCommit  WrapCommitFunc
-	ownsConn    bool             // its end releases conn
-	tracker     *txguard.Tracker // nil for a job on a bare DB
-	isJob       bool             // of RunOnce or Queue.Finish, so it is checked even without a fence
-	singleQuery sqltext.Text     // the query that it was begun for, if any
+	ownsConn    bool             // release conn when the transaction ends
+	tracker     *txguard.Tracker // nil if RunOnce or Queue.Finish runs without a Repo
+	isJob       bool             // run by RunOnce or Queue.Finish: SQL that would end it is refused even without a fence
+	singleQuery sqltext.Text     // set if the transaction was begun only to guard this query
 
 	savepoints    int   // counts the nested transactions
-	uncheckedSQL  bool  // SQL may have been sent whose text was not seen
-	rawAccess     bool  // the caller has used Conn or LargeObjects, whose contexts are not seen
-	execErr       error // of the first Exec that failed
+	uncheckedSQL  bool  // SQL may have bypassed the check for COMMIT, as through Conn or a query rewriter
+	rawAccess     bool  // the caller has used Conn or LargeObjects, whose calls bypass checkedTx
+	execErr       error // the first error that Exec returned
 	ended         bool
 	result        error // once ended: nil if it was committed
 	endedByCaller bool  // the caller has called Commit or Rollback
 }
 
-// WrapCommitFunc makes a call's error from err of its commit. sent says that err may hide a commit.
+// WrapCommitFunc converts the error of a commit for the caller. If sent is true, the transaction
+// may have committed despite err.
 type WrapCommitFunc func(ctx context.Context, err error, sent bool) error
 
 // WrapCommitAs returns the WrapCommitFunc of a call with a fence.
@@ -59,7 +60,9 @@ func (t *transaction) run(ctx context.Context, fn func(tx pgx.Tx) error) error {
 	if err == nil {
 		return t.commit(ctx)
 	}
-	if !t.ended && t.tx.Conn().IsClosed() { // the server ends a transaction that is idle beyond the deadline
+	// The idle timeout is capped at ctx's deadline, so that deadline may be why the server closed
+	// the connection. Make err match the context's error too.
+	if !t.ended && t.tx.Conn().IsClosed() {
 		err = storekit.WithContextErr(ctx, err)
 	}
 	t.abort(ctx, err)
@@ -78,7 +81,8 @@ func (t *transaction) handle() pgx.Tx { return &rootTx{checkedTx{t.tx, t}} }
 
 func (t *transaction) committed() bool { return t.ended && t.result == nil }
 
-// unguarded reports whether t is a transaction of a Repo, and has met no fence.
+// unguarded reports whether t is a Repo's transaction in which no context has carried a fence so
+// far.
 func (t *transaction) unguarded() bool { return !t.isJob && !t.tracker.Active() }
 
 // status is 'T' in a transaction, 'E' in a failed one, and 'I' outside any.
@@ -93,7 +97,8 @@ func (t *transaction) describe(sql string, args []any) sqltext.Text {
 	return text
 }
 
-// admit returns nil if text may be sent. After a refusal the transaction has ended.
+// admit runs before each statement. It guards any new fences in ctx, and returns nil if text may be
+// sent. If a fence or text is refused, it rolls the transaction back.
 func (t *transaction) admit(ctx context.Context, text sqltext.Text, args ...any) error {
 	if t.ended {
 		return t.closedError()
@@ -123,7 +128,8 @@ func (t *transaction) abortOn(ctx context.Context, err error) error {
 	return t.result
 }
 
-// closedError is the error of a statement after the end. It says why, unless the caller knows.
+// closedError returns the error for using a transaction that has ended. It includes the cause,
+// unless the caller itself called Commit or Rollback.
 func (t *transaction) closedError() error {
 	if t.endedByCaller || t.result == nil {
 		return pgx.ErrTxClosed
@@ -144,9 +150,11 @@ func hidesText(sql string, args []any) bool {
 	return sql != "" && !strings.ContainsAny(sql, " \t\n")
 }
 
-// verify returns errEscaped if the connection is no longer in the transaction that was
-// begun. It asks the server only after unchecked SQL, and when the lease is over: at COMMIT
-// an eviction would be an unknown outcome.
+// verify returns errEscaped if the connection has left the original transaction. It queries the
+// server in only two cases:
+//   - Unchecked SQL may have ended the transaction and begun another.
+//   - The lease is over, so the session may have been evicted. Finding that out only at COMMIT
+//     would make the outcome unknown.
 func (t *transaction) verify(ctx context.Context) error {
 	if t.unguarded() {
 		return nil
@@ -215,7 +223,9 @@ func (t *transaction) end(ctx context.Context, result error) {
 	}
 }
 
-// dropIfReadOnly follows a rollback, whose caller may have kept a statement's error to itself.
+// dropIfReadOnly resets the pool after a rollback if the session has become read-only. It also
+// considers execErr, because t.result lacks the statement's error if the caller called Rollback
+// itself.
 func (t *transaction) dropIfReadOnly(ctx context.Context) {
 	if pgerr.MayBeFormerPrimary(t.result) {
 		t.result = t.conn.DropIfReadOnly(ctx, t.result)
