@@ -27,14 +27,16 @@ type beginner interface {
 	BeginTx(ctx context.Context, opts pgx.TxOptions) (pgx.Tx, error)
 }
 
-// Alter runs st, which changes a table. The statement refuses an isolation level at which it would
-// not see what it waited for. It then gets a READ COMMITTED transaction of its own, unless db is a
-// transaction of the caller's.
+// Alter runs st, which changes a table. st refuses to run above READ COMMITTED, where it would miss
+// changes made while it waited for the table lock. Alter then retries in a READ COMMITTED
+// transaction, unless db is already a transaction.
 func Alter(ctx context.Context, db Execer, call pgerr.Call, st pgsql.Statement) error {
 	if err := pgerr.Package.CheckContext(ctx); err != nil {
 		return call.Wrap(ctx, err)
 	}
-	if pool, ok := db.(*pgxpool.Pool); ok { // without a connection nothing is sent
+	// Acquire the connection separately, so that a failure to get one is not taken for an unknown
+	// outcome.
+	if pool, ok := db.(*pgxpool.Pool); ok {
 		conn, err := pool.Acquire(ctx)
 		if err != nil {
 			return call.Wrap(ctx, err)
@@ -42,9 +44,9 @@ func Alter(ctx context.Context, db Execer, call pgerr.Call, st pgsql.Statement) 
 		defer conn.Release()
 		db = conn
 	}
-	_, inTx := db.(pgx.Tx) // whose commit is the caller's
+	_, inTx := db.(pgx.Tx) // if so, the caller commits, and no outcome is unknown here
 	_, err := db.Exec(ctx, st.SQL, st.Args...)
-	if own, ok := db.(beginner); ok && pgerr.HasCode(err, pgerr.CodeIsolation) { // nothing was done
+	if own, ok := db.(beginner); ok && pgerr.HasCode(err, pgerr.CodeIsolation) { // st had no effect, so a retry is safe
 		err = pgx.BeginTxFunc(ctx, own, pgx.TxOptions{IsoLevel: pgx.ReadCommitted}, func(tx pgx.Tx) error {
 			_, err := tx.Exec(ctx, st.SQL, st.Args...)
 			return err
@@ -56,8 +58,9 @@ func Alter(ctx context.Context, db Execer, call pgerr.Call, st pgsql.Statement) 
 	return call.WrapCommit(ctx, err, !inTx)
 }
 
-// LacksFunction reports whether err of [Alter] says that the function or its schema is missing. A
-// table name with an unknown schema has the same SQLSTATE, so the server's text has to name ours.
+// LacksFunction reports whether an error of [Alter] says that the schema fencedstore or its
+// function is missing. It checks the message too, because an unknown schema in the table's name has
+// the same SQLSTATE.
 func LacksFunction(err error) bool {
 	pg, ok := errors.AsType[*pgconn.PgError](err)
 	return ok && (pg.Code == pgerr.CodeNoFunction || pg.Code == pgerr.CodeNoSchema) && strings.Contains(pg.Message, "fencedstore")
