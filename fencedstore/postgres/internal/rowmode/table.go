@@ -26,7 +26,7 @@ type Table struct {
 	key      []string
 }
 
-// New returns the table whose rows the columns of key tell apart.
+// New returns a Table. key names the columns that identify a row.
 func New(db pgxconn.DB, database *txguard.Database, table pgx.Identifier, key []string) (*Table, error) {
 	if len(table) == 0 || slices.Contains(table, "") {
 		return nil, pgerr.Package.Invalid("table", "is empty")
@@ -51,7 +51,9 @@ func (t *Table) Claim(ctx context.Context, f fencedstore.Fence, key []any) error
 	r, err := t.run(ctx, "claim", f, row.Claim())
 	switch {
 	case err != nil:
-		bridge.ReportRefusal(err) // observers see no claim, but no Locker heals this one
+		// Refused claims are normally not reported, because the Locker retries them with a higher
+		// fence. It cannot do so for a row, so record the refusal for the Locker's warning.
+		bridge.ReportRefusal(err)
 		return err
 	case r.deleted:
 		return fencedstore.ErrNotFound
@@ -97,10 +99,10 @@ func (t *Table) Delete(ctx context.Context, f fencedstore.Fence, key []any) (boo
 	return err == nil && !r.deleted && r.changed > 0, err
 }
 
-// result is what a statement says of its row.
+// result holds the three values that each statement of [pgsql.Row] returns.
 type result struct {
 	rows    int64 // 0 or 1
-	deleted bool  // before the statement
+	deleted bool  // the row was already marked as deleted before the statement
 	changed int64
 }
 
@@ -113,7 +115,8 @@ func (t *Table) run(ctx context.Context, op string, f fencedstore.Fence, st pgsq
 		return result{}, pgerr.Wrap(ctx, op, f, err)
 	}
 	defer conn.Release()
-	// Only fences that were claimed here guard the row too: row mode needs no right to guard.
+	// Of the other fences in ctx, guard only those whose lock has claimed in this store. A role
+	// that uses only row mode may lack the right to call the guard.
 	others, _ := t.database.Others(ctx, f)
 	fs := txguard.Fences{All: others}
 	bridge.ReportGuard(f)
@@ -161,7 +164,7 @@ func (t *Table) row(f fencedstore.Fence, set map[string]any, key []any) (*pgsql.
 	return row, nil
 }
 
-// isFenceColumn reports whether a column is one of row mode's own.
+// isFenceColumn reports whether column is one of those that FenceRows adds.
 func isFenceColumn(column string) bool {
 	return column == "fence_id" || column == "fence_holder" || column == "fence_deleted"
 }
