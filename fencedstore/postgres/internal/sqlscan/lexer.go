@@ -7,8 +7,8 @@ type lexer struct {
 	rest string
 	// legacyStrings: every string has backslash escapes (standard_conforming_strings = off).
 	legacyStrings bool
-	// afterEscapeString: the last token was a string with backslash escapes. A string right after
-	// it continues it.
+	// afterEscapeString says that the last token was a string with backslash escapes, such as E'a'.
+	// A string that follows directly is its continuation, and has escapes too.
 	afterEscapeString bool
 	// unterminated: the text has ended inside a string, a quoted name or a comment.
 	unterminated bool
@@ -110,7 +110,8 @@ func (s *lexer) skipString(escapes bool) {
 	s.unterminated = true
 }
 
-// skipDollars skips a string between $tag$ and $tag$, or one character.
+// skipDollars skips a dollar-quoted string, $tag$…$tag$. If the $ starts no such string, as in
+// $1, it skips only the $.
 func (s *lexer) skipDollars() {
 	n := 1
 	if len(s.rest) > 1 && !isDigit(s.rest[1]) {
@@ -132,8 +133,8 @@ func (s *lexer) skipPast(n int, end string) {
 	s.unterminated = !found
 }
 
-// countDigits counts the digits that a text begins with. The server ends a number there, too,
-// unless what follows is part of it.
+// countDigits returns the number of leading digits in text. Like the server, the lexer does not
+// treat a word directly after a number as part of the number.
 func countDigits(text string) int {
 	return len(text) - len(strings.TrimLeft(text, "0123456789"))
 }

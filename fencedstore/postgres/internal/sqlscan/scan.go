@@ -10,8 +10,9 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/internal/sqltext"
 )
 
-// Scan describes sql, read with standard_conforming_strings on. If that leaves a string
-// unterminated, only a server with the setting off can run it, and it is read that way.
+// Scan describes sql, assuming that standard_conforming_strings is on. If that leaves a string
+// unterminated, only a server with the setting off can run sql, so Scan rereads it with backslash
+// escapes.
 func Scan(sql string) sqltext.Text {
 	t := scan(lexer{rest: sql})
 	if t.Unterminated {
@@ -21,8 +22,8 @@ func Scan(sql string) sqltext.Text {
 	return t
 }
 
-// Classify is Scan for callers that do not need Unterminated. Of a single ordinary
-// statement it reads only the first words.
+// Classify is a faster [Scan] for callers that do not need Text.Unterminated. For a single SELECT,
+// INSERT, UPDATE, DELETE or MERGE, it lexes only the first word.
 func Classify(sql string) sqltext.Text {
 	if !strings.Contains(sql, ";") {
 		first := (&lexer{rest: sql}).next()
@@ -40,7 +41,7 @@ func IsPlainQuery(text sqltext.Text) (plain bool) {
 		return false
 	}
 	l := lexer{rest: strings.ToLower(text.SQL)}
-	inSourceName := false // the tokens since FROM or JOIN are those of one name
+	inSourceName := false // prev is part of the name after FROM or JOIN, so a "(" means a function call
 	var prev string
 	for token := l.next(); token != ""; token = l.next() {
 		locks := prev == "for" && slices.Contains([]string{"update", "share", "no", "key"}, token)
@@ -58,13 +59,14 @@ func IsPlainQuery(text sqltext.Text) (plain bool) {
 	return plain
 }
 
-// harmlessBeforeParenthesis are keywords, and the commonest functions of the server that write nothing.
+// harmlessBeforeParenthesis lists words that can precede "(" without calling a function that
+// writes: keywords, and common built-in functions.
 var harmlessBeforeParenthesis = strings.Fields(`all and any array as by else exists filter from in join lateral not on or over
 	row select then union using values when where
 	array_agg avg cast coalesce count lower max min now nullif sum upper`)
 
-// WritesNothing reports whether text is a query that calls no function which might write. Any
-// function that it does not know might. It cannot see the functions of a view.
+// WritesNothing reports whether text is a query that calls no function which might write. It
+// assumes that unknown functions write. It cannot see functions that are called through a view.
 func WritesNothing(text sqltext.Text) bool {
 	if !text.Reads {
 		return false
@@ -136,8 +138,8 @@ type statement struct {
 	head         [4]string // the first tokens, in lower case
 	concurrently bool
 	writes       bool
-	access       sqltext.Access // the last that its words name
-	clientCopy   bool           // FROM or TO, then STDIN or STDOUT: the server accepts every pairing
+	access       sqltext.Access // the last access mode (READ ONLY or READ WRITE) that the statement names
+	clientCopy   bool           // has FROM STDIN or TO STDOUT; the server also accepts FROM STDOUT and TO STDIN
 }
 
 // readStatement reads up to and including the semicolon that ends a statement.
@@ -203,7 +205,8 @@ func peekAccess(l lexer) sqltext.Access {
 	return sqltext.ReadWrite
 }
 
-// inPrologue follows the server's PlannedStmtRequiresSnapshot. A FETCH needs an earlier query.
+// inPrologue reports whether s can run without taking the transaction's snapshot. The list mirrors
+// the server's PlannedStmtRequiresSnapshot. It omits FETCH, whose cursor needs an earlier query.
 func (s *statement) inPrologue(kind sqltext.Kind) bool {
 	switch s.head[0] {
 	case "set", "reset", "show", "lock", "listen", "unlisten", "notify", "checkpoint":
@@ -212,7 +215,7 @@ func (s *statement) inPrologue(kind sqltext.Kind) bool {
 	return kind&(sqltext.Savepoint|sqltext.Begin) != 0
 }
 
-// setsMode recognises SET TRANSACTION, and the settings that it stands for.
+// setsMode reports whether s is SET TRANSACTION, or sets an equivalent setting.
 func (s *statement) setsMode() bool {
 	name := s.head[1]
 	if name == "local" || name == "session" {
@@ -229,8 +232,8 @@ func (s *statement) createsRoutine() bool {
 	return s.head[0] == "create" && (object == "function" || object == "procedure")
 }
 
-// skipRoutineBody skips the statements after BEGIN ATOMIC, and their END. Unlike the END of
-// a CASE, that stands where a statement would start.
+// skipRoutineBody skips the body of BEGIN ATOMIC … END. The closing END stands where a statement
+// would start, which tells it from the END of a CASE.
 func skipRoutineBody(l *lexer) {
 	prev := ";"
 	for token := l.next(); token != ""; token = l.next() {
@@ -241,8 +244,9 @@ func skipRoutineBody(l *lexer) {
 	}
 }
 
-// kinds classifies statements by their first two words or, failing that, their first.
-// Commands of which only some forms are Standalone are MayCommit: the server refuses those.
+// kinds classifies statements by their first two words or, failing that, their first. If only some
+// forms of a command cannot run in a transaction, as with REINDEX, it is MayCommit. It then runs in
+// an explicit transaction, where the server refuses those forms.
 var kinds = map[[2]string]sqltext.Kind{
 	{"begin"}: sqltext.Begin, {"start"}: sqltext.Begin,
 	{"commit"}: sqltext.End, {"end"}: sqltext.End, {"rollback"}: sqltext.End, {"abort"}: sqltext.End, {"prepare", "transaction"}: sqltext.End,
