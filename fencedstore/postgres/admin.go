@@ -37,9 +37,8 @@ func (s *SQLStore) Evict(ctx context.Context, resource string) ([]int32, error) 
 // DefaultForgetMax is the default of [ForgetOptions].Max.
 const DefaultForgetMax = admin.MaxForget // 1000
 
-// ErrNumbering says that a fence cannot be forgotten because it does not come
-// from a clock. Its mark stays. See [ForgetOptions], and [Store.Raise], which returns it
-// too.
+// ErrNumbering says that [Store.Forget] or [Store.Raise] found a fence ID that is not a timestamp,
+// as the IDs of package fencedlock are. The fence's mark is kept. See [ForgetOptions].OneCounter.
 var ErrNumbering = pgerr.ErrNumbering
 
 // ForgetOptions change [Store.Forget]. A nil *ForgetOptions and the zero value
@@ -54,11 +53,12 @@ type ForgetOptions struct {
 	OneCounter bool
 }
 
-// Forget deletes the marks of resources whose newest fence was first claimed more than
-// age ago, and returns how many it deleted. age is at least an hour. Call Forget periodically to
-// keep the table of marks small, and repeat it until it returns less than ForgetOptions.Max. Each
-// call resumes where the last call stopped, so such a round reads the table about three times.
-// A call looks for up to two more seconds if marks in use may hide others.
+// Forget deletes the marks of resources whose newest fence was first claimed more than age ago, and
+// returns how many it deleted. age is at least an hour. Call Forget periodically to keep the table
+// of marks small, and repeat it until it returns less than ForgetOptions.Max.
+//
+// Each call resumes where the last call stopped, so the whole loop reads the table about three
+// times. If a call finds only marks that are in use, it keeps searching for up to two more seconds.
 // After an error the count is a lower bound.
 //
 // Older holders stay locked out. All forgotten resources share one mark, the floor: the
@@ -67,9 +67,9 @@ type ForgetOptions struct {
 // includes a forgotten holder that is still at work: it has to acquire again. A resource
 // with a guarded transaction open is not forgotten, and does not count towards Max.
 //
-// One floor works only if the fences of all resources grow together, because it would refuse new
-// tenures of a resource that counts more slowly. Fences of package fencedlock do: they are
-// microseconds since 1970, and a Locker goes above the mark of a store that refuses its fence.
+// A shared floor works only if the fence IDs of all resources grow together. Otherwise it would
+// refuse new holders of a resource whose IDs lag behind. Fences of package fencedlock qualify: they
+// are microseconds since 1970, and a Locker goes above the mark of a store that refuses its fence.
 // Other fences, and those ahead of the server's clock, are an [ErrNumbering] unless OneCounter is
 // set.
 //

@@ -16,12 +16,11 @@ import (
 // start-up, because other methods explain these errors less well.
 //
 // Unsafe settings are not an error. Check logs the error of [Store.CheckEviction] as a warning. It
-// logs the findings of [Store.CheckDurability] only if Options.Logger is set.
+// logs the findings of [Store.CheckDurability] only if Options.Logger is set, but always logs that
+// method's warnings about a synchronous standby.
 //
 // Check also logs a warning if the database has Citus or foreign tables, unless it cannot read
-// their catalogues. The guarantee covers only local tables: see
-// [docs/postgres-operations.md]. The warnings of CheckDurability about a synchronous standby need no
-// Options.Logger either.
+// their catalogues. The guarantee covers only local tables: see [docs/postgres-operations.md].
 //
 // [docs/postgres-operations.md]: https://github.com/fenced-go/fenced/blob/main/docs/postgres-operations.md
 func (s *Store) Check(ctx context.Context) error {
@@ -65,10 +64,10 @@ type Finding struct {
 //   - replicas: a standby or subscriber is connected and synchronous_standby_names is empty, so a
 //     failover can lose claims. A disconnected standby is not seen.
 //
-// A failover can lose jobs even if there is no finding. If the server has a synchronous standby
-// and the store's sessions have synchronous_commit = local or off, claims wait for the standby, but a
+// A failover can lose jobs even if there is no finding. If the server has a synchronous standby and
+// the store's sessions have synchronous_commit = local or off, claims wait for the standby, but a
 // job's own commits do not. And if synchronous_standby_names has *, a backup tool can confirm a
-// commit in place of a standby. CheckDurability logs both as warnings, also without Options.Logger.
+// commit in place of a standby. CheckDurability logs both as warnings, even without Options.Logger.
 //
 // It needs no schema and no grant. An error means that the settings could not be read: an
 // [ErrRights] where pg_stat_replication was revoked. If Options.Logger is set, [Store.Check] logs
@@ -122,8 +121,9 @@ func (opts *Options) warnIfCannotEvict(ctx context.Context, check func(context.C
 	}
 }
 
-// warnIfNotDurable logs the findings about claims on db, or their error. Without a Logger it is silent:
-// many test servers have such settings, and the default logger writes to stderr.
+// warnIfNotDurable logs the findings or the error of CheckDurability, but only if Options.Logger is
+// set. Many test servers are not durable, and the default logger would write those warnings to
+// stderr.
 func (opts *Options) warnIfNotDurable(ctx context.Context, db admin.Client) {
 	if opts.Logger == nil {
 		return
@@ -132,7 +132,7 @@ func (opts *Options) warnIfNotDurable(ctx context.Context, db admin.Client) {
 	storekit.LogFindings(ctx, opts.Logger, pkg, findings, err)
 }
 
-// warnOfSetUp logs the warnings of checks, which are no findings of CheckDurability.
+// warnOfSetUp runs checks and logs their warnings, even if Options.Logger is not set.
 func (opts *Options) warnOfSetUp(ctx context.Context, db admin.Client, checks ...pgwarn.Check) {
 	storekit.LogFindings(ctx, opts.logger(), pkg, admin.FindWarnings(ctx, db, checks...), nil)
 }

@@ -26,8 +26,8 @@ var (
 	_ fencedstore.TxStore[*sql.Tx] = (*SQLStore)(nil)
 )
 
-// WithTxOptions returns s as an argument for fencedlock.DoTx, whose transaction then has opts. It may
-// be read-only at every isolation level.
+// WithTxOptions returns s as an argument for fencedlock.DoTx, which then begins its transaction
+// with opts. A read-only transaction works at every isolation level.
 func (s *Store) WithTxOptions(opts pgx.TxOptions) fencedstore.TxStore[pgx.Tx] {
 	return onetx.NewBase(pgxDriver{s, opts})
 }
@@ -90,7 +90,7 @@ func (d sqlDriver) Begin(ctx context.Context) (onetx.Run[*sql.Tx], error) {
 	return tx.Run, nil
 }
 
-// CanClaim implements [onetx.Driver].
+// CanClaim implements [onetx.Driver]. Only pgx's driver can send a claim with BEGIN.
 func (d sqlDriver) CanClaim() bool {
 	return dialect.CanClaim(d.store.pool.Handle) && d.store.claimer.PrefersUnflushed()
 }

@@ -13,7 +13,8 @@ import (
 	"github.com/fenced-go/fenced/internal/phrase"
 )
 
-// The internal packages make errors of the types in this file, and cannot import them.
+// The internal packages return the error types of this file, but cannot import this package. So
+// give them constructors.
 func init() {
 	pgerr.New = pgerr.Constructors{
 		Busy:     func(b pgerr.Busy) error { return (*BusyError)(&b) },
@@ -78,11 +79,11 @@ var ErrPoolExhausted = pgerr.ErrPoolExhausted
 // may be repeated when other transactions have ended. Other sessions can fail with SQLSTATE 53200
 // at the same moment.
 //
-// A guard takes two slots of the server's lock table for each resource, or one in sets of more than
-// 32. All sessions share the table, which has at least max_locks_per_transaction × max_connections
-// slots. The defaults give 6,400, and the server lends spare memory beyond that: Postgres 15 fits
-// one set of 10,000 fences, but not always two. max_locks_per_transaction = 256 leaves room for
-// two. The change needs a restart, of the standbys first.
+// A guard takes two entries of the server's lock table for each resource, or one in sets of more
+// than 32. All sessions share the table, which has at least max_locks_per_transaction ×
+// max_connections entries. The defaults give 6,400, and the server lends spare memory beyond that:
+// Postgres 15 fits one set of 10,000 fences, but not always two. max_locks_per_transaction = 256
+// leaves room for two. Changing the setting needs a restart; restart the standbys first.
 var ErrLockTableFull = pgerr.ErrLockTableFull
 
 // ErrSavepoint says that [Guard] was called inside a savepoint: a rollback to the savepoint would
@@ -104,11 +105,11 @@ var (
 	// ErrRights says that the role lacks a right. The checks and the operators' calls, such as
 	// Forget, name the missing grants in a *[RightsError] if a GRANT would help.
 	ErrRights = pgerr.ErrRights
-	// ErrReadOnly says that the session cannot write: the server is a standby,
-	// or default_transaction_read_only is on. Nothing was done, and a pool reconnects. If the
-	// server also lacks the claim, as a former primary does, the error matches
-	// [fencedstore.ErrNotClaimed] too. If your role is read-only by default, add
-	// default_transaction_read_only=off to its address.
+	// ErrReadOnly says that the session cannot write: the server is a standby, or
+	// default_transaction_read_only is on. Nothing was done, and a pool reconnects. If the server also
+	// lacks the claim, as a former primary does, the error matches [fencedstore.ErrNotClaimed] too. If
+	// your role is read-only by default, add default_transaction_read_only=off to its connection
+	// string.
 	ErrReadOnly = pgerr.ErrReadOnly
 )
 
@@ -164,9 +165,8 @@ var operatorRight = regexp.MustCompile(`\.(evict|raise|forget)$`)
 // Is makes errors.Is(e, ErrRights) true.
 func (e *RightsError) Is(target error) bool { return target == ErrRights }
 
-// UnfencedError is a [fencedstore.ErrNoFence] from the server: a statement would
-// have changed a protected table, but its transaction showed no fence of the
-// resource. See [Protect].
+// UnfencedError is a [fencedstore.ErrNoFence] from the server: a statement would have changed a
+// protected table, but no fence of the resource guarded its transaction. See [Protect].
 type UnfencedError struct {
 	// Resource is the resource whose fence was missing, escaped as [Store.Claim] says under "Names".
 	// For a TRUNCATE of a table of [ProtectBy], it is the prefix followed by a *.
@@ -176,7 +176,7 @@ type UnfencedError struct {
 }
 
 func (e *UnfencedError) Error() string {
-	if e.Resource == "" { // a row in row mode
+	if e.Resource == "" { // the server knows no resource name for the rows of a RowTable
 		return fmt.Sprintf("postgres: no fence was shown: %v", e.Err)
 	}
 	return fmt.Sprintf("postgres: no fence for %q was shown: %v", e.Resource, e.Err)

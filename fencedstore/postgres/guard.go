@@ -74,7 +74,8 @@ func guardSQLTx(ctx context.Context, tx *sql.Tx, given ...fencedstore.Fence) err
 	}, given)
 }
 
-// guardCallerTx guards the transaction of run, which is nil for a nil transaction.
+// guardCallerTx guards a transaction that the caller began. run sends a statement in that
+// transaction, and is nil if the caller passed a nil tx.
 func guardCallerTx(ctx context.Context, run pgguard.RunFunc, given []fencedstore.Fence) error {
 	fs := txguard.Database{}.Given(ctx, given...)
 	if err := pkg.CheckCall(ctx, "guard", fs.All...); err != nil {

@@ -59,8 +59,8 @@ type ProtectedTable struct {
 	ExemptInserts bool
 }
 
-// ProtectedTables lists the protected tables and partitions by name. A partition that was added after
-// the last [Protect] has no entry of its own. It needs no rights.
+// ProtectedTables lists the protected tables and partitions by name. A partition that was added
+// after the last [Protect] has no entry of its own. The call needs no rights.
 func (s *Store) ProtectedTables(ctx context.Context) ([]ProtectedTable, error) {
 	return admin.ProtectedTables[ProtectedTable](ctx, admin.Pgx(s.db))
 }

@@ -59,7 +59,8 @@ func RunOnce(ctx context.Context, db DB, key string, fn func(tx pgx.Tx) error) (
 // transaction can only be rolled back.
 //
 // Once lowers the transaction's idle_in_transaction_session_timeout to the time that ctx has left.
-// So pass the context of the whole work, not a short one for the wait.
+// So pass the context of the whole work, not a short one for the wait. Under a lock, the timeout is
+// also at most DefaultIdleTimeout or the rest of the lease, whichever is longer.
 //
 // Rolling back a nested transaction, which is a savepoint, also rolls back a key that was recorded
 // in it. So call Once and do the work in the same savepoint.

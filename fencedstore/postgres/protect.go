@@ -45,10 +45,10 @@ type ProtectOptions struct {
 	// called ProtectBy. The session's lock_timeout, and three quarters of its statement_timeout,
 	// shorten it. Zero means DefaultProtectTimeout; the least is a millisecond.
 	LockTimeout time.Duration
-	// ExemptInserts lets new rows into a table of ProtectBy without a fence, for resources that
-	// nobody has locked yet. That covers INSERT, COPY, ON CONFLICT DO NOTHING, and the rows that an
-	// upsert or a MERGE inserts, and WarnOnly records none of them. Updates, deletes and moves to
-	// another partition are still checked, also for a row that the transaction has just inserted.
+	// ExemptInserts lets new rows into a table of ProtectBy without a fence, for resources that nobody
+	// has locked yet. That covers INSERT, COPY, ON CONFLICT DO NOTHING, and the rows that an upsert or
+	// a MERGE inserts, and WarnOnly records none of them. Updates, deletes and moves to another
+	// partition are still checked, even for a row that the transaction has just inserted.
 	//
 	// Anyone can then add rows to a locked resource, so a holder cannot rely on a row staying
 	// absent. Do not exempt a table whose rows are summed. A stale holder that uses its guard is
@@ -156,8 +156,8 @@ func Protect(ctx context.Context, db Execer, table, resource string, opts *Prote
 // A statement searches all fences of its transaction for each resource that it changes, so changing
 // 10,000 resources takes seconds.
 //
-// When the column is renamed, call ProtectBy in the same migration: otherwise the server
-// refuses every change of the table (42703), also with WarnOnly.
+// When the column is renamed, call ProtectBy in the same migration: otherwise the server refuses
+// every change of the table (42703), even with WarnOnly.
 //
 // column is a bare name, without quotes. The server's error is 42703 if it does not
 // exist, 42804 if it has another type, and 0A000 if it is generated and not stored.
@@ -179,9 +179,9 @@ func ProtectBy(ctx context.Context, db Execer, table, column, prefix string, opt
 	return err
 }
 
-// Unprotect undoes [Protect] and [ProtectBy]. A table that is not protected
-// stays as it is. A partition cannot leave a table that is protected as a whole
-// (55000): detach it first. Of opts only LockTimeout may be set.
+// Unprotect undoes [Protect] and [ProtectBy]. A table that is not protected stays as it is. A
+// single partition of a protected table cannot be unprotected (55000): detach it first. Of opts
+// only LockTimeout may be set.
 func Unprotect(ctx context.Context, db Execer, table string, opts *ProtectOptions) error {
 	wait, err := opts.lockTimeoutOnly(db, table)
 	if err != nil {
@@ -208,7 +208,8 @@ func (opts *ProtectOptions) resolve(db Execer, table string) (p pgsql.Protection
 	return p, wait, err
 }
 
-// lockTimeoutOnly is resolve for calls that know no other option.
+// lockTimeoutOnly validates the arguments of Unprotect and FenceRows, and returns the lock timeout.
+// It rejects all other options.
 func (opts *ProtectOptions) lockTimeoutOnly(db Execer, table string) (time.Duration, error) {
 	p, wait, err := opts.resolve(db, table)
 	if err == nil && p != (pgsql.Protection{}) {
@@ -237,6 +238,6 @@ func PGOptions(fs ...fencedstore.Fence) (string, error) {
 		reason := fmt.Sprintf("of all fences has %d bytes, at most %d fit PGOPTIONS: call fencedstore.guard_many in the transaction instead", len(text), MaxPGOptions)
 		return "", &fencedstore.InvalidFenceError{Field: "text", Reason: reason}
 	}
-	bridge.ReportGuard(fs...) // another process will guard with them
+	bridge.ReportGuard(fs...) // count the fences as used, since another process will guard with them
 	return text, nil
 }

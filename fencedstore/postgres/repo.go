@@ -47,7 +47,7 @@ type RepoOptions struct {
 //
 // The guard shares a batch with the statement, so most calls take one round trip. These take three:
 //
-//   - CopyFrom, CALL, DO, ANALYZE and a text of several statements
+//   - CopyFrom, CALL, DO, ANALYZE and an SQL string with several statements
 //   - a call with option arguments of pgx, such as a QueryExecMode
 //   - Exec without arguments or with the caller's own query rewriter, unless the pool has the mode
 //     exec or simple_protocol
@@ -60,7 +60,8 @@ type RepoOptions struct {
 // [NewConnector] lists the differences that all wrappers have. A Repo has these too:
 //
 //   - A statement that shares a batch with its guard goes to pgx's batch tracer. An argument that
-//     cannot be encoded closes the connection, and the simple protocol finds no prepared statement.
+//     cannot be encoded closes the connection, and in the simple protocol a prepared statement
+//     cannot be called by its name.
 //   - If the context ends during a batch, the error is an ErrUnknownOutcome.
 //   - If a callback of a batch fails and the batch was committed, the error is a *[CallbackError].
 //   - Rollback on a lost connection returns nil.

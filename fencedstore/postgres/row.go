@@ -102,12 +102,11 @@ func (t *RowTable) Update(ctx context.Context, f fencedstore.Fence, set map[stri
 	return t.table.Update(ctx, f, set, key)
 }
 
-// Upsert inserts a row or sets its columns, and brings a deleted one back. Columns
-// that are not set keep their values, even those from before the deletion: set
-// every column that the new row should not inherit. It returns false when the
-// database left the row as it was. The key needs a unique index, and is written as
-// given, also where it is an identity column. A missing row has no mark, so if two holders insert
-// the same row, the older holder is refused only if it comes second.
+// Upsert inserts a row or sets its columns, and brings a deleted one back. Columns that are not set
+// keep their values, even those from before the deletion: set every column that the new row should
+// not inherit. It returns false when the database left the row as it was. The key needs a unique
+// index, and is written as given, even if it is an identity column. A missing row has no mark, so
+// if two holders insert the same row, the older holder is refused only if it comes second.
 //
 // The key and set must make a valid new row, even if the row exists: Postgres checks the new row
 // before it looks for a conflict. If set lacks a NOT NULL column that has no default, the server's

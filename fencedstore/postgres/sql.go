@@ -82,8 +82,8 @@ func OpenSQL(driverName, dataSourceName string, opts *ConnectorOptions) (*sql.DB
 //   - Any other statement outside a transaction runs in a transaction of its own. So a procedure
 //     that commits gets SQLSTATE 2D000, LOCK is accepted, and a result that the driver cannot read
 //     rolls the statement back. An error among the rows may come from Query instead of Rows.Err.
-//   - The role of a SET ROLE needs the grants for guards if it is set for the session, or before a
-//     lock that is taken inside the transaction.
+//   - After SET ROLE, the new role needs the grants for guards in two cases: if it is set for the
+//     whole session, or if a lock is taken later inside the transaction.
 //   - A transaction obeys default_transaction_read_only, although lib/pq begins it with READ WRITE.
 //   - A transaction that is idle for long may be ended: see [Options].IdleTimeout.
 //
@@ -93,9 +93,10 @@ func OpenSQL(driverName, dataSourceName string, opts *ConnectorOptions) (*sql.DB
 //     SELECT, which can call a function that writes, but metrics and alerts leave a SELECT out.
 //   - A commit that succeeds after its context has ended is an ErrUnknownOutcome too, because the
 //     driver may have cancelled its wait for a synchronous standby. A query outside a transaction
-//     keeps its result, unless it calls a function that might write. pgdriver cancels nothing, and
-//     keeps its result too. On a Repo with pgx's CancelRequestContextWatcherHandler, the commit of
-//     rows or of a batch counts as late if their context ends before they are closed.
+//     keeps its result, unless it calls a function that might write. With pgdriver, which never
+//     cancels, a late commit stays a success. On a Repo with pgx's
+//     CancelRequestContextWatcherHandler, the commit of rows or of a batch counts as late if their
+//     context ends before they are closed.
 //   - If the server has not answered 5 s after the end of a call's context, or of the context of its
 //     sql.Tx, the connection is closed. The manual's page on errors lists the exceptions.
 //   - Any other error after the context has ended is wrapped, and also matches the context's cause.
@@ -103,8 +104,9 @@ func OpenSQL(driverName, dataSourceName string, opts *ConnectorOptions) (*sql.DB
 //     not be the driver's. pgdriver also closes the connection.
 //   - In a failed transaction, SQLSTATE 25P02 may come from Query instead of Rows.Err, or the reverse.
 //   - A read-only session is taken for a former primary, and is replaced. A claim, a statement
-//     outside a transaction, or the start of a transaction is then repeated, but a callback never is.
-//     If new sessions are read-only too, the error is an [ErrReadOnly], and they are kept for a second.
+//     outside a transaction, or the start of a transaction is then repeated, but a callback never
+//     is. If new sessions are read-only too, the error is an [ErrReadOnly], and those sessions are
+//     not replaced for a second.
 //   - Only the wrapper's own guard causes an ErrStale. If the caller's SQL fails with ZF001 to
 //     ZF003, as fencedstore.row_guard can, the error is about another fence and stays the driver's.
 //
@@ -113,7 +115,8 @@ func OpenSQL(driverName, dataSourceName string, opts *ConnectorOptions) (*sql.DB
 // The guard adds these round trips:
 //
 //   - on pgx's driver, none to a transaction, and two to a statement outside a transaction
-//   - on lib/pq, one and three; behind a pooler without binary_parameters=yes, two and four
+//   - on lib/pq, one to a transaction, and three to a statement outside one; behind a pooler
+//     without binary_parameters=yes, two and four
 //   - on pgdriver, or on any driver below another wrapper, as many as one statement takes, and two
 //     more outside a transaction
 //
@@ -129,12 +132,13 @@ func OpenSQL(driverName, dataSourceName string, opts *ConnectorOptions) (*sql.DB
 // value. A buffer of numbers or long strings takes about that much memory, and one of short strings
 // or times up to four times as much. With the default GOGC, the process can grow by twice its buffer.
 //
-// A read of more than 16 MiB is streamed, and its transaction stays open meanwhile. The server
-// would take a slow loop over the last rows for idleness, so the session's
-// idle_in_transaction_session_timeout does not apply to a SELECT from tables that you send outside a
-// transaction. It still applies to queries that may lock rows: those with FOR UPDATE or FOR SHARE,
-// without FROM, or with a function as the source. The limit of [ConnectorOptions].IdleTimeout always
-// applies, and the loop fails with SQLSTATE 25P03 if its last few MiB take longer.
+// A read of more than 16 MiB is streamed, and its transaction stays open meanwhile. Once the server
+// has sent the last rows, it counts the time that you spend reading them as idle. So the session's
+// idle_in_transaction_session_timeout does not apply to a SELECT from tables that you send outside
+// a transaction. It still applies to queries that may lock rows: those with FOR UPDATE or FOR
+// SHARE, without FROM, or with a function as the source. The limit of
+// [ConnectorOptions].IdleTimeout always applies, and the loop fails with SQLSTATE 25P03 if its last
+// few MiB take longer.
 //
 // # Scanning
 //
@@ -161,15 +165,16 @@ func OpenSQL(driverName, dataSourceName string, opts *ConnectorOptions) (*sql.DB
 //     the pool. The wrapper closes that connection before a claim or a guarded call would get it.
 //     That rolls the transaction back.
 //   - If the wrapper refuses a call on a sql.Conn or sql.Tx that has run a statement, it closes the
-//     connection when the caller gives it back, because the call may have been a deferred RESET. It
-//     also closes the connection if the context of a guarded sql.Tx ends after a statement.
+//     connection when the caller gives it back. The refused call may have been a deferred RESET, so
+//     the session may still have the caller's settings. The wrapper also closes the connection if
+//     the context of a guarded sql.Tx ends after a statement.
 //
 // # Raw connections and COPY
 //
 // In sql.Conn.Raw, prefer the connection's ExecContext to its Exec, which has only the fences that
-// sql.DB.Conn got. Exec has none if that call waited for the pool to open a connection, and Strict
-// then refuses it. The connection's method Unwrap() driver.Conn returns the driver's own
-// connection, which is not guarded. To guard a COPY:
+// sql.DB.Conn got. Exec has no fences if sql.DB.Conn waited for the pool to open a connection, and
+// Strict then refuses the Exec. The connection's method Unwrap() driver.Conn returns the driver's
+// own connection, which is not guarded. To guard a COPY:
 //
 //   - With lib/pq, prepare COPY … FROM STDIN as usual, in a transaction of the lock's context.
 //   - With pgx's driver, take a sql.Conn and call its BeginTx with the lock's context. In Raw, call
@@ -193,7 +198,7 @@ func newConnector(inner driver.Connector, dsn *string, opts *ConnectorOptions) (
 		Package: pkg, ErrSavepoint: ErrSavepoint, HandleOf: handleOf,
 		NewDialect: func() sqlwrap.Dialect { return dialect.New(idle) },
 		Strict:     opts.Strict, DSN: dsn, BareDriver: opts.BareDriver,
-		BareDriverFor: "github.com/uptrace/bun/driver/pgdriver", // its NewListener asserts the type
+		BareDriverFor: "github.com/uptrace/bun/driver/pgdriver", // pgdriver.NewListener asserts the driver's type
 	}), nil
 }
 

@@ -47,8 +47,10 @@ const (
 type Options struct {
 	// LockTimeout is how long a claim waits for the guarded transactions of older holders. A claim
 	// with a lease, such as a Locker's, then tries again; any other claim fails with a
-	// *[BusyError]. The context's deadline, the session's lock_timeout and three quarters of its
-	// statement_timeout shorten it. Zero means DefaultLockTimeout; the least is a millisecond.
+	// *[BusyError]. Zero means DefaultLockTimeout; the minimum is a millisecond.
+	//
+	// The wait also ends at the context's deadline, after the session's lock_timeout, or after
+	// three quarters of the session's statement_timeout.
 	LockTimeout time.Duration
 	// IdleTimeout is how long a guarded transaction may wait for its holder's next statement before
 	// the server ends it. It is the backstop for a paused holder that nobody evicts. The deadline of
@@ -228,10 +230,12 @@ func (s *Store) claimDB() DB {
 // ErrUnknownOutcome when the answer did not arrive. Repeating a claim is safe, and waits for no
 // transaction.
 //
-// A claim waits only for the transactions that have the guard when it is queued, and a claim that
-// will be refused does not queue. It evicts only while its lease runs and its fence is the newer
-// one, and only transactions that guard its resource. But Postgres can signal only whole sessions:
-// if a session starts other work between the last check and the signal, that work is ended instead.
+// A claim waits only for transactions that were already guarded when it began to wait. A claim that
+// will be refused does not wait at all.
+//
+// A claim evicts only while its lease is valid, and only transactions that guard its resource with
+// an older fence. But Postgres can signal only whole sessions: if a session starts other work
+// between the last check and the signal, that work is ended instead.
 //
 // A claim takes one round trip, or three where default_transaction_isolation is not read
 // committed. Concurrent claims on a *pgxpool.Pool share a round trip; the pool's hooks and tracers
@@ -250,26 +254,29 @@ func (s *Store) claimDB() DB {
 // not use that class for other locks. If two names have the same hash, a claim of one also waits
 // for the open transactions of the other, but never evicts them.
 //
-// A guard tells such names apart by a longer hash, which triggers and sets of more than 32 fences
-// do not record. A paused transaction of those kinds cannot be evicted while another name with the
-// same hash has a mark. Set IdleTimeout to bound that wait.
+// Eviction tells such names apart by a longer hash that the guard records. That hash is missing if
+// a transaction is guarded only by a table's triggers, or by a set of more than 32 fences. Such a
+// transaction cannot be evicted while another name with the same 32-bit hash has a mark. Set
+// IdleTimeout to bound that wait.
 func (s *Store) Claim(ctx context.Context, f fencedstore.Fence) error { return s.claimer.Claim(ctx, f) }
 
-// WatchReplication makes connections of cfg notice commits whose wait for a synchronous
-// standby was cancelled: the server reports them as successful, with only a warning (01000).
-// [RunOnce], and a call of a [Store], a [RowTable] or a [Queue], then returns an
-// ErrUnknownOutcome that also matches [ErrNotReplicated]. Repeating the call waits for the standby
-// again. The server waits only for transactions that write, so claims always write, and so do calls
-// that find their work already done. A repeated callback must write something itself.
+// WatchReplication makes connections of cfg notice commits whose wait for a synchronous standby was
+// cancelled: the server reports them as successful, with only a warning (01000). [RunOnce], and a
+// call of a [Store], a [RowTable] or a [Queue], then returns an ErrUnknownOutcome that also matches
+// [ErrNotReplicated].
 //
-// It is needed only if others cancel commits, as with pg_cancel_backend. A commit that succeeds after
-// its own context has ended is an ErrUnknownOutcome without it.
+// Repeat the call to wait for the standby again. The server waits only if the transaction writes,
+// so a repeated callback must write something. Claims always write, and so do calls that find their
+// work already done.
 //
-// Call it before connecting; for a pool with its ConnConfig. An OnNotice that cfg already
-// has is still called. For pgxpool.New2, pgx.Connect2 and stdlib.GetConnector2, call it with an empty
-// ConnConfig, and copy its OnNotice to their options, as the second example does.
+// WatchReplication is needed only if other sessions cancel commits, as with pg_cancel_backend. A
+// commit that succeeds after its own context has ended is an ErrUnknownOutcome in any case.
 //
-// An [SQLStore] and [NewConnector] honour it on pgx's driver. It has no effect if:
+// Call it before connecting. For a pool, pass the pool's ConnConfig. An OnNotice that cfg already
+// has is still called. For pgxpool.New2, pgx.Connect2 and stdlib.GetConnector2, call it with an
+// empty ConnConfig, and copy its OnNotice to their options, as the second example does.
+//
+// An [SQLStore] and [NewConnector] honor it on pgx's driver. It has no effect if:
 //
 //   - replication is asynchronous
 //   - client_min_messages is error, which suppresses the warning

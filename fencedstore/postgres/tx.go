@@ -39,7 +39,7 @@ import (
 //
 //   - the refusal of a protected table is wrapped in an *[UnfencedError]
 //   - the error of a read-only session is wrapped in an [ErrReadOnly]
-//   - after the context has ended the session, the error also matches the context's error
+//   - if ctx has ended and the connection is closed, the error also matches the context's error
 //   - an error after a successful tx.Commit is wrapped in a *[CallbackError]
 //
 // If the answer to COMMIT is lost, or ctx ends before it arrives, the error is a
@@ -60,22 +60,23 @@ import (
 //     lock has that store, the fences of the innermost lock or set are required. An unknown
 //     required fence is an ErrNotClaimed.
 //   - All other fences are optional, and cost one more statement. An unknown optional fence is
-//     skipped, also if the database has lost or forgotten its mark.
+//     skipped, even if the database has lost or forgotten its mark.
 //
 // # Locks inside a transaction
 //
 // A lock that is taken inside a transaction guards it from the first statement that has the lock's
 // context. The guard lasts until the transaction ends, even if the lock is released sooner. InTx
 // ignores all other fences in a statement's context: those of earlier locks, of released locks, and
-// of locks without such a store. A [Repo], a handle from [OpenSQL] and DoTx take those fences too.
+// of locks without a Postgres store. A [Repo], a handle from [OpenSQL] and DoTx guard with those
+// fences too.
 //
 //   - The lock's next holder waits for the transaction, and may evict it. So commit soon after the
 //     release.
 //   - Each guard stays in the server's lock table until the transaction ends. With default settings,
 //     a batch that locks one account after another gets an [ErrLockTableFull] after some thousand
 //     accounts. Commit in smaller batches.
-//   - After SET LOCAL ROLE, the guard needs that role to have the rights of a service. That holds
-//     for any inner lock with a Postgres store, even one of another database.
+//   - After SET LOCAL ROLE, the new role needs the grants for guards. That holds for any inner lock
+//     with a Postgres store, even one of another database.
 //   - Inside a savepoint, the guard is repeated after a rollback to an earlier savepoint, and at
 //     the commit. Send ROLLBACK TO by itself, or it is an [ErrSavepoint].
 //   - If the same resource is locked again before the transaction ends, the transaction blocks that
@@ -104,16 +105,17 @@ func (s *Store) InTx(ctx context.Context, f fencedstore.Fence, fn func(tx pgx.Tx
 // serializable, the snapshot may be older than the guard's advisory lock, so the guard also locks
 // the row of the mark. That has these effects:
 //
-//   - If a claim came in between, the guard fails with SQLSTATE 40001. The methods of a [Store] and
-//     the wrappers, which are [Repo] and [OpenSQL], then begin again, twice at most. A 40001 from
-//     the caller's statements or from COMMIT is returned.
+//   - If a claim came between the snapshot and the lock, the guard fails with SQLSTATE 40001. The
+//     methods of a [Store] and the wrappers, which are [Repo] and [OpenSQL], then begin again,
+//     twice at most. A 40001 from the caller's statements or from COMMIT is returned.
 //   - A read-only transaction of InTxOptions fails with SQLSTATE 25006. The wrappers and DoTx make
 //     the transaction read-only after the guard, which works.
 //   - The guard takes the snapshot when the transaction begins, and DEFERRABLE does not wait.
-//   - For a SET TRANSACTION or LOCK TABLE before the first query, the wrappers and [Store.InTx]
-//     begin anew. They repeat the earlier settings, savepoints and table locks, and guard
-//     afterwards. So the snapshot follows the table lock, except after a savepoint in a read-only
-//     transaction. A holder cannot be evicted while it waits for that table lock.
+//   - If you send SET TRANSACTION or LOCK TABLE before the first query, the wrappers and
+//     [Store.InTx] restart the transaction. They replay the earlier settings, savepoints and table
+//     locks, and guard afterwards. So the snapshot is taken after the table lock, except after a
+//     savepoint in a read-only transaction. A holder cannot be evicted while it waits for that
+//     table lock.
 func (s *Store) InTxOptions(ctx context.Context, f fencedstore.Fence, opts pgx.TxOptions, fn func(tx pgx.Tx) error) error {
 	return s.runner.InTx(ctx, s.database.Given(ctx, f), opts, fn)
 }
@@ -138,7 +140,7 @@ func (s *Store) InTxOptions(ctx context.Context, f fencedstore.Fence, opts pgx.T
 //     INDEX CONCURRENTLY
 //   - COPY FROM STDIN and TO STDOUT, whose rows a batch cannot carry: use InTx, and
 //     CopyFrom of its transaction
-//   - texts without a statement, or that end inside a string, a quoted name or a comment
+//   - SQL strings without a statement, or that end inside a string, a quoted name or a comment
 //
 // SendBatch cannot check a statement that the application has prepared under a name, or one that a
 // query rewriter substitutes. b is copied and left unchanged.
@@ -148,10 +150,10 @@ func (s *Store) SendBatch(ctx context.Context, f fencedstore.Fence, b *pgx.Batch
 	return s.runner.SendBatch(ctx, s.database.Given(ctx, f), b)
 }
 
-// Exec runs one statement under the guard of f: one transaction, one round
-// trip. The tag is that of the statement; a statement that changes no row succeeds. Errors are
-// those of [Store.SendBatch]. A text without arguments or of several statements, and option
-// arguments of pgx other than named arguments, take three round trips.
+// Exec runs one statement under the guard of f: one transaction, one round trip. The tag is that of
+// the statement; a statement that changes no row succeeds. Errors are those of [Store.SendBatch].
+// Exec takes three round trips if there are no args, if sql has several statements, or if args has
+// a pgx option other than named arguments.
 //
 // Advanced use: most code needs only [Store.RepoWith] or [Store.InTx].
 func (s *Store) Exec(ctx context.Context, f fencedstore.Fence, sql string, args ...any) (pgconn.CommandTag, error) {
