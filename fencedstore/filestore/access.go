@@ -61,23 +61,23 @@ func accessWithoutACL(info fs.FileInfo) access {
 // apply gives a to f, which the caller owns. Where the caller may not set the group, the group
 // that f has gets no more than others. Where it may not set the owner, an ACL names the owner.
 func (a access) apply(f *os.File) error {
-	now, err := readAccess(f)
+	current, err := readAccess(f)
 	if err != nil {
 		return err
 	}
-	return a.replace(now, f)
+	return a.applyFrom(current, f)
 }
 
-// replace is apply for a caller that knows the access that f has now.
-func (a access) replace(now access, f *os.File) error {
-	if now.gid != a.gid {
+// applyFrom is apply for a caller that knows the access that f has now.
+func (a access) applyFrom(current access, f *os.File) error {
+	if current.gid != a.gid {
 		if err := f.Chown(-1, a.gid); isNotAllowed(err) {
 			a = a.withoutGroup()
 		} else if err != nil {
 			return err
 		}
 	}
-	if err := a.applyMode(f, now); err != nil || now.uid == a.uid {
+	if err := a.applyMode(f, current); err != nil || current.uid == a.uid {
 		return err
 	}
 	// The owner comes last, because only the owner may change the rest.
@@ -88,7 +88,7 @@ func (a access) replace(now access, f *os.File) error {
 		return nil
 	}
 	a.acl = a.acl.withUser(a.uid, a.mode>>6&7)
-	return a.applyMode(f, now)
+	return a.applyMode(f, current)
 }
 
 // isNotAllowed includes EINVAL, the answer to an ID from outside the user namespace.
@@ -106,8 +106,8 @@ func (a access) withoutGroup() access {
 }
 
 // applyMode sets the ACL and the mode of f, where they differ from now.
-func (a access) applyMode(f *os.File, now access) error {
-	if want := a.acl.withMode(a.mode); !slices.Equal(want, now.acl) {
+func (a access) applyMode(f *os.File, current access) error {
+	if want := a.acl.withMode(a.mode); !slices.Equal(want, current.acl) {
 		err := writeACL(f, want)
 		if errors.Is(err, syscall.EINVAL) {
 			// Drop the ACL, and the group bits too: they hold its mask, which the group would get.
@@ -117,7 +117,7 @@ func (a access) applyMode(f *os.File, now access) error {
 		if err != nil {
 			return err
 		}
-	} else if a.mode == now.mode {
+	} else if a.mode == current.mode {
 		return nil
 	}
 	return f.Chmod(a.mode)

@@ -189,7 +189,7 @@ func TestFileInheritsTheSameWithoutOTmpfile(t *testing.T) {
 		}
 		named.discard()
 		unnamed.discard()
-		release(dir)
+		closeQuietly(dir)
 	}
 }
 

@@ -56,7 +56,7 @@ func (s *Store) raiseMark(ctx context.Context, r records, f fencedstore.Fence) e
 		if err := storekit.ContextErr(ctx); err != nil {
 			return err
 		}
-		old, err := r.admit(f)
+		old, err := r.checkClaimable(f)
 		if err != nil || old.matches(f) {
 			return err
 		}
@@ -65,7 +65,7 @@ func (s *Store) raiseMark(ctx context.Context, r records, f fencedstore.Fence) e
 			if err := s.createRecords(r); err != nil {
 				return err
 			}
-			if old, err = r.admit(f); err != nil || old.matches(f) {
+			if old, err = r.checkClaimable(f); err != nil || old.matches(f) {
 				return err
 			}
 		}
@@ -85,7 +85,7 @@ func (s *Store) startTenure(ctx context.Context, r records, old mark, f fencedst
 		err = syncDirs(string(r))
 	}
 	if err == nil {
-		err = renameOutcome(r.swap(ctx, old, next))
+		err = wrapRenameError(r.swap(ctx, old, next))
 	}
 	if err != nil {
 		_ = os.Remove(r.staging(next)) // or the next claim does

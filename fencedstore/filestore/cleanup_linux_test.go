@@ -94,7 +94,7 @@ func TestWriteTouchesAMarkThatIsAnHourOld(t *testing.T) {
 	})
 	info, err := os.Stat(s.records("r").markFile(m))
 	must(t, err)
-	if info.ModTime().Before(later.Add(markLife - time.Minute)) {
+	if info.ModTime().Before(later.Add(markTimeOffset - time.Minute)) {
 		t.Errorf("got the time %v, want it set again", info.ModTime())
 	}
 }

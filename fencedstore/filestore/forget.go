@@ -195,7 +195,7 @@ func (s *Store) raiseFloor(ctx context.Context, floor records, id int64) error {
 		}
 		switch {
 		case old.id >= id:
-			preserve(floor.markFile(old))
+			protectFromCleanup(floor.markFile(old))
 			return syncDirs(floor.markDir(), floor.parent())
 		case old == mark{}:
 			err = s.createRecords(floor)

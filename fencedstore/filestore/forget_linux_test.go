@@ -141,7 +141,7 @@ func TestForgetRevokesBeforeItMoves(t *testing.T) {
 	must(t, err)
 	staging, err := openDir(nil, path)
 	must(t, err)
-	defer release(staging)
+	defer closeQuietly(staging)
 	age(t, s.root, day)
 	s.step = func(step string) {
 		if step == "moved" {

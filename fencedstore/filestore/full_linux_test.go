@@ -70,7 +70,7 @@ func TestTakeoverFreesOnlyUnfinishedFilesOfTheLastRelease(t *testing.T) {
 		f, err := os.Open(staging + "/" + name)
 		must(t, err)
 		t.Cleanup(func() {
-			defer release(f)
+			defer closeQuietly(f)
 			if got, err := io.ReadAll(f); err != nil || string(got) != want {
 				t.Errorf("%s: got %q, %v, want %q", name, got, err, want)
 			}
@@ -95,7 +95,7 @@ func TestTakeoverLeavesARemovedFileToItsReaders(t *testing.T) {
 	s, ctx := seeded(t, t.TempDir()), t.Context()
 	reader, err := os.Open(s.root + "/file")
 	must(t, err)
-	defer release(reader)
+	defer closeQuietly(reader)
 	resume := pauseAt(t, s, "renamed", func(s *Store) error { return s.Remove(ctx, fence(1), "file") })
 	must(t, s.Claim(ctx, fence(2)))
 	must(t, resume())

@@ -107,9 +107,9 @@ func (r records) readAll() (highest mark, lower []mark, _ error) {
 	}
 }
 
-// admit returns the mark if f is the newest claim or could become it, and otherwise the refusal.
+// checkClaimable returns the mark if f is the newest claim or could become it, and otherwise the refusal.
 // The floor is read after the mark, so it is current for as long as the mark has its name.
-func (r records) admit(f fencedstore.Fence) (mark, error) {
+func (r records) checkClaimable(f fencedstore.Fence) (mark, error) {
 	m, err := r.read()
 	switch {
 	case err != nil || m.matches(f):
@@ -128,7 +128,7 @@ func (r records) admit(f fencedstore.Fence) (mark, error) {
 
 // check returns the mark if f is the newest claim, and otherwise the refusal.
 func (r records) check(f fencedstore.Fence) (mark, error) {
-	m, err := r.admit(f)
+	m, err := r.checkClaimable(f)
 	if err == nil && !m.matches(f) {
 		err = refusals.New(f, m.id)
 	}
@@ -146,7 +146,7 @@ func (r records) swap(ctx context.Context, old, next mark) error {
 			return err
 		}
 	}
-	preserve(r.markFile(old))
+	protectFromCleanup(r.markFile(old))
 	return os.Rename(r.markFile(old), r.markFile(next))
 }
 

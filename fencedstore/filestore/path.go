@@ -54,7 +54,7 @@ func (s *Store) walk(dirs []string, open dirOpener) (*os.File, error) {
 	}
 	for _, elem := range dirs {
 		next, err := open(dir, elem)
-		release(dir)
+		closeQuietly(dir)
 		if errors.Is(err, syscall.ENOTDIR) || errors.Is(err, syscall.ELOOP) {
 			return nil, invalid("name", fmt.Sprintf("passes through %q, which is a symbolic link or a file", elem))
 		}
@@ -75,7 +75,7 @@ func openOwnDir(parent *os.File, name string) (*os.File, error) {
 	if _, err = lstatAt(dir, recordsName); errors.Is(err, fs.ErrNotExist) {
 		return dir, nil
 	}
-	release(dir)
+	closeQuietly(dir)
 	if err == nil {
 		err = invalid("name", fmt.Sprintf("is below %q, the root of another store: write it through that store", dir.Name()))
 	}
@@ -102,8 +102,8 @@ type target struct {
 }
 
 func (t *target) close() {
-	release(t.dir)
-	release(t.file)
+	closeQuietly(t.dir)
+	closeQuietly(t.file)
 }
 
 // resolve finds a regular file, or a place for one. The caller closes the result.
@@ -141,6 +141,6 @@ func lstatAt(dir *os.File, name string) (fs.FileInfo, error) {
 	if err != nil {
 		return nil, err
 	}
-	defer release(f)
+	defer closeQuietly(f)
 	return f.Stat()
 }

@@ -90,7 +90,7 @@ func TestClaimStopsARenameThatHasResolvedItsPath(t *testing.T) {
 	must(t, err)
 	staging, err := openDir(nil, s.records("r").staging(m))
 	must(t, err)
-	defer release(staging)
+	defer closeQuietly(staging)
 	must(t, os.WriteFile(staging.Name()+"/temp", nil, 0o600))
 	must(t, s.Claim(t.Context(), fence(2)))
 	wantErr(t, renameAt(staging, "temp", s.root+"/file"), fs.ErrNotExist)

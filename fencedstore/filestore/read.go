@@ -49,7 +49,7 @@ func (t *target) read() ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	defer release(f)
+	defer closeQuietly(f)
 	buf := bytes.NewBuffer(make([]byte, 0, t.info.Size()+bytes.MinRead))
 	_, err = buf.ReadFrom(f)
 	return buf.Bytes(), err
@@ -86,7 +86,7 @@ func (v view) open(name string) (*os.File, error) {
 	if err != nil {
 		return nil, err
 	}
-	defer release(dir)
+	defer closeQuietly(dir)
 	info, err := lstatAt(dir, base)
 	if err != nil {
 		return nil, err

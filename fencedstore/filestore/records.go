@@ -19,8 +19,8 @@ const (
 	trashPrefix = "trash."
 )
 
-// markLife is how far a mark's times are set ahead.
-const markLife = 5 * 365 * 24 * time.Hour
+// markTimeOffset is how far a mark's times are set ahead.
+const markTimeOffset = 5 * 365 * 24 * time.Hour
 
 // records is the path of one resource's directory, which holds its mark and staging directories.
 type records string
@@ -112,26 +112,26 @@ func createMarkFile(path string) error {
 	if err != nil {
 		return err
 	}
-	defer release(f)
+	defer closeQuietly(f)
 	dir.mode &= 0o666
 	if err := dir.apply(f); err != nil {
 		return err
 	}
-	preserve(path)
+	protectFromCleanup(path)
 	return f.Sync()
 }
 
-// preserve protects a mark file from clean-up jobs that delete empty or old files. It gives the file
+// protectFromCleanup protects a mark file from clean-up jobs that delete empty or old files. It gives the file
 // one sparse byte, and timestamps in the future. Only the file's owner can set future timestamps, so
 // other users set the current time. The mark is valid either way, so errors are ignored.
-func preserve(markFile string) {
+func protectFromCleanup(markFile string) {
 	info, err := os.Lstat(markFile)
 	if err != nil || !info.Mode().IsRegular() {
 		return
 	}
 	now := time.Now()
 	node := inodeOf(info)
-	isOld := info.ModTime().Before(now.Add(markLife/2)) || node.accessed.Before(now) || now.Sub(node.changed) > time.Hour
+	isOld := info.ModTime().Before(now.Add(markTimeOffset/2)) || node.accessed.Before(now) || now.Sub(node.changed) > time.Hour
 	if info.Size() == 0 {
 		if f, err := openWrite(markFile); err == nil {
 			_ = f.Truncate(1)
@@ -139,7 +139,7 @@ func preserve(markFile string) {
 			isOld = true
 		}
 	}
-	if isOld && setTimes(markFile, now.Add(markLife)) != nil && info.ModTime().Before(now) {
+	if isOld && setTimes(markFile, now.Add(markTimeOffset)) != nil && info.ModTime().Before(now) {
 		_ = setTimes(markFile, time.Time{})
 	}
 }
@@ -151,7 +151,7 @@ func (s *Store) mkdirShared(path string, adjust func(access) access) error {
 	if err != nil {
 		return &fs.PathError{Op: "open", Path: filepath.Dir(path), Err: err}
 	}
-	defer release(parent)
+	defer closeQuietly(parent)
 	name := filepath.Base(path)
 	if err = mkdirAt(parent, name, s.dirMode); err == nil {
 		err = share(parent, name, adjust)
@@ -167,7 +167,7 @@ func share(parent *os.File, name string, adjust func(access) access) error {
 	if err != nil {
 		return err
 	}
-	defer release(dir)
+	defer closeQuietly(dir)
 	if names, _ := dir.Readdirnames(1); len(names) > 0 {
 		return errors.New("another directory has taken its place")
 	}

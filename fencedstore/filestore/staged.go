@@ -17,12 +17,12 @@ import (
 
 // stagedFile is an unfinished file in a staging directory. Only its owner can read it.
 type stagedFile struct {
-	file    *os.File
-	path    string
-	staging access
-	final   access // what it has once it is published
-	gid     int    // the group that it was created with
-	hidden  bool   // it gets final only after its rename
+	file        *os.File
+	path        string
+	staging     access
+	finalAccess access // what it has once it is published
+	gid         int    // the group that it was created with
+	keepPrivate bool   // it gets final only after its rename
 
 	published bool
 }
@@ -34,11 +34,11 @@ func (s *Store) stage(t *target, staging string) (_ *stagedFile, err error) {
 		return nil, err
 	}
 	if t.file != nil {
-		if f.final, err = t.access(); err != nil {
+		if f.finalAccess, err = t.access(); err != nil {
 			return nil, err
 		}
 	}
-	if t.file != nil && f.final.gid == os.Getegid() { // it needs nothing from its directory
+	if t.file != nil && f.finalAccess.gid == os.Getegid() { // it needs nothing from its directory
 		err = f.createInStaging()
 	} else {
 		err = s.createInheriting(f, t)
@@ -65,7 +65,7 @@ func (s *Store) createInheriting(f *stagedFile, t *target) error {
 	if err != nil {
 		return err
 	}
-	defer release(dir)
+	defer closeQuietly(dir)
 	perm := s.fileMode
 	if t.file != nil {
 		perm = 0o600
@@ -79,7 +79,7 @@ func (s *Store) createInheriting(f *stagedFile, t *target) error {
 		inherited, err = f.createNamed(dir, perm)
 	}
 	if t.file == nil {
-		f.final = inherited
+		f.finalAccess = inherited
 	}
 	return err
 }
@@ -117,7 +117,7 @@ func (f *stagedFile) prepare() (access, error) {
 		return access{}, err
 	}
 	f.gid = inherited.gid
-	return inherited, errors.Join(inherited.writableLike(f.staging).replace(inherited, f.file), f.file.Truncate(1))
+	return inherited, errors.Join(inherited.writableLike(f.staging).applyFrom(inherited, f.file), f.file.Truncate(1))
 }
 
 // fill lets fn write the file. A claim cannot revoke a descriptor, so the writer ends with fn.
@@ -139,18 +139,18 @@ func (f *stagedFile) fill(ctx context.Context, fn func(io.Writer) error) error {
 // staging directory, the file stays private until reveal.
 func (f *stagedFile) seal(t *target, path []access) (err error) {
 	if t.file != nil {
-		if f.final, err = t.access(); err != nil {
+		if f.finalAccess, err = t.access(); err != nil {
 			return err
 		}
 	}
-	f.hidden = slices.ContainsFunc(path, func(dir access) bool {
-		return !dir.admits(f.staging, maySearch) && !dir.admits(f.final, mayRead)
+	f.keepPrivate = slices.ContainsFunc(path, func(dir access) bool {
+		return !dir.admits(f.staging, maySearch) && !dir.admits(f.finalAccess, mayRead)
 	})
-	if f.gid != f.staging.gid && f.final.gid != f.staging.gid {
+	if f.gid != f.staging.gid && f.finalAccess.gid != f.staging.gid {
 		_ = f.file.Chown(-1, f.gid) // the file keeps this group if its final group cannot be set
 	}
-	a := f.final
-	if f.hidden {
+	a := f.finalAccess
+	if f.keepPrivate {
 		a.mode &= 0o700
 		a.acl = nil
 	}
@@ -160,12 +160,12 @@ func (f *stagedFile) seal(t *target, path []access) (err error) {
 	return f.file.Sync()
 }
 
-// reveal completes seal after the rename.
-func (f *stagedFile) reveal() error {
-	if !f.hidden {
+// applyDeferredAccess completes seal after the rename.
+func (f *stagedFile) applyDeferredAccess() error {
+	if !f.keepPrivate {
 		return nil
 	}
-	return errors.Join(f.final.apply(f.file), f.file.Sync())
+	return errors.Join(f.finalAccess.apply(f.file), f.file.Sync())
 }
 
 // discard closes the file, and deletes it unless it was published.

@@ -33,7 +33,7 @@ func (s *Store) findStaging(ctx context.Context, f fencedstore.Fence) (string, e
 	if err != nil {
 		return "", err
 	}
-	preserve(r.markFile(m))
+	protectFromCleanup(r.markFile(m))
 	if _, err := os.Lstat(r.staging(m)); !errors.Is(err, fs.ErrNotExist) {
 		return r.staging(m), err
 	}
@@ -90,7 +90,7 @@ func freeSpace(staging, name string) {
 	if err != nil {
 		return
 	}
-	defer release(f)
+	defer closeQuietly(f)
 	if os.Remove(path) != nil {
 		return
 	}

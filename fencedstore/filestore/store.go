@@ -109,17 +109,17 @@ func checkCall(ctx context.Context, f fencedstore.Fence) error {
 // errUncertain marks an error after which a change may be in place.
 var errUncertain = errors.New("the change may be in place")
 
-func uncertain(err error) error {
+func wrapUncertain(err error) error {
 	if err == nil {
 		return nil
 	}
 	return fmt.Errorf("%w: %w", errUncertain, err)
 }
 
-// renameOutcome marks EIO, the only error after which POSIX lets a rename have had an effect.
-func renameOutcome(err error) error {
+// wrapRenameError marks EIO, the only error after which POSIX lets a rename have had an effect.
+func wrapRenameError(err error) error {
 	if errors.Is(err, syscall.EIO) {
-		return uncertain(err)
+		return wrapUncertain(err)
 	}
 	return err
 }
@@ -142,9 +142,9 @@ func listDir(path string) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
-	defer release(dir)
+	defer closeQuietly(dir)
 	return dir.Readdirnames(-1)
 }
 
-// release closes a file that was not written to. f may be nil.
-func release(f *os.File) { _ = f.Close() }
+// closeQuietly closes a file that was not written to. f may be nil.
+func closeQuietly(f *os.File) { _ = f.Close() }

@@ -56,7 +56,7 @@ func (u user) do(fn func() error) error {
 func (u user) canOpen(path string, flag int) bool {
 	return u.do(func() error {
 		f, err := os.OpenFile(path, flag, 0)
-		release(f)
+		closeQuietly(f)
 		return err
 	}) == nil
 }

@@ -39,7 +39,7 @@ func (s *Store) WriteStream(ctx context.Context, f fencedstore.Fence, name strin
 	}
 	defer annotate(&err, "write", name)
 	var file *stagedFile
-	if err := s.change(ctx, f, "write", name, func(t *target, staging string) (err error) {
+	if err := s.runChange(ctx, f, "write", name, func(t *target, staging string) (err error) {
 		file, err = s.stage(t, staging)
 		return err
 	}); err != nil {
@@ -49,7 +49,7 @@ func (s *Store) WriteStream(ctx context.Context, f fencedstore.Fence, name strin
 	if err := file.fill(ctx, fn); err != nil {
 		return err
 	}
-	return s.attempt(ctx, f, "write", func() error { return s.publish(ctx, f, name, file) })
+	return s.retryIfDeleted(ctx, f, "write", func() error { return s.publish(ctx, f, name, file) })
 }
 
 // publish renames file to name. It resolves name again, because a stream can take long.
@@ -62,7 +62,7 @@ func (s *Store) publish(ctx context.Context, f fencedstore.Fence, name string, f
 		}
 		a, err := readAccess(dir)
 		if err != nil {
-			release(dir)
+			closeQuietly(dir)
 			return nil, err
 		}
 		path = append(path, a)
@@ -78,14 +78,14 @@ func (s *Store) publish(ctx context.Context, f fencedstore.Fence, name string, f
 	if err := errors.Join(file.seal(t, path), storekit.ContextErr(ctx)); err != nil {
 		return err
 	}
-	release(t.file) // or the old file would outlive the rename as an orphan
+	closeQuietly(t.file) // or the old file would outlive the rename as an orphan
 	s.step("staged")
 	if err := renameAt(t.dir, file.path, t.base); err != nil {
-		return renameOutcome(err)
+		return wrapRenameError(err)
 	}
 	file.published = true
 	s.step("renamed")
-	return uncertain(errors.Join(file.reveal(), t.dir.Sync()))
+	return wrapUncertain(errors.Join(file.applyDeferredAccess(), t.dir.Sync()))
 }
 
 // openOrCreateDir checks f before it creates a directory, since that cannot be fenced.
@@ -103,7 +103,7 @@ func (s *Store) openOrCreateDir(f fencedstore.Fence, parent *os.File, name strin
 // never removed. The errors are those of [Store.WriteStream].
 func (s *Store) Remove(ctx context.Context, f fencedstore.Fence, name string) (err error) {
 	defer annotate(&err, "remove", name)
-	return s.change(ctx, f, "remove", name, func(t *target, staging string) error {
+	return s.runChange(ctx, f, "remove", name, func(t *target, staging string) error {
 		if t.dir == nil {
 			return nil
 		}
@@ -121,19 +121,19 @@ func (s *Store) Remove(ctx context.Context, f fencedstore.Fence, name string) (e
 		s.step("staged")
 		// A directory cannot be renamed onto a file, so this rename never removes a directory.
 		if err := renameAt(t.dir, t.base, temp.Name()); err != nil {
-			return renameOutcome(err)
+			return wrapRenameError(err)
 		}
 		s.step("renamed")
-		return uncertain(t.dir.Sync())
+		return wrapUncertain(t.dir.Sync())
 	})
 }
 
-// change checks the arguments and f, and gives fn the place of name and f's staging directory.
-func (s *Store) change(ctx context.Context, f fencedstore.Fence, op, name string, fn func(t *target, staging string) error) error {
+// runChange checks the arguments and f, and gives fn the place of name and f's staging directory.
+func (s *Store) runChange(ctx context.Context, f fencedstore.Fence, op, name string, fn func(t *target, staging string) error) error {
 	if err := checkCall(ctx, f); err != nil {
 		return err
 	}
-	return s.attempt(ctx, f, op, func() error {
+	return s.retryIfDeleted(ctx, f, op, func() error {
 		t, err := s.resolve(name, openOwnDir)
 		if err != nil {
 			return err
@@ -148,9 +148,9 @@ func (s *Store) change(ctx context.Context, f fencedstore.Fence, op, name string
 	})
 }
 
-// attempt runs fn, and reports its result to the observers. A missing file or directory means
+// retryIfDeleted runs fn, and reports its result to the observers. A missing file or directory means
 // that f was revoked, or else that another program has deleted it: then fn runs again.
-func (s *Store) attempt(ctx context.Context, f fencedstore.Fence, op string, fn func() error) (err error) {
+func (s *Store) retryIfDeleted(ctx context.Context, f fencedstore.Fence, op string, fn func() error) (err error) {
 	for range maxAttempts {
 		if err = fn(); errors.Is(err, errUncertain) {
 			err = &fencedstore.UnknownOutcomeError{Op: op, Fence: f, Err: err}
