@@ -11,17 +11,17 @@ import (
 // batch is a list of checked commands, in the form that exec.lua takes. A command of more than
 // MaxArgs words is sent in several parts.
 type batch struct {
-	cmds     []redis.Cmder
-	parts    []int // of each command
-	keys     []string
-	channels []string // of SPUBLISH, which have a slot but are no keys
-	args     []any
-	grows    bool // a full server must refuse it
+	cmds        []redis.Cmder
+	partCounts  []int // of each command
+	keys        []string
+	channels    []string // of SPUBLISH, which have a slot but are no keys
+	args        []any
+	needsMemory bool // a full server must refuse it
 }
 
 // newBatch checks cmds. prefix is that of the store's own keys.
 func newBatch(cmds []redis.Cmder, prefix string) (*batch, error) {
-	b := &batch{cmds: cmds, parts: make([]int, 0, len(cmds)), keys: make([]string, 0, len(cmds)), args: make([]any, 0, 6*len(cmds))}
+	b := &batch{cmds: cmds, partCounts: make([]int, 0, len(cmds)), keys: make([]string, 0, len(cmds)), args: make([]any, 0, 6*len(cmds))}
 	for _, cmd := range cmds {
 		if err := b.add(cmd, prefix); err != nil {
 			return nil, pkg.Invalid(fmt.Sprintf("command %.40q", cmd.Name()), err.Error())
@@ -59,9 +59,9 @@ func (b *batch) add(cmd redis.Cmder, prefix string) error {
 	for _, part := range parts {
 		b.args = append(append(b.args, len(part), name), part[1:]...)
 	}
-	b.parts = append(b.parts, len(parts))
-	if spec.grows {
-		b.grows = true
+	b.partCounts = append(b.partCounts, len(parts))
+	if spec.needsMemory {
+		b.needsMemory = true
 	}
 	return err
 }
@@ -81,7 +81,7 @@ func (b *batch) checkTag(tag string) error {
 // isAnsweredBy reports whether replies has one reply for each part, or ends with an error.
 func (b *batch) isAnsweredBy(replies []any) bool {
 	parts := 0
-	for _, n := range b.parts {
+	for _, n := range b.partCounts {
 		parts += n
 	}
 	if len(replies) == 0 || len(replies) >= parts {
@@ -98,7 +98,7 @@ func (b *batch) setResults(replies []any) error {
 		if len(replies) == 0 {
 			return failAll(b.cmds[i:], first)
 		}
-		n := min(b.parts[i], len(replies))
+		n := min(b.partCounts[i], len(replies))
 		reply := mergeReplies(cmd.Name(), replies[:n])
 		replies = replies[n:]
 		if err, failed := reply.(error); failed {

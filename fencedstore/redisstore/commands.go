@@ -11,8 +11,8 @@ import (
 // commandSpec is what COMMAND INFO says of a command.
 type commandSpec struct {
 	arity int // the number of words; if negative, the least number
-	// grows is false for the writes that a full server accepts. A read grows by its receipt.
-	grows bool
+	// needsMemory is false for the writes that a full server accepts. A read grows by its receipt.
+	needsMemory bool
 	// keys returns the words that are keys. A script must declare them, or it could fail halfway
 	// while a slot migrates.
 	keys func(words []any) []any

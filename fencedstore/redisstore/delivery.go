@@ -15,8 +15,8 @@ import (
 	"github.com/fenced-go/fenced/internal/refusals"
 )
 
-// rejections begin the errors with which Redis answers in place of running a script.
-var rejections = []string{
+// rejectionPrefixes begin the errors with which Redis answers in place of running a script.
+var rejectionPrefixes = []string{
 	"ASK ", "BUSY ", "CLUSTERDOWN", "CROSSSLOT", "LOADING", "MASTERDOWN", "MISCONF", "MOVED ", "NOAUTH", "NOPERM ",
 	"NOREPLICAS", "NOSCRIPT", "OOM ", "READONLY", "TRYAGAIN", "max number of clients", "unknown command",
 }
@@ -32,7 +32,7 @@ func isRejection(err error) bool {
 	case strings.Contains(reply.Error(), "user_script"): // raised halfway
 		return false
 	}
-	return slices.ContainsFunc(rejections, func(code string) bool { return redis.HasErrorPrefix(err, code) })
+	return slices.ContainsFunc(rejectionPrefixes, func(code string) bool { return redis.HasErrorPrefix(err, code) })
 }
 
 // delivery follows the copies of one call, which go-redis sends again after errors and
@@ -42,7 +42,7 @@ type delivery struct {
 	fence fencedstore.Fence
 
 	mu        sync.Mutex
-	copies    int  // sent, and of unknown effect
+	inDoubt   int  // sent, and of unknown effect
 	awaiting  bool // the latest copy has no result yet
 	abandoned bool
 }
@@ -57,7 +57,7 @@ func (d *delivery) MarshalBinary() ([]byte, error) {
 	if d.abandoned {
 		return nil, errAbandoned
 	}
-	d.copies++
+	d.inDoubt++
 	d.awaiting = true
 	return nil, nil
 }
@@ -70,23 +70,23 @@ func (d *delivery) observe(err error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.awaiting && isRejection(err) {
-		d.copies--
+		d.inDoubt--
 	}
 	d.awaiting = false
 }
 
-// discount says that the effect of the copy whose reply has arrived is known.
-func (d *delivery) discount() {
+// resolveAttempt says that the effect of the copy whose reply has arrived is known.
+func (d *delivery) resolveAttempt() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.copies--
+	d.inDoubt--
 }
 
 // isInDoubt reports whether the effect of some copy is not known.
 func (d *delivery) isInDoubt() bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return d.copies > 0
+	return d.inDoubt > 0
 }
 
 // fail lets no further copy out, and returns the error of a call that has no answer but err.
@@ -96,11 +96,11 @@ func (d *delivery) fail(ctx context.Context, err error) error {
 	d.abandoned = true
 	verdict := refusals.Is(err) || errors.Is(err, fencedstore.ErrInvalidArgument) || errors.Is(err, ErrCorrupt)
 	switch {
-	case verdict && d.copies > 0:
+	case verdict && d.inDoubt > 0:
 		return d.unknown(storekit.RefusedCopy(err))
 	case verdict:
 		return err
-	case d.copies > 0:
+	case d.inDoubt > 0:
 		return d.unknown(storekit.WithCause(ctx, err))
 	}
 	return fmt.Errorf("redisstore: %s: %w", d.op, storekit.WithCause(ctx, err))

@@ -44,7 +44,7 @@ func (s *Store) exec(ctx context.Context, fences txguard.Fences, b *batch) ([]an
 	case string:
 		index, stored, _ := strings.Cut(answer, ":")
 		if i, err := strconv.Atoi(index); err == nil && i >= 0 && i < len(fences.All) {
-			d.discount()
+			d.resolveAttempt()
 			return nil, d.fail(ctx, s.explainRefusal(ctx, fences.All[i], stored))
 		}
 	}
@@ -57,16 +57,16 @@ func (s *Store) fitToSlot(ctx context.Context, fences txguard.Fences, b *batch) 
 	if err := b.checkTag(hashTag(s.markKey(f.Resource))); err != nil {
 		return fences, err
 	}
-	near, far, err := s.splitByTag(fences)
+	sameTag, otherTag, err := s.splitByTag(fences)
 	if err != nil {
 		return fences, err
 	}
-	return near, s.checkUnclaimed(ctx, f, far)
+	return sameTag, s.checkUnclaimed(ctx, f, otherTag)
 }
 
 // sendBatch calls exec.lua. If expiring is false, the call leaves out the key for long replies:
 // while a slot migrates, Redis does not run a script that names this key if the key is absent.
-func (s *Store) sendBatch(ctx context.Context, d *delivery, l lane, fences txguard.Fences, b *batch, expiring bool) (any, error) {
+func (s *Store) sendBatch(ctx context.Context, d *delivery, l lane, fences txguard.Fences, b *batch, withRepliesKey bool) (any, error) {
 	keys := make([]string, 0, len(fences.All)+len(b.keys)+1)
 	marks := make([]any, 0, len(fences.All))
 	for _, f := range fences.All {
@@ -75,10 +75,10 @@ func (s *Store) sendBatch(ctx context.Context, d *delivery, l lane, fences txgua
 	}
 	keys = append(keys, b.keys...)
 	var ttl int64
-	if expiring {
+	if withRepliesKey {
 		keys = append(keys, s.repliesKey(keys[0], l))
 		ttl = s.receiptTTL.Milliseconds()
 	}
-	settings := []any{l.id, l.seq, ttl, b.grows, !s.continueOnError, len(fences.All), fences.Required()}
+	settings := []any{l.id, l.seq, ttl, b.needsMemory, !s.continueOnError, len(fences.All), fences.Required()}
 	return execScript.run(ctx, s.client, d, keys, settings, marks, b.args)
 }

@@ -25,23 +25,23 @@ func (s *Store) isHere(c fencedstore.Claimer) bool {
 
 // splitByTag returns the fences that one script can guard on a Cluster, and the optional ones that
 // it cannot.
-func (s *Store) splitByTag(fs txguard.Fences) (near txguard.Fences, far []fencedstore.Fence, err error) {
+func (s *Store) splitByTag(fs txguard.Fences) (sameTag txguard.Fences, otherTag []fencedstore.Fence, err error) {
 	tag := hashTag(s.markKey(fs.First().Resource))
 	for i, f := range fs.All {
 		required := i < fs.Required()
 		switch {
 		case hashTag(s.markKey(f.Resource)) == tag:
-			near.All = append(near.All, f)
+			sameTag.All = append(sameTag.All, f)
 			if !required {
-				near.Optional++
+				sameTag.Optional++
 			}
 		case required:
-			return near, nil, cannotGuard(fs.First(), f)
+			return sameTag, nil, cannotGuard(fs.First(), f)
 		default:
-			far = append(far, f)
+			otherTag = append(otherTag, f)
 		}
 	}
-	return near, far, nil
+	return sameTag, otherTag, nil
 }
 
 func cannotGuard(f, other fencedstore.Fence) error {
@@ -51,24 +51,24 @@ func cannotGuard(f, other fencedstore.Fence) error {
 
 // checkUnclaimed returns nil if the far fences have nothing to do with this store, so that a write
 // with f can skip them.
-func (s *Store) checkUnclaimed(ctx context.Context, f fencedstore.Fence, far []fencedstore.Fence) error {
-	if len(far) == 0 {
+func (s *Store) checkUnclaimed(ctx context.Context, f fencedstore.Fence, others []fencedstore.Fence) error {
+	if len(others) == 0 {
 		return nil
 	}
 	p := s.client.Pipeline()
-	marks := make([]*redis.Cmd, len(far))
-	for i, other := range far { // a script, because a client may send plain reads to replicas
+	marks := make([]*redis.Cmd, len(others))
+	for i, other := range others { // a script, because a client may send plain reads to replicas
 		marks[i] = p.Eval(ctx, "return redis.call('HGET', KEYS[1], 'mark') or ''", []string{s.markKey(other.Resource)})
 	}
 	if _, err := p.Exec(ctx); err != nil {
 		return err
 	}
-	for i, other := range far {
+	for i, other := range others {
 		stored, _ := marks[i].Val().(string)
 		if stored == formatMark(other) {
 			return cannotGuard(f, other)
 		}
-		if err := refusal(other, s.markKey(other.Resource), stored); !errors.Is(err, fencedstore.ErrNotClaimed) {
+		if err := markRefusal(other, s.markKey(other.Resource), stored); !errors.Is(err, fencedstore.ErrNotClaimed) {
 			return err
 		}
 	}
@@ -79,7 +79,7 @@ func (s *Store) checkUnclaimed(ctx context.Context, f fencedstore.Fence, far []f
 func (s *Store) explainRefusal(ctx context.Context, f fencedstore.Fence, stored string) error {
 	key := s.markKey(f.Resource)
 	if stored != "" {
-		return refusal(f, key, stored)
+		return markRefusal(f, key, stored)
 	}
 	// The floor only tells a forgotten fence from an unclaimed one, so an error is ignored.
 	var floorKey, floor string

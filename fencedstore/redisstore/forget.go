@@ -94,10 +94,10 @@ func (s *Store) deleteMarks(ctx context.Context, marks map[string]string) (delet
 			} else if err != nil {
 				return err
 			}
-			d.discount()
+			d.resolveAttempt()
 			n, ok := reply.(int64)
 			if !ok {
-				return corrupt(floorKey)
+				return corruptError(floorKey)
 			}
 			deleted += n
 		}

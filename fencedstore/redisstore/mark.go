@@ -54,13 +54,13 @@ func parseID(pattern *regexp.Regexp, stored string) (id int64, ok bool) {
 	return id, err == nil
 }
 
-func corrupt(key string) error { return fmt.Errorf("%w in key %q", ErrCorrupt, key) }
+func corruptError(key string) error { return fmt.Errorf("%w in key %q", ErrCorrupt, key) }
 
-// refusal returns the error for a stored mark that is not f's. It is empty before the first claim.
-func refusal(f fencedstore.Fence, key, stored string) error {
+// markRefusal returns the error for a stored mark that is not f's. It is empty before the first claim.
+func markRefusal(f fencedstore.Fence, key, stored string) error {
 	newest, ok := parseID(markPattern, stored)
 	if !ok && stored != "" {
-		return corrupt(key)
+		return corruptError(key)
 	}
 	return refusals.New(f, newest)
 }
@@ -70,7 +70,7 @@ func floorRefusal(f fencedstore.Fence, key, floor string) error {
 	newest, ok := parseID(floorPattern, floor)
 	switch {
 	case !ok && floor != "":
-		return corrupt(key)
+		return corruptError(key)
 	case newest >= f.ID:
 		return &fencedstore.StaleError{Fence: f, Newest: newest}
 	}

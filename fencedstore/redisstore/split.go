@@ -37,8 +37,8 @@ var splitSpecs = func() map[string]splitSpec {
 	add(splitSpec{2, 1, maxReply, nil}, "pfadd")
 	add(splitSpec{2, 2, sumReplies, nil}, "hset")
 	add(splitSpec{2, 2, lastReply, nil}, "hmset")
-	add(splitSpec{2, 2, sumReplies, isScored}, "zadd")
-	add(splitSpec{2, 3, sumReplies, isPlace}, "geoadd")
+	add(splitSpec{2, 2, sumReplies, hasValidScore}, "zadd")
+	add(splitSpec{2, 3, sumReplies, hasValidCoordinates}, "geoadd")
 	add(splitSpec{2, 1, sumReplies, isStreamID}, "xdel")
 	add(splitSpec{3, 1, sumReplies, isStreamID}, "xack")
 	return specs
@@ -72,8 +72,8 @@ func split(name string, words []any) ([][]any, error) {
 	return parts, nil
 }
 
-// isWithin reports whether word is a number from -limit to limit that Redis reads too.
-func isWithin(word any, limit float64) bool {
+// isFloatInRange reports whether word is a number from -limit to limit that Redis reads too.
+func isFloatInRange(word any, limit float64) bool {
 	text, _ := wordText(word)
 	n, err := strconv.ParseFloat(text, 64)
 	mantissa, _, _ := strings.Cut(strings.ToLower(text), "e")
@@ -81,9 +81,11 @@ func isWithin(word any, limit float64) bool {
 	return err == nil && math.Abs(n) <= limit && !underflows && !strings.ContainsAny(text, "_xX")
 }
 
-func isScored(item []any) bool { return isWithin(item[0], math.Inf(1)) }
+func hasValidScore(item []any) bool { return isFloatInRange(item[0], math.Inf(1)) }
 
-func isPlace(item []any) bool { return isWithin(item[0], 180) && isWithin(item[1], 85.05112878) }
+func hasValidCoordinates(item []any) bool {
+	return isFloatInRange(item[0], 180) && isFloatInRange(item[1], 85.05112878)
+}
 
 func isStreamID(item []any) bool {
 	text, _ := wordText(item[0])

@@ -134,7 +134,7 @@ func (s *Store) claim(ctx context.Context, d *delivery, f fencedstore.Fence) err
 	case stored == mark:
 		return nil
 	case isMark:
-		return refusal(f, key, stored)
+		return markRefusal(f, key, stored)
 	case len(floor) == 1:
 		return floorRefusal(f, floorKey, fmt.Sprint(floor[0]))
 	}

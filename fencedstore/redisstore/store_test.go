@@ -202,9 +202,9 @@ func TestCommandSpecsAgreeWithRedis(t *testing.T) {
 			spec.arity = 3
 		}
 		flags := fmt.Sprint(info[2])
-		grows := strings.Contains(flags, "denyoom") || !strings.Contains(flags, "write") || isFieldExpiry && spec.grows
-		if info[1] != int64(spec.arity) || grows != spec.grows || strings.Contains(flags, "noscript") {
-			t.Errorf("%s: we have arity %d and grows %t, Redis has %v", name, spec.arity, spec.grows, info[1:3])
+		grows := strings.Contains(flags, "denyoom") || !strings.Contains(flags, "write") || isFieldExpiry && spec.needsMemory
+		if info[1] != int64(spec.arity) || grows != spec.needsMemory || strings.Contains(flags, "noscript") {
+			t.Errorf("%s: we have arity %d and grows %t, Redis has %v", name, spec.arity, spec.needsMemory, info[1:3])
 		}
 		var words []any
 		for word := range strings.SplitSeq(name, "|") {
@@ -338,7 +338,7 @@ func FuzzMark(f *testing.F) {
 	f.Add(formatMark(fence(7)))
 	f.Add("a{}{b}")
 	f.Fuzz(func(t *testing.T, text string) {
-		err := refusal(fence(5), "k", text)
+		err := markRefusal(fence(5), "k", text)
 		if e, ok := errors.AsType[*fencedstore.StaleError](err); err == nil || ok && !strings.HasPrefix(text, fmt.Sprintf("%019d:", e.Newest)) {
 			t.Errorf("mark %q: got %v", text, err)
 		}
