@@ -52,12 +52,12 @@ func (e *ConflictError) Is(target error) bool { return target == ErrConflict }
 
 const pkg storekit.Package = "memstore"
 
-func isNil(name string) error { return pkg.Invalid(name, "is nil") }
+func nilArgumentError(name string) error { return pkg.Invalid(name, "is nil") }
 
 // checkContext returns nil until ctx ends.
 func checkContext(ctx context.Context, op string) error {
 	if ctx == nil {
-		return isNil("ctx")
+		return nilArgumentError("ctx")
 	}
 	if err := storekit.ContextErr(ctx); err != nil {
 		return fmt.Errorf("memstore: %s: %w", op, err)

@@ -53,7 +53,7 @@ func markOf(f fencedstore.Fence) mark {
 // Claim implements [fencedstore.Claimer]. It does not wait for transactions
 // of older fences; they can no longer commit once it has returned.
 func (s *Store) Claim(ctx context.Context, f fencedstore.Fence) error {
-	if err := ready(ctx, "claim", f); err != nil {
+	if err := checkCall(ctx, "claim", f); err != nil {
 		return err
 	}
 	s.st.mu.Lock()
@@ -93,7 +93,7 @@ func (st *state) guard(f fencedstore.Fence) error {
 // Write implements [fencedstore.Store]. It copies val. A key that is empty or
 // longer than MaxKey is an [ErrInvalidKey].
 func (s *Store) Write(ctx context.Context, f fencedstore.Fence, key string, val []byte) error {
-	if err := ready(ctx, "write", f); err != nil {
+	if err := checkCall(ctx, "write", f); err != nil {
 		return err
 	}
 	if err := validateKey(key); err != nil {
@@ -150,8 +150,8 @@ func (s *Store) Keys(prefix string) []string {
 	return keys
 }
 
-// ready refuses what has to be refused before any effect.
-func ready(ctx context.Context, op string, f fencedstore.Fence) error {
+// checkCall refuses what has to be refused before any effect.
+func checkCall(ctx context.Context, op string, f fencedstore.Fence) error {
 	if err := checkContext(ctx, op); err != nil {
 		return err
 	}

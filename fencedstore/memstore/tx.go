@@ -28,11 +28,11 @@ type Tx struct {
 // claimed, and that claim does not wait for it. Transactions may run concurrently. If fn has read a
 // key that another write changes before the commit, the error is an [ErrConflict].
 func (s *Store) InTx(ctx context.Context, f fencedstore.Fence, fn func(tx *Tx) error) error {
-	if err := ready(ctx, "transaction", f); err != nil {
+	if err := checkCall(ctx, "transaction", f); err != nil {
 		return err
 	}
 	if fn == nil {
-		return isNil("fn")
+		return nilArgumentError("fn")
 	}
 	tx := &Tx{st: s.st, fence: &f, reads: map[string]*value{}, writes: map[string][]byte{}}
 	defer func() { tx.done = true }()
@@ -57,7 +57,7 @@ func (tx *Tx) begin() error {
 // the transaction has ended it is an [ErrTxDone]. A key that is empty or longer than MaxKey is an
 // [ErrInvalidKey], and then nothing of the transaction takes effect.
 func (tx *Tx) Read(key string) ([]byte, error) {
-	if err := tx.usable(key); err != nil {
+	if err := tx.checkUse(key); err != nil {
 		return nil, err
 	}
 	if val, ok := tx.writes[key]; ok {
@@ -82,15 +82,15 @@ func (tx *Tx) Read(key string) ([]byte, error) {
 // Write sets key to val, or deletes it when val is nil, at the end of the
 // transaction. It copies val. ErrTxDone and ErrInvalidKey are as for [Tx.Read].
 func (tx *Tx) Write(key string, val []byte) error {
-	if err := tx.usable(key); err != nil {
+	if err := tx.checkUse(key); err != nil {
 		return err
 	}
 	tx.writes[key] = bytes.Clone(val)
 	return nil
 }
 
-// usable refuses a misuse now and, should fn ignore it, at the end.
-func (tx *Tx) usable(key string) error {
+// checkUse refuses a misuse now and, should fn ignore it, at the end.
+func (tx *Tx) checkUse(key string) error {
 	if tx.done {
 		return ErrTxDone
 	}
