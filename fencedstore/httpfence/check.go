@@ -31,7 +31,7 @@ func (c *Claimer) Check(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if answer := consume(resp); answer.Code != http.StatusBadRequest || !bytes.Contains(answer.Body, []byte(badTimeout)) {
+	if answer := consume(resp); answer.Code != http.StatusBadRequest || !bytes.Contains(answer.Body, []byte(badTimeoutMessage)) {
 		return fmt.Errorf("%w from %s%s is not from a claim endpoint", answer, c.url.Host, c.url.EscapedPath())
 	}
 	return nil

@@ -47,9 +47,9 @@ func (a *attempts) trace() *httptrace.ClientTrace {
 	}
 }
 
-// none reports whether a request that failed with err was certainly not sent. net/http rejects
+// neverSent reports whether a request that failed with err was certainly not sent. net/http rejects
 // a malformed request before it traces anything, and has no type for that error.
-func (a *attempts) none(err error) bool {
+func (a *attempts) neverSent(err error) bool {
 	return a.conns.Load() == 0 && (a.traced.Load() || strings.HasPrefix(err.Error(), "net/http: invalid "))
 }
 
@@ -69,7 +69,7 @@ func (e *exchange) do(req *http.Request) (*http.Response, error) {
 	}
 	writes := e.call.HasFences() && isWrite(req)
 	resp, err := e.send(req)
-	if err != nil && writes && !sent.none(err) {
+	if err != nil && writes && !sent.neverSent(err) {
 		return nil, e.call.Unknown(err)
 	}
 	if err != nil {
@@ -78,7 +78,7 @@ func (e *exchange) do(req *http.Request) (*http.Response, error) {
 	if resp.Request == nil { // a redirect is judged by it
 		resp.Request = req
 	}
-	if resp.StatusCode >= http.StatusInternalServerError && e.call.HasFences() && (writes || followsWrite(req)) {
+	if resp.StatusCode >= http.StatusInternalServerError && e.call.HasFences() && (writes || mayFollowAppliedWrite(req)) {
 		return nil, e.call.Unknown(consume(resp))
 	}
 	if err = e.call.DecodeError(resp.Header.Get(remote.ErrorHeader)); err == nil {

@@ -8,13 +8,13 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/remote"
 )
 
-// isMove reports whether resp asks for the same request at another place.
-func isMove(resp *http.Response) bool {
+// is307Or308 reports whether resp asks for the same request at another place.
+func is307Or308(resp *http.Response) bool {
 	return resp.StatusCode == http.StatusTemporaryRedirect || resp.StatusCode == http.StatusPermanentRedirect
 }
 
-// follows reports whether a redirect that led to req answered a write with fences, and matches.
-func follows(req *http.Request, matches func(*http.Response) bool) bool {
+// followsWriteRedirect reports whether a redirect that led to req answered a write with fences, and matches.
+func followsWriteRedirect(req *http.Request, matches func(*http.Response) bool) bool {
 	for resp := req.Response; resp != nil && resp.Request != nil; resp = resp.Request.Response {
 		if isWrite(resp.Request) && resp.Request.Header.Get(remote.FenceHeader) != "" && matches(resp) {
 			return true
@@ -23,10 +23,10 @@ func follows(req *http.Request, matches func(*http.Response) bool) bool {
 	return false
 }
 
-// followsWrite reports whether a request that was redirected to req may have been applied. Only
+// mayFollowAppliedWrite reports whether a request that was redirected to req may have been applied. Only
 // a move that did not come from behind [Require] says that it was not.
-func followsWrite(req *http.Request) bool {
-	return follows(req, func(resp *http.Response) bool { return !isMove(resp) || resp.Header.Get(remote.AckHeader) != "" })
+func mayFollowAppliedWrite(req *http.Request) bool {
+	return followsWriteRedirect(req, func(resp *http.Response) bool { return !is307Or308(resp) || resp.Header.Get(remote.AckHeader) != "" })
 }
 
 // unknownAfterRedirect is the result of a write whose redirect failed with err. A verdict on the

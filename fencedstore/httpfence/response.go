@@ -18,8 +18,8 @@ import (
 )
 
 const (
-	maxHeld = 4096 // bytes of a body; the size of net/http's own buffer
-	minHeld = 512  // of a longer body: its last value ends there, even if white space follows
+	maxBuffered = 4096 // bytes of a body; the size of net/http's own buffer
+	minBuffered = 512  // of a longer body: its last value ends there, even if white space follows
 
 	implicitStatus = 0 // the handler has not called WriteHeader; some writers then detect the content type
 )
@@ -29,12 +29,12 @@ var errReplaced = errors.New("httpfence: WriteError has ended the response")
 type responseState int
 
 const (
-	unstarted responseState = iota
-	held                    // the status and the body so far can still be taken back
-	sent                    // passed to the server, except for the end of the body
-	final                   // sent with an error, or hijacked: nothing is watched
-	replaced                // an error was sent in place of the held response
-	broken                  // an error came after the response was sent
+	unstarted   responseState = iota
+	buffering                 // the status and the body so far can still be taken back
+	sent                      // passed to the server, except for the end of the body
+	passThrough               // sent with an error, or hijacked: nothing is watched
+	replaced                  // an error was sent in place of the held response
+	broken                    // an error came after the response was sent
 )
 
 // response keeps a late [WriteError] from being lost. It holds back the start of a response, to
@@ -76,11 +76,11 @@ func (r *response) writer() http.ResponseWriter {
 func (r *response) WriteHeader(status int) {
 	switch {
 	case r.state != unstarted:
-		r.noticeError()
+		r.handleLateError()
 	case status < http.StatusOK && status != http.StatusSwitchingProtocols:
 		r.ResponseWriter.WriteHeader(status)
 	case status >= http.StatusBadRequest && r.errorHeader() != "", status == http.StatusSwitchingProtocols:
-		r.state = final
+		r.state = passThrough
 		r.ResponseWriter.WriteHeader(status)
 	default:
 		r.start(status)
@@ -90,15 +90,15 @@ func (r *response) WriteHeader(status int) {
 // start holds the status and the header, unless the response has already begun.
 func (r *response) start(status int) {
 	if r.state == unstarted {
-		r.state = held
+		r.state = buffering
 		r.status = status
 		r.header = r.Header().Clone()
 		r.room = bodyLimit(status, r.header)
 	}
 	if r.returned { // the handler has returned, so nothing would send a held response
-		_ = r.release()
+		_ = r.sendAll()
 	}
-	r.noticeError()
+	r.handleLateError()
 }
 
 // bodyLimit returns the length beyond which the server fails writes.
@@ -118,22 +118,22 @@ func (r *response) Write(p []byte) (int, error) {
 	r.start(implicitStatus)
 	r.room -= int64(len(p))
 	if r.isWatched() && !r.returned && r.room >= 0 {
-		return r.hold(p)
+		return r.buffer(p)
 	}
-	if err := r.release(); err != nil {
+	if err := r.sendAll(); err != nil {
 		return 0, err
 	}
 	return r.ResponseWriter.Write(p)
 }
 
-// hold adds p to the held body. If that gets too long, it sends all but the last minHeld bytes.
-func (r *response) hold(p []byte) (int, error) {
-	if len(r.body)+len(p) <= maxHeld {
+// buffer adds p to the held body. If that gets too long, it sends all but the last minBuffered bytes.
+func (r *response) buffer(p []byte) (int, error) {
+	if len(r.body)+len(p) <= maxBuffered {
 		r.body = append(r.body, p...)
 		return len(p), nil
 	}
-	direct := max(len(p)-minHeld, 0)
-	if err := r.send(len(r.body) - max(minHeld-len(p), 0)); err != nil {
+	direct := max(len(p)-minBuffered, 0)
+	if err := r.send(len(r.body) - max(minBuffered-len(p), 0)); err != nil {
 		return 0, err
 	}
 	if n, err := r.ResponseWriter.Write(p[:direct]); err != nil {
@@ -151,7 +151,7 @@ func (r *response) ReadFrom(src io.Reader) (int64, error) {
 // FlushError is what http.ResponseController calls.
 func (r *response) FlushError() error {
 	r.start(implicitStatus)
-	if err := r.release(); err != nil {
+	if err := r.sendAll(); err != nil {
 		return err
 	}
 	return http.NewResponseController(r.ResponseWriter).Flush()
@@ -175,22 +175,22 @@ type hijackable struct{ *response }
 
 // Hijack implements http.Hijacker.
 func (h hijackable) Hijack() (net.Conn, *bufio.ReadWriter, error) {
-	if err := h.release(); err != nil {
+	if err := h.sendAll(); err != nil {
 		return nil, nil, err
 	}
 	conn, rw, err := http.NewResponseController(h.ResponseWriter).Hijack()
 	if err == nil {
-		h.state = final
+		h.state = passThrough
 	}
 	return conn, rw, err
 }
 
 func (r *response) errorHeader() string { return r.Header().Get(remote.ErrorHeader) }
 
-func (r *response) isWatched() bool { return r.state == held || r.state == sent }
+func (r *response) isWatched() bool { return r.state == buffering || r.state == sent }
 
-// noticeError acts on a WriteError that came after the status.
-func (r *response) noticeError() {
+// handleLateError acts on a WriteError that came after the status.
+func (r *response) handleLateError() {
 	if !r.isWatched() || r.errorHeader() == "" {
 		return
 	}
@@ -207,16 +207,16 @@ func (r *response) noticeError() {
 	r.ResponseWriter.WriteHeader(cmp.Or(statusOf[remote.Reason(facts.Get("reason"))], http.StatusServiceUnavailable))
 }
 
-// release passes all that is held to the server. An error says that nothing more may be written.
-func (r *response) release() error { return r.send(len(r.body)) }
+// sendAll passes all that is held to the server. An error says that nothing more may be written.
+func (r *response) sendAll() error { return r.send(len(r.body)) }
 
 // send passes the held status and the first n held bytes to the server.
 func (r *response) send(n int) error {
-	r.noticeError()
+	r.handleLateError()
 	if r.state == replaced || r.state == broken {
 		return errReplaced
 	}
-	if r.state == held {
+	if r.state == buffering {
 		r.state = sent
 		if !maps.EqualFunc(r.Header(), r.header, slices.Equal) {
 			defer maps.Copy(r.Header(), r.rewindHeader())
@@ -247,16 +247,16 @@ func (r *response) rewindHeader() http.Header {
 func (r *response) serve(next http.Handler, req *http.Request) {
 	defer func() {
 		if r.state == sent { // if next has panicked, whoever recovers ends the response as complete
-			_ = r.release()
+			_ = r.sendAll()
 		}
 		r.returned = true
 		r.body = nil
-		if r.state == held { // next has panicked, and whoever recovers may answer
+		if r.state == buffering { // next has panicked, and whoever recovers may answer
 			r.state = unstarted
 		}
 	}()
 	next.ServeHTTP(r.writer(), req)
-	_ = r.release()
+	_ = r.sendAll()
 	if r.state == broken {
 		panic(http.ErrAbortHandler)
 	}

@@ -15,8 +15,8 @@ const (
 	claimedHeader = "Fence-Claimed" // the ID that was claimed
 	timeoutHeader = "Fence-Timeout" // how long the claimer waits, in milliseconds
 
-	// badTimeout is how [Claimer.Check] recognises a claim handler of any release.
-	badTimeout = timeoutHeader + " must be a positive number of milliseconds"
+	// badTimeoutMessage is how [Claimer.Check] recognises a claim handler of any release.
+	badTimeoutMessage = timeoutHeader + " must be a positive number of milliseconds"
 )
 
 // Require runs next with the request's fences in its context. resource returns the name of what the
@@ -110,7 +110,7 @@ func NewClaimHandler(stores []fencedstore.Claimer, opts *remote.Options, authori
 		}
 		timeout, ok := claimTimeout(r.Header.Get(timeoutHeader))
 		if !ok {
-			http.Error(w, badTimeout, http.StatusBadRequest)
+			http.Error(w, badTimeoutMessage, http.StatusBadRequest)
 			return
 		}
 		ctx, cancel := context.WithTimeout(r.Context(), timeout)

@@ -78,7 +78,7 @@ func (t *Transport) RoundTrip(req *http.Request) (*http.Response, error) {
 	e := exchange{send: t.send}
 	resp, err := t.roundTrip(&e, req)
 	switch {
-	case err != nil && followsWrite(req):
+	case err != nil && mayFollowAppliedWrite(req):
 		return nil, remote.ReportUnknown(req.Context(), unknownAfterRedirect(req, err))
 	case err != nil && e.call.HasFences():
 		return nil, remote.Report(req.Context(), err, e.process)
@@ -88,7 +88,7 @@ func (t *Transport) RoundTrip(req *http.Request) (*http.Response, error) {
 
 func (t *Transport) roundTrip(e *exchange, req *http.Request) (resp *http.Response, err error) {
 	if !t.trusts(req) {
-		if t.opts.RequireAck && isWrite(req) && follows(req, isMove) {
+		if t.opts.RequireAck && isWrite(req) && followsWriteRedirect(req, is307Or308) {
 			return nil, reject(req, fmt.Errorf("%w: it redirects to an origin that is not listed", remote.ErrNotAcknowledged))
 		}
 		return t.send(req)
@@ -108,7 +108,7 @@ func (t *Transport) roundTrip(e *exchange, req *http.Request) (resp *http.Respon
 
 // finishWrite handles the response to a write with fences that was not refused.
 func (t *Transport) finishWrite(ctx context.Context, call remote.Call, resp *http.Response) (*http.Response, error) {
-	if resp.StatusCode < http.StatusOK || resp.StatusCode >= http.StatusBadRequest || isMove(resp) {
+	if resp.StatusCode < http.StatusOK || resp.StatusCode >= http.StatusBadRequest || is307Or308(resp) {
 		return resp, nil
 	}
 	if t.opts.RequireAck && !call.IsAck(resp.Header.Get(remote.AckHeader)) {
