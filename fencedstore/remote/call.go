@@ -28,7 +28,7 @@ type Call struct {
 func NewCall(ctx context.Context, isThere func(fencedstore.Claimer) bool) (Call, error) {
 	c, err := NewSplitCall(ctx, isThere)
 	if len(c.values) > 1 {
-		return Call{}, tooLong(len(c.Header()))
+		return Call{}, tooLongError(len(c.Header()))
 	}
 	return c, err
 }

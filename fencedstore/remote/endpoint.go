@@ -60,7 +60,7 @@ func (e *Endpoint) Claim(ctx context.Context, values []string, authorize func(re
 	if authorize == nil {
 		return 0, pkg.Invalid("authorize", "is nil")
 	}
-	header, err := single(values)
+	header, err := singleValue(values)
 	if err != nil {
 		return 0, err
 	}

@@ -36,19 +36,19 @@ func invalidHeader(reason string) error {
 	return &fencedstore.InvalidFenceError{Field: "text", Reason: reason}
 }
 
-func tooLong(n int) error {
+func tooLongError(n int) error {
 	return invalidHeader(fmt.Sprintf("of all fences has %d bytes, at most %d are allowed", n, MaxHeader))
 }
 
-// single returns the one value of FenceHeader.
-func single(values []string) (string, error) {
+// singleValue returns the one value of FenceHeader.
+func singleValue(values []string) (string, error) {
 	switch {
 	case len(values) > 1:
 		return "", invalidHeader("is sent in more than one header")
 	case len(values) == 0 || values[0] == "":
 		return "", &missingError{}
 	case len(values[0]) > MaxHeader:
-		return "", tooLong(len(values[0]))
+		return "", tooLongError(len(values[0]))
 	}
 	return values[0], nil
 }
@@ -80,7 +80,7 @@ func split(items []string) ([]string, error) {
 // join is the inverse of split.
 func join(values []string) (string, error) {
 	if len(values) == 0 || (len(values) == 1 && !strings.Contains(values[0], partFlag)) {
-		return single(values)
+		return singleValue(values)
 	}
 	if len(values) > MaxParts {
 		return "", invalidHeader(fmt.Sprintf("is sent in more than %d headers", MaxParts))
@@ -88,7 +88,7 @@ func join(values []string) (string, error) {
 	parts := make([]string, len(values))
 	for i, value := range values {
 		if len(value) > MaxHeader {
-			return "", tooLong(len(value))
+			return "", tooLongError(len(value))
 		}
 		var numbered bool
 		if parts[i], numbered = strings.CutSuffix(value, partSuffix(i+1, len(values))); !numbered {

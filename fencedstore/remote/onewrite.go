@@ -20,26 +20,26 @@ func OneWrite(ctx context.Context) context.Context {
 	if ctx == nil {
 		return nil // the request reports that
 	}
-	return context.WithValue(ctx, writeKey{}, new(write))
+	return context.WithValue(ctx, writeKey{}, new(writeState))
 }
 
 type writeKey struct{}
 
-// write is what the copies of a write share. It is nil without OneWrite.
-type write struct{ unknown atomic.Bool }
+// writeState is what the copies of a write share. It is nil without OneWrite.
+type writeState struct{ unknown atomic.Bool }
 
-func writeOf(ctx context.Context) *write {
+func writeStateOf(ctx context.Context) *writeState {
 	if ctx == nil {
 		return nil
 	}
-	w, _ := ctx.Value(writeKey{}).(*write)
+	w, _ := ctx.Value(writeKey{}).(*writeState)
 	return w
 }
 
-func (w *write) observe(err error) {
+func (w *writeState) observe(err error) {
 	if w != nil && errors.Is(err, fencedstore.ErrUnknownOutcome) {
 		w.unknown.Store(true)
 	}
 }
 
-func (w *write) mayBeApplied() bool { return w != nil && w.unknown.Load() }
+func (w *writeState) mayBeApplied() bool { return w != nil && w.unknown.Load() }

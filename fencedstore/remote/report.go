@@ -21,11 +21,11 @@ func ProcessID() string { return processID() }
 // process is left out, because the service's store has told the same observers. Under
 // [OneWrite] it may return an unknown outcome in place of a refusal.
 func Report(ctx context.Context, err error, process string) error {
-	if f, _, refused := refusals.As(err); refused && writeOf(ctx).mayBeApplied() {
+	if f, _, refused := refusals.As(err); refused && writeStateOf(ctx).mayBeApplied() {
 		// Its first unknown outcome was reported.
 		return &fencedstore.UnknownOutcomeError{Op: "request", Fence: f, Err: storekit.RefusedCopy(err)}
 	}
-	writeOf(ctx).observe(err)
+	writeStateOf(ctx).observe(err)
 	if process == ProcessID() {
 		return ReportUnknown(ctx, err)
 	}
@@ -35,7 +35,7 @@ func Report(ctx context.Context, err error, process string) error {
 // ReportUnknown is [Report] for unknown outcomes only.
 func ReportUnknown(ctx context.Context, err error) error {
 	if errors.Is(err, fencedstore.ErrUnknownOutcome) {
-		writeOf(ctx).observe(err)
+		writeStateOf(ctx).observe(err)
 		return fencedstore.ReportWrite(ctx, err)
 	}
 	return err
