@@ -20,8 +20,8 @@ func (a *attempts) count() grpc.CallOption {
 	return grpc.OnFinish(func(error) { a.finished.Add(1) })
 }
 
-// failure returns the error of a call that was sent and failed with err.
-func (a *attempts) failure(call remote.Call, err error, trailer metadata.MD) error {
+// translateError returns the error of a call that was sent and failed with err.
+func (a *attempts) translateError(call remote.Call, err error, trailer metadata.MD) error {
 	err = fromStatus(call, err, trailer)
 	if reason, _ := remote.EncodeError(err); call.HasFences() && a.finished.Load() > 1 && isRefusal(reason) {
 		return unknownStatus(call, errors.New("a retry was refused, but the first attempt may have succeeded: "+err.Error()))
@@ -46,5 +46,5 @@ func (u *unaryCall) result(call remote.Call, err error) error {
 	if err == nil || (u.finished.Load() > 0 && u.peer.Addr == nil) {
 		return err
 	}
-	return u.failure(call, err, u.trailer)
+	return u.translateError(call, err, u.trailer)
 }

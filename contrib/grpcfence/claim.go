@@ -73,7 +73,7 @@ func (c *Claimer) Claim(ctx context.Context, f fencedstore.Fence) error {
 	}
 	var id wrapperspb.Int64Value
 	var seen unaryCall
-	err = c.conn.Invoke(outgoing(fencedstore.WithoutFences(ctx), call), ClaimMethod, new(emptypb.Empty), &id, seen.watch(nil)...)
+	err = c.conn.Invoke(withFenceMetadata(fencedstore.WithoutFences(ctx), call), ClaimMethod, new(emptypb.Empty), &id, seen.watch(nil)...)
 	if err == nil && id.GetValue() != f.ID {
 		return call.Unknown(fmt.Errorf("the service confirmed ID %d instead", id.GetValue()))
 	}

@@ -57,7 +57,7 @@ func (c client) unary(ctx context.Context, method string, req, reply any, conn *
 		return err
 	}
 	var seen unaryCall
-	err = seen.result(call, next(outgoing(ctx, call), method, req, reply, conn, seen.watch(opts)...))
+	err = seen.result(call, next(withFenceMetadata(ctx, call), method, req, reply, conn, seen.watch(opts)...))
 	if err == nil && c.needsAck(call, method) && !isAck(call, seen.trailer) {
 		err = notAcknowledged(call)
 	}
@@ -70,7 +70,7 @@ func (c client) stream(ctx context.Context, desc *grpc.StreamDesc, conn *grpc.Cl
 		return nil, err
 	}
 	s := &clientStream{ctx: ctx, call: call, manyReplies: desc.ServerStreams, awaitsAck: c.needsAck(call, method), cancel: func() {}}
-	ctx = outgoing(ctx, call)
+	ctx = withFenceMetadata(ctx, call)
 	if s.awaitsAck {
 		ctx, s.cancel = context.WithCancel(metadata.AppendToOutgoingContext(ctx, remote.AckHeader, ackInHeader))
 	}
@@ -96,8 +96,8 @@ func newCall(ctx context.Context, conn *grpc.ClientConn) (remote.Call, error) {
 	}
 }
 
-// outgoing replaces a fence that a service has copied from its incoming metadata.
-func outgoing(ctx context.Context, call remote.Call) context.Context {
+// withFenceMetadata replaces a fence that a service has copied from its incoming metadata.
+func withFenceMetadata(ctx context.Context, call remote.Call) context.Context {
 	if !call.HasFences() {
 		return ctx
 	}

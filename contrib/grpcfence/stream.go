@@ -40,7 +40,7 @@ func (s *clientStream) receive(m any) error {
 	err := s.ClientStream.RecvMsg(m)
 	if err != nil && !errors.Is(err, io.EOF) {
 		trailer := s.Trailer()
-		return report(s.ctx, s.call, s.attempts.failure(s.call, err, trailer), trailer)
+		return report(s.ctx, s.call, s.attempts.translateError(s.call, err, trailer), trailer)
 	}
 	if s.awaitsAck {
 		s.awaitsAck = false
