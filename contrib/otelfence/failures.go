@@ -17,20 +17,20 @@ const (
 	maxFirstStall = 100 * time.Millisecond
 )
 
-// stalls tell a frozen server from a caller that has run out of time. For each group, they add up
+// stallDetector tell a frozen server from a caller that has run out of time. For each group, they add up
 // the time of the requests and claims that deadlines have cut short since the last success.
-type stalls struct {
+type stallDetector struct {
 	mu        sync.Mutex
 	remaining map[string]time.Duration // by group
 }
 
-func (s *stalls) reset(group string) {
+func (s *stallDetector) reset(group string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.remaining[group] = maxStall
 }
 
-func (s *stalls) add(group string, pending time.Duration) (tooLong bool) {
+func (s *stallDetector) add(group string, pending time.Duration) (tooLong bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	remaining, ok := s.remaining[group]
@@ -63,7 +63,7 @@ func (t *Telemetry) callerGaveUp(ctx context.Context, k *lockState, resource str
 	return false
 }
 
-func (t *Telemetry) acquireFailed(ctx context.Context, resource string, err error) {
+func (t *Telemetry) onAcquireFailed(ctx context.Context, resource string, err error) {
 	k := t.lockOf(ctx)
 	if k == nil {
 		k = &lockState{began: time.Now()}
@@ -74,18 +74,18 @@ func (t *Telemetry) acquireFailed(ctx context.Context, resource string, err erro
 	switch {
 	case errors.Is(err, fencedlock.ErrHeld):
 		if !k.wait.Election { // a standby that shuts down was not turned away
-			t.lastEvents.mark(eventKey{event: "held", group: t.groupOf(resource)})
+			t.lastEvents.record(eventKey{event: "held", group: t.groupOf(resource)})
 		}
-		t.waited(ctx, f, took, "held", nil)
+		t.recordWait(ctx, f, took, "held", nil)
 	case errors.Is(err, fencedlock.ErrTicketGone): // queues deliver twice
-		t.waited(ctx, f, took, "gone", nil)
+		t.recordWait(ctx, f, took, "gone", nil)
 	case t.callerGaveUp(ctx, k, resource, err):
 		excused = true
-		t.waited(ctx, f, took, "canceled", nil)
+		t.recordWait(ctx, f, took, "canceled", nil)
 	default:
 		excused = false
 		t.count(ctx, t.acquireErrors, 1, resource)
-		t.waited(ctx, f, took, "error", err)
+		t.recordWait(ctx, f, took, "error", err)
 	}
 	if !excused && errors.Is(err, fencedstore.ErrUnknownOutcome) {
 		t.count(ctx, t.unknown, 1, resource)

@@ -70,14 +70,14 @@ type lastEvents struct {
 	collected   time.Time     // of the last collection with a new incident
 }
 
-func (l *lastEvents) mark(key eventKey) {
+func (l *lastEvents) record(key eventKey) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.times[key] = time.Now()
 }
 
-// markIncident is mark for an event that WaitForScrape waits for.
-func (l *lastEvents) markIncident(key eventKey) {
+// recordIncident is mark for an event that WaitForScrape waits for.
+func (l *lastEvents) recordIncident(key eventKey) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.times[key] = time.Now()

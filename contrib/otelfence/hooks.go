@@ -22,8 +22,8 @@ func (t *Telemetry) Hooks(own *fencedlock.Hooks) *fencedlock.Hooks {
 		}
 		return context.WithValue(ctx, lockKey{t}, &lockState{began: time.Now()})
 	}
-	h.Waiting = chainWait(t.waiting, next.Waiting)
-	h.Blocked = chainWait(t.blocked, next.Blocked)
+	h.Waiting = chainWait(t.onWaiting, next.Waiting)
+	h.Blocked = chainWait(t.onBlocked, next.Blocked)
 	h.Claimed = func(ctx context.Context, f fencedstore.Fence, store int, took time.Duration) {
 		t.startLockSpan(ctx, "fenced.claim", took, f, attribute.Int("fenced.store", store)).End()
 		if next.Claimed != nil {
@@ -31,29 +31,29 @@ func (t *Telemetry) Hooks(own *fencedlock.Hooks) *fencedlock.Hooks {
 		}
 	}
 	h.Working = func(ctx, parent context.Context) context.Context {
-		parent = t.working(ctx, parent)
+		parent = t.onWorking(ctx, parent)
 		if next.Working != nil {
 			return cmp.Or(next.Working(ctx, parent), parent)
 		}
 		return parent
 	}
 	h.Lost = func(ctx context.Context, err *fencedlock.LostError) {
-		t.lost(ctx, err)
+		t.onLost(ctx, err)
 		if next.Lost != nil {
 			next.Lost(ctx, err)
 		}
 	}
 	h.Answered = func(ctx context.Context, resource string) {
-		t.lastEvents.mark(eventKey{event: "answered", group: t.groupOf(resource)})
+		t.lastEvents.record(eventKey{event: "answered", group: t.groupOf(resource)})
 		if next.Answered != nil {
 			next.Answered(ctx, resource)
 		}
 	}
-	h.Interrupted = chain(t.interrupted, next.Interrupted)
-	h.Worked = chain(t.worked, next.Worked)
-	h.Acquired = chain(t.acquired, next.Acquired)
-	h.AcquireFailed = chain(t.acquireFailed, next.AcquireFailed)
-	h.Released = chain(func(ctx context.Context, f fencedstore.Fence, _ time.Duration) { t.ended(ctx, f, nil) }, next.Released)
+	h.Interrupted = chain(t.onInterrupted, next.Interrupted)
+	h.Worked = chain(t.onWorked, next.Worked)
+	h.Acquired = chain(t.onAcquired, next.Acquired)
+	h.AcquireFailed = chain(t.onAcquireFailed, next.AcquireFailed)
+	h.Released = chain(func(ctx context.Context, f fencedstore.Fence, _ time.Duration) { t.recordHoldEnd(ctx, f, nil) }, next.Released)
 	h.Healed = chain(func(ctx context.Context, f fencedstore.Fence, _ int64) { t.count(ctx, t.healed, 1, f.Resource) }, next.Healed)
 	h.RenewFailed = chain(func(ctx context.Context, f fencedstore.Fence, _ error) {
 		t.count(ctx, t.renewalFailures, 1, f.Resource)
@@ -90,7 +90,7 @@ func chainWait[A any](first, next func(context.Context, A) func()) func(context.
 	}
 }
 
-func (t *Telemetry) waiting(ctx context.Context, w fencedlock.Wait) (done func()) {
+func (t *Telemetry) onWaiting(ctx context.Context, w fencedlock.Wait) (done func()) {
 	if k := t.lockOf(ctx); k != nil {
 		k.wait = w
 	}
@@ -102,33 +102,33 @@ func (t *Telemetry) waiting(ctx context.Context, w fencedlock.Wait) (done func()
 	return func() { endWait(); endBlock() }
 }
 
-// blocked gives the age of a set's wait to the lock that is in the way.
-func (t *Telemetry) blocked(ctx context.Context, _ string) (done func()) {
+// onBlocked gives the age of a set's wait to the lock that is in the way.
+func (t *Telemetry) onBlocked(ctx context.Context, _ string) (done func()) {
 	if k := t.lockOf(ctx); k != nil && k.wait.Size > 1 {
 		return t.blockers.begin(t.phaseOf(k.wait), k.began)
 	}
 	return func() {}
 }
 
-func (t *Telemetry) interrupted(ctx context.Context, _ string, pending time.Duration) {
+func (t *Telemetry) onInterrupted(ctx context.Context, _ string, pending time.Duration) {
 	if k := t.lockOf(ctx); k != nil {
 		k.interrupted = true
 		k.pending = pending
 	}
 }
 
-func (t *Telemetry) acquired(ctx context.Context, f fencedstore.Fence, a fencedlock.Acquisition) {
+func (t *Telemetry) onAcquired(ctx context.Context, f fencedstore.Fence, a fencedlock.Acquisition) {
 	t.stalls.reset(t.groupOf(f.Resource))
 	t.held.Add(ctx, 1, t.labels(f.Resource))
-	t.waited(ctx, f, a.Waited, "acquired", nil)
+	t.recordWait(ctx, f, a.Waited, "acquired", nil)
 	if k := t.lockOf(ctx); k != nil {
 		t.beginHold(ctx, k, f)
 	}
 }
 
-// waited records a wait at its end, because no hook gives the result for the other locks of a set
+// recordWait records a wait at its end, because no hook gives the result for the other locks of a set
 // that failed.
-func (t *Telemetry) waited(ctx context.Context, f fencedstore.Fence, took time.Duration, outcome string, err error) {
+func (t *Telemetry) recordWait(ctx context.Context, f fencedstore.Fence, took time.Duration, outcome string, err error) {
 	attrs := append(errorType(err), outcomeKey.String(outcome))
 	if t.waitOf(ctx).Election {
 		attrs = append(attrs, electionKey.Bool(true))
@@ -141,16 +141,16 @@ func (t *Telemetry) waited(ctx context.Context, f fencedstore.Fence, took time.D
 	endSpan(start(ctx, "fenced.wait", took, f, outcomeKey.String(outcome)), err)
 }
 
-func (t *Telemetry) lost(ctx context.Context, err *fencedlock.LostError) {
+func (t *Telemetry) onLost(ctx context.Context, err *fencedlock.LostError) {
 	if err.Reason == fencedlock.HeldTooLong && t.lockOf(ctx).meantToExpire() {
-		t.ended(ctx, err.Fence, nil)
+		t.recordHoldEnd(ctx, err.Fence, nil)
 		return
 	}
 	t.count(ctx, t.losses, 1, err.Fence.Resource, cmp.Or(lossReasons[err.Reason], reasonKey.String("other")))
-	t.ended(ctx, err.Fence, err)
+	t.recordHoldEnd(ctx, err.Fence, err)
 }
 
-func (t *Telemetry) ended(ctx context.Context, f fencedstore.Fence, err error) {
+func (t *Telemetry) recordHoldEnd(ctx context.Context, f fencedstore.Fence, err error) {
 	span, held := t.lockOf(ctx).endHold()
 	if span == nil {
 		span = t.startLockSpan(ctx, holdSpan, 0, f)

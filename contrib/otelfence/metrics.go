@@ -101,9 +101,9 @@ func (t *Telemetry) count(ctx context.Context, c counter, n int, resource string
 		key.reason = reason[0].Value.AsString()
 	}
 	if slices.Contains(reason, lossReasons[fencedlock.Closed]) {
-		t.lastEvents.mark(key)
+		t.lastEvents.record(key)
 	} else {
-		t.lastEvents.markIncident(key)
+		t.lastEvents.recordIncident(key)
 	}
 	c.Add(ctx, int64(n), groupLabels(key.group, reason...))
 }

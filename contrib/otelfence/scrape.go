@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// responseTime is left to an exporter to send what it has collected.
-const responseTime = time.Second
+// exportGracePeriod is left to an exporter to send what it has collected.
+const exportGracePeriod = time.Second
 
 // WaitForScrape keeps a process that is about to exit from losing its last events, such as the
 // refused write that ends it. It returns one second after those events were collected. If that time
@@ -26,11 +26,11 @@ func (t *Telemetry) WaitForScrape(ctx context.Context) error {
 			return ctx.Err()
 		}
 	}
-	if time.Since(collected) >= responseTime {
+	if time.Since(collected) >= exportGracePeriod {
 		return nil
 	}
 	select {
-	case <-time.After(responseTime - time.Since(collected)):
+	case <-time.After(exportGracePeriod - time.Since(collected)):
 		return nil
 	case <-ctx.Done():
 		return ctx.Err()

@@ -91,9 +91,9 @@ func spanAttributes(f fencedstore.Fence, more ...attribute.KeyValue) trace.SpanS
 // outerKey has the context that a hold's span was put into.
 type outerKey struct{}
 
-// working makes the hold's span the current span of parent, unless the caller has started another
+// onWorking makes the hold's span the current span of parent, unless the caller has started another
 // span since the acquire. ctx is the context that the lock's hooks get.
-func (t *Telemetry) working(ctx, parent context.Context) context.Context {
+func (t *Telemetry) onWorking(ctx, parent context.Context) context.Context {
 	k := t.lockOf(ctx)
 	t.beginWork(k)
 	hold := k.holdSpan()
@@ -110,8 +110,8 @@ func (t *Telemetry) working(ctx, parent context.Context) context.Context {
 	return trace.ContextWithSpan(context.WithValue(parent, outerKey{}, parent), hold)
 }
 
-// worked marks the hold with the failure of its work. Cancellation is how work is shut down.
-func (t *Telemetry) worked(ctx context.Context, _ fencedstore.Fence, err error) {
+// onWorked marks the hold with the failure of its work. Cancellation is how work is shut down.
+func (t *Telemetry) onWorked(ctx context.Context, _ fencedstore.Fence, err error) {
 	if hold := t.lockOf(ctx).holdSpan(); hold != nil && !errors.Is(err, context.Canceled) {
 		markError(hold, err)
 	}

@@ -47,7 +47,7 @@ type Telemetry struct {
 	groups []string // longest first
 	instruments
 	gauges
-	stalls stalls
+	stalls stallDetector
 	stop   func()
 }
 
@@ -65,7 +65,7 @@ func New(opts *Options) (*Telemetry, error) {
 	t := &Telemetry{
 		tracer: cmp.Or(opts.TracerProvider, otel.GetTracerProvider()).Tracer(scope),
 		groups: slices.SortedFunc(slices.Values(opts.Groups), func(a, b string) int { return len(prefixOf(b)) - len(prefixOf(a)) }),
-		stalls: stalls{remaining: map[string]time.Duration{}},
+		stalls: stallDetector{remaining: map[string]time.Duration{}},
 	}
 	meter := cmp.Or(opts.MeterProvider, otel.GetMeterProvider()).Meter(scope)
 	if err := t.createInstruments(meter); err != nil {
@@ -74,14 +74,14 @@ func New(opts *Options) (*Telemetry, error) {
 	if err := t.createGauges(meter, cmp.Or(opts.LongHold, DefaultLongHold)); err != nil {
 		return nil, err
 	}
-	t.stop = fencedstore.Observe(fencedstore.Observer{WriteRefused: t.writeRefused, OutcomeUnknown: t.outcomeUnknown, Evicted: t.evicted})
+	t.stop = fencedstore.Observe(fencedstore.Observer{WriteRefused: t.onWriteRefused, OutcomeUnknown: t.onOutcomeUnknown, Evicted: t.onEvicted})
 	return t, nil
 }
 
 // Close stops recording the events of stores. The providers stay open.
 func (t *Telemetry) Close() { t.stop() }
 
-func (t *Telemetry) writeRefused(ctx context.Context, f fencedstore.Fence, err error) {
+func (t *Telemetry) onWriteRefused(ctx context.Context, f fencedstore.Fence, err error) {
 	for class, reason := range refusalReasons {
 		if errors.Is(err, class) {
 			t.count(ctx, t.refusals, 1, f.Resource, reason)
@@ -90,12 +90,12 @@ func (t *Telemetry) writeRefused(ctx context.Context, f fencedstore.Fence, err e
 	}
 }
 
-func (t *Telemetry) outcomeUnknown(ctx context.Context, err *fencedstore.UnknownOutcomeError) {
+func (t *Telemetry) onOutcomeUnknown(ctx context.Context, err *fencedstore.UnknownOutcomeError) {
 	t.count(ctx, t.unknown, 1, err.Fence.Resource)
 	addEvent(ctx, "fenced.outcome_unknown", spanAttributes(err.Fence))
 }
 
-func (t *Telemetry) evicted(ctx context.Context, f fencedstore.Fence, sessions int) {
+func (t *Telemetry) onEvicted(ctx context.Context, f fencedstore.Fence, sessions int) {
 	t.count(ctx, t.evictions, sessions, f.Resource)
 	addEvent(ctx, "fenced.evicted", spanAttributes(f, attribute.Int("fenced.sessions", sessions)))
 }
