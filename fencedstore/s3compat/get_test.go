@@ -487,7 +487,7 @@ func TestRegisterThatIsGoneIsNotedAfterWorkOnManyOthers(t *testing.T) {
 	srv := s3test.NewFake(t)
 	s := s3test.Open(t, srv, &s3compat.Options{Prefix: "p"})
 	s3test.Claim(t, s, s3test.By(s3test.Bob, 6))
-	for n := range commit.MaxSessions + 10 {
+	for n := range commit.MaxCached + 10 {
 		s3test.Claim(t, s, fencedstore.Fence{Resource: fmt.Sprint(n), ID: 1, Holder: s3test.Bob})
 	}
 	s3test.Remove(t, srv, "p/invoices/register")

@@ -44,11 +44,11 @@ func TestSessionInUseIsNotForgotten(t *testing.T) {
 	t.Parallel()
 	s := newTable()
 	end := lockResource(t, s, "used")
-	for n := range 2 * MaxSessions {
+	for n := range 2 * MaxCached {
 		lockResource(t, s, fmt.Sprint(n))()
 	}
-	if got := len(s.byResource); got > MaxSessions {
-		t.Errorf("%d sessions, want at most %d", got, MaxSessions)
+	if got := len(s.byResource); got > MaxCached {
+		t.Errorf("%d sessions, want at most %d", got, MaxCached)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
@@ -63,18 +63,18 @@ func TestSessionsThatAllAreInUseAreAllKept(t *testing.T) {
 	t.Parallel()
 	s := newTable()
 	var ends []func()
-	for n := range MaxSessions + 10 {
+	for n := range MaxCached + 10 {
 		ends = append(ends, lockResource(t, s, fmt.Sprint(n)))
 	}
-	if got := len(s.byResource); got != MaxSessions+10 {
-		t.Errorf("%d sessions, want %d", got, MaxSessions+10)
+	if got := len(s.byResource); got != MaxCached+10 {
+		t.Errorf("%d sessions, want %d", got, MaxCached+10)
 	}
 	for _, end := range ends {
 		end()
 	}
 	lockResource(t, s, "one more")()
-	if got := len(s.byResource); got > MaxSessions {
-		t.Errorf("%d sessions afterwards, want at most %d", got, MaxSessions)
+	if got := len(s.byResource); got > MaxCached {
+		t.Errorf("%d sessions afterwards, want at most %d", got, MaxCached)
 	}
 }
 
