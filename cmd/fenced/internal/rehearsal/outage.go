@@ -128,7 +128,7 @@ func enoughTTL(outage time.Duration) time.Duration {
 // enoughTTLForRun is a TTL with which a job of fenced run outlasts an outage.
 func enoughTTLForRun(outage time.Duration) time.Duration {
 	ttl := enoughTTL(outage)
-	for enoughTTL(outage+runner.Reserve(ttl)) > ttl {
+	for enoughTTL(outage+runner.StopMargin(ttl)) > ttl {
 		ttl += time.Second
 	}
 	return ttl

@@ -28,8 +28,8 @@ const StopInterval = time.Second
 // DefaultKillAfter is the default of --kill-after.
 const DefaultKillAfter = 5 * time.Second
 
-// Reserve is how long before expiry the job is stopped, with [DefaultKillAfter].
-func Reserve(ttl time.Duration) time.Duration { return grace(DefaultKillAfter, ttl) + killTime(ttl) }
+// StopMargin is how long before expiry the job is stopped, with [DefaultKillAfter].
+func StopMargin(ttl time.Duration) time.Duration { return grace(DefaultKillAfter, ttl) + killTime(ttl) }
 
 // grace returns the time between SIGTERM and SIGKILL when the lease is about to end. It is at most
 // a quarter of the TTL, so that a failed renewal can be retried before SIGTERM.
