@@ -152,9 +152,9 @@ func isStatementPooling(err error) bool {
 	return ok && strings.Contains(pgErr.Message, "statement pooling mode")
 }
 
-// Sentinels returns [ErrUnknownMaster] if err shows that the sentinels do not know the primary's
+// AsUnknownMaster returns [ErrUnknownMaster] if err shows that the sentinels do not know the primary's
 // name, which go-redis misreports as "unreachable". Otherwise it returns err.
-func Sentinels(err error) error {
+func AsUnknownMaster(err error) error {
 	if strings.Contains(err.Error(), noSentinel) && RedisSaid(err, redis.Nil.Error()) {
 		return ErrUnknownMaster
 	}

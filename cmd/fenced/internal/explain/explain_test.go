@@ -54,7 +54,7 @@ func TestRemedyFollowsTheCause(t *testing.T) {
 		"unknown primary":   {errors.New(unreachable + "redis: nil"), "correct master_name"},
 		"only the words":    {errors.New("OOM READONLY and votes in " + lockerr.ErrLateClaim.Error()), "fallback"},
 	} {
-		err := Sentinels(fmt.Errorf("step: %w", c.err))
+		err := AsUnknownMaster(fmt.Errorf("step: %w", c.err))
 		if got := Remedy(err, "fallback"); !strings.Contains(got, c.want) {
 			t.Errorf("%s: got %q, want %q", name, got, c.want)
 		}

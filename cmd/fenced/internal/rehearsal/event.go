@@ -50,7 +50,7 @@ func eventOf(name string, err error) Event {
 
 // Unreachable is the verdict of a rehearsal for which Config.OpenRedis could not reach Redis.
 func Unreachable(err error) Event {
-	err = explain.Sentinels(err)
+	err = explain.AsUnknownMaster(err)
 	return Event{
 		Time: time.Now(), Name: "setup", Outcome: Unknown, Text: err.Error(),
 		Remedy: explain.Remedy(err, "check the address, and that the server runs"),

@@ -145,7 +145,7 @@ func (r *rehearsal) explainAddress(ctx context.Context, err error) error {
 	if explain.RedisSaid(err, "unknown command") && r.director.clients[0].Do(ctx, "sentinel", "masters").Err() == nil {
 		return explain.ErrSentinel
 	}
-	return explain.Sentinels(err)
+	return explain.AsUnknownMaster(err)
 }
 
 // isLockedOut reports whether Redis has refused an acquire for good.
