@@ -264,7 +264,7 @@ func TestPutWhoseContextHasEndedDoesNotWaitForItsCleanUp(t *testing.T) {
 			err := s.Put(ctx, s3test.By(s3test.Alice, 5), "k", bytes.NewReader(s3test.Pattern(size)), nil)
 			late := time.Since(ended)
 			s3test.WantErr(t, "put", err, context.Canceled)
-			if late > bucket.CleanUpWithin/2 {
+			if late > bucket.CleanUpTimeout/2 {
 				t.Errorf("put went on for %v", late)
 			}
 		})

@@ -78,7 +78,7 @@ func (b *Bucket) CompleteUpload(ctx context.Context, u Upload, partETags []strin
 	}
 	replyETag := ""
 	err := b.Retry(ctx, func() error {
-		ctx, cancel := context.WithTimeout(ctx, b.JoinTime(size))
+		ctx, cancel := context.WithTimeout(ctx, b.CompletionTimeout(size))
 		defer cancel()
 		out, err := send(ctx, b, b.api.CompleteMultipartUpload, in)
 		if err == nil {

@@ -52,7 +52,7 @@ func (b *Bucket) Complete(ctx context.Context, key string, r *register.Record) e
 	default:
 		in.IfMatch = aws.String(b.quote(r.Over))
 	}
-	ctx, cancel := context.WithTimeout(ctx, b.JoinTime(r.Size))
+	ctx, cancel := context.WithTimeout(ctx, b.CompletionTimeout(r.Size))
 	defer cancel()
 	_, err := send(ctx, b, b.api.CompleteMultipartUpload, in)
 	if isRefusalIn5xx(err) {
@@ -79,8 +79,10 @@ func isRefusalIn5xx(err error) bool {
 	return hasStoreError(err) && (status == http.StatusInsufficientStorage || refusalCodes[code])
 }
 
-// JoinTime returns the timeout for completing an upload whose parts total size bytes.
-func (b *Bucket) JoinTime(size int64) time.Duration { return b.timeoutFor(min(size, maxJoinSize)) }
+// CompletionTimeout returns the timeout for completing an upload whose parts total size bytes.
+func (b *Bucket) CompletionTimeout(size int64) time.Duration {
+	return b.timeoutFor(min(size, maxJoinSize))
+}
 
 // RefusesUpload reports whether answer is a permanent refusal to complete an upload. NoSuchUpload
 // does not count, because that upload has already ended.
@@ -121,9 +123,9 @@ func (b *Bucket) isUnlisted(ctx context.Context, u Upload) bool {
 	return err == nil && slices.Equal(ids, again)
 }
 
-// ReadAnswer classifies the answer to a completion of u, and may list the key's uploads to do so.
+// ResolveAnswer classifies the answer to a completion of u, and may list the key's uploads to do so.
 // replaced says that another program has changed the key's object.
-func (b *Bucket) ReadAnswer(ctx context.Context, u Upload, answer error, replaced bool) completion.Answer {
+func (b *Bucket) ResolveAnswer(ctx context.Context, u Upload, answer error, replaced bool) completion.Answer {
 	_, code := Status(answer)
 	switch {
 	case answer == nil, code == "NoSuchUpload":

@@ -22,7 +22,7 @@ const (
 	// maxSlowdown caps the factor by which a transfer's timeout grows when other slow transfers
 	// share the link.
 	maxSlowdown = 64
-	// maxJoinSize caps the size from which JoinTime computes the timeout for completing an upload.
+	// maxJoinSize caps the size from which CompletionTimeout computes the timeout for completing an upload.
 	// It amounts to ten minutes; AWS says that completing can take minutes.
 	maxJoinSize = 600 * minRate
 )
@@ -178,17 +178,17 @@ func Ended(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// A cleanup after a failure may take CleanUpWithin in total, and may outlast the caller's context
-// by at most CleanUpAfter.
+// A cleanup after a failure may take CleanUpTimeout in total, and may outlast the caller's context
+// by at most CleanUpGrace.
 const (
-	CleanUpWithin = 10 * time.Second
-	CleanUpAfter  = time.Second
+	CleanUpTimeout = 10 * time.Second
+	CleanUpGrace   = time.Second
 )
 
 // CleanUpContext returns a context for cleaning up after a failure. It outlives ctx by
-// [CleanUpAfter], but lasts at most [CleanUpWithin].
+// [CleanUpGrace], but lasts at most [CleanUpTimeout].
 func CleanUpContext(ctx context.Context) (context.Context, context.CancelFunc) {
-	longer, cancel := context.WithTimeout(context.WithoutCancel(ctx), CleanUpWithin)
-	stop := context.AfterFunc(ctx, func() { time.AfterFunc(CleanUpAfter, cancel) })
+	longer, cancel := context.WithTimeout(context.WithoutCancel(ctx), CleanUpTimeout)
+	stop := context.AfterFunc(ctx, func() { time.AfterFunc(CleanUpGrace, cancel) })
 	return longer, func() { stop(); cancel() }
 }

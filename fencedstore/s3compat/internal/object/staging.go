@@ -112,7 +112,7 @@ func (u *Staging) Close(unused bool) {
 	}
 	// A canceled upload could still reach the store after we delete its object, so give uploads a
 	// moment to finish.
-	defer time.AfterFunc(bucket.CleanUpAfter, u.cancel).Stop()
+	defer time.AfterFunc(bucket.CleanUpGrace, u.cancel).Stop()
 	_ = u.Wait()
 	u.store.Discard(u.ctx, u.f.Resource, u.names, u.failedUploads...)
 }

@@ -14,7 +14,7 @@ import (
 	"github.com/fenced-go/fenced/internal/completion"
 )
 
-// visibilityMargin is added to JoinTime when waiting for an ended upload's object to become
+// visibilityMargin is added to CompletionTimeout when waiting for an ended upload's object to become
 // visible. It allows for clocks that are each off by a minute.
 const visibilityMargin = 3 * time.Minute
 
@@ -145,7 +145,7 @@ func (c *completer) try(ctx context.Context) error {
 	replaced := c.isReplaced(ctx, shown)
 	c.record = current
 	c.facts = completion.Facts{
-		Answer:       c.Bucket.ReadAnswer(ctx, c.upload(), answer, replaced),
+		Answer:       c.Bucket.ResolveAnswer(ctx, c.upload(), answer, replaced),
 		Replaced:     replaced,
 		DeleteMarker: current.Over == "" && !replaced && !c.unconditional && bucket.Classify(answer) == bucket.Lost,
 		Alone:        c.facts.Alone && !current.Withdrawn,
@@ -236,7 +236,7 @@ func (c *completer) startWaiting(ctx context.Context) error {
 		return nil
 	}
 	timed := *c.record
-	timed.Until = c.Now().Add(visibilityMargin + c.Bucket.JoinTime(timed.Size)).UTC()
+	timed.Until = c.Now().Add(visibilityMargin + c.Bucket.CompletionTimeout(timed.Size)).UTC()
 	return c.updateRecord(ctx, &timed)
 }
 
