@@ -130,8 +130,8 @@ func (g *collector) checkLineage(ctx context.Context, listed []bucket.Listed) er
 	newest := forgotten[len(forgotten)-1]
 	err := fmt.Errorf("%w: %d objects, such as %q, were written under versions that it does not know; nothing was removed; "+
 		"put the newest register back, or call Store.Repair", ErrRegisterGone, len(forgotten), newest)
-	if fenceID := register.DataFence(newest); !g.view.Suspects(fenceID) {
-		err = errors.Join(err, g.commit(ctx, func(d *register.Draft) { d.Suspect(fenceID) }))
+	if fenceID := register.DataFence(newest); !g.view.PredatesOrigin(fenceID) {
+		err = errors.Join(err, g.commit(ctx, func(d *register.Draft) { d.RaiseOriginAbove(fenceID) }))
 	}
 	return err
 }

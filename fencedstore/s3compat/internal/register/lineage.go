@@ -79,17 +79,17 @@ func (s *Sweep) Forgotten(names []string) (forgotten []string) {
 	return forgotten
 }
 
-// Suspects reports whether fenceID is older than the register's Origin. An orphaned object of such
+// PredatesOrigin reports whether fenceID is older than the register's Origin. An orphaned object of such
 // a fence makes every GC fail until a repair.
-func (v View) Suspects(fenceID int64) bool { return fenceID < v.reg.Origin }
+func (v View) PredatesOrigin(fenceID int64) bool { return fenceID < v.reg.Origin }
 
-// Suspect raises Origin above fenceID, so that orphaned objects of fences up to fenceID make every
+// RaiseOriginAbove raises Origin above fenceID, so that orphaned objects of fences up to fenceID make every
 // GC fail until a repair. Unlike the evidence in Takeovers, Origin survives any number of later
 // claims.
-func (d *Draft) Suspect(fenceID int64) {
+func (d *Draft) RaiseOriginAbove(fenceID int64) {
 	d.reg.Origin = max(d.reg.Origin, min(fenceID, math.MaxInt64-1)+1)
 }
 
-// Doubt records that orphaned objects of fences up to fenceID may be values that have lost their
+// RaiseDoubt records that orphaned objects of fences up to fenceID may be values that have lost their
 // keys. GC keeps those objects, and still collects other garbage.
-func (d *Draft) Doubt(fenceID int64) { d.reg.Doubt = max(d.reg.Doubt, fenceID) }
+func (d *Draft) RaiseDoubt(fenceID int64) { d.reg.Doubt = max(d.reg.Doubt, fenceID) }

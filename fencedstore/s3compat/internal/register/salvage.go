@@ -70,7 +70,7 @@ func (d *Draft) Salvage(ctx context.Context) (lost []KeyRange, err error) {
 	d.changed = true
 	// Orphaned objects older than Origin make GC fail. Convert Origin to Doubt, so that GC only
 	// keeps them.
-	d.Doubt(d.reg.Origin - 1)
+	d.RaiseDoubt(d.reg.Origin - 1)
 	// If Doubt covers the current fence, the register was either restored or repaired under this
 	// fence. A repair clears Origin and Takeovers, so if either is set, it was a restore.
 	restored := d.reg.Doubt >= d.reg.Fence && (d.reg.Origin != 0 || len(d.reg.Takeovers) > 0)
@@ -109,7 +109,7 @@ func (d *Draft) Keyless(ctx context.Context, names []string, damaged bool) ([]st
 	d.reg.Dropped = nil
 	d.reg.Log = nil
 	d.reg.Takeovers = nil
-	d.Doubt(d.reg.Fence) // make GC keep objects that an operator restores after this repair
+	d.RaiseDoubt(d.reg.Fence) // make GC keep objects that an operator restores after this repair
 	return slices.DeleteFunc(slices.Sorted(slices.Values(names)), func(name string) bool {
 		fence := DataFence(name)
 		return used[name] || fence == 0 || fence > d.reg.Fence
