@@ -118,8 +118,8 @@ func MaybeApplied(err error) bool {
 	return err != nil
 }
 
-// MarkApplied returns a copy of err for which MaybeApplied is true.
-func MarkApplied(err error) error {
+// MarkMaybeApplied returns a copy of err for which MaybeApplied is true.
+func MarkMaybeApplied(err error) error {
 	if e, ok := errors.AsType[*TransientError](err); ok {
 		marked := *e
 		marked.MaybeApplied = true

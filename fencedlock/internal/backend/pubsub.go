@@ -6,9 +6,9 @@ import (
 )
 
 const (
-	// Probe is the presence check: grant.lua publishes it before a grant, to see whether the waiter
+	// PresenceCheck is the presence check: grant.lua publishes it before a grant, to see whether the waiter
 	// is still subscribed.
-	Probe = "?"
+	PresenceCheck = "?"
 	// HintNow, followed by a waiter's holder ID, tells that waiter that the lock is free and
 	// reserved for it.
 	HintNow = ":now "

@@ -114,10 +114,10 @@ type ProposeRequest struct {
 	Owner
 	TTL             time.Duration
 	FenceID, LastID int64
-	// Ticket is the owner's rank among the waiters, lowest first, or 0 if it does not wait.
-	Ticket int64
-	Waker  string // as in QueueEntry
-	From   *Owner // as in AcquireRequest
+	// Rank is the owner's rank among the waiters, lowest first, or 0 if it does not wait.
+	Rank  int64
+	Waker string // as in QueueEntry
+	From  *Owner // as in AcquireRequest
 }
 
 // AllFences, as WithdrawRequest.UpTo, removes the owner's lock whatever its fence. It also removes

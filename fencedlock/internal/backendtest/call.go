@@ -71,7 +71,7 @@ func (c *Call) Send(ctx context.Context, s Server) {
 	case Force:
 		c.Reply, c.Err = s.Force(ctx, backend.ForceRequest{Owner: ref.Owner, TTL: c.TTL, FenceID: c.FenceID})
 	case Propose:
-		grant(s.Propose(ctx, []backend.ProposeRequest{{Owner: ref.Owner, TTL: c.TTL, FenceID: c.Proposal, LastID: c.LastID, Ticket: c.Ticket, Waker: c.Waker}}))
+		grant(s.Propose(ctx, []backend.ProposeRequest{{Owner: ref.Owner, TTL: c.TTL, FenceID: c.Proposal, LastID: c.LastID, Rank: c.Ticket, Waker: c.Waker}}))
 	case Pass:
 		if c.Vote {
 			grant(s.Propose(ctx, []backend.ProposeRequest{{Owner: ref.Owner, TTL: c.TTL, FenceID: c.Proposal, From: &backend.Owner{Holder: c.From}}}))

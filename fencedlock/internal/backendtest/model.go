@@ -205,7 +205,7 @@ func (m *Model) grantToNext(now time.Duration, c *Call, grant backend.Grant) boo
 			if listener == nil {
 				continue
 			}
-			listener <- backend.Probe
+			listener <- backend.PresenceCheck
 		}
 		if listener != nil {
 			listener <- strings.TrimSuffix(fmt.Sprintf("%s %d %d", w.Holder, grant.FenceID, grant.Reserved), " 0")

@@ -91,7 +91,7 @@ func (b *Backend) Renew(ctx context.Context, reqs []backend.RenewRequest) []back
 		case key.Err == nil:
 			*r = key
 		default:
-			*r = backend.Result[backend.Status]{Err: cmp.Or(r.Err, backend.MarkApplied(key.Err))}
+			*r = backend.Result[backend.Status]{Err: cmp.Or(r.Err, backend.MarkMaybeApplied(key.Err))}
 		}
 	}
 	return results
@@ -119,7 +119,7 @@ func (b *Backend) Release(ctx context.Context, reqs []backend.ReleaseRequest) []
 		switch r := &results[indexes[i]]; {
 		case r.Err != nil || key.Err != nil:
 			// Despite the error, the lock or its legacy key may have been released.
-			*r = backend.Result[backend.Status]{Err: backend.MarkApplied(cmp.Or(r.Err, key.Err))}
+			*r = backend.Result[backend.Status]{Err: backend.MarkMaybeApplied(cmp.Or(r.Err, key.Err))}
 		case r.Reply == backend.Released && keys[i].FenceID != 0:
 			*r = key
 		}

@@ -36,7 +36,7 @@ var proposeOp = operation[backend.ProposeRequest, backend.AcquireReply]{
 	},
 	begin: func(n *node, req backend.ProposeRequest) {
 		ballotOf(req.Owner).beginWrite(n.index)
-		if req.Ticket != 0 {
+		if req.Rank != 0 {
 			ballotOf(req.Owner).setQueued(n.index, true)
 		}
 	},
@@ -113,7 +113,7 @@ func (q *Quorum) newRound(req backend.AcquireRequest, number int, result *backen
 	id := r.ballot.nextProposal(max(r.sentAt.Proposal(), req.Proposal, req.MinFence, q.counters.get(req.Keys.Counter)+1), reserve)
 	r.proposal = backend.ProposeRequest{Owner: req.Owner, TTL: req.TTL, FenceID: id, LastID: id + reserve, From: req.From}
 	if req.Entry != nil {
-		r.proposal.Ticket = r.ballot.assignRank(r.sentAt.Proposal())
+		r.proposal.Rank = r.ballot.assignRank(r.sentAt.Proposal())
 		r.proposal.Waker = req.Entry.Waker
 	}
 	return r
@@ -192,7 +192,7 @@ func (r *round) conclude(ctx context.Context) (pause time.Duration, again bool) 
 		q.withdraw(req.Owner, req.TTL, r.proposal.LastID)
 	}
 	if r.number > 1 { // an earlier round may have left votes
-		r.result.Err = backend.MarkApplied(r.result.Err)
+		r.result.Err = backend.MarkMaybeApplied(r.result.Err)
 	}
 	return 0, false
 }

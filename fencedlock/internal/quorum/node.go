@@ -70,7 +70,7 @@ func (n *node) propose(ctx context.Context, reqs []backend.ProposeRequest) []bac
 		switch {
 		case r.Err != nil || ineligible == nil:
 		case r.Reply.Status == backend.Granted:
-			results[i] = backend.Result[backend.AcquireReply]{Err: backend.MarkApplied(ineligible)}
+			results[i] = backend.Result[backend.AcquireReply]{Err: backend.MarkMaybeApplied(ineligible)}
 		default:
 			results[i] = backend.Result[backend.AcquireReply]{Err: ineligible}
 		}

@@ -77,7 +77,7 @@ func (t *tally) failure() error {
 		err = permanent[0].Err
 	}
 	if t.maybeApplied {
-		return backend.MarkApplied(err)
+		return backend.MarkMaybeApplied(err)
 	}
 	return err
 }

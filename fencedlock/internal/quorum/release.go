@@ -85,7 +85,7 @@ func (p *releasePoll) decide(pending int) (result backend.Result[backend.Status]
 	case pending > 0:
 		return result, false
 	case len(p.errs) > q.Tolerance():
-		result.Err = backend.MarkApplied(p.failure()) // the release is retried in the background
+		result.Err = backend.MarkMaybeApplied(p.failure()) // the release is retried in the background
 	case p.yes+len(p.errs) >= q.toKeep:
 		result.Reply = backend.Released
 	default:

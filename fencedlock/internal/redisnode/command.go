@@ -90,8 +90,8 @@ func proposeCommand(req backend.ProposeRequest) command {
 	r := &b.req
 	args := append(b.args[:0], "evalsha", proposeScript.sha, 3, &r.Keys.Lock, &r.Keys.Counter, r.Keys.Waiters(),
 		&r.Holder, &r.Label, &b.ttl, &r.FenceID, &r.LastID, &b.counterTTL)
-	if r.Ticket != 0 {
-		args = append(args, &r.Ticket, &r.Waker)
+	if r.Rank != 0 {
+		args = append(args, &r.Rank, &r.Waker)
 	}
 	return command{proposeScript, r.Keys.Lock, args}
 }

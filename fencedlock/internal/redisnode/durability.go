@@ -100,7 +100,7 @@ func (n *Node) acquireAndWait(ctx context.Context, primary redis.UniversalClient
 		}
 		if r.Reply.Status == backend.Granted && shortfall != nil {
 			r.Reply = backend.AcquireReply{}
-			r.Err = backend.MarkApplied(shortfall)
+			r.Err = backend.MarkMaybeApplied(shortfall)
 		}
 	}
 	return results

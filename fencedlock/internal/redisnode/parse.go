@@ -57,7 +57,7 @@ func parsePropose(req backend.ProposeRequest, text string) (backend.AcquireReply
 	}
 	reply, err := parseReply(req.Keys, text, backend.Granted, backend.Held, backend.Queued, backend.Behind)
 	wrongGrant := reply.Status == backend.Granted && reply.Grant.FenceID != req.FenceID
-	queuedUnasked := reply.Status == backend.Queued && req.Ticket == 0
+	queuedUnasked := reply.Status == backend.Queued && req.Rank == 0
 	if wrongGrant || queuedUnasked {
 		return backend.AcquireReply{}, unexpectedReply(text)
 	}

@@ -39,13 +39,13 @@ func TestTopicBelievesAGrantAfterAQuestion(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		_, s, _, say := listening(t)
-		if g := say(backend.Probe, "h 5 7"); g == nil || g.FenceID != 5 || g.Reserved != 7 {
+		if g := say(backend.PresenceCheck, "h 5 7"); g == nil || g.FenceID != 5 || g.Reserved != 7 {
 			t.Errorf("woken by %+v", g)
 		}
 		if g := say("h 6"); g == nil || g.FenceID != 0 {
 			t.Errorf("woken by %+v without a question, want a reason to ask", g)
 		}
-		if g := say(backend.Probe, "another 7", backend.Probe, "h 8"); g == nil || g.FenceID != 8 {
+		if g := say(backend.PresenceCheck, "another 7", backend.PresenceCheck, "h 8"); g == nil || g.FenceID != 8 {
 			t.Errorf("woken by %+v", g)
 		}
 		s.close()
@@ -59,10 +59,10 @@ func TestTopicThatIsPassedOverTwiceIsOpenedElsewhere(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b, s, w, say := listening(t)
 		name := w.topic.channel
-		if g := say(backend.Probe); g != nil || b.Reloads > 0 {
+		if g := say(backend.PresenceCheck); g != nil || b.Reloads > 0 {
 			t.Errorf("one question: woken by %+v", g)
 		}
-		if g := say(backend.Probe); g == nil || g.FenceID != 0 {
+		if g := say(backend.PresenceCheck); g == nil || g.FenceID != 0 {
 			t.Errorf("two questions: woken by %+v, want a reason to ask", g)
 		}
 		old := b.Conns[0]
@@ -98,7 +98,7 @@ func TestCallerWithoutTimeLeavesTheOthersTheirConnection(t *testing.T) {
 		if !s.subscribed(w.topic.key) || len(b.Conns) != 1 {
 			t.Fatal("the connection was broken")
 		}
-		if g := say(backend.Probe, "h 5"); g == nil || g.FenceID != 5 {
+		if g := say(backend.PresenceCheck, "h 5"); g == nil || g.FenceID != 5 {
 			t.Errorf("woken by %+v", g)
 		}
 		s.close()
@@ -110,14 +110,14 @@ func TestTopicIsOpenedAgainWhereItWasIfThatIsAllThatIsKnown(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		b, s, w, say := listening(t)
-		say(backend.Probe, backend.Probe)
+		say(backend.PresenceCheck, backend.PresenceCheck)
 		<-time.After(resubscribeDelay)
 		s.resubscribe(t.Context(), w)
 		synctest.Wait()
 		if old := b.Conns[0]; len(b.Conns) > 1 && len(b.Conns[1].Joined) != 1 || len(b.Conns) == 1 && len(old.Joined) != 2 {
 			t.Errorf("it does not listen again: %q", old.Joined)
 		}
-		if g := say(backend.Probe, "h 9"); g == nil {
+		if g := say(backend.PresenceCheck, "h 9"); g == nil {
 			t.Error("it hears nothing")
 		}
 		s.close()
