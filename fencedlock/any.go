@@ -147,7 +147,7 @@ func (a *acquisition) takeAny(ctx context.Context) error {
 	seeker{a}.MoveTo(a.slots[0])
 	if a.mode == noWait {
 		a.allHeld = true
-		a.members[0].reportHeld(states.Soonest())
+		a.members[0].reportHeld(states.FirstToExpire())
 		return a.members[0].lastHeld
 	}
 	serve := func(ctx context.Context, slot slots.Slot[*member]) { l.serveSlot(ctx, slot, r) }
@@ -229,7 +229,7 @@ func (a *acquisition) awaitSlot(ctx context.Context, w *slots.Waiter[*member]) (
 		}
 	}()
 	a.blocked = true
-	if held := w.Soonest(); held != nil {
+	if held := w.FirstToExpire(); held != nil {
 		m.reportHeld(held)
 	}
 	if done := m.events().blocked(); done != nil {
@@ -252,7 +252,7 @@ func (a *acquisition) awaitSlot(ctx context.Context, w *slots.Waiter[*member]) (
 		m.lastHeld = nil
 		return m.joinErrors(interruptionError(ctx), publicError("acquire", a.slots[i], outage))
 	}
-	if held := states.Soonest(); held != nil {
+	if held := states.FirstToExpire(); held != nil {
 		m.lastHeld = (*HeldError)(held)
 		a.allHeld = true
 	}

@@ -266,11 +266,11 @@ type reply struct {
 	outage error
 }
 
-// Soonest returns the holder with the least TTL among those that the queue has recorded, or nil.
-func (w *Waiter[L]) Soonest() *Held {
+// FirstToExpire returns the holder with the least TTL among those that the queue has recorded, or nil.
+func (w *Waiter[L]) FirstToExpire() *Held {
 	w.queue.mu.Lock()
 	defer w.queue.mu.Unlock()
-	return w.queue.states.Soonest()
+	return w.queue.states.FirstToExpire()
 }
 
 // States returns the latest known holder or outage of each slot.
@@ -306,7 +306,7 @@ func (w *Waiter[L]) Await(ctx context.Context, report func(slot string, outage e
 				continue
 			}
 			reachable := slices.DeleteFunc(w.States(), func(s state) bool { return s.outage != nil })
-			if held := reachable.Soonest(); held != nil {
+			if held := reachable.FirstToExpire(); held != nil {
 				return false, held
 			}
 			alarm = time.After(waitqueue.OverduePoll)

@@ -116,7 +116,7 @@ func (f *search[L]) switchAfterFailure(ctx context.Context) bool {
 		f.next()
 		return true
 	}
-	return !f.waits || f.isResponsive(f.current) || f.states.Soonest() == nil
+	return !f.waits || f.isResponsive(f.current) || f.states.FirstToExpire() == nil
 }
 
 // confirmAllHeld scans again until it gets a slot, or two scans in a row find the same fence in

@@ -64,8 +64,8 @@ type state struct {
 // States holds one state for each slot, in the order of the sorted names.
 type States []state
 
-// Soonest returns a copy of the holder with the least TTL, or nil.
-func (states States) Soonest() (first *Held) {
+// FirstToExpire returns a copy of the holder with the least TTL, or nil.
+func (states States) FirstToExpire() (first *Held) {
 	for _, s := range states {
 		if s.held == nil {
 			continue
