@@ -219,10 +219,10 @@ func wrapError(ctx context.Context, fs txguard.Fences, err error) error {
 	return pgerr.Wrap(ctx, "guard", fs.First(), AsGuardError(fs, err))
 }
 
-// BehindGuard reports whether err says that pgx failed to prepare or encode a statement of a batch,
+// IsCallerPrepareError reports whether err says that pgx failed to prepare or encode a statement of a batch,
 // other than the guard. pgx does that before anything runs, so the error arrives in place of the
 // guard's result.
-func BehindGuard(err error) bool {
+func IsCallerPrepareError(err error) bool {
 	early, ok := errors.AsType[pgx.ErrPreprocessingBatch](err)
 	return ok && !pgsql.CallsGuard(early.SQL())
 }

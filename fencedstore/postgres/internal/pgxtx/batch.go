@@ -95,7 +95,7 @@ func (r *Runner) execBatched(ctx context.Context, fs txguard.Fences, sql string,
 // errNotPrepared if the server refused to prepare the statement.
 func unwrapBatchError(err error) error {
 	early, ok := err.(pgx.ErrPreprocessingBatch) //nolint:errorlint // an outer error has more to say
-	if !ok || !pgguard.BehindGuard(err) {
+	if !ok || !pgguard.IsCallerPrepareError(err) {
 		return err
 	}
 	if code, _ := pgerr.SQLState(err); code != "" {
@@ -150,7 +150,7 @@ func (r *Runner) send(ctx context.Context, op string, fs txguard.Fences, queries
 		return nil
 	})
 	if err != nil {
-		if !pgguard.BehindGuard(err) {
+		if !pgguard.IsCallerPrepareError(err) {
 			err = pgguard.AsGuardError(fs, err)
 		}
 		res.end(res.wrapError(err, conn.Sent()))

@@ -145,7 +145,7 @@ func (r *Runner) begin(ctx context.Context, fs txguard.Fences, opts pgx.TxOption
 		tx, err = pgxconn.Begin(ctx, conn, b)
 		return err
 	})
-	if early, ok := errors.AsType[pgx.ErrPreprocessingBatch](err); ok && pgguard.BehindGuard(err) {
+	if early, ok := errors.AsType[pgx.ErrPreprocessingBatch](err); ok && pgguard.IsCallerPrepareError(err) {
 		return nil, early.Unwrap() // preparing BEGIN failed, not the guard: return the plain error
 	}
 	if err != nil {

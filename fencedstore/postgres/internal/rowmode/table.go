@@ -137,7 +137,7 @@ func (t *Table) run(ctx context.Context, op string, f fencedstore.Fence, st pgsq
 		return br.Close()
 	})
 	switch {
-	case err != nil && guardErr != nil && !pgguard.BehindGuard(err):
+	case err != nil && guardErr != nil && !pgguard.IsCallerPrepareError(err):
 		return result{}, pgerr.WrapOutcome(ctx, op, f, pgguard.AsGuardError(fs, err), conn.Sent())
 	case err != nil:
 		return result{}, pgerr.WrapOutcome(ctx, op, f, pgerr.AsFenceError(f, err), conn.Sent())
