@@ -309,7 +309,7 @@ func (l *Locker) serveSlot(ctx context.Context, slot slots.Slot[*member], r slot
 		if m.footprint == footprint.Queued {
 			// Our entry is still in Redis' queue, so the holder's release can give us the lock at
 			// any moment. Clean up as if we had it.
-			m.footprint.Apply(footprint.OnDoubt)
+			m.footprint.Apply(footprint.OnMaybeGranted)
 		}
 		l.abandon(&a.releases, a.members)
 		if m.isHeld(err) {

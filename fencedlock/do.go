@@ -349,7 +349,7 @@ func (a *acquisition) releaseOnPanic() {
 	}
 	for _, m := range a.members {
 		if m.attempts > 0 || m.lock.lease.State() != lease.Pending {
-			m.footprint.Apply(footprint.OnDoubt) // the panic may have cut off a reply
+			m.footprint.Apply(footprint.OnMaybeGranted) // the panic may have cut off a reply
 		}
 	}
 	_ = a.abort(context.Background(), a.members[0], nil)

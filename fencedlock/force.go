@@ -96,7 +96,7 @@ func (m *member) takeOver(ctx context.Context, fenceID int64) error {
 		return err
 	})
 	if err != nil || reply.Status == backend.Granted {
-		m.footprint.Apply(footprint.OnDoubt)
+		m.footprint.Apply(footprint.OnMaybeGranted)
 	}
 	if err != nil {
 		return err

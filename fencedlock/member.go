@@ -82,7 +82,7 @@ func (m *member) record(reply backend.AcquireReply, failure error) {
 	m.reply = reply
 	m.failure = failure
 	if reply.Status == backend.Granted || backend.MaybeApplied(failure) {
-		m.footprint.Apply(footprint.OnDoubt)
+		m.footprint.Apply(footprint.OnMaybeGranted)
 	}
 	transient := backend.IsTransient(failure)
 	if !transient || backend.Starting(failure) {

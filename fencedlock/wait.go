@@ -73,7 +73,7 @@ func (m *member) waitInQueue(ctx context.Context, limit waitqueue.Limit) error {
 		if overdue && m.footprint == footprint.Queued {
 			// MaxWait promises that nothing stays queued. Treat the queue entry as a possible lock,
 			// so that the call waits for its removal.
-			m.footprint.Apply(footprint.OnDoubt)
+			m.footprint.Apply(footprint.OnMaybeGranted)
 		}
 		return err
 	case outcome == waitqueue.Overdue:
@@ -150,7 +150,7 @@ func (m *member) leavePlaceToNext(w *waitqueue.Waiter) {
 	if w.PassPlace(p) {
 		m.req.Entry = nil
 		m.unanswered = 0
-		m.footprint.Apply(footprint.OnPassOn)
+		m.footprint.Apply(footprint.OnPlaceTakenOver)
 	}
 }
 
@@ -169,7 +169,7 @@ func (m *member) takePlace(w *waitqueue.Waiter) {
 	m.unanswered = p.Unanswered
 	m.footprint.Apply(footprint.OnEnqueue)
 	if p.Unanswered > 0 {
-		m.footprint.Apply(footprint.OnDoubt)
+		m.footprint.Apply(footprint.OnMaybeGranted)
 	}
 	m.lock.lease.SetOwner(m.req.Owner)
 }

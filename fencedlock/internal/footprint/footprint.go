@@ -24,11 +24,11 @@ type Event uint8
 
 // The events that change a State.
 const (
-	OnEnqueue Event = iota // the holder is about to join Redis' queue
-	OnDoubt                // a request was granted or got no reply, so Redis may have our lock
-	OnRefusal              // Redis replied that somebody else holds the lock
-	OnStart                // the holder's lease has started
-	OnPassOn               // another local waiter has taken over the holder's queue entry
+	OnEnqueue        Event = iota // the holder is about to join Redis' queue
+	OnMaybeGranted                // a request was granted or got no reply, so Redis may have our lock
+	OnRefusal                     // Redis replied that somebody else holds the lock
+	OnStart                       // the holder's lease has started
+	OnPlaceTakenOver              // another local waiter has taken over the holder's queue entry
 	numEvents
 )
 
@@ -36,11 +36,11 @@ const (
 // somebody else holds the lock. It does not clear QueuedOrLocked, because Redis can grant the lock
 // to the queue entry at any time.
 var transitions = [...][numEvents]State{
-	Nothing:        {OnEnqueue: Queued, OnDoubt: MaybeLocked, OnRefusal: Nothing, OnStart: Locked, OnPassOn: Nothing},
-	Queued:         {OnEnqueue: Queued, OnDoubt: QueuedOrLocked, OnRefusal: Queued, OnStart: Locked, OnPassOn: Nothing},
-	MaybeLocked:    {OnEnqueue: QueuedOrLocked, OnDoubt: MaybeLocked, OnRefusal: Nothing, OnStart: Locked, OnPassOn: MaybeLocked},
-	QueuedOrLocked: {OnEnqueue: QueuedOrLocked, OnDoubt: QueuedOrLocked, OnRefusal: QueuedOrLocked, OnStart: Locked, OnPassOn: Nothing},
-	Locked:         {OnEnqueue: Locked, OnDoubt: Locked, OnRefusal: Locked, OnStart: Locked, OnPassOn: Locked},
+	Nothing:        {OnEnqueue: Queued, OnMaybeGranted: MaybeLocked, OnRefusal: Nothing, OnStart: Locked, OnPlaceTakenOver: Nothing},
+	Queued:         {OnEnqueue: Queued, OnMaybeGranted: QueuedOrLocked, OnRefusal: Queued, OnStart: Locked, OnPlaceTakenOver: Nothing},
+	MaybeLocked:    {OnEnqueue: QueuedOrLocked, OnMaybeGranted: MaybeLocked, OnRefusal: Nothing, OnStart: Locked, OnPlaceTakenOver: MaybeLocked},
+	QueuedOrLocked: {OnEnqueue: QueuedOrLocked, OnMaybeGranted: QueuedOrLocked, OnRefusal: QueuedOrLocked, OnStart: Locked, OnPlaceTakenOver: Nothing},
+	Locked:         {OnEnqueue: Locked, OnMaybeGranted: Locked, OnRefusal: Locked, OnStart: Locked, OnPlaceTakenOver: Locked},
 }
 
 // Apply moves to the state after e.

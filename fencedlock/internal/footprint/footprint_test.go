@@ -12,17 +12,17 @@ func TestWhatAHolderLeavesBehind(t *testing.T) {
 	}{
 		{"nothing sent", nil, Nothing, false},
 		{"refused", []Event{OnRefusal}, Nothing, false},
-		{"reply lost", []Event{OnDoubt}, MaybeLocked, true},
-		{"reply lost, then refused", []Event{OnDoubt, OnRefusal}, Nothing, false},
-		{"reply lost, then queued", []Event{OnDoubt, OnEnqueue}, QueuedOrLocked, true},
-		{"reply lost, and no place to pass on", []Event{OnDoubt, OnPassOn}, MaybeLocked, true},
-		{"granted", []Event{OnDoubt, OnStart}, Locked, true},
+		{"reply lost", []Event{OnMaybeGranted}, MaybeLocked, true},
+		{"reply lost, then refused", []Event{OnMaybeGranted, OnRefusal}, Nothing, false},
+		{"reply lost, then queued", []Event{OnMaybeGranted, OnEnqueue}, QueuedOrLocked, true},
+		{"reply lost, and no place to pass on", []Event{OnMaybeGranted, OnPlaceTakenOver}, MaybeLocked, true},
+		{"granted", []Event{OnMaybeGranted, OnStart}, Locked, true},
 		{"inherited from a local holder", []Event{OnStart}, Locked, true},
 		{"queued", []Event{OnRefusal, OnEnqueue, OnRefusal, OnEnqueue}, Queued, false},
-		{"queued, reply lost, then refused", []Event{OnEnqueue, OnDoubt, OnRefusal}, QueuedOrLocked, true},
-		{"granted from the queue", []Event{OnEnqueue, OnDoubt, OnStart}, Locked, true},
-		{"place passed on", []Event{OnEnqueue, OnPassOn}, Nothing, false},
-		{"place passed on with a lost reply", []Event{OnEnqueue, OnDoubt, OnPassOn}, Nothing, false},
+		{"queued, reply lost, then refused", []Event{OnEnqueue, OnMaybeGranted, OnRefusal}, QueuedOrLocked, true},
+		{"granted from the queue", []Event{OnEnqueue, OnMaybeGranted, OnStart}, Locked, true},
+		{"place passed on", []Event{OnEnqueue, OnPlaceTakenOver}, Nothing, false},
+		{"place passed on with a lost reply", []Event{OnEnqueue, OnMaybeGranted, OnPlaceTakenOver}, Nothing, false},
 		{"new fence refused", []Event{OnStart, OnRefusal}, Locked, true},
 	} {
 		var s State
@@ -43,8 +43,8 @@ func TestOnlyProofForgetsALock(t *testing.T) {
 			to := from
 			to.Apply(e)
 			refused := from == MaybeLocked && e == OnRefusal
-			passedOn := from == QueuedOrLocked && e == OnPassOn
-			mayHave := from.MayHaveLock() || e == OnDoubt || e == OnStart
+			passedOn := from == QueuedOrLocked && e == OnPlaceTakenOver
+			mayHave := from.MayHaveLock() || e == OnMaybeGranted || e == OnStart
 			want := mayHave && !refused && !passedOn
 			if to.MayHaveLock() != want {
 				t.Errorf("state %d, event %d: got state %d, want MayHaveLock %t", from, e, to, want)
