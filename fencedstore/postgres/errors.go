@@ -157,7 +157,7 @@ func (e *RightsError) Error() string {
 	if slices.ContainsFunc(e.Missing, operatorRight.MatchString) {
 		args += " --for operator"
 	}
-	return prefix + pgerr.RunGrants(args)
+	return prefix + pgerr.GrantsAdvice(args)
 }
 
 var operatorRight = regexp.MustCompile(`\.(evict|raise|forget)$`)

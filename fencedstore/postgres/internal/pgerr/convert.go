@@ -56,14 +56,14 @@ func AsSetupError(err error) error {
 	case CodeNoFunction:
 		return fmt.Errorf("%w (%w)", New.Schema(0, BaseSchema), err)
 	case CodePrivilege:
-		return fmt.Errorf("%w: %w; %s", ErrRights, err, RunGrants("ROLE"))
+		return fmt.Errorf("%w: %w; %s", ErrRights, err, GrantsAdvice("ROLE"))
 	}
 	return err
 }
 
-// RunGrants returns the advice to run `fenced grants` with args, for error messages about missing
+// GrantsAdvice returns the advice to run `fenced grants` with args, for error messages about missing
 // rights.
-func RunGrants(args string) string {
+func GrantsAdvice(args string) string {
 	return "as the schema's owner, run what `fenced grants " + args + "` prints"
 }
 
