@@ -60,7 +60,7 @@ func (m *member) waitInQueue(ctx context.Context, limit waitqueue.Limit) error {
 	brief := m.mode == waitForSlot
 	w := m.locker.waiters.Join(m.lock.lease, limit, canInherit, brief)
 	defer w.Leave()
-	outcome, outage := w.AwaitTurn(ctx, m.setHeld)
+	outcome, outage := w.AwaitHead(ctx, m.setHeld)
 	switch {
 	case outcome == waitqueue.Head:
 		m.takePlace(w)
@@ -129,7 +129,7 @@ func (m *member) waitInRedis(ctx context.Context, w *waitqueue.Waiter, limit wai
 				// our local waiters.
 				m.reply.Grant = announced
 			}
-			w.BeginTurn(reply.SentAt.Mono)
+			w.ReportGranted(reply.SentAt.Mono)
 			return m.start()
 		}
 	}

@@ -143,7 +143,7 @@ func (q *queue[L]) currentStates() States {
 	states := slices.Clone(q.states)
 	q.mu.Unlock()
 	for i, name := range q.Names {
-		switch current, outage := q.cfg.Waiters.Obstacle(q.keys(name).Lock); {
+		switch current, outage := q.cfg.Waiters.Blocker(q.keys(name).Lock); {
 		case outage != nil:
 			states[i].outage = outage
 		case current != nil:
