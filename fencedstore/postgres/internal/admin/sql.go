@@ -61,7 +61,7 @@ func (c *sqlConn) commit(ctx context.Context, st pgsql.Statement, dest ...any) (
 	if err := tx.Commit(); err != nil {
 		return !pgerr.CommitRolledBack(err), withContextErr(ctx, err)
 	}
-	return true, c.withPgxConn(func(conn *pgx.Conn) error { return pgxconn.Replicated(ctx, conn) })
+	return true, c.withPgxConn(func(conn *pgx.Conn) error { return pgxconn.CheckReplicated(ctx, conn) })
 }
 
 // beginWritable begins a transaction. If the connection is dead or read-only, it closes the

@@ -164,7 +164,7 @@ func (c sqlConn) queryOnce(ctx context.Context, st pgsql.Statement, explicit boo
 		return err
 	})
 	if err == nil {
-		err = c.withPgxConn(func(conn *pgx.Conn) error { return pgxconn.Replicated(ctx, conn) })
+		err = c.withPgxConn(func(conn *pgx.Conn) error { return pgxconn.CheckReplicated(ctx, conn) })
 	}
 	return value, err
 }

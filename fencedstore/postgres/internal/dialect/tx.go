@@ -103,7 +103,7 @@ func (t *tx) Commit() (unknown bool, err error) {
 	case t.failure != nil && (err == nil || !pgerr.CommitRolledBack(err)):
 		return false, fmt.Errorf("postgres: %w: %w", txguard.ErrRolledBack, t.failure)
 	case err == nil && !t.lastSent.IsZero():
-		err = pgxconn.Replicated(t.ctx, conn)
+		err = pgxconn.CheckReplicated(t.ctx, conn)
 	}
 	if errors.Is(err, pgerr.ErrLateCommit) && t.maySucceedLate() {
 		return false, nil

@@ -94,7 +94,7 @@ func (q *Queue) take(ctx context.Context, conn *pgxconn.Conn, n int, lease time.
 	if !q.needsExplicitTx.Load() {
 		err = conn.RetryIfReadOnly(ctx, func() error { return query(conn) })
 		if err == nil {
-			return jobs, true, conn.Replicated(ctx)
+			return jobs, true, conn.CheckReplicated(ctx)
 		}
 		if !pgerr.HasCode(err, pgerr.CodeSerialization) {
 			return nil, conn.Sent(), err

@@ -98,5 +98,5 @@ func (c *Conn) Autocommit(ctx context.Context, try func() error) error {
 	if err := c.Retry(ctx, try); err != nil {
 		return err
 	}
-	return c.Replicated(ctx)
+	return c.CheckReplicated(ctx)
 }

@@ -37,23 +37,23 @@ func ResetReplicated(conn *pgx.Conn) {
 	}
 }
 
-// Replicated checks whether a synchronous standby may lack a commit that has just succeeded. It
+// CheckReplicated checks whether a synchronous standby may lack a commit that has just succeeded. It
 // returns ErrNotReplicated if the server warned that its wait was canceled, and otherwise the
 // result of [CheckLate]. conn may be nil.
-func Replicated(ctx context.Context, conn *pgx.Conn) error {
+func CheckReplicated(ctx context.Context, conn *pgx.Conn) error {
 	if conn != nil && conn.PgConn().CustomData()[unreplicatedKey] != nil {
 		return storekit.WithContextErr(ctx, pgerr.ErrNotReplicated)
 	}
 	return CheckLate(ctx, conn)
 }
 
-// Replicated returns an error if a synchronous standby may lack a commit made since Acquire. See
+// CheckReplicated returns an error if a synchronous standby may lack a commit made since Acquire. See
 // the function [Replicated].
-func (c *Conn) Replicated(ctx context.Context) error {
+func (c *Conn) CheckReplicated(ctx context.Context) error {
 	if c.conn == nil {
 		return CheckLate(ctx, c.resultConn)
 	}
-	return Replicated(ctx, c.conn)
+	return CheckReplicated(ctx, c.conn)
 }
 
 // SkipResult reads and discards the next result of a batch. If DB is a wrapper, it also saves the

@@ -49,7 +49,7 @@ func BeginAfterClaim(ctx context.Context, db Sender, conn *pgx.Conn, b *pgx.Batc
 	if err != nil {
 		return nil, err
 	}
-	if err := Replicated(ctx, conn); err != nil {
+	if err := CheckReplicated(ctx, conn); err != nil {
 		Rollback(ctx, tx)
 		return nil, err
 	}
@@ -64,7 +64,7 @@ func (c *Conn) Commit(ctx context.Context, tx pgx.Tx) (sent bool, err error) {
 	if err := tx.Commit(ctx); err != nil {
 		return true, err
 	}
-	return true, c.Replicated(ctx)
+	return true, c.CheckReplicated(ctx)
 }
 
 // rollbackTimeout bounds a rollback, which runs after its context has ended.

@@ -109,7 +109,7 @@ func (r *results) finish(err error) error {
 // checkReplicated returns an error if a synchronous standby may lack the batch's commit. It ignores
 // ErrLateCommit if the batch only reads, because there is nothing to replicate.
 func (r *results) checkReplicated() error {
-	err := r.conn.Replicated(r.ctx)
+	err := r.conn.CheckReplicated(r.ctx)
 	mayWrite := func(q *pgx.QueuedQuery) bool { return !sqlscan.WritesNothing(sqlscan.Classify(q.SQL)) }
 	if errors.Is(err, pgerr.ErrLateCommit) && !slices.ContainsFunc(r.queries, mayWrite) {
 		return nil
