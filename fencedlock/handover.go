@@ -238,7 +238,7 @@ func (h *handOver) endContexts() {
 // hooks.
 func (h *handOver) newMember(i int) *member {
 	k := h.locks[i]
-	t := terms{Terms: lease.Terms{TTL: h.validFor}, label: ticket.Label + k.label}
+	t := terms{Terms: lease.Terms{TTL: h.validFor}, label: ticket.LabelPrefix + k.label}
 	m := h.locker.newMember(observer{k.events().hookContext(), &noHooks}, k.fence.Resource, t, noWait)
 	m.index = i
 	m.op = "hand over"

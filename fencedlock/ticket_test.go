@@ -89,7 +89,7 @@ func TestTicketIsHiddenInLogs(t *testing.T) {
 	}
 	slog.New(slog.NewTextHandler(&out, nil)).Info("", "t", ticket, "p", &ticket, "s", struct{ T Ticket }{ticket})
 	slog.New(slog.NewJSONHandler(&out, nil)).Info("", "t", ticket, "p", &ticket)
-	if text := out.String(); strings.Contains(text, format.Start) || !strings.Contains(text, `ticket for "a" and 1 more`) {
+	if text := out.String(); strings.Contains(text, format.TextPrefix) || !strings.Contains(text, `ticket for "a" and 1 more`) {
 		t.Errorf("got\n%s", text)
 	}
 }

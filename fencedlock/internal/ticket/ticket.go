@@ -17,10 +17,10 @@ import (
 )
 
 const (
-	// Start is the prefix of every encoded ticket.
-	Start = "fenced-ticket-1."
-	// Label is the label prefix that marks a lock in Redis as held by a ticket.
-	Label = "ticket of "
+	// TextPrefix is the prefix of every encoded ticket.
+	TextPrefix = "fenced-ticket-1."
+	// LabelPrefix is the label prefix that marks a lock in Redis as held by a ticket.
+	LabelPrefix = "ticket of "
 	// fixedBytes is the size of the prefix's hash, the holder, the fence and the checksum.
 	fixedBytes = 8 + 16 + 8 + 4
 )
@@ -57,7 +57,7 @@ func (t Ticket) Encode() string {
 		b = append(b, resource...)
 	}
 	b = binary.BigEndian.AppendUint32(b, crc32.ChecksumIEEE(b))
-	return Start + base64.RawURLEncoding.EncodeToString(b)
+	return TextPrefix + base64.RawURLEncoding.EncodeToString(b)
 }
 
 func invalid(reason string) error {
@@ -68,14 +68,14 @@ var errDamaged = invalid("is damaged or incomplete")
 
 // Decode accepts only what Encode returns, within the limits. Its errors never quote the text.
 func Decode(text string, maxBytes, maxResources int) (Ticket, error) {
-	body, known := strings.CutPrefix(text, Start)
+	body, known := strings.CutPrefix(text, TextPrefix)
 	switch {
 	case text == "":
 		return Ticket{}, invalid("is empty")
 	case len(text) > maxBytes:
 		return Ticket{}, invalid(fmt.Sprintf("has %d bytes, at most %d are allowed", len(text), maxBytes))
 	case !known:
-		return Ticket{}, invalid(fmt.Sprintf("does not begin with %q: it is not from Ticket.Text, or is from a later release", Start))
+		return Ticket{}, invalid(fmt.Sprintf("does not begin with %q: it is not from Ticket.Text, or is from a later release", TextPrefix))
 	}
 	b, err := base64.RawURLEncoding.DecodeString(body)
 	if err != nil || len(b) <= fixedBytes {
@@ -101,7 +101,7 @@ func Decode(text string, maxBytes, maxResources int) (Ticket, error) {
 }
 
 // Holds reports whether a ticket holds lock.
-func Holds(lock backend.LockInfo) bool { return strings.HasPrefix(lock.Label, Label) }
+func Holds(lock backend.LockInfo) bool { return strings.HasPrefix(lock.Label, LabelPrefix) }
 
 // LockIn returns the lock in s, and reports whether a ticket holds it. If a quorum shows no holder
 // while a node is unreachable, LockIn returns the newest ticket on any node, because the
