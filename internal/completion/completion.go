@@ -17,14 +17,14 @@ const (
 
 // Facts are what the caller knows after a request to complete an upload.
 type Facts struct {
-	Answer       Answer
-	Shown        bool // readers see the upload's object
-	Forgotten    bool // the register no longer has the record
-	Replaced     bool // an unfenced program has changed or deleted the previous object
-	DeleteMarker bool // If-None-Match failed although the key has no object, as versitygw does for a delete marker
-	Alone        bool // the caller is the original writer, and no answer so far suggests that a completion is running
-	OutOfRetries bool
-	WaitIsOver   bool // the caller need no longer wait for the object to appear
+	Answer        Answer
+	Shown         bool // readers see the upload's object
+	RecordRemoved bool // the register no longer has the record
+	Replaced      bool // an unfenced program has changed or deleted the previous object
+	DeleteMarker  bool // If-None-Match failed although the key has no object, as versitygw does for a delete marker
+	Alone         bool // the caller is the original writer, and no answer so far suggests that a completion is running
+	OutOfRetries  bool
+	WaitIsOver    bool // the caller need no longer wait for the object to appear
 }
 
 // Action is the caller's next step.
@@ -48,7 +48,7 @@ func Next(f Facts) Action {
 	// are being joined.
 	failed := f.Answer == Broken || f.Answer == Denied
 	switch {
-	case f.Shown, f.Forgotten:
+	case f.Shown, f.RecordRemoved:
 		return Done
 	case f.DeleteMarker:
 		return DropCondition

@@ -9,7 +9,7 @@ func TestNext(t *testing.T) {
 		want  Action
 	}{
 		"the object shows, whatever the answer": {Facts{Answer: Invalid, Shown: true, Alone: true}, Done},
-		"another caller has finished":           {Facts{Answer: Broken, Forgotten: true}, Done},
+		"another caller has finished":           {Facts{Answer: Broken, RecordRemoved: true}, Done},
 		"a delete marker":                       {Facts{Answer: Invalid, DeleteMarker: true, Alone: true}, DropCondition},
 		"a success without the object":          {Facts{Answer: Ended}, WaitForObject},
 		"a refused upload is not listed":        {Facts{Answer: Ended, Alone: true}, WaitForObject},

@@ -139,7 +139,7 @@ func (c *completer) try(ctx context.Context) error {
 	}
 	current, err := c.rereadRecord(ctx, c.target, c.record)
 	if current == nil {
-		c.facts.Forgotten = err == nil
+		c.facts.RecordRemoved = err == nil
 		return err
 	}
 	replaced := c.isReplaced(ctx, shown)

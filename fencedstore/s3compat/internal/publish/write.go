@@ -190,7 +190,7 @@ func (w *write) complete(ctx context.Context) error {
 	case err != nil:
 	case c.facts.Shown:
 		return nil
-	case c.refusal != nil && !c.facts.Forgotten:
+	case c.refusal != nil && !c.facts.RecordRemoved:
 		return c.refusal
 	default:
 		err = fmt.Errorf("the upload has ended: %w", errNotShown)
