@@ -15,16 +15,16 @@ const (
 	maySearch fs.FileMode = 1
 )
 
-// inode is what [fs.FileInfo] leaves to each system.
+// inode holds the stat(2) fields that [fs.FileInfo] does not expose portably.
 type inode struct {
 	uid, gid, links   int
 	accessed, changed time.Time
 }
 
-// access decides who can use a file or directory.
+// access is the ownership and permissions of a file or directory.
 type access struct {
 	uid, gid int
-	mode     fs.FileMode // with an ACL, the group's bits are its mask
+	mode     fs.FileMode // with an ACL, the group bits are the ACL's mask
 	acl      acl
 }
 
@@ -38,8 +38,8 @@ func readAccess(f *os.File) (access, error) {
 	return a, err
 }
 
-// access returns that of the existing file. It goes by path, because fgetxattr refuses the
-// descriptors of openPath.
+// access returns the ownership and permissions of t's existing file. It reads the ACL by path,
+// because fgetxattr rejects O_PATH descriptors.
 func (t *target) access() (_ access, err error) {
 	a := accessWithoutACL(t.info)
 	a.acl, err = readACLAt(procPath(t.file))
@@ -58,8 +58,9 @@ func accessWithoutACL(info fs.FileInfo) access {
 	return a
 }
 
-// apply gives a to f, which the caller owns. Where the caller may not set the group, the group
-// that f has gets no more than others. Where it may not set the owner, an ACL names the owner.
+// apply sets the owner, group, mode and ACL of f, which this process must own. If chown is denied:
+//   - for the group, f keeps its group, with no more rights than "others" have
+//   - for the owner, the intended owner gets an entry in the ACL, if there is an ACL
 func (a access) apply(f *os.File) error {
 	current, err := readAccess(f)
 	if err != nil {
@@ -68,7 +69,7 @@ func (a access) apply(f *os.File) error {
 	return a.applyFrom(current, f)
 }
 
-// applyFrom is apply for a caller that knows the access that f has now.
+// applyFrom does the work of apply. It changes only what differs from f's current access.
 func (a access) applyFrom(current access, f *os.File) error {
 	if current.gid != a.gid {
 		if err := f.Chown(-1, a.gid); isNotAllowed(err) {
@@ -80,7 +81,7 @@ func (a access) applyFrom(current access, f *os.File) error {
 	if err := a.applyMode(f, current); err != nil || current.uid == a.uid {
 		return err
 	}
-	// The owner comes last, because only the owner may change the rest.
+	// Change the owner last, because only the owner may change the group, mode and ACL.
 	if err := f.Chown(a.uid, -1); !isNotAllowed(err) {
 		return err
 	}
@@ -91,7 +92,8 @@ func (a access) applyFrom(current access, f *os.File) error {
 	return a.applyMode(f, current)
 }
 
-// isNotAllowed includes EINVAL, the answer to an ID from outside the user namespace.
+// isNotAllowed reports whether chown was denied. EINVAL means that the ID is not mapped in this
+// user namespace.
 func isNotAllowed(err error) bool {
 	return errors.Is(err, syscall.EPERM) || errors.Is(err, syscall.EINVAL)
 }
@@ -105,12 +107,13 @@ func (a access) withoutGroup() access {
 	return a
 }
 
-// applyMode sets the ACL and the mode of f, where they differ from now.
+// applyMode sets the ACL and the mode of f, unless they already match current.
 func (a access) applyMode(f *os.File, current access) error {
 	if want := a.acl.withMode(a.mode); !slices.Equal(want, current.acl) {
 		err := writeACL(f, want)
 		if errors.Is(err, syscall.EINVAL) {
-			// Drop the ACL, and the group bits too: they hold its mask, which the group would get.
+			// The kernel rejects the ACL, so drop it. Clear the group bits too: they hold the ACL's
+			// mask, and would now grant those rights to the group.
 			a.mode &^= 0o070
 			err = writeACL(f, nil)
 		}
@@ -123,9 +126,9 @@ func (a access) applyMode(f *os.File, current access) error {
 	return f.Chmod(a.mode)
 }
 
-// sharedLike returns a with write access for everyone who can write the directory parent. Those
-// users gain nothing, since they can already replace the entries of parent. They cannot do so in a
-// sticky parent, so a is then returned unchanged.
+// sharedLike adds write access for everyone who can write to the directory parent. This is safe,
+// because those users can already replace parent's entries. The sticky bit forbids replacing them,
+// so a sticky parent adds nothing.
 func (a access) sharedLike(parent access) access {
 	if parent.mode&fs.ModeSticky != 0 {
 		return a
@@ -142,14 +145,15 @@ func (a access) sharedLike(parent access) access {
 	return a
 }
 
-// closedToReaders lets only those enter the directory a who can write it. Others can still list
-// it, so that their backups do not fail.
+// closedToReaders removes a directory's search (x) permission from users who cannot write to it.
+// They can still list the directory, so their backups do not fail.
 func (a access) closedToReaders() access {
 	a.mode &^= 0o011 &^ (a.mode >> 1)
 	return a
 }
 
-// admits reports whether all who have perm on b can enter the directory a. In doubt it says no.
+// admits reports whether every user who has perm on b can also enter the directory a. It returns
+// false if it cannot tell.
 func (a access) admits(b access, perm fs.FileMode) bool {
 	isClosed := func(e aclEntry) bool { return fs.FileMode(e.Perm)&maySearch == 0 }
 	switch {
@@ -164,17 +168,19 @@ func (a access) admits(b access, perm fs.FileMode) bool {
 	}
 }
 
-// writableLike returns the access of a file that only its owner can read, and that the other
-// writers of the directory dir can truncate.
+// writableLike returns the access for a staged file. Only the owner can read the file, but all
+// writers of dir can write to it, so that a successor can truncate it to free its space.
 func (a access) writableLike(dir access) access {
-	// A group that the caller does not belong to could not be restored.
+	// Stay private if dir has no other writers, or if we might be unable to change the file's group
+	// back later: chown requires membership in the group.
 	if dir.mode&0o022 == 0 || (a.gid != dir.gid && a.gid != os.Getegid()) {
 		return access{uid: a.uid, gid: a.gid, mode: 0o600}
 	}
 	return access{uid: a.uid, gid: dir.gid, mode: 0o600 | dir.mode&0o022, acl: dir.acl}
 }
 
-// accessAt is readAccess for a directory of the records, whose name no other directory ever gets.
+// accessAt reads the access of a directory in .fenced by path. Its two lookups cannot hit different
+// directories, because these paths are random and never reused.
 func accessAt(path string) (access, error) {
 	info, err := os.Lstat(path)
 	if err != nil {

@@ -24,7 +24,7 @@ type aclEntry struct {
 	ID        uint32
 }
 
-// acl is a POSIX access ACL. It is empty where the mode says everything. Methods return copies.
+// acl is a POSIX access ACL. It is empty for a file that has only mode bits. Methods return copies.
 type acl []aclEntry
 
 // parseACL reads the value of the extended attribute.
@@ -38,7 +38,8 @@ func parseACL(value []byte) (acl, error) {
 }
 
 func (a acl) encode() []byte {
-	value, _ := binary.Append(binary.LittleEndian.AppendUint32(nil, aclVersion), binary.LittleEndian, a) // entries have a fixed size
+	// Append cannot fail, because the entries have a fixed size.
+	value, _ := binary.Append(binary.LittleEndian.AppendUint32(nil, aclVersion), binary.LittleEndian, a)
 	return value
 }
 
@@ -58,7 +59,7 @@ func (a acl) withMode(mode fs.FileMode) acl {
 	return a
 }
 
-// limitGroup leaves the file's group at most perm.
+// limitGroup restricts the owning group's entry to the bits in perm.
 func (a acl) limitGroup(perm fs.FileMode) acl {
 	a = slices.Clone(a)
 	for i, e := range a {

@@ -96,7 +96,7 @@ func (s *Store) nestingFindings() []Finding {
 // mount is a line of /proc/self/mountinfo.
 type mount struct {
 	fsType  string
-	options []string // of the file system
+	options []string // superblock options
 }
 
 // findMount returns the mount that path is on, or the zero mount.

@@ -75,8 +75,9 @@ func (s *Store) raiseMark(ctx context.Context, r records, f fencedstore.Fence) e
 	}
 }
 
-// startTenure replaces old by a mark of f, or returns fs.ErrNotExist if old is no longer the
-// mark. The staging directory comes first, so that every later claim finds it.
+// startTenure creates a staging directory for f, and then replaces the mark old with f's mark. In
+// this order, every later claim finds the directory and can remove it. startTenure returns
+// fs.ErrNotExist if old is no longer the mark.
 func (s *Store) startTenure(ctx context.Context, r records, old mark, f fencedstore.Fence) error {
 	next := mark{id: f.ID, holder: storekit.HolderHash(f), nonce: rand.Text()}
 	err := s.mkdirShared(r.staging(next), access.closedToReaders)
@@ -88,7 +89,7 @@ func (s *Store) startTenure(ctx context.Context, r records, old mark, f fencedst
 		err = wrapRenameError(r.swap(ctx, old, next))
 	}
 	if err != nil {
-		_ = os.Remove(r.staging(next)) // or the next claim does
+		_ = os.Remove(r.staging(next)) // best effort; the next claim also removes it
 	}
 	return err
 }

@@ -35,7 +35,7 @@ type ForgetOptions struct {
 }
 
 // Forget deletes the records of resources that were neither claimed nor written to for age, and
-// returns how many it deleted, even if it fails. The resources' files stay. age is at least an
+// returns how many it deleted, even if it fails. The resources' files stay. age must be at least an
 // hour. Call Forget periodically, and repeat it until it returns less than ForgetOptions.Max. It
 // blocks no claim, even if its process is stopped.
 //
@@ -45,12 +45,12 @@ type ForgetOptions struct {
 // holder that is still at work: it has to acquire again.
 //
 // One floor works only if the fences of all resources grow together, as those of package
-// fencedlock do. Other fences, and those ahead of the clock, are an [ErrNumbering] unless
-// OneCounter is set. Damaged records are left alone, and reported as [ErrCorrupt] after the others
-// were forgotten. After any error, calling again does no harm.
+// fencedlock do. Unless OneCounter is set, Forget returns [ErrNumbering] for an ID that is not a
+// timestamp, or is ahead of the clock. Damaged records are left alone, and reported as [ErrCorrupt]
+// after the others were forgotten. After any error, calling again does no harm.
 //
 // Release 0.2.0 does not know the floor. It refuses the writes of a forgotten holder, but accepts
-// its claim: call Forget only once no such program uses the directory.
+// its claim: call Forget only when no program built with 0.2.0 uses the directory.
 func (s *Store) Forget(ctx context.Context, age time.Duration, opts *ForgetOptions) (int64, error) {
 	opts = cmp.Or(opts, &ForgetOptions{})
 	if err := cmp.Or(storekit.CheckForget(age, opts.Max, DefaultForgetMax, invalid), pkg.CheckContext(ctx)); err != nil {
@@ -63,7 +63,7 @@ func (s *Store) Forget(ctx context.Context, age time.Duration, opts *ForgetOptio
 	return n, nil
 }
 
-// idleResource is a resource to forget, unless its mark changes.
+// idleResource is a candidate for Forget, with the mark that it had when it was found idle.
 type idleResource struct {
 	records records
 	mark    mark
@@ -80,7 +80,8 @@ func (s *Store) forget(ctx context.Context, before time.Time, opts *ForgetOption
 	})
 }
 
-// forgetIdle raises the floor to the highest mark of idle, and deletes the records that are unchanged.
+// forgetIdle raises the floor (the highest forgotten ID) to cover all marks in idle. It then
+// deletes the records of each resource whose mark has not changed.
 func (s *Store) forgetIdle(ctx context.Context, idle []idleResource, opts *ForgetOptions) (n int64, _ error) {
 	if len(idle) == 0 {
 		return 0, nil
@@ -105,15 +106,16 @@ func (s *Store) forgetIdle(ctx context.Context, idle []idleResource, opts *Forge
 		}
 		if err := s.removeRecords(ctx, res.records, res.mark); err == nil {
 			n++
-		} else if !errors.Is(err, fs.ErrNotExist) { // or a claim or another Forget was first
+		} else if !errors.Is(err, fs.ErrNotExist) { // ErrNotExist: we lost a race with a claim or another Forget
 			skipped = cmp.Or(skipped, err)
 		}
 	}
 	return n, skipped
 }
 
-// findIdle returns up to limit resources that were last used before a time, and the first error.
-// It resumes where the last call stopped, and deletes what dead processes have left on its way.
+// findIdle returns up to limit resources that have been unused since the given time, and the first
+// error it met. It resumes where the last call stopped. It also deletes temporary directories left
+// by crashed processes.
 func (s *Store) findIdle(ctx context.Context, before time.Time, limit int) (idle []idleResource, first error) {
 	names, err := listDir(s.recordsDir())
 	if errors.Is(err, fs.ErrNotExist) {
@@ -150,12 +152,15 @@ func (s *Store) findIdle(ctx context.Context, before time.Time, limit int) (idle
 	return idle, first
 }
 
-// isIdle reports whether nothing below dir was modified since a time. Marks, whose times are in
-// the future, count by their directory. What cannot be read counts as in use.
+// isIdle reports whether nothing below dir was modified since the given time. Mark files have
+// future timestamps, so it checks their directory's mtime instead. An unreadable entry counts as in
+// use.
 func isIdle(dir string, since time.Time) bool {
 	errInUse := errors.New("in use")
 	return filepath.WalkDir(dir, func(path string, e fs.DirEntry, err error) error {
-		if err != nil || path == dir { // a deleted staging directory is no use
+		// Ignore the mtime of dir itself: it also changes when a clean-up job deletes a staging
+		// directory.
+		if err != nil || path == dir {
 			return err
 		}
 		if info, err := e.Info(); err != nil || !info.ModTime().Before(since) {
@@ -168,8 +173,9 @@ func isIdle(dir string, since time.Time) bool {
 	}) == nil
 }
 
-// removeLeftover deletes an old draft or trash directory. A draft is renamed first, so that its
-// creator cannot publish half of it.
+// removeLeftover deletes the temporary directory r if it is old enough. A draft from createRecords
+// is moved away first, so that its creator, if only paused, cannot rename a half-deleted draft into
+// place.
 func removeLeftover(ctx context.Context, r records, before time.Time) error {
 	path := string(r)
 	info, err := os.Lstat(path)
@@ -211,8 +217,11 @@ func (s *Store) raiseFloor(ctx context.Context, floor records, id int64) error {
 	return nil
 }
 
-// removeRecords deletes r, or returns fs.ErrNotExist if old is no longer its mark. It is fenced
-// like a write: r moves into a trash directory that the mark names, and that a claim removes.
+// removeRecords deletes r, or returns fs.ErrNotExist if old is no longer its mark.
+//
+// A paused Forget must not delete a newer claim. So removeRecords records a new trash directory in
+// the mark, and then renames r into that directory. A claim in between removes the trash directory,
+// which makes the rename fail.
 func (s *Store) removeRecords(ctx context.Context, r records, old mark) error {
 	next := mark{id: old.id, nonce: rand.Text(), forgotten: true}
 	trash := r.trash(next)
@@ -224,7 +233,7 @@ func (s *Store) removeRecords(ctx context.Context, r records, old mark) error {
 		return err
 	}
 	s.step("forgotten")
-	// Before the move, after which no claim would find the staging directories.
+	// Remove the staging directories first: once r has moved, no claim could find them.
 	if err := r.revokeUpTo(ctx, old.id); err != nil {
 		return err
 	}

@@ -21,15 +21,16 @@ import (
 
 const (
 	recordsName = ".fenced"
-	// listTries bounds how often a mark is listed before it counts as damaged. A listing is
-	// not atomic: during a claim it can show both names, or neither.
+	// listTries limits the retries of listing a mark directory before the mark counts as damaged. A
+	// listing that races with a claim's rename can show both the old and the new name, or neither.
 	listTries = 20
 )
 
 // The first field of a mark's name.
 const (
 	format1 = "1"
-	// formatForgotten is unknown to 0.2.0, whose claims would not revoke the trash directory.
+	// formatForgotten means that Forget is deleting the records. Release 0.2.0 rejects this format,
+	// as it must: its claims would not stop the deletion.
 	formatForgotten = "forgotten"
 )
 
@@ -37,7 +38,7 @@ const (
 type mark struct {
 	id        int64  // 0 before the first claim
 	holder    string // storekit.HolderHash
-	nonce     string // keeps a late copy of a claim from creating a revoked staging directory again
+	nonce     string // random, so that a delayed duplicate claim cannot recreate a removed staging directory
 	forgotten bool   // Forget is removing the records
 }
 
@@ -61,7 +62,8 @@ func parseMark(name string) (mark, bool) {
 	return m, err == nil && id >= 0 && m.name() == name
 }
 
-// parseMarks returns the marks, the highest first. It fails unless that ID has exactly one holder.
+// parseMarks parses file names into marks, highest ID first. It fails if names is empty, a name is
+// malformed, or two holders share the highest ID.
 func parseMarks(names []string) ([]mark, bool) {
 	marks := make([]mark, len(names))
 	for i, name := range names {
@@ -79,13 +81,14 @@ func (m mark) matches(f fencedstore.Fence) bool {
 	return m.id == f.ID && m.holder == storekit.HolderHash(f)
 }
 
-// read returns the mark, which is zero for a resource that was never claimed.
+// read returns the current mark, or the zero mark if the resource has no records.
 func (r records) read() (mark, error) {
 	m, _, err := r.readAll()
 	return m, err
 }
 
-// readAll also returns the lower marks, which are there after a backup was copied over r.
+// readAll returns the highest mark and any lower marks. Lower marks exist after a backup was copied
+// over r.
 func (r records) readAll() (highest mark, lower []mark, _ error) {
 	for try := 0; ; try++ {
 		names, err := listDir(r.markDir())
@@ -107,8 +110,9 @@ func (r records) readAll() (highest mark, lower []mark, _ error) {
 	}
 }
 
-// checkClaimable returns the mark if f is the newest claim or could become it, and otherwise the refusal.
-// The floor is read after the mark, so it is current for as long as the mark has its name.
+// checkClaimable returns the current mark, and a refusal unless f is the newest claim or could
+// become it. An unclaimed or forgotten resource is checked against the floor (the highest forgotten
+// ID). Forget raises the floor before it deletes a mark, so the floor must be read after the mark.
 func (r records) checkClaimable(f fencedstore.Fence) (mark, error) {
 	m, err := r.read()
 	switch {
@@ -135,8 +139,9 @@ func (r records) check(f fencedstore.Fence) (mark, error) {
 	return m, err
 }
 
-// swap is a compare-and-swap: names never repeat, so it returns fs.ErrNotExist if old is no
-// longer the mark. A Forget that has left old can no longer move r afterwards.
+// swap renames the mark file from old to next. Mark names are never reused, so this is a
+// compare-and-swap: it returns fs.ErrNotExist if old is no longer the mark. If Forget wrote old,
+// swap first removes Forget's trash directory, so that Forget can no longer move r there.
 func (r records) swap(ctx context.Context, old, next mark) error {
 	if err := r.removeLower(ctx, old); err != nil {
 		return err
@@ -150,8 +155,9 @@ func (r records) swap(ctx context.Context, old, next mark) error {
 	return os.Rename(r.markFile(old), r.markFile(next))
 }
 
-// removeLower deletes the marks below m, or returns fs.ErrNotExist if m is no longer the mark.
-// Otherwise a listing that misses m while it is renamed would find one of them.
+// removeLower deletes the marks below m, or returns fs.ErrNotExist if m is no longer the mark. Call
+// it before renaming m: a concurrent listing can miss m, and would take a lower mark for the
+// newest.
 func (r records) removeLower(ctx context.Context, m mark) error {
 	highest, lower, err := r.readAll()
 	if err != nil {
@@ -161,7 +167,8 @@ func (r records) removeLower(ctx context.Context, m mark) error {
 		return fs.ErrNotExist
 	}
 	for _, other := range lower {
-		if _, err := os.Lstat(r.markFile(m)); err != nil { // other may be the new name of m
+		// If m was renamed during the listing, other may be its new name, and must not be deleted.
+		if _, err := os.Lstat(r.markFile(m)); err != nil {
 			return err
 		}
 		if err := errors.Join(revoke(ctx, r.staging(other)), removeDir(ctx, r.trash(other))); err != nil {

@@ -41,7 +41,8 @@ func splitName(name string) (dirs []string, base string, err error) {
 	return elems[:len(elems)-1], elems[len(elems)-1], nil
 }
 
-// isReserved ignores case, as some directories do.
+// isReserved reports whether elem is .fenced. It ignores case, because directories can be
+// case-insensitive.
 func isReserved(elem string) bool { return strings.EqualFold(elem, recordsName) }
 
 type dirOpener func(parent *os.File, name string) (*os.File, error)
@@ -66,7 +67,8 @@ func (s *Store) walk(dirs []string, open dirOpener) (*os.File, error) {
 	return dir, nil
 }
 
-// openOwnDir refuses the root of another store, whose marks this store does not see.
+// openOwnDir opens a subdirectory. It fails if the subdirectory is the root of another store,
+// because a write there would bypass that store's marks.
 func openOwnDir(parent *os.File, name string) (*os.File, error) {
 	dir, err := openDir(parent, name)
 	if err != nil {
@@ -92,13 +94,13 @@ func (s *Store) createDir(parent *os.File, name string) (*os.File, error) {
 	return openOwnDir(parent, name)
 }
 
-// target is the place of a file.
+// target is a resolved file name. The file and its parent directories need not exist.
 type target struct {
-	dirs []string // those that exist
+	dirs []string // the path's leading directories, as far as they exist
 	base string
-	dir  *os.File    // nil if it does not exist
+	dir  *os.File    // the parent directory; nil if missing
 	file *os.File    // nil if it does not exist; opened by openPath
-	info fs.FileInfo // of file
+	info fs.FileInfo // the result of file.Stat
 }
 
 func (t *target) close() {
@@ -106,7 +108,7 @@ func (t *target) close() {
 	closeQuietly(t.file)
 }
 
-// resolve finds a regular file, or a place for one. The caller closes the result.
+// resolve looks up name, which must be a regular file or not exist. The caller closes the result.
 func (s *Store) resolve(name string, open dirOpener) (*target, error) {
 	dirs, base, err := splitName(name)
 	if err != nil {

@@ -62,7 +62,7 @@ func (s *Store) FS() fs.FS { return view{s} }
 
 type view struct{ store *Store }
 
-// Open implements fs.FS.
+// Open reports .fenced, symbolic links and special files as fs.ErrNotExist.
 func (v view) Open(name string) (fs.File, error) {
 	if !fs.ValidPath(name) {
 		return nil, &fs.PathError{Op: "open", Path: name, Err: fs.ErrInvalid}
@@ -109,7 +109,7 @@ type readOnlyFile interface {
 
 type viewFile struct{ readOnlyFile }
 
-// ReadDir implements fs.ReadDirFile.
+// ReadDir omits .fenced, symbolic links and special files.
 func (f viewFile) ReadDir(n int) ([]fs.DirEntry, error) {
 	for {
 		entries, err := f.readOnlyFile.ReadDir(n)

@@ -12,14 +12,15 @@ import (
 	"time"
 )
 
-// Names in the directory recordsName, beside those of resources.
+// Entries of .fenced other than the resources' directories. A draft holds records that are being
+// created, and a trash directory holds records that are being deleted.
 const (
 	floorName   = "floor"
 	draftPrefix = "new."
 	trashPrefix = "trash."
 )
 
-// markTimeOffset is how far a mark's times are set ahead.
+// markTimeOffset is how far in the future a mark file is dated, so that clean-up jobs skip it.
 const markTimeOffset = 5 * 365 * 24 * time.Hour
 
 // records is the path of one resource's directory, which holds its mark and staging directories.
@@ -32,7 +33,7 @@ func (s *Store) records(resource string) records {
 	return records(s.recordsDir() + "/" + hex.EncodeToString(sum[:]))
 }
 
-// floor has the highest ID that was forgotten as its mark.
+// floor returns the store-wide directory whose mark is the highest ID that Forget has deleted.
 func (r records) floor() records { return records(r.parent() + "/" + floorName) }
 
 func (r records) parent() string { return filepath.Dir(string(r)) }
@@ -45,11 +46,13 @@ func (r records) staging(m mark) string {
 	return string(r) + "/" + strconv.FormatInt(m.id, 10) + "." + m.nonce
 }
 
-// trash is where the Forget that wrote m moves r.
+// trash returns the directory into which Forget moves r after it has set the mark m.
 func (r records) trash(m mark) string { return r.parent() + "/" + trashPrefix + m.nonce }
 
-// createRecords creates r with a mark of ID 0, unless it exists. r is never empty, so only one
-// creator's rename succeeds. If a clean-up job interferes, r is still missing afterwards.
+// createRecords creates r with a mark of ID 0, unless r exists. It builds a draft and renames it to
+// r. Only one concurrent caller wins, because rename cannot replace a non-empty directory. If a
+// clean-up job deletes the draft, createRecords returns nil without creating r, and the caller
+// retries.
 func (s *Store) createRecords(r records) error {
 	if err := s.createRecordsDir(); err != nil {
 		return err
@@ -69,7 +72,8 @@ func (s *Store) createRecords(r records) error {
 	return syncDirs(r.parent(), s.root)
 }
 
-// createRecordsDir shares the directory before it has its name, because all records follow it.
+// createRecordsDir creates .fenced if it is missing. All records copy its permissions, so these are
+// set under a temporary name, before another process can use the directory.
 func (s *Store) createRecordsDir() error {
 	if _, err := os.Lstat(s.recordsDir()); !errors.Is(err, fs.ErrNotExist) {
 		return err
@@ -92,7 +96,8 @@ func (s *Store) createDraft(draft records) error {
 			return err
 		}
 	}
-	// Renamed once it is preserved: a job that has seen it empty then deletes nothing.
+	// The mark file is empty at first, so create it under a temporary name. A clean-up job that has
+	// seen the empty file then deletes a name that no longer exists.
 	empty := draft.markDir() + "/empty"
 	if err := createMarkFile(empty); err != nil {
 		return err
@@ -144,8 +149,8 @@ func protectFromCleanup(markFile string) {
 	}
 }
 
-// mkdirShared creates a directory for all who can write its parent, whatever the umask. adjust
-// may be nil.
+// mkdirShared creates a directory that all writers of its parent can write to, regardless of the
+// umask. adjust, if not nil, modifies these permissions.
 func (s *Store) mkdirShared(path string, adjust func(access) access) error {
 	parent, err := openDir(nil, filepath.Dir(path))
 	if err != nil {

@@ -20,9 +20,9 @@ type stagedFile struct {
 	file        *os.File
 	path        string
 	staging     access
-	finalAccess access // what it has once it is published
-	gid         int    // the group that it was created with
-	keepPrivate bool   // it gets final only after its rename
+	finalAccess access // ownership and permissions of the published file
+	gid         int    // the file's group at creation
+	keepPrivate bool   // apply finalAccess only after the rename; see seal
 
 	published bool
 }
@@ -38,7 +38,9 @@ func (s *Store) stage(t *target, staging string) (_ *stagedFile, err error) {
 			return nil, err
 		}
 	}
-	if t.file != nil && f.finalAccess.gid == os.Getegid() { // it needs nothing from its directory
+	// Fast path: a replacement for a file of our own group need not inherit anything from the
+	// target directory.
+	if t.file != nil && f.finalAccess.gid == os.Getegid() {
 		err = f.createInStaging()
 	} else {
 		err = s.createInheriting(f, t)
@@ -57,9 +59,9 @@ func (f *stagedFile) createInStaging() (err error) {
 	return err
 }
 
-// createInheriting creates f in the nearest directory of t that exists, and moves it to its path.
-// The kernel thus applies the umask, the default ACL, and a setgid directory's group, which the
-// caller may be unable to set.
+// createInheriting creates f in t's deepest existing directory, and then moves f to the staging
+// directory. That way the kernel applies the umask, default ACL and setgid group as for any new
+// file there. We might not be allowed to set that group ourselves.
 func (s *Store) createInheriting(f *stagedFile, t *target) error {
 	dir, err := s.walk(t.dirs, openDir)
 	if err != nil {
@@ -73,7 +75,9 @@ func (s *Store) createInheriting(f *stagedFile, t *target) error {
 	inherited, err := f.createUnnamed(dir, perm)
 	if err != nil {
 		f.discard()
-		if _, err := os.Lstat(filepath.Dir(f.path)); err != nil { // a revoked holder leaves dir alone
+		// If the staging directory is gone, we may be stale, and must not create a visible file in
+		// dir.
+		if _, err := os.Lstat(filepath.Dir(f.path)); err != nil {
 			return err
 		}
 		inherited, err = f.createNamed(dir, perm)
@@ -94,7 +98,8 @@ func (f *stagedFile) createUnnamed(dir *os.File, perm fs.FileMode) (inherited ac
 	return inherited, linkUnnamed(f.file, f.path)
 }
 
-// createNamed is for systems without O_TMPFILE or /proc. dir briefly shows the file, without data.
+// createNamed is the fallback for systems without O_TMPFILE or /proc. It creates the file in dir,
+// where it is briefly visible without data, and moves it to the staging directory.
 func (f *stagedFile) createNamed(dir *os.File, perm fs.FileMode) (inherited access, err error) {
 	name := recordsName + "." + rand.Text()
 	if f.file, err = createFile(dir, name, perm); err != nil {
@@ -120,7 +125,8 @@ func (f *stagedFile) prepare() (access, error) {
 	return inherited, errors.Join(inherited.writableLike(f.staging).applyFrom(inherited, f.file), f.file.Truncate(1))
 }
 
-// fill lets fn write the file. A claim cannot revoke a descriptor, so the writer ends with fn.
+// fill lets fn write the file, and then disables the writer. Otherwise a stale holder could keep
+// the writer and modify the published file: a claim cannot revoke an open descriptor.
 func (f *stagedFile) fill(ctx context.Context, fn func(io.Writer) error) error {
 	w := &writer{ctx: ctx, file: f.file}
 	defer func() { _, _ = w.close() }()
@@ -134,9 +140,11 @@ func (f *stagedFile) fill(ctx context.Context, fn func(io.Writer) error) error {
 	return cmp.Or(err, storekit.ContextErr(ctx))
 }
 
-// seal gives the file its final access and syncs it. path has the directories between the root
-// and t. If any of these directories keeps out a user who could read the file while it is in the
-// staging directory, the file stays private until reveal.
+// seal gives the file its final permissions and syncs it. path describes the directories between
+// the root and t.
+//
+// A readable file may rely on a private directory in path for protection, and would be exposed in a
+// more open staging directory. Such a file stays private until applyDeferredAccess.
 func (f *stagedFile) seal(t *target, path []access) (err error) {
 	if t.file != nil {
 		if f.finalAccess, err = t.access(); err != nil {
@@ -160,7 +168,8 @@ func (f *stagedFile) seal(t *target, path []access) (err error) {
 	return f.file.Sync()
 }
 
-// applyDeferredAccess completes seal after the rename.
+// applyDeferredAccess sets the final permissions after the rename, if seal had to keep the file
+// private.
 func (f *stagedFile) applyDeferredAccess() error {
 	if !f.keepPrivate {
 		return nil
@@ -181,12 +190,12 @@ type writer struct {
 	ctx  context.Context
 	file *os.File
 
-	mu      sync.Mutex // keeps a goroutine that outlives fn from writing to the published file
+	mu      sync.Mutex // keeps a goroutine that outlives WriteStream's callback from writing to the published file
 	written int64
 	err     error
 }
 
-// Write implements io.Writer.
+// Write fails once the context has ended or an earlier write has failed.
 func (w *writer) Write(p []byte) (n int, _ error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -198,7 +207,7 @@ func (w *writer) Write(p []byte) (n int, _ error) {
 		w.written += int64(n)
 	}
 	if w.err != nil {
-		_ = w.file.Truncate(0) // a caller that hangs from now on holds no space
+		_ = w.file.Truncate(0) // free the space now, in case the caller hangs
 	}
 	return n, w.err
 }

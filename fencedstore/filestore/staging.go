@@ -12,22 +12,25 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 )
 
-// Names in a staging directory. Those of 0.2.0 have no prefix.
+// Prefixes of the files that writes and Remove put in a staging directory. Release 0.2.0 uses no
+// prefix.
 const (
 	writePrefix  = "write."
 	removePrefix = "remove."
 )
 
-// findStaging returns f's staging directory if f is the newest claim. It is empty between
-// changes, so a clean-up job may have deleted it. Creating it again could undo a claim's
-// revocation; instead f takes a new one through the mark, which fails if f was overtaken.
+// findStaging returns f's staging directory if f is the newest claim.
+//
+// A clean-up job may have deleted the directory while it was empty. But so may a newer claim, and
+// recreating the same path would then let f write again. So f gets a new directory by swapping the
+// mark, which fails if f is stale.
 func (s *Store) findStaging(ctx context.Context, f fencedstore.Fence) (string, error) {
 	r := s.records(f.Resource)
 	m, lower, err := r.readAll()
 	if err == nil && !m.matches(f) {
 		m, err = r.check(f)
 	}
-	if err == nil && len(lower) > 0 { // a restore has brought back their staging directories
+	if err == nil && len(lower) > 0 { // a restored backup has brought back old marks and staging directories
 		err = r.removeLower(ctx, m)
 	}
 	if err != nil {
@@ -38,7 +41,7 @@ func (s *Store) findStaging(ctx context.Context, f fencedstore.Fence) (string, e
 		return r.staging(m), err
 	}
 	if err := s.startTenure(ctx, r, m, f); errors.Is(err, errUncertain) {
-		return "", syscall.EIO // no file was changed
+		return "", syscall.EIO // not an unknown outcome: the caller's file is untouched
 	} else if err != nil {
 		return "", err
 	}
@@ -46,8 +49,8 @@ func (s *Store) findStaging(ctx context.Context, f fencedstore.Fence) (string, e
 	return r.staging(m), err
 }
 
-// revokeUpTo removes the staging directories of id and all lower IDs, since an earlier claim may
-// have died before it got here.
+// revokeUpTo removes the staging directories of id and all lower IDs. There can be several, if an
+// earlier claim crashed before this step.
 func (r records) revokeUpTo(ctx context.Context, id int64) error {
 	names, err := listDir(string(r))
 	if err != nil {
@@ -66,7 +69,7 @@ func (r records) revokeUpTo(ctx context.Context, id int64) error {
 
 // revoke removes a staging directory, and frees the space of its files.
 func revoke(ctx context.Context, staging string) error {
-	names, _ := listDir(staging) // removeDir meets the same error
+	names, _ := listDir(staging) // on an error, removeDir fails too, and reports it
 	for _, name := range names {
 		freeSpace(staging, name)
 	}
@@ -82,7 +85,8 @@ func freeSpace(staging, name string) {
 	if err != nil || !info.Mode().IsRegular() || strings.HasPrefix(name, removePrefix) {
 		return
 	}
-	// Files of 0.2.0 differ in their last change: a write sets both times, a rename only one.
+	// Release 0.2.0 uses no prefixes, so recognize the files of its Remove by their timestamps: a
+	// write sets both ctime and mtime, but a rename sets only ctime.
 	if !strings.HasPrefix(name, writePrefix) && !inodeOf(info).changed.Equal(info.ModTime()) {
 		return
 	}
@@ -95,12 +99,13 @@ func freeSpace(staging, name string) {
 		return
 	}
 	if now, err := f.Stat(); err == nil && os.SameFile(info, now) && inodeOf(now).links == 0 {
-		_ = f.Truncate(0) // the successor is safe without it
+		_ = f.Truncate(0) // best effort; this only frees space
 	}
 }
 
-// removeDir stops all renames into dir and out of it. Renaming dir would not stop those that have
-// already resolved their path. Only calls that passed their check can add entries, so the loop ends.
+// removeDir deletes dir and its contents, so that all renames into or out of dir fail. Merely
+// renaming dir would not stop a rename that has already resolved its path. The retry loop ends,
+// because only calls that are already past their fence check can still add entries.
 func removeDir(ctx context.Context, dir string) error {
 	for ctx.Err() == nil {
 		if err := os.RemoveAll(dir); !errors.Is(err, syscall.ENOTEMPTY) {

@@ -63,7 +63,7 @@ type Store struct {
 	logger            *slog.Logger
 	// forgetFrom is the name in .fenced at which the next Forget resumes.
 	forgetFrom atomic.Pointer[string]
-	// step marks the points between system calls at which tests stop a caller.
+	// step is a test hook that pauses a caller between system calls.
 	step func(name string)
 }
 
@@ -106,7 +106,7 @@ func checkCall(ctx context.Context, f fencedstore.Fence) error {
 	return pkg.CheckContext(ctx)
 }
 
-// errUncertain marks an error after which a change may be in place.
+// errUncertain wraps an error after which the operation may still have taken effect.
 var errUncertain = errors.New("the change may be in place")
 
 func wrapUncertain(err error) error {
@@ -116,7 +116,8 @@ func wrapUncertain(err error) error {
 	return fmt.Errorf("%w: %w", errUncertain, err)
 }
 
-// wrapRenameError marks EIO, the only error after which POSIX lets a rename have had an effect.
+// wrapRenameError wraps EIO in errUncertain. POSIX guarantees that a rename with any other error
+// had no effect.
 func wrapRenameError(err error) error {
 	if errors.Is(err, syscall.EIO) {
 		return wrapUncertain(err)

@@ -23,7 +23,8 @@ const (
 
 const aclAttribute = "system.posix_acl_access"
 
-// checkFileSystem accepts the file systems on which one kernel orders all renames and removals.
+// checkFileSystem accepts only known local file systems, because fencing relies on one kernel
+// ordering all renames and removals.
 func checkFileSystem(dir string) error {
 	var st syscall.Statfs_t
 	if err := retryEINTR(func() error { return syscall.Statfs(dir+"/.", &st) }); err != nil {
@@ -67,7 +68,7 @@ func openDir(dir *os.File, name string) (*os.File, error) {
 	return openAt(dir, name, syscall.O_DIRECTORY, 0)
 }
 
-// openRead does not block on a named pipe.
+// openRead opens name for reading, without blocking if it is a named pipe.
 func openRead(dir *os.File, name string) (*os.File, error) {
 	return openAt(dir, name, syscall.O_NONBLOCK|syscall.O_NOCTTY, 0)
 }
@@ -77,14 +78,16 @@ func openWrite(path string) (*os.File, error) {
 	return openAt(nil, path, syscall.O_WRONLY|syscall.O_NONBLOCK|syscall.O_NOCTTY, 0)
 }
 
-// openPath needs no permission on the file, and gives only its metadata.
+// openPath opens name with O_PATH, which needs no permission on the file and gives access only to
+// its metadata.
 func openPath(dir *os.File, name string) (*os.File, error) { return openAt(dir, name, oPath, 0) }
 
 func createFile(dir *os.File, name string, perm fs.FileMode) (*os.File, error) {
 	return openAt(dir, name, syscall.O_WRONLY|syscall.O_CREAT|syscall.O_EXCL, perm)
 }
 
-// createUnnamed creates a file that inherits from dir as any new file does, but has no name yet.
+// createUnnamed creates an O_TMPFILE file, which inherits dir's default ACL and setgid group but
+// has no name yet.
 func createUnnamed(dir *os.File, perm fs.FileMode) (*os.File, error) {
 	return openAt(dir, ".", syscall.O_WRONLY|oTmpfile, perm)
 }
@@ -143,7 +146,7 @@ func getACL(getxattr func(value []byte) (int, error)) (acl, error) {
 	}
 }
 
-// writeACL sets the ACL of f. The kernel takes one without entries as its removal.
+// writeACL sets the ACL of f. An empty ACL removes the existing one.
 func writeACL(f *os.File, a acl) error {
 	value := a.encode()
 	_, _, errno := syscall.Syscall6(syscall.SYS_FSETXATTR,
@@ -167,7 +170,7 @@ func checkWritable(dir string) error {
 	return nil
 }
 
-// cString needs a string without NUL.
+// cString returns s as a C string. s must not contain NUL.
 func cString(s string) *byte { return &append([]byte(s), 0)[0] }
 
 func asError(errno syscall.Errno) error {

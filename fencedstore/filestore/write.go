@@ -13,7 +13,8 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 )
 
-// maxAttempts bounds how often a change starts again because something was deleted under it.
+// maxAttempts limits the attempts of a write or Remove whose files or directories another program
+// keeps deleting.
 const maxAttempts = 8
 
 // WriteFile is [Store.WriteStream] for data in memory.
@@ -52,7 +53,8 @@ func (s *Store) WriteStream(ctx context.Context, f fencedstore.Fence, name strin
 	return s.retryIfDeleted(ctx, f, "write", func() error { return s.publish(ctx, f, name, file) })
 }
 
-// publish renames file to name. It resolves name again, because a stream can take long.
+// publish renames the staged file to name. It resolves name again, because the directories may have
+// changed while the file was written.
 func (s *Store) publish(ctx context.Context, f fencedstore.Fence, name string, file *stagedFile) error {
 	var path []access
 	t, err := s.resolve(name, func(parent *os.File, name string) (*os.File, error) {
@@ -78,7 +80,7 @@ func (s *Store) publish(ctx context.Context, f fencedstore.Fence, name string, f
 	if err := errors.Join(file.seal(t, path), storekit.ContextErr(ctx)); err != nil {
 		return err
 	}
-	closeQuietly(t.file) // or the old file would outlive the rename as an orphan
+	closeQuietly(t.file) // lets the rename free the old file at once
 	s.step("staged")
 	if err := renameAt(t.dir, file.path, t.base); err != nil {
 		return wrapRenameError(err)
@@ -88,7 +90,8 @@ func (s *Store) publish(ctx context.Context, f fencedstore.Fence, name string, f
 	return wrapUncertain(errors.Join(file.applyDeferredAccess(), t.dir.Sync()))
 }
 
-// openOrCreateDir checks f before it creates a directory, since that cannot be fenced.
+// openOrCreateDir opens a subdirectory, and creates it if needed. mkdir cannot be fenced
+// atomically, so f is at least checked just before.
 func (s *Store) openOrCreateDir(f fencedstore.Fence, parent *os.File, name string) (*os.File, error) {
 	if dir, err := openOwnDir(parent, name); !errors.Is(err, fs.ErrNotExist) {
 		return dir, err
@@ -107,7 +110,9 @@ func (s *Store) Remove(ctx context.Context, f fencedstore.Fence, name string) (e
 		if t.dir == nil {
 			return nil
 		}
-		if t.file == nil { // a predecessor may have removed it, and stopped before its sync
+		// The file is already gone. Sync anyway: a predecessor may have removed it and crashed
+		// before syncing.
+		if t.file == nil {
 			return t.dir.Sync()
 		}
 		temp, err := createFile(nil, staging+"/"+removePrefix+rand.Text(), 0o600)
@@ -128,7 +133,8 @@ func (s *Store) Remove(ctx context.Context, f fencedstore.Fence, name string) (e
 	})
 }
 
-// runChange checks the arguments and f, and gives fn the place of name and f's staging directory.
+// runChange checks the arguments and the fence, and calls fn with the resolved name and f's staging
+// directory. fn may be retried.
 func (s *Store) runChange(ctx context.Context, f fencedstore.Fence, op, name string, fn func(t *target, staging string) error) error {
 	if err := checkCall(ctx, f); err != nil {
 		return err
@@ -148,8 +154,9 @@ func (s *Store) runChange(ctx context.Context, f fencedstore.Fence, op, name str
 	})
 }
 
-// retryIfDeleted runs fn, and reports its result to the observers. A missing file or directory means
-// that f was revoked, or else that another program has deleted it: then fn runs again.
+// retryIfDeleted runs fn, and reports the result to the observers. If fn fails with fs.ErrNotExist,
+// a newer claim may have removed f's staging directory, so f is checked again. If f is still valid,
+// another program deleted something, and fn is retried.
 func (s *Store) retryIfDeleted(ctx context.Context, f fencedstore.Fence, op string, fn func() error) (err error) {
 	for range maxAttempts {
 		if err = fn(); errors.Is(err, errUncertain) {
