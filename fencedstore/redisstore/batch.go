@@ -12,14 +12,15 @@ import (
 // MaxArgs words is sent in several parts.
 type batch struct {
 	cmds        []redis.Cmder
-	partCounts  []int // of each command
+	partCounts  []int // how many parts each command was split into
 	keys        []string
-	channels    []string // of SPUBLISH, which have a slot but are no keys
+	channels    []string // SPUBLISH channels: not keys, but they must be in the same hash slot
 	args        []any
-	needsMemory bool // a full server must refuse it
+	needsMemory bool // a server at maxmemory must refuse the batch
 }
 
-// newBatch checks cmds. prefix is that of the store's own keys.
+// newBatch validates and encodes cmds. They must not touch the store's own keys, which begin with
+// prefix.
 func newBatch(cmds []redis.Cmder, prefix string) (*batch, error) {
 	b := &batch{cmds: cmds, partCounts: make([]int, 0, len(cmds)), keys: make([]string, 0, len(cmds)), args: make([]any, 0, 6*len(cmds))}
 	for _, cmd := range cmds {
@@ -30,7 +31,8 @@ func newBatch(cmds []redis.Cmder, prefix string) (*batch, error) {
 	return b, nil
 }
 
-// add appends cmd to the batch. The text of its error completes a sentence whose subject is cmd.
+// add validates cmd and appends it to the batch. Errors are fragments such as "is not supported",
+// to which newBatch adds the command's name.
 func (b *batch) add(cmd redis.Cmder, prefix string) error {
 	name := cmd.Name()
 	words := cmd.Args()
@@ -78,7 +80,8 @@ func (b *batch) checkTag(tag string) error {
 	return nil
 }
 
-// isAnsweredBy reports whether replies has one reply for each part, or ends with an error.
+// isAnsweredBy reports whether replies is complete: it has one reply for each command sent, or
+// stops early with an error.
 func (b *batch) isAnsweredBy(replies []any) bool {
 	parts := 0
 	for _, n := range b.partCounts {

@@ -15,7 +15,8 @@ import (
 	"github.com/fenced-go/fenced/internal/remedy"
 )
 
-// ErrEviction says that the server may evict marks. If it has the locks too, only noeviction is safe.
+// ErrEviction says that Redis may evict marks when it runs out of memory. If the same server also
+// holds the locks, only the policy noeviction is safe.
 var ErrEviction = errors.New("redisstore: maxmemory-policy must be noeviction or volatile-*")
 
 // Check returns [ErrEviction] if a primary can evict keys that have no TTL, and Redis's NOPERM if the

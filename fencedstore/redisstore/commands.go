@@ -10,16 +10,17 @@ import (
 
 // commandSpec is what COMMAND INFO says of a command.
 type commandSpec struct {
-	arity int // the number of words; if negative, the least number
-	// needsMemory is false for the writes that a full server accepts. A read grows by its receipt.
+	arity int // the number of words (name and arguments); -n means at least n
+	// needsMemory is false for the writes that Redis accepts at maxmemory, such as DEL. It is true
+	// for reads, because the store saves their replies for retries.
 	needsMemory bool
 	// keys returns the words that are keys. A script must declare them, or it could fail halfway
-	// while a slot migrates.
+	// while a hash slot migrates.
 	keys func(words []any) []any
 }
 
-// commandSpecs has the supported commands. Below, each is NAME/ARITY, with a * unless it grows.
-// A command that Redis 6.2 lacks is also listed in exec.lua.
+// commandSpecs lists the supported commands as NAME/ARITY. A trailing * means that the command may
+// run at maxmemory. A command that Redis 6.2 lacks must also be listed in exec.lua.
 var commandSpecs = func() map[string]commandSpec {
 	specs := make(map[string]commandSpec)
 	add := func(keys func([]any) []any, list string) {
@@ -59,7 +60,8 @@ var commandSpecs = func() map[string]commandSpec {
 	return specs
 }()
 
-// countedKeys returns the keys after their number in words[0]. Redis refuses a wrong number.
+// countedKeys returns the keys in "numkeys key...". It leaves an invalid numkeys for Redis to
+// reject.
 func countedKeys(words []any) []any {
 	text, _ := wordText(words[0])
 	n, _ := strconv.Atoi(text)
@@ -74,7 +76,7 @@ func pairedKeys(words []any) []any {
 	return keys
 }
 
-// countedPairKeys returns the keys of the pairs after their number in words[1]. Options may follow.
+// countedPairKeys returns the keys in "MSETEX numkeys key value ... [options]".
 func countedPairKeys(words []any) []any {
 	return countedKeys(slices.Concat(words[1:2], pairedKeys(words[1:])))
 }
@@ -101,8 +103,8 @@ func isKeyword(keywords ...string) func(word any) bool {
 	}
 }
 
-// checkCommand finds what MULTI would refuse while it queues, and what a script cannot run. The
-// error's text completes a sentence about the command.
+// checkCommand rejects a command that is unsupported, has the wrong number of arguments, or cannot
+// run in a script. The caller adds the command's name to the error.
 func checkCommand(name string, words []any) (commandSpec, error) {
 	if name == "xgroup" && len(words) > 1 {
 		subcommand, _ := wordText(words[1])

@@ -15,7 +15,7 @@ import (
 	"github.com/fenced-go/fenced/internal/refusals"
 )
 
-// rejectionPrefixes begin the errors with which Redis answers in place of running a script.
+// rejectionPrefixes identify the errors that Redis returns without running the script.
 var rejectionPrefixes = []string{
 	"ASK ", "BUSY ", "CLUSTERDOWN", "CROSSSLOT", "LOADING", "MASTERDOWN", "MISCONF", "MOVED ", "NOAUTH", "NOPERM ",
 	"NOREPLICAS", "NOSCRIPT", "OOM ", "READONLY", "TRYAGAIN", "max number of clients", "unknown command",
@@ -29,28 +29,29 @@ func isRejection(err error) bool {
 		return false
 	case strings.HasSuffix(reply.Error(), " (nothing was changed)"):
 		return true
-	case strings.Contains(reply.Error(), "user_script"): // raised halfway
+	case strings.Contains(reply.Error(), "user_script"): // the script failed midway, and may have written
 		return false
 	}
 	return slices.ContainsFunc(rejectionPrefixes, func(code string) bool { return redis.HasErrorPrefix(err, code) })
 }
 
-// delivery follows the copies of one call, which go-redis sends again after errors and
-// redirections, to tell whether any can have taken effect. It is safe for concurrent use.
+// delivery tracks the attempts to send one script call, which go-redis retries after errors and
+// redirections. It tells whether a failed call may have taken effect. It is safe for concurrent
+// use.
 type delivery struct {
 	op    string
 	fence fencedstore.Fence
 
 	mu        sync.Mutex
-	inDoubt   int  // sent, and of unknown effect
-	awaiting  bool // the latest copy has no result yet
+	inDoubt   int  // the number of sent attempts whose outcome is unknown
+	awaiting  bool // the latest attempt has no result yet
 	abandoned bool
 }
 
 var errAbandoned = errors.New("the caller has stopped waiting")
 
-// MarshalBinary counts a copy. The delivery is a script's last argument, which go-redis encodes
-// anew for each copy.
+// MarshalBinary counts an attempt, or aborts it if the caller has given up. d is passed as a dummy
+// last argument of the script, so go-redis calls this method each time it sends the command.
 func (d *delivery) MarshalBinary() ([]byte, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -62,10 +63,11 @@ func (d *delivery) MarshalBinary() ([]byte, error) {
 	return nil, nil
 }
 
-// String is what tracing hooks show.
+// String makes tracing hooks print d as an empty argument.
 func (*delivery) String() string { return "" }
 
-// observe takes the first result after a copy as its answer. Later errors are those of new connections.
+// observe records the result of the latest attempt: a rejected attempt is no longer in doubt. Only
+// the first result counts, because further errors come from reconnecting.
 func (d *delivery) observe(err error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -75,21 +77,22 @@ func (d *delivery) observe(err error) {
 	d.awaiting = false
 }
 
-// resolveAttempt says that the effect of the copy whose reply has arrived is known.
+// resolveAttempt records that a reply has revealed the outcome of one attempt.
 func (d *delivery) resolveAttempt() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.inDoubt--
 }
 
-// isInDoubt reports whether the effect of some copy is not known.
+// isInDoubt reports whether the outcome of any attempt is unknown.
 func (d *delivery) isInDoubt() bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.inDoubt > 0
 }
 
-// fail lets no further copy out, and returns the error of a call that has no answer but err.
+// fail prevents further attempts, and turns err into the call's error. If any attempt may have
+// taken effect, the result is an unknown outcome.
 func (d *delivery) fail(ctx context.Context, err error) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -110,13 +113,13 @@ func (d *delivery) unknown(cause error) error {
 	return &fencedstore.UnknownOutcomeError{Op: d.op, Fence: d.fence, Err: cause}
 }
 
-// observedCmd shows the result of each copy to its delivery.
+// observedCmd is a command that reports the result of each attempt to delivery.
 type observedCmd struct {
 	*redis.Cmd
 	delivery *delivery
 }
 
-// SetErr implements redis.Cmder.
+// SetErr is called by go-redis after each attempt.
 func (c *observedCmd) SetErr(err error) {
 	c.delivery.observe(err)
 	c.Cmd.SetErr(err)

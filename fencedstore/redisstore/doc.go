@@ -34,7 +34,7 @@
 //     XADD or XACKDEL, the call fails with ErrInvalidArgument.
 //   - The call fails with ErrInvalidArgument if it has a blocking command, a script, SORT, a
 //     command of a module (including vector sets), a command that is newer than Redis 8.6 and
-//     Valkey 9.1, or a BITFIELD of more than 53 bits. So it does for rarer reads, such as DIGEST,
+//     Valkey 9.1, or a BITFIELD of more than 53 bits. The same goes for rarer reads, such as DIGEST,
 //     XPENDING and XINFO. Send those through the client.
 //
 // # Cluster

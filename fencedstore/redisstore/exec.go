@@ -11,7 +11,8 @@ import (
 
 var errExpired = errors.New("the commands ran, but their replies were lost and have expired: see Options.ReceiptTTL")
 
-// exec runs b under fences, and returns a reply for each part that ran.
+// exec runs b, guarded by fences. It returns one reply for each command that ran, or several for a
+// command that was split.
 func (s *Store) exec(ctx context.Context, fences txguard.Fences, b *batch) ([]any, error) {
 	l := idleLanes.take()
 	defer idleLanes.put(l)
@@ -51,7 +52,9 @@ func (s *Store) exec(ctx context.Context, fences txguard.Fences, b *batch) ([]an
 	return nil, d.fail(ctx, unexpectedReply(reply))
 }
 
-// fitToSlot returns the fences that guard b on a Cluster, or why one script cannot run it.
+// fitToSlot checks that b's keys and the fences share one hash tag, as a script on a Cluster
+// requires. It drops optional fences with another tag if they were never claimed here, and returns
+// the rest.
 func (s *Store) fitToSlot(ctx context.Context, fences txguard.Fences, b *batch) (txguard.Fences, error) {
 	f := fences.First()
 	if err := b.checkTag(hashTag(s.markKey(f.Resource))); err != nil {
@@ -64,8 +67,8 @@ func (s *Store) fitToSlot(ctx context.Context, fences txguard.Fences, b *batch) 
 	return sameTag, s.checkUnclaimed(ctx, f, otherTag)
 }
 
-// sendBatch calls exec.lua. If expiring is false, the call leaves out the key for long replies:
-// while a slot migrates, Redis does not run a script that names this key if the key is absent.
+// sendBatch calls exec.lua. Pass false for withRepliesKey while the hash slot migrates: Redis then
+// rejects a script that names a missing key, and the key that stores long replies may be missing.
 func (s *Store) sendBatch(ctx context.Context, d *delivery, l lane, fences txguard.Fences, b *batch, withRepliesKey bool) (any, error) {
 	keys := make([]string, 0, len(fences.All)+len(b.keys)+1)
 	marks := make([]any, 0, len(fences.All))

@@ -23,8 +23,8 @@ func (s *Store) isHere(c fencedstore.Claimer) bool {
 	return ok && (other == s || (other.prefix == s.prefix && reflect.ValueOf(s.client).Comparable() && other.client == s.client))
 }
 
-// splitByTag returns the fences that one script can guard on a Cluster, and the optional ones that
-// it cannot.
+// splitByTag separates the fences that have the first fence's hash tag from the rest, which the
+// same script cannot check on a Cluster. It fails if a required fence has another tag.
 func (s *Store) splitByTag(fs txguard.Fences) (sameTag txguard.Fences, otherTag []fencedstore.Fence, err error) {
 	tag := hashTag(s.markKey(fs.First().Resource))
 	for i, f := range fs.All {
@@ -49,15 +49,16 @@ func cannotGuard(f, other fencedstore.Fence) error {
 		"give both resources one hash tag, or pass fencedstore.WithoutFences(ctx)", other, f))
 }
 
-// checkUnclaimed returns nil if the far fences have nothing to do with this store, so that a write
-// with f can skip them.
+// checkUnclaimed returns nil if a write with f may ignore the other fences: neither they nor newer
+// fences for their resources were claimed at this store.
 func (s *Store) checkUnclaimed(ctx context.Context, f fencedstore.Fence, others []fencedstore.Fence) error {
 	if len(others) == 0 {
 		return nil
 	}
 	p := s.client.Pipeline()
 	marks := make([]*redis.Cmd, len(others))
-	for i, other := range others { // a script, because a client may send plain reads to replicas
+	// Read through a script, because the client may send plain reads to replicas.
+	for i, other := range others {
 		marks[i] = p.Eval(ctx, "return redis.call('HGET', KEYS[1], 'mark') or ''", []string{s.markKey(other.Resource)})
 	}
 	if _, err := p.Exec(ctx); err != nil {
@@ -81,7 +82,8 @@ func (s *Store) explainRefusal(ctx context.Context, f fencedstore.Fence, stored 
 	if stored != "" {
 		return markRefusal(f, key, stored)
 	}
-	// The floor only tells a forgotten fence from an unclaimed one, so an error is ignored.
+	// There is no mark, so read the floor to see whether Forget has deleted it. A failed read is
+	// ignored: the floor only decides between ErrStale and ErrNotClaimed.
 	var floorKey, floor string
 	_ = s.withSlots(func(slotted bool) (err error) {
 		floorKey = s.floorKey(key, slotted)

@@ -35,18 +35,19 @@ type ForgetOptions struct {
 
 // Forget deletes the marks of resources that had neither a new fence nor a write for age, by the
 // server's clock, and returns how many it deleted. A repeated claim of the same fence does not
-// count. age is at least an hour. Call it periodically, and repeat it until it returns less than
-// ForgetOptions.Max. It scans the keys of each primary, and resumes where the last call on s
-// stopped. It works on a full server.
+// count. age must be at least an hour. Call Forget periodically, and repeat it until it returns
+// less than ForgetOptions.Max. It scans the keys of each primary, and resumes where the last call
+// on s stopped. It works even at maxmemory.
 //
-// Older holders stay locked out. Forgotten resources share a floor, on a Cluster one for each slot:
-// the highest fence that was forgotten. On a resource without a mark, a fence that does not exceed
-// the floor is a *[fencedstore.StaleError] with the floor as Newest. That includes a forgotten
-// holder that is still at work: it has to acquire again. Writes of releases 0.2.0 and 0.3.0, and of
-// a user who may not run TIME, do not keep a mark.
+// Older holders stay locked out. Forgotten resources share a floor: the highest fence that was
+// forgotten. A Cluster has one floor per hash slot. On a resource without a mark, a fence that does
+// not exceed the floor is a *[fencedstore.StaleError] with the floor as Newest. That includes a
+// forgotten holder that is still at work: it has to acquire again. Writes of releases 0.2.0 and
+// 0.3.0, and of a user who may not run TIME, do not reset a mark's age.
 //
 // Release 0.2.0 does not read the floor. It refuses the writes of a forgotten holder, but accepts a
-// new claim of any older fence, and then its writes. Call Forget once no such process claims here.
+// new claim of any older fence, and then its writes. Call Forget only when no program built with
+// 0.2.0 uses the store.
 //
 // A floor works only if the fences of all resources grow together, as those of package fencedlock
 // do: they are microseconds since 1970. Other fences, and those ahead of the server's clock, are an
@@ -54,7 +55,7 @@ type ForgetOptions struct {
 // reads its ID as that time. If the ID is not a time, the mark's age counts from the first Forget
 // that sees it. Damaged marks are left alone.
 //
-// After an error the count is a lower bound. Calling again does no harm, also after a
+// After an error the count is a lower bound. Calling again does no harm, even after a
 // [fencedstore.ErrUnknownOutcome].
 func (s *Store) Forget(ctx context.Context, age time.Duration, opts *ForgetOptions) (int64, error) {
 	opts = cmp.Or(opts, &ForgetOptions{})
@@ -74,7 +75,8 @@ func (s *Store) Forget(ctx context.Context, age time.Duration, opts *ForgetOptio
 	})
 }
 
-// deleteMarks deletes each key that still has its mark, with one script for each floor.
+// deleteMarks deletes each key of marks, unless its mark has changed. On a Cluster, it runs one
+// script per hash slot.
 func (s *Store) deleteMarks(ctx context.Context, marks map[string]string) (deleted int64, err error) {
 	d := &delivery{op: "forget"}
 	err = s.withSlots(func(slotted bool) error {
@@ -112,7 +114,7 @@ func (s *Store) deleteMarks(ctx context.Context, marks map[string]string) (delet
 	return deleted, nil
 }
 
-// scanPosition is a cursor of SCAN at the primary with the address.
+// scanPosition is a primary's address and a SCAN cursor on that primary.
 type scanPosition struct {
 	addr   string
 	cursor uint64
@@ -127,7 +129,7 @@ type markSearch struct {
 	found      map[string]string // marks by key
 }
 
-// run stops at the limit, or when it has seen all keys.
+// run scans the primaries until it has found m.limit old marks or has seen all keys.
 func (m *markSearch) run(ctx context.Context) error {
 	primaries, err := m.store.primaries(ctx)
 	if err != nil {
@@ -170,7 +172,8 @@ func (m *markSearch) scan(ctx context.Context, p primary, cursor uint64) error {
 	}
 }
 
-// inspect adds the keys whose marks are old enough, and dates the marks of unknown age.
+// inspect adds the keys whose marks are old enough to m.found. It stamps marks of unknown age with
+// the current time, so that a later Forget can delete them.
 func (m *markSearch) inspect(ctx context.Context, keys []string, now time.Time) error {
 	p := m.store.client.Pipeline()
 	reads := make([]*redis.SliceCmd, len(keys))
@@ -209,7 +212,9 @@ func (m *markSearch) inspect(ctx context.Context, keys []string, now time.Time) 
 			m.found[key] = mark
 		}
 	}
-	if _, err := p.Exec(ctx); err != nil && !redis.HasErrorPrefix(err, "OOM") { // deleting comes first
+	// A server at maxmemory rejects the new timestamps. Ignore that, so that Forget can still
+	// delete marks.
+	if _, err := p.Exec(ctx); err != nil && !redis.HasErrorPrefix(err, "OOM") {
 		return err
 	}
 	return nil

@@ -5,14 +5,16 @@ import (
 	"sync"
 )
 
-// lane numbers calls that run one after the other. Redis keeps a receipt of each lane's latest
-// call and answers a retry from it, so receipts grow with concurrency and not with calls.
+// lane identifies a series of calls that never overlap, and makes their retries idempotent. Redis
+// keeps a receipt (sequence number and replies) of each lane's latest call, and answers a retry
+// from the receipt. Lanes are reused, so the number of receipts depends only on concurrency.
 type lane struct {
 	id  string
 	seq int64
 }
 
-// idleLanes is no sync.Pool, which would drop lanes and leave their receipts behind.
+// idleLanes holds lanes for reuse. A sync.Pool would drop lanes, and leave their saved replies
+// behind in Redis.
 var idleLanes laneStack
 
 type laneStack struct {

@@ -11,23 +11,24 @@ import (
 	"github.com/fenced-go/fenced/internal/refusals"
 )
 
-// markKey is in the slot that resource would have as a key. The exception is a name with a
-// stray closing brace, which no tag can contain.
+// markKey returns the key of the hash that holds resource's mark. The key is in the same hash slot
+// as the resource's name, unless the name has a stray "}", which a hash tag cannot contain.
 func (s *Store) markKey(resource string) string {
 	return s.prefix + "{" + strings.ReplaceAll(hashTag(resource), "}", "_") + "}:" + resource
 }
 
-// repliesKey has the long replies of a lane's latest call, in the slot of markKey.
+// repliesKey returns the key that saves the replies of l's latest call, if they are too long for
+// the mark's hash. It is in markKey's hash slot.
 func (s *Store) repliesKey(markKey string, l lane) string {
 	return s.prefix + "{" + hashTag(markKey) + "}replies:" + l.id
 }
 
-// firstSlotTag is slotTags()[0].
+// firstSlotTag is a hash tag for hash slot 0. It equals slotTags()[0].
 const firstSlotTag = 3560
 
-// floorKey has the highest ID that was forgotten in the slot of markKey. A server without slots
-// uses the key of slot 0 for all marks, so that a script which guesses so on a Cluster gets either
-// the right key or CROSSSLOT.
+// floorKey returns the key that holds the highest forgotten ID in markKey's hash slot. Outside a
+// Cluster, all marks use the key of hash slot 0. So a store that has not yet detected a Cluster
+// gets either the right floor or CROSSSLOT, never a wrong floor.
 func (s *Store) floorKey(markKey string, slotted bool) string {
 	tag := firstSlotTag
 	if slotted {
@@ -56,7 +57,8 @@ func parseID(pattern *regexp.Regexp, stored string) (id int64, ok bool) {
 
 func corruptError(key string) error { return fmt.Errorf("%w in key %q", ErrCorrupt, key) }
 
-// markRefusal returns the error for a stored mark that is not f's. It is empty before the first claim.
+// markRefusal returns the error for a fence that does not match the stored mark. stored is empty if
+// there is no mark.
 func markRefusal(f fencedstore.Fence, key, stored string) error {
 	newest, ok := parseID(markPattern, stored)
 	if !ok && stored != "" {

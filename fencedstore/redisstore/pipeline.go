@@ -40,10 +40,10 @@ func (e *CommandError) Unwrap() error { return e.Err }
 // TxPipelined. But redis.Nil is an error of its own command only, and a failed command stops the
 // rest unless Options.ContinueOnError is set. The client's timeouts apply.
 //
-// If ctx carries f, its other fences guard the commands too. If a fence's lock has this store in
-// its Stores, or a store with the same client and prefix, Redis must know the fence, or the call is
-// an ErrNotClaimed. Any other fence is skipped, unless the store knows that fence or a newer one.
-// To be guarded by f alone, pass [fencedstore.WithoutFences].
+// If ctx carries f, its other fences guard the commands too. A fence is required if its lock's
+// Stores include this store, or a store with the same client and prefix. If Redis does not know a
+// required fence, the error is an ErrNotClaimed. Any other fence is skipped, unless the store knows
+// that fence or a newer one. To be guarded by f alone, pass [fencedstore.WithoutFences].
 //
 // It takes non-blocking commands on strings, keys, hashes, lists, sets, sorted sets and streams,
 // and PUBLISH. On a Cluster all keys and guarding fences need the hash tag of f.Resource. Anything
@@ -91,30 +91,31 @@ func failAll(cmds []redis.Cmder, err error) error {
 	return err
 }
 
-// queue is a pipeline that cannot send its commands, which would bypass the guard.
+// queue is the Pipeliner that the user's callback gets. It only collects commands, because sending
+// them directly would bypass the guard.
 type queue struct {
 	redis.Pipeliner
 	err error
 }
 
-// Exec implements redis.Pipeliner.
+// Exec always fails, and makes Store.Pipelined fail too.
 func (q *queue) Exec(context.Context) ([]redis.Cmder, error) {
 	q.err = pkg.Invalid("fn", "must only queue commands: they run when it returns")
 	return nil, q.err
 }
 
-// Pipelined implements redis.Pipeliner.
+// Pipelined fails, because it would send unguarded commands.
 func (q *queue) Pipelined(ctx context.Context, _ func(redis.Pipeliner) error) ([]redis.Cmder, error) {
 	return q.Exec(ctx)
 }
 
-// TxPipelined implements redis.Pipeliner.
+// TxPipelined fails, because it would send unguarded commands.
 func (q *queue) TxPipelined(ctx context.Context, _ func(redis.Pipeliner) error) ([]redis.Cmder, error) {
 	return q.Exec(ctx)
 }
 
-// Pipeline implements redis.Pipeliner.
+// Pipeline returns q, so that nested pipelines stay guarded.
 func (q *queue) Pipeline() redis.Pipeliner { return q }
 
-// TxPipeline implements redis.Pipeliner.
+// TxPipeline returns q, so that nested pipelines stay guarded.
 func (q *queue) TxPipeline() redis.Pipeliner { return q }

@@ -10,7 +10,7 @@ import (
 	"github.com/redis/go-redis/v9"
 )
 
-// restoreIntegers undoes exact of exec.lua, which returns long numbers as text.
+// restoreIntegers parses the large integers that exec.lua returns as strings to avoid rounding.
 func restoreIntegers(name string, reply any) any {
 	switch name {
 	case "incr", "incrby", "decr", "decrby", "hincrby", "bitfield", "ttl", "pttl", "expiretime", "pexpiretime":
@@ -28,8 +28,8 @@ func restoreIntegers(name string, reply any) any {
 	return reply
 }
 
-// resultSetter returns a function that gives cmd its RESP2 reply as go-redis would, and returns the
-// error for cmd. It returns nil for an unsupported type.
+// resultSetter returns a function that decodes a RESP2 reply into cmd as go-redis would, and
+// returns the error to set on cmd. resultSetter returns nil if cmd's type is unsupported.
 func resultSetter(cmd redis.Cmder) func(reply any) error {
 	switch c := cmd.(type) {
 	case *redis.Cmd:
@@ -89,7 +89,8 @@ func setter[T any](set func(T), decode func(*decoder, any) T) func(any) error {
 	}
 }
 
-// pairSetter is for a reply that begins with a text and a value.
+// pairSetter returns a result setter for a reply of the form [string, value], such as LMPOP's key
+// and elements.
 func pairSetter[T any](set func(string, T), decode func(*decoder, any) T) func(any) error {
 	return func(reply any) error {
 		if reply == nil {

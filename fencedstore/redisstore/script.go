@@ -20,8 +20,15 @@ var (
 	//go:embed forget.lua
 	forgetSource string
 
-	claimScript  = newScript(claimSource)
-	execScript   = newScript(execSource)
+	// claimScript raises the mark, unless the mark or the floor is at least the new ID.
+	claimScript = newScript(claimSource)
+	// execScript runs a batch in these steps:
+	//  1. If the call is a retry of one that already ran, return the saved replies (see lane).
+	//  2. Check each fence against its mark.
+	//  3. Check that the server knows and allows every command, because Redis cannot roll back.
+	//  4. Run the commands, and save their replies.
+	execScript = newScript(execSource)
+	// forgetScript deletes the given marks if they are unchanged, and raises the floor to their highest ID.
 	forgetScript = newScript(forgetSource)
 )
 
@@ -32,7 +39,8 @@ func newScript(body string) script {
 	return script{source, redisscript.New(source).Hash()}
 }
 
-// run runs the script with all lists of args, and returns the error of go-redis.
+// run sends EVALSHA, and falls back to EVAL. The lists in args are concatenated into ARGV. Errors
+// from go-redis are returned unwrapped.
 func (s script) run(ctx context.Context, c redis.Cmdable, d *delivery, keys []string, args ...[]any) (any, error) {
 	send := func(name, script string) (any, error) {
 		size := 4 + len(keys)

@@ -31,7 +31,8 @@ func slotOf(key string) uint16 {
 	return crc % slotCount
 }
 
-// slotTags has, for each slot, the least positive number whose decimal text is in that slot.
+// slotTags maps each hash slot to a hash tag for it: the smallest positive number that hashes to
+// that slot.
 var slotTags = sync.OnceValue(func() *[slotCount]int32 {
 	var tags [slotCount]int32
 	found := 0
@@ -44,9 +45,11 @@ var slotTags = sync.OnceValue(func() *[slotCount]int32 {
 	return &tags
 })
 
-// withSlots calls fn, and tells it whether the keys of a script must share a slot. The store learns
-// that from the server's first CROSSSLOT, and fn is then called again. The client's type cannot
-// tell: all clients of a server must use the same floor, and Sentinel has clients of both types.
+// withSlots calls fn, and tells it whether a script's keys must share a hash slot. The store
+// assumes not until the first CROSSSLOT error, and then calls fn again.
+//
+// The client's type is no guide, because a ClusterClient can also connect through Sentinel. All
+// clients of a server must agree, or they would use different floor keys.
 func (s *Store) withSlots(fn func(slotted bool) error) error {
 	slotted := s.slotted.Load()
 	err := fn(slotted)
@@ -57,6 +60,6 @@ func (s *Store) withSlots(fn func(slotted bool) error) error {
 	return err
 }
 
-// isMigrating reports whether a script was rejected because its slot is on two nodes. Redis
-// then runs it only if all its keys exist, and are on the same node.
+// isMigrating reports whether a script was rejected because its hash slot is migrating. During a
+// migration, Redis runs a script only if all its keys exist on the same node.
 func isMigrating(err error) bool { return err != nil && redis.HasErrorPrefix(err, "TRYAGAIN") }

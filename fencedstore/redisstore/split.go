@@ -8,17 +8,20 @@ import (
 	"strings"
 )
 
-// MaxArgs is the most words that a script passes to one command, because Lua in Redis fails at
-// 8,000. A longer list of keys, members, fields or IDs, such as that of an SADD, is sent in parts
-// and keeps its result. Other commands, such as MSETNX and XADD, must stay within MaxArgs.
+// MaxArgs is the most words (name and arguments) that the store sends in one command, because Lua
+// in Redis fails at 8,000. A command with a longer list of keys, members, fields or IDs, such as
+// SADD, is split into several commands, whose results are merged. Other commands, such as MSETNX
+// and XADD, must stay within MaxArgs.
 const MaxArgs = 7900
 
 // splitSpec describes a command that ends in a list of items, and can run in parts.
 type splitSpec struct {
-	head  int                   // words before the list, without options
-	width int                   // words in an item
-	merge func(a, b any) any    // the reply of two parts
-	valid func(item []any) bool // for a command that checks all items before it applies any; else nil
+	head  int                // words before the list, without options
+	width int                // words in an item
+	merge func(a, b any) any // combines the replies of two parts
+	// valid, if not nil, checks an item before splitting. ZADD, for example, applies nothing if any
+	// item is invalid, so no part may run either.
+	valid func(item []any) bool
 }
 
 var splitSpecs = func() map[string]splitSpec {
@@ -44,8 +47,8 @@ var splitSpecs = func() map[string]splitSpec {
 	return specs
 }()
 
-// split returns commands of at most MaxArgs words that together do what words does. The error's
-// text completes a sentence about the command.
+// split divides a long command into equivalent commands of at most MaxArgs words. The caller adds
+// the command's name to the error.
 func split(name string, words []any) ([][]any, error) {
 	if len(words) <= MaxArgs {
 		return [][]any{words}, nil
@@ -72,7 +75,8 @@ func split(name string, words []any) ([][]any, error) {
 	return parts, nil
 }
 
-// isFloatInRange reports whether word is a number from -limit to limit that Redis reads too.
+// isFloatInRange reports whether word is a number from -limit to limit, in a form that both Go and
+// Redis accept.
 func isFloatInRange(word any, limit float64) bool {
 	text, _ := wordText(word)
 	n, err := strconv.ParseFloat(text, 64)
@@ -97,7 +101,8 @@ func isStreamID(item []any) bool {
 	return true
 }
 
-// mergeReplies returns the reply of a command from those of its parts, which fail alike or not at all.
+// mergeReplies combines the replies to the parts of a split command, or returns the first error.
+// Parts are expected to fail all together or not at all.
 func mergeReplies(name string, replies []any) any {
 	merged := replies[0]
 	for _, reply := range replies[1:] {

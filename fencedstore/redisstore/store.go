@@ -57,7 +57,7 @@ type Store struct {
 	receiptTTL      time.Duration
 	logger          *slog.Logger // may be nil
 
-	slotted    atomic.Bool                  // the server has answered CROSSSLOT
+	slotted    atomic.Bool                  // the server has answered CROSSSLOT, so it uses hash slots
 	forgetFrom atomic.Pointer[scanPosition] // where the last Forget stopped
 }
 
@@ -97,7 +97,9 @@ func (s *Store) Claim(ctx context.Context, f fencedstore.Fence) error {
 	d := &delivery{op: "claim", fence: f}
 	done := make(chan error, 1)
 	var relay panics.Relay
-	go func() { // by default go-redis ignores ctx while it waits for a reply
+	// Use a goroutine so that Claim returns when ctx ends. By default, go-redis ignores ctx while
+	// it waits for a reply.
+	go func() {
 		err := errNotReturned
 		defer func() { done <- err }()
 		defer relay.Catch()

@@ -6,7 +6,8 @@ import (
 	"strconv"
 )
 
-// wordText returns a word of a command as go-redis sends it, if it is text or a number.
+// wordText formats a command's name or argument as go-redis sends it. ok is false unless word is a
+// string, bytes or a number.
 func wordText(word any) (text string, ok bool) {
 	switch w := word.(type) {
 	case string:
