@@ -27,15 +27,15 @@ type state struct {
 	values map[string]*value
 }
 
-// mark is a resource's high-water mark. It keeps no secret: a reader of the
-// store cannot write as the holder.
+// mark is a resource's newest claim. The holder's secret is hashed, so that a reader of the store
+// cannot write as the holder.
 type mark struct {
 	id     int64
 	holder [sha256.Size]byte
 }
 
-// value is never changed once it is stored, so that a pointer to it says
-// whether a key still holds what was read.
+// value is immutable, so a commit can compare pointers to detect that a key has changed since it
+// was read.
 type value struct{ bytes []byte }
 
 // New returns a handle on a new, empty state.
@@ -150,7 +150,7 @@ func (s *Store) Keys(prefix string) []string {
 	return keys
 }
 
-// checkCall refuses what has to be refused before any effect.
+// checkCall returns an error if ctx is nil or done, or if f is invalid.
 func checkCall(ctx context.Context, op string, f fencedstore.Fence) error {
 	if err := checkContext(ctx, op); err != nil {
 		return err

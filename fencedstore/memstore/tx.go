@@ -11,11 +11,11 @@ import (
 // [Store.InTx] runs. It belongs to one goroutine.
 type Tx struct {
 	st *state
-	// fence is a pointer so that printing a Tx shows no holder.
+	// fence is a pointer so that printing a Tx does not reveal the holder's secret.
 	fence  *fencedstore.Fence
 	reads  map[string]*value
 	writes map[string][]byte
-	err    error // a misuse: the transaction cannot commit
+	err    error // set by an invalid key; prevents the commit
 	done   bool
 }
 
@@ -23,10 +23,10 @@ type Tx struct {
 // all its writes take effect in one step; when it returns an error or panics,
 // none does.
 //
-// The fence is checked at the start, at every read and at the end. Refusals are those of
-// [fencedstore.Store].Write. The transaction cannot commit once ctx has ended or a newer fence was
-// claimed, and that claim does not wait for it. Transactions may run concurrently. If fn has read a
-// key that another write changes before the commit, the error is an [ErrConflict].
+// The fence is checked at the start, at every read of stored data and at the end. Refusals are
+// those of [fencedstore.Store].Write. The transaction cannot commit once ctx has ended or a newer
+// fence was claimed, and that claim does not wait for it. Transactions may run concurrently. If fn
+// has read a key that another write changes before the commit, the error is an [ErrConflict].
 func (s *Store) InTx(ctx context.Context, f fencedstore.Fence, fn func(tx *Tx) error) error {
 	if err := checkCall(ctx, "transaction", f); err != nil {
 		return err
@@ -52,10 +52,12 @@ func (tx *Tx) begin() error {
 }
 
 // Read returns the value of key, or [fencedstore.ErrNotFound]. It sees the transaction's own
-// writes, and repeats what the transaction has already read. Once a newer fence has been claimed,
-// the error is a *[fencedstore.StaleError]: a transaction never sees its successor's data. After
-// the transaction has ended it is an [ErrTxDone]. A key that is empty or longer than MaxKey is an
-// [ErrInvalidKey], and then nothing of the transaction takes effect.
+// writes, and reads are repeatable. Once a newer fence has been claimed, reading a key that the
+// transaction has not written returns a *[fencedstore.StaleError]: a transaction never sees its
+// successor's data.
+//
+// After the transaction has ended, Read returns [ErrTxDone]. A key that is empty or longer than
+// MaxKey is an [ErrInvalidKey], and then nothing of the transaction takes effect.
 func (tx *Tx) Read(key string) ([]byte, error) {
 	if err := tx.checkUse(key); err != nil {
 		return nil, err
@@ -89,7 +91,8 @@ func (tx *Tx) Write(key string, val []byte) error {
 	return nil
 }
 
-// checkUse refuses a misuse now and, should fn ignore it, at the end.
+// checkUse fails if the transaction has ended or key is invalid. An invalid key also fails the
+// commit, in case the caller ignores this error.
 func (tx *Tx) checkUse(key string) error {
 	if tx.done {
 		return ErrTxDone
