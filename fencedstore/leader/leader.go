@@ -51,7 +51,8 @@ var ErrDeposed = errors.New("leader: no longer the leader")
 // DefaultClaimTimeout is the default of [Options.ClaimTimeout].
 const DefaultClaimTimeout = time.Minute
 
-// maxTries bounds the new fences that follow refusals. A predecessor can get in the way only once.
+// maxTries limits how many fences a leader tries when stores refuse them. A few are enough, because
+// each deposed leader can make only one late claim.
 const maxTries = 4
 
 // ConfirmFunc reports whether this term of leadership has lasted until now without a gap. It
@@ -126,7 +127,8 @@ func (l *Fencer) Do(ctx context.Context, confirm ConfirmFunc, fn func(ctx contex
 			if err != nil {
 				return errors.Join(result, err)
 			}
-			if !lost { // a new fence cannot help at a store that is not in l.stores
+			// The refusal came from a store that is not in l.stores, so a new fence cannot help.
+			if !lost {
 				return result
 			}
 		}
@@ -171,7 +173,7 @@ func (l *Fencer) claimAbove(ctx context.Context, confirm ConfirmFunc, floor int6
 	}
 }
 
-// claim confirms, claims f and confirms again.
+// claim claims f at all stores, and confirms the leadership before and after.
 func (l *Fencer) claim(ctx context.Context, confirm ConfirmFunc, f fencedstore.Fence) error {
 	if err := confirm.check(ctx); err != nil {
 		return err

@@ -25,7 +25,7 @@ func retry(ctx context.Context, attempt func() error) error {
 			return err
 		}
 		if ended := storekit.ContextErr(ctx); ended != nil {
-			if errors.Is(err, ctx.Err()) { // the attempt was cut short, so the one before says more
+			if errors.Is(err, ctx.Err()) { // ctx interrupted this attempt, so include the previous, more useful error
 				return errors.Join(previous, storekit.WithCause(ctx, err))
 			}
 			return errors.Join(err, ended)
@@ -39,8 +39,8 @@ func retry(ctx context.Context, attempt func() error) error {
 	}
 }
 
-// isFinal reports whether err is an answer. Any other error may pass: electors and stores have
-// no common way to say that it will not.
+// isFinal reports whether a retry cannot fix err. Unknown errors count as transient, because
+// electors and stores have no common way to flag a permanent error.
 func isFinal(err error) bool {
 	return refusals.Is(err) || errors.Is(err, ErrDeposed) || errors.Is(err, remote.ErrForbidden) ||
 		errors.Is(err, fencedstore.ErrInvalidArgument) || errors.Is(err, fencedstore.ErrInvalidFence)
