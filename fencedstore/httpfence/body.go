@@ -15,7 +15,7 @@ type writeBody struct {
 	err     error
 }
 
-// Read implements io.Reader.
+// Read turns an error other than io.EOF into an unknown outcome.
 func (b *writeBody) Read(p []byte) (int, error) {
 	if b.err != nil {
 		return 0, b.err
@@ -28,7 +28,7 @@ func (b *writeBody) Read(p []byte) (int, error) {
 	return n, b.err
 }
 
-// Close implements io.Closer.
+// Close closes the body. Later read errors are not unknown outcomes.
 func (b *writeBody) Close() error {
 	b.closed.Store(true)
 	return b.ReadCloser.Close()

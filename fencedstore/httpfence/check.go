@@ -23,7 +23,7 @@ func (c *Claimer) Check(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	req.Header.Set(timeoutHeader, "0") // only a claim handler objects to that
+	req.Header.Set(timeoutHeader, "0") // invalid on purpose: we recognize a claim handler by its error message
 	resp, err := (&exchange{send: c.client.Do}).do(req)
 	if errors.Is(err, fencedstore.ErrNoFence) {
 		return fmt.Errorf("httpfence: %s%s is behind Require; mount the claim handler outside it: %w", c.url.Host, c.url.EscapedPath(), err)
@@ -37,11 +37,12 @@ func (c *Claimer) Check(ctx context.Context) error {
 	return nil
 }
 
-// transportKey is the context key of a **Transport, in which a Transport identifies itself.
+// transportKey is the context key of findTransport's **Transport. RoundTrip stores its receiver
+// there instead of sending the request.
 type transportKey struct{}
 
-// findTransport returns the client's Transport, also below middleware, or nil. The request that
-// looks for it is already cancelled, so other transports send nothing.
+// findTransport returns the client's Transport, even if middleware wraps it, or nil. It searches
+// with a request that is already canceled, so that other transports send nothing.
 func (c *Claimer) findTransport(ctx context.Context) *Transport {
 	found, _ := c.client.Transport.(*Transport)
 	if found != nil || c.client.Transport == nil {
@@ -57,9 +58,12 @@ func (c *Claimer) findTransport(ctx context.Context) *Transport {
 	return found
 }
 
-// CheckDurability returns the unsafe settings of the Claimer's URL and client, and sends nothing:
-// fences go beyond loopback without TLS, the client's [Transport] does not list the service, or
-// the client's own Timeout hides unknown outcomes. The service checks its own stores.
+// CheckDurability returns a finding for each of these unsafe settings:
+//   - Fences are sent without TLS to a host other than loopback.
+//   - The service is not among the origins of the client's [Transport].
+//   - The client has its own Timeout, which hides unknown outcomes.
+//
+// It sends no request. The service must check its own stores.
 func (c *Claimer) CheckDurability(ctx context.Context) ([]remote.Finding, error) {
 	if err := pkg.CheckContext(ctx); err != nil {
 		return nil, err

@@ -58,7 +58,8 @@ func (c *Claimer) Claim(ctx context.Context, f fencedstore.Fence) error {
 	return nil
 }
 
-// newRequest hides the fences of ctx from a Transport in the client.
+// newRequest returns a POST to the claim URL. It strips the fences from ctx, so that the client's
+// Transport does not overwrite the Fence header.
 func (c *Claimer) newRequest(ctx context.Context) (*http.Request, error) {
 	return http.NewRequestWithContext(fencedstore.WithoutFences(ctx), http.MethodPost, c.url.String(), nil)
 }

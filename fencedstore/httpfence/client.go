@@ -39,7 +39,8 @@ func NewClientWith(client *http.Client, opts *ClientOptions, origins ...string) 
 	return &c, nil
 }
 
-// send sends req once. An inner client keeps the timeout running while the body is read.
+// send sends req without following redirects. It enforces t.timeout through an http.Client, whose
+// timeout also covers reading the body.
 func (t *Transport) send(req *http.Request) (*http.Response, error) {
 	if t.timeout <= 0 {
 		return t.base.RoundTrip(req)

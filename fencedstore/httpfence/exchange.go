@@ -34,9 +34,9 @@ func consume(resp *http.Response) *StatusError {
 	return &StatusError{Code: resp.StatusCode, Header: resp.Header, Body: body}
 }
 
-// attempts follows how often net/http may have sent a request.
+// attempts uses httptrace to count how many times net/http may have sent a request.
 type attempts struct {
-	traced atomic.Bool // a custom transport may report nothing
+	traced atomic.Bool // a trace hook ran; a custom transport may call none
 	conns  atomic.Int32
 }
 
@@ -75,7 +75,7 @@ func (e *exchange) do(req *http.Request) (*http.Response, error) {
 	if err != nil {
 		return nil, err
 	}
-	if resp.Request == nil { // a redirect is judged by it
+	if resp.Request == nil { // followsWriteRedirect needs it, and a custom transport may not set it
 		resp.Request = req
 	}
 	if resp.StatusCode >= http.StatusInternalServerError && e.call.HasFences() && (writes || mayFollowAppliedWrite(req)) {
@@ -91,7 +91,8 @@ func (e *exchange) do(req *http.Request) (*http.Response, error) {
 	return nil, err
 }
 
-// withFences leaves header unchanged, because http.Client copies it to the targets of redirects.
+// withFences returns a copy of header with the fences. The original must not get them, because
+// http.Client forwards it to the targets of redirects.
 func withFences(header http.Header, values []string) http.Header {
 	h := make(http.Header, len(header)+1)
 	maps.Copy(h, header)

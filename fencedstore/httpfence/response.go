@@ -18,10 +18,15 @@ import (
 )
 
 const (
-	maxBuffered = 4096 // bytes of a body; the size of net/http's own buffer
-	minBuffered = 512  // of a longer body: its last value ends there, even if white space follows
+	// maxBuffered is the most body bytes that are held back. It equals net/http's own buffer size.
+	maxBuffered = 4096
+	// minBuffered is how many final bytes of a longer body are held back, so that a client cannot
+	// decode an aborted response. One byte would not do: JSON, for example, may end in white space.
+	minBuffered = 512
 
-	implicitStatus = 0 // the handler has not called WriteHeader; some writers then detect the content type
+	// implicitStatus means that the handler has not called WriteHeader. We do not call it either,
+	// because some writers detect the content type only in that case.
+	implicitStatus = 0
 )
 
 var errReplaced = errors.New("httpfence: WriteError has ended the response")
@@ -30,22 +35,25 @@ type responseState int
 
 const (
 	unstarted   responseState = iota
-	buffering                 // the status and the body so far can still be taken back
+	buffering                 // nothing is sent yet, so an error can still replace the response
 	sent                      // passed to the server, except for the end of the body
-	passThrough               // sent with an error, or hijacked: nothing is watched
-	replaced                  // an error was sent in place of the held response
+	passThrough               // an error response or a hijacked connection; nothing is buffered
+	replaced                  // an error was sent in place of the buffered response
 	broken                    // an error came after the response was sent
 )
 
-// response keeps a late [WriteError] from being lost. It holds back the start of a response, to
-// send the error instead. After that it holds back the end, so that an aborted body is incomplete.
-// It sees the error in the header map, which middleware between Require and the handler passes on.
+// response wraps a ResponseWriter, so that [WriteError] works even after the handler has begun its
+// response. A short response is buffered, and the error replaces it. Of a longer response only the
+// end is buffered, and the error leaves the body incomplete.
+//
+// Middleware may wrap this writer, so the error is detected through remote.ErrorHeader in the
+// shared header map.
 type response struct {
 	http.ResponseWriter
 	state  responseState
 	status int
-	header http.Header // as of the status
-	body   []byte      // held back
+	header http.Header // a snapshot from when the status was set
+	body   []byte      // buffered, not yet sent
 	room   int64       // how many more bytes the server would accept
 	// returned says that the handler has returned. Echo, for one, writes its errors after that.
 	returned bool
@@ -72,7 +80,7 @@ func (r *response) writer() http.ResponseWriter {
 	return r
 }
 
-// WriteHeader implements http.ResponseWriter.
+// WriteHeader buffers the status, unless it is 1xx or comes from WriteError.
 func (r *response) WriteHeader(status int) {
 	switch {
 	case r.state != unstarted:
@@ -87,7 +95,8 @@ func (r *response) WriteHeader(status int) {
 	}
 }
 
-// start holds the status and the header, unless the response has already begun.
+// start saves the status and a snapshot of the header for sending later, unless the response has
+// already begun.
 func (r *response) start(status int) {
 	if r.state == unstarted {
 		r.state = buffering
@@ -95,7 +104,7 @@ func (r *response) start(status int) {
 		r.header = r.Header().Clone()
 		r.room = bodyLimit(status, r.header)
 	}
-	if r.returned { // the handler has returned, so nothing would send a held response
+	if r.returned { // the handler has returned, so nothing would send the buffer later
 		_ = r.sendAll()
 	}
 	r.handleLateError()
@@ -113,7 +122,7 @@ func bodyLimit(status int, header http.Header) int64 {
 	return math.MaxInt64
 }
 
-// Write implements http.ResponseWriter.
+// Write buffers p while a late WriteError is still possible.
 func (r *response) Write(p []byte) (int, error) {
 	r.start(implicitStatus)
 	r.room -= int64(len(p))
@@ -126,7 +135,8 @@ func (r *response) Write(p []byte) (int, error) {
 	return r.ResponseWriter.Write(p)
 }
 
-// buffer adds p to the held body. If that gets too long, it sends all but the last minBuffered bytes.
+// buffer appends p to the buffered body. Beyond maxBuffered, it sends all but the last minBuffered
+// bytes.
 func (r *response) buffer(p []byte) (int, error) {
 	if len(r.body)+len(p) <= maxBuffered {
 		r.body = append(r.body, p...)
@@ -143,7 +153,7 @@ func (r *response) buffer(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// ReadFrom implements io.ReaderFrom, by which some middleware recognises the writer of HTTP/1.
+// ReadFrom implements io.ReaderFrom, by which some middleware recognizes an HTTP/1 writer.
 func (r *response) ReadFrom(src io.Reader) (int64, error) {
 	return io.Copy(struct{ io.Writer }{r}, src)
 }
@@ -157,7 +167,7 @@ func (r *response) FlushError() error {
 	return http.NewResponseController(r.ResponseWriter).Flush()
 }
 
-// Flush implements http.Flusher.
+// Flush sends all buffered output to the client.
 func (r *response) Flush() { _ = r.FlushError() }
 
 // CloseNotify implements http.CloseNotifier, which some frameworks assert without a check.
@@ -173,7 +183,7 @@ func (r *response) Unwrap() http.ResponseWriter { return r.ResponseWriter }
 
 type hijackable struct{ *response }
 
-// Hijack implements http.Hijacker.
+// Hijack sends the buffered output before it takes over the connection.
 func (h hijackable) Hijack() (net.Conn, *bufio.ReadWriter, error) {
 	if err := h.sendAll(); err != nil {
 		return nil, nil, err
@@ -189,28 +199,31 @@ func (r *response) errorHeader() string { return r.Header().Get(remote.ErrorHead
 
 func (r *response) isWatched() bool { return r.state == buffering || r.state == sent }
 
-// handleLateError acts on a WriteError that came after the status.
+// handleLateError checks whether the handler has called WriteError after starting its response. If
+// so, it replaces the response with the error, or aborts a partly sent response.
 func (r *response) handleLateError() {
 	if !r.isWatched() || r.errorHeader() == "" {
 		return
 	}
 	if r.state == sent {
 		r.state = broken
-		// The deadline breaks the response even if no panic follows, or middleware recovers from it.
+		// serve aborts the response with a panic, but that may not happen, or middleware may
+		// recover. An expired write deadline breaks the response in any case.
 		_ = http.NewResponseController(r.ResponseWriter).SetWriteDeadline(time.Unix(1, 0))
 		return
 	}
 	r.state = replaced
 	facts, _ := url.ParseQuery(r.errorHeader())
 	r.Header().Del("Content-Length")
-	// No body follows, because middleware may have set an encoding.
+	// Send no body, because middleware may already have set a Content-Encoding.
 	r.ResponseWriter.WriteHeader(cmp.Or(statusOf[remote.Reason(facts.Get("reason"))], http.StatusServiceUnavailable))
 }
 
-// sendAll passes all that is held to the server. An error says that nothing more may be written.
+// sendAll writes all buffered output to the underlying writer. After an error, nothing more may be
+// written.
 func (r *response) sendAll() error { return r.send(len(r.body)) }
 
-// send passes the held status and the first n held bytes to the server.
+// send writes the buffered status and the first n buffered bytes to the underlying writer.
 func (r *response) send(n int) error {
 	r.handleLateError()
 	if r.state == replaced || r.state == broken {
@@ -233,8 +246,8 @@ func (r *response) send(n int) error {
 	return err
 }
 
-// rewindHeader makes the header what it was at the status. It returns the later header, which may
-// have trailers.
+// rewindHeader resets the header map to the snapshot from when the status was set. It returns the
+// newer contents, which the caller must restore because they may include trailers.
 func (r *response) rewindHeader() http.Header {
 	header := r.Header()
 	later := maps.Clone(header)
@@ -246,12 +259,14 @@ func (r *response) rewindHeader() http.Header {
 // serve calls next, and ends its response.
 func (r *response) serve(next http.Handler, req *http.Request) {
 	defer func() {
-		if r.state == sent { // if next has panicked, whoever recovers ends the response as complete
+		// If next has panicked, recovery middleware may end the response normally. Send the
+		// buffered end, or the body would be silently truncated.
+		if r.state == sent {
 			_ = r.sendAll()
 		}
 		r.returned = true
 		r.body = nil
-		if r.state == buffering { // next has panicked, and whoever recovers may answer
+		if r.state == buffering { // next has panicked; let recovery middleware write its own response
 			r.state = unstarted
 		}
 	}()

@@ -15,7 +15,8 @@ const (
 	claimedHeader = "Fence-Claimed" // the ID that was claimed
 	timeoutHeader = "Fence-Timeout" // how long the claimer waits, in milliseconds
 
-	// badTimeoutMessage is how [Claimer.Check] recognises a claim handler of any release.
+	// badTimeoutMessage must not change: [Claimer.Check] recognizes a claim handler of any release
+	// by it.
 	badTimeoutMessage = timeoutHeader + " must be a positive number of milliseconds"
 )
 

@@ -24,11 +24,11 @@ import (
 //
 //   - its answer is lost, or its response body breaks off
 //   - its status is 5xx; the error then wraps a *[StatusError]
-//   - it fails after a redirect that may have come after the write
-//   - the client sends it again, and the copy is refused
+//   - it is redirected after it may have been applied, and the next request fails
+//   - the client retries it, and the retry is refused
 //
-// A 307 or 308 from outside [Require], such as a proxy's, comes before the write, so the next
-// request's error is returned as it is.
+// A 307 or 308 from outside [Require], such as a proxy's, means that nothing was written yet, so
+// the next request's error is returned as it is.
 //
 // Refusals and unknown outcomes also reach [fencedstore.Observe] in the caller's process.
 type Transport struct {
@@ -106,7 +106,8 @@ func (t *Transport) roundTrip(e *exchange, req *http.Request) (resp *http.Respon
 	return t.finishWrite(req.Context(), e.call, resp)
 }
 
-// finishWrite handles the response to a write with fences that was not refused.
+// finishWrite checks that a successful fenced write was acknowledged, if RequireAck is set. It
+// wraps the response body, so that a failed read becomes an unknown outcome.
 func (t *Transport) finishWrite(ctx context.Context, call remote.Call, resp *http.Response) (*http.Response, error) {
 	if resp.StatusCode < http.StatusOK || resp.StatusCode >= http.StatusBadRequest || is307Or308(resp) {
 		return resp, nil
@@ -150,7 +151,7 @@ func originOf(u *url.URL) origin {
 	return origin{u.Scheme, strings.ToLower(u.Hostname()), cmp.Or(u.Port(), defaultPorts[u.Scheme])}
 }
 
-// parseURL does not quote text, which may have a password.
+// parseURL parses an HTTP or HTTPS URL. Its error omits the URL, which may contain a password.
 func parseURL(name, text string) (*url.URL, error) {
 	u, err := url.Parse(strings.TrimSpace(text))
 	if err != nil || defaultPorts[u.Scheme] == "" || u.Hostname() == "" || strings.Contains(u.Host, "*") {
