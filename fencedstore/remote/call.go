@@ -18,8 +18,8 @@ import (
 // Call is the client's side of one request.
 type Call struct {
 	op     string
-	values []string            // of FenceHeader
-	fences []fencedstore.Fence // the innermost last
+	values []string            // the FenceHeader values to send
+	fences []fencedstore.Fence // ordered from the outermost lock to the innermost
 	maxID  int64
 }
 
@@ -33,12 +33,14 @@ func NewCall(ctx context.Context, isThere func(fencedstore.Claimer) bool) (Call,
 	return c, err
 }
 
-// NewSplitCall prepares a request with the fences of ctx, which may have none. The transport
-// sends [Call.Values]. Fences that exceed [MaxParts] values are a [fencedstore.ErrInvalidFence].
+// NewSplitCall prepares a request with the fences of ctx, which may have none. The transport sends
+// [Call.Values]. If the fences need more than [MaxParts] values, the error is a
+// [fencedstore.ErrInvalidFence].
 //
-// isThere reports whether a Claimer claims at the called service; nil means that none does. The
-// fence of an enclosing lock that claimed there is sent as an inner fence. The service then refuses
-// that fence if it has lost the claim, instead of skipping it.
+// isThere reports whether a Claimer claims at the called service; nil means that none does. It
+// matters for nested locks. A service normally skips an outer lock's fence that it does not know.
+// But if the outer lock has claimed there, its fence is sent as required, so a service that has
+// lost the claim refuses the request.
 func NewSplitCall(ctx context.Context, isThere func(fencedstore.Claimer) bool) (Call, error) {
 	if ctx == nil {
 		return Call{}, errNilContext()
@@ -113,7 +115,7 @@ func (c Call) DecodeError(header string) error {
 	if header == "" {
 		return nil
 	}
-	facts, _ := url.ParseQuery(header) // what cannot be read is missing below
+	facts, _ := url.ParseQuery(header) // malformed fields are treated as missing
 	switch reason := Reason(facts.Get("reason")); {
 	case reason == NoFence:
 		return &missingError{resource: facts.Get("resource")}
@@ -134,7 +136,9 @@ func (c Call) DecodeError(header string) error {
 	if err != nil || newest < 0 || i < 0 {
 		return c.Unknown(fmt.Errorf("the answer %.200q is not about a fence that was sent", header))
 	}
-	if newest > c.maxID { // a lock would carry it to all its other stores
+	// Do not trust a huge mark: the lock would take a fence above it, and claim that at all its
+	// other stores.
+	if newest > c.maxID {
 		return c.Unknown(fmt.Errorf("the service reports mark %d, which is above Options.MaxID", newest))
 	}
 	return refusals.New(c.fences[i], newest)

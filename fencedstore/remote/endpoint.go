@@ -20,8 +20,8 @@ const MaxClaimTime = 50 * time.Second
 // Options configure both ends of a remote claim.
 type Options struct {
 	// MaxID returns the highest fence ID that an endpoint accepts in a claim, and that a client
-	// accepts as the mark in a refusal. Marks never fall, so one huge ID would use up a resource.
-	// The default is the time in 24 hours, in microseconds since 1970.
+	// accepts as the mark in a refusal. Marks never decrease, so one huge ID could leave a resource
+	// with no usable IDs. The default is the time 24 hours from now, in microseconds since 1970.
 	MaxID func() int64
 	// Logger receives the errors of an endpoint's stores and authorizer, which are not sent to
 	// the caller. The default is slog.Default.
@@ -80,7 +80,8 @@ func (e *Endpoint) Claim(ctx context.Context, values []string, authorize func(re
 	ctx, cancel := context.WithTimeout(ctx, MaxClaimTime)
 	defer cancel()
 	if leased {
-		// The caller renews while it waits, so the time left when it sent the claim says nothing.
+		// The caller keeps renewing its lock while it waits, so treat the lease as valid until the
+		// request ends.
 		ctx = storekit.LeaseUntilDone(ctx, f)
 	}
 	if err = storekit.ClaimAll(ctx, e.stores, f); err == nil {

@@ -23,7 +23,7 @@ const pkg storekit.Package = "remote"
 
 func errNilContext() error { return pkg.Invalid("ctx", "is nil") }
 
-// missingError is an ErrNoFence. resource is empty if any fence would have done.
+// missingError is an ErrNoFence. resource is empty if no particular resource was required.
 type missingError struct{ resource string }
 
 func (e *missingError) Error() string {

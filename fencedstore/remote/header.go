@@ -27,9 +27,9 @@ const MaxHeader = 8000
 const MaxParts = 120
 
 const (
-	outerFlag  = ";outer"  // of an enclosing lock, which may not have claimed at this service
+	outerFlag  = ";outer"  // the fence belongs to an enclosing lock, which may not have claimed at this service
 	leasedFlag = ";leased" // the claimer holds the lock, so older holders may be evicted
-	partFlag   = ";part="  // ends each of several values
+	partFlag   = ";part="  // numbers the lines of a split header, as in ";part=1/3"
 )
 
 func invalidHeader(reason string) error {

@@ -8,8 +8,9 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
-// OneWrite returns a child of ctx whose requests are all copies of one write. Once a copy has had
-// an unknown outcome, the refusal of a later copy is a [fencedstore.ErrUnknownOutcome] too.
+// OneWrite returns a child of ctx whose requests are all attempts at the same write. Once an
+// attempt has had an unknown outcome, the refusal of a later attempt is a
+// [fencedstore.ErrUnknownOutcome] too.
 //
 // Use it with a client that retries above the fenced transport or interceptor, such as resty. Such
 // a client returns only its last error, which would say that nothing was written.
@@ -18,14 +19,15 @@ import (
 // do not need OneWrite.
 func OneWrite(ctx context.Context) context.Context {
 	if ctx == nil {
-		return nil // the request reports that
+		return nil // the request will report the nil context
 	}
 	return context.WithValue(ctx, writeKey{}, new(writeState))
 }
 
 type writeKey struct{}
 
-// writeState is what the copies of a write share. It is nil without OneWrite.
+// writeState records whether any attempt under one OneWrite context had an unknown outcome. Its
+// methods accept a nil receiver, for requests without OneWrite.
 type writeState struct{ unknown atomic.Bool }
 
 func writeStateOf(ctx context.Context) *writeState {

@@ -17,12 +17,13 @@ var processID = sync.OnceValue(rand.Text)
 func ProcessID() string { return processID() }
 
 // Report passes a request's refusal or unknown outcome to [fencedstore.ReportWrite], and returns
-// err. process is the response's [ProcessHeader], and may be empty. A refusal from the caller's own
-// process is left out, because the service's store has told the same observers. Under
-// [OneWrite] it may return an unknown outcome in place of a refusal.
+// err. Under [OneWrite] it may return an unknown outcome in place of a refusal.
+//
+// process is the response's [ProcessHeader], and may be empty. If the service runs in the caller's
+// own process, its store has already reported a refusal, so Report does not repeat it.
 func Report(ctx context.Context, err error, process string) error {
 	if f, _, refused := refusals.As(err); refused && writeStateOf(ctx).mayBeApplied() {
-		// Its first unknown outcome was reported.
+		// The earlier attempt has already reported its unknown outcome to the observers.
 		return &fencedstore.UnknownOutcomeError{Op: "request", Fence: f, Err: storekit.RefusedCopy(err)}
 	}
 	writeStateOf(ctx).observe(err)
@@ -32,7 +33,8 @@ func Report(ctx context.Context, err error, process string) error {
 	return fencedstore.ReportWrite(ctx, err)
 }
 
-// ReportUnknown is [Report] for unknown outcomes only.
+// ReportUnknown passes err to [fencedstore.ReportWrite] as [Report] does, but only if err is an
+// unknown outcome. It returns err.
 func ReportUnknown(ctx context.Context, err error) error {
 	if errors.Is(err, fencedstore.ErrUnknownOutcome) {
 		writeStateOf(ctx).observe(err)
