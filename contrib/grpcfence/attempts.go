@@ -12,15 +12,17 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/remote"
 )
 
-// attempts counts how often later interceptors have made a call. The attempts of a retry policy
-// count as one: gRPC tells the service about those.
+// attempts counts how many times a call was made, to detect retries by interceptors further down
+// the chain. Retries by gRPC's own retry policy are not counted: the server detects those from the
+// metadata.
 type attempts struct{ finished atomic.Int32 }
 
 func (a *attempts) count() grpc.CallOption {
 	return grpc.OnFinish(func(error) { a.finished.Add(1) })
 }
 
-// translateError returns the error of a call that was sent and failed with err.
+// translateError converts the gRPC error of a sent call. The refusal of a retry becomes an unknown
+// outcome.
 func (a *attempts) translateError(call remote.Call, err error, trailer metadata.MD) error {
 	err = fromStatus(call, err, trailer)
 	if reason, _ := remote.EncodeError(err); call.HasFences() && a.finished.Load() > 1 && isRefusal(reason) {
@@ -29,7 +31,7 @@ func (a *attempts) translateError(call remote.Call, err error, trailer metadata.
 	return err
 }
 
-// unaryCall is what call options show of a unary call.
+// unaryCall collects the attempts, peer and trailer of a unary call through grpc.CallOptions.
 type unaryCall struct {
 	attempts
 	peer    peer.Peer // set once the call was sent
@@ -40,8 +42,8 @@ func (u *unaryCall) watch(opts []grpc.CallOption) []grpc.CallOption {
 	return append(slices.Clip(opts), grpc.Trailer(&u.trailer), grpc.Peer(&u.peer), u.count())
 }
 
-// result returns the error of a call that ended with err. If no attempt has finished, an
-// interceptor has kept the options from gRPC, and the call may have been sent.
+// result translates err, unless the call was certainly not sent: it finished without a peer. If no
+// attempt was counted, an interceptor has dropped our call options, so the call may have been sent.
 func (u *unaryCall) result(call remote.Call, err error) error {
 	if err == nil || (u.finished.Load() > 0 && u.peer.Addr == nil) {
 		return err

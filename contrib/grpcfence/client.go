@@ -28,10 +28,10 @@ type ClientOptions struct {
 
 // DialOptions returns interceptors that send the context's fences with every call on a
 // connection. A refusal becomes the error that the service's store gave. If a call with fences was
-// sent, a status that leaves its outcome open, such as Unavailable, becomes a
+// sent, a status that does not rule out a write, such as Unavailable, becomes a
 // [fencedstore.ErrUnknownOutcome]. status.Code works on both kinds of error.
 //
-// If the client sends a call again and the copy is refused, the outcome is unknown too. A handler's
+// If the client retries a call and the retry is refused, the outcome is unknown too. A handler's
 // own ResourceExhausted is returned as it is. Refusals and unknown outcomes also reach
 // [fencedstore.Observe] in the caller's process.
 //
@@ -96,7 +96,8 @@ func newCall(ctx context.Context, conn *grpc.ClientConn) (remote.Call, error) {
 	}
 }
 
-// withFenceMetadata replaces a fence that a service has copied from its incoming metadata.
+// withFenceMetadata puts the call's fences into the outgoing metadata. It overwrites any fences
+// that a service has copied there from its incoming metadata.
 func withFenceMetadata(ctx context.Context, call remote.Call) context.Context {
 	if !call.HasFences() {
 		return ctx

@@ -14,13 +14,14 @@ import (
 
 // ServerOptions returns interceptors that put a call's fences into the handler's context, and
 // send the handler's fencing errors to the caller. A call with missing, malformed, ambiguous or
-// oversized fences is refused before the handler runs; other calls are acknowledged. An unknown
-// outcome is answered so that no retry policy repeats the call.
+// oversized fences is refused before the handler runs; other calls are acknowledged. After an
+// unknown outcome, a trailer tells the client's retry policy not to repeat the call.
 //
 // isFenced selects the methods, by names such as /ledger.v1.Ledger/Close; the others are left
 // alone. nil selects all. Claims, health checks and reflection are never fenced.
 //
-// If a handler's unknown outcome is the status of a backend, its code, message and details pass on.
+// If a handler returns the unknown outcome of a downstream gRPC call, the caller gets that call's
+// code, message and details.
 func ServerOptions(isFenced func(fullMethod string) bool) []grpc.ServerOption {
 	s := interceptor{isFenced}
 	return []grpc.ServerOption{grpc.ChainUnaryInterceptor(s.unary), grpc.ChainStreamInterceptor(s.stream)}
@@ -64,7 +65,8 @@ func serve(ctx context.Context, handle func(context.Context) error) error {
 	if err == nil {
 		return nil
 	}
-	// Under a retry policy, the refusal of one attempt says nothing about the earlier ones.
+	// If gRPC has retried this call, an earlier attempt may have written. So report a refusal as an
+	// unknown outcome.
 	retried := len(fences) > 0 && len(metadata.ValueFromIncomingContext(ctx, "grpc-previous-rpc-attempts")) > 0
 	if reason, _ := remote.EncodeError(err); retried && isRefusal(reason) {
 		err = fencedstore.ErrUnknownOutcome

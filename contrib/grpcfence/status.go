@@ -15,14 +15,16 @@ import (
 )
 
 const (
-	// exhaustedTrailer marks a ResourceExhausted as the handler's own. gRPC uses the same code for
-	// an oversized response, which follows the write.
+	// exhaustedTrailer says that the handler itself returned ResourceExhausted. Without the
+	// trailer, the code may mean that gRPC rejected an oversized response after the handler's
+	// write.
 	exhaustedTrailer = "fence-exhausted"
 	// pushbackTrailer with a negative value forbids a retry under any policy.
 	pushbackTrailer = "grpc-retry-pushback-ms"
 )
 
-// codeOf gives an unknown outcome a code that interceptors and proxies do not usually retry.
+// codeOf maps reasons to gRPC codes. An unknown outcome gets Unknown, which interceptors and
+// proxies do not usually retry.
 var codeOf = map[remote.Reason]codes.Code{
 	remote.Stale:          codes.FailedPrecondition,
 	remote.Reused:         codes.FailedPrecondition,
@@ -41,8 +43,8 @@ func setTrailer(ctx context.Context, pairs ...string) {
 	_ = grpc.SetTrailer(ctx, metadata.Pairs(pairs...)) // fails only if the call has ended
 }
 
-// toStatus sets the trailer for a handler's fencing error and returns its status. Other errors
-// pass, and so does the status of a backend that the handler called.
+// toStatus converts a handler's fencing error to a gRPC status, and sets the trailer. Other errors
+// are returned unchanged. An unknown outcome from a downstream gRPC call keeps that call's status.
 func toStatus(ctx context.Context, err error) error {
 	reason, header := remote.EncodeError(err)
 	if reason == "" {
@@ -61,7 +63,8 @@ func toStatus(ctx context.Context, err error) error {
 	return status.Error(codeOf[reason], "fence: "+string(reason))
 }
 
-// toClaimStatus is toStatus for a claim, which may be repeated.
+// toClaimStatus converts a claim's error to a gRPC status. Claims are idempotent, so an unknown
+// outcome gets the retryable code Unavailable.
 func toClaimStatus(ctx context.Context, err error) error {
 	reason, header := remote.EncodeError(err)
 	if reason != remote.UnknownOutcome {
@@ -71,12 +74,13 @@ func toClaimStatus(ctx context.Context, err error) error {
 	return status.Error(codes.Unavailable, "fence: "+string(reason))
 }
 
-// uncertainCodes can follow a handler's write.
+// uncertainCodes are the codes with which a call can fail even though the handler has written.
 var uncertainCodes = []codes.Code{
 	codes.Canceled, codes.DataLoss, codes.DeadlineExceeded, codes.Internal, codes.ResourceExhausted, codes.Unavailable, codes.Unknown,
 }
 
-// fromStatus returns the error of a call that was sent and failed with err.
+// fromStatus converts the gRPC error of a sent call to the fencing error in its trailer, or to an
+// unknown outcome if the handler may have written. Other errors are returned unchanged.
 func fromStatus(call remote.Call, err error, trailer metadata.MD) error {
 	st := status.Convert(err)
 	if decoded := call.DecodeError(strings.Join(trailer.Get(remote.ErrorHeader), "&")); decoded != nil {
@@ -89,7 +93,8 @@ func fromStatus(call remote.Call, err error, trailer metadata.MD) error {
 	return err
 }
 
-// unknownStatus returns an unknown outcome that the client has found by itself.
+// unknownStatus returns an unknown outcome with a gRPC status, for a cause that the client has
+// detected itself.
 func unknownStatus(call remote.Call, cause error) error {
 	err := call.Unknown(cause)
 	return &statusError{err, status.New(codeOf[remote.UnknownOutcome], err.Error())}

@@ -10,8 +10,9 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/remote"
 )
 
-// ackInHeader, as a request's remote.AckHeader, asks for the acknowledgement before the first
-// reply. That is not the default, because a retry policy gives up once headers have arrived.
+// ackInHeader is the value of remote.AckHeader with which a stream asks to be acknowledged in the
+// response header, not only in the trailer. It is opt-in, because gRPC stops retrying a call once
+// headers have arrived.
 const ackInHeader = "header"
 
 type clientStream struct {
@@ -22,10 +23,11 @@ type clientStream struct {
 	manyReplies bool
 	awaitsAck   bool
 	cancel      context.CancelFunc // ends a stream that was opened with awaitsAck
-	err         error              // of RecvMsg, kept so that it is reported once
+	err         error              // RecvMsg's first error, cached so that observers see it only once
 }
 
-// RecvMsg implements grpc.ClientStream. SendMsg reports a server's error only as io.EOF.
+// RecvMsg translates the server's fencing errors. SendMsg needs no wrapper, because it reports them
+// only as io.EOF.
 func (s *clientStream) RecvMsg(m any) error {
 	if s.err != nil {
 		return s.err
@@ -56,5 +58,5 @@ type serverStream struct {
 	ctx context.Context
 }
 
-// Context implements grpc.ServerStream.
+// Context returns the stream's context with the caller's fences.
 func (s serverStream) Context() context.Context { return s.ctx }
