@@ -11,14 +11,17 @@ import (
 )
 
 const (
-	// maxStall is how long servers may leave acquires unanswered before deadlines count as errors.
+	// maxStall is the total time that timed-out acquires may have waited for a server before
+	// further timeouts count as errors. See stallDetector.
 	maxStall = time.Second
-	// maxFirstStall applies until the first success, because a job may try only once.
+	// maxFirstStall replaces maxStall until a group's first successful acquire. It is lower,
+	// because a short job may try only once.
 	maxFirstStall = 100 * time.Millisecond
 )
 
-// stallDetector tell a frozen server from a caller that has run out of time. For each group, they add up
-// the time of the requests and claims that deadlines have cut short since the last success.
+// stallDetector distinguishes a frozen server from a caller with a short deadline. Each group of
+// resources has a time budget. An acquire that times out subtracts how long it had waited for the
+// server, and a success resets the budget. At zero, the server counts as frozen.
 type stallDetector struct {
 	mu        sync.Mutex
 	remaining map[string]time.Duration // by group
@@ -57,7 +60,7 @@ func (t *Telemetry) callerGaveUp(ctx context.Context, k *lockState, resource str
 	if !t.stalls.add(group, k.pending) {
 		return true
 	}
-	if unavailable { // RequestFailed leaves out a request that was cut short
+	if unavailable { // the RequestFailed hook does not see a request that the deadline interrupted
 		t.count(ctx, t.requestFailures, 1, resource)
 	}
 	return false
@@ -73,11 +76,11 @@ func (t *Telemetry) onAcquireFailed(ctx context.Context, resource string, err er
 	excused := k.interrupted
 	switch {
 	case errors.Is(err, fencedlock.ErrHeld):
-		if !k.wait.Election { // a standby that shuts down was not turned away
+		if !k.wait.Election { // in an election, ErrHeld only means that a standby is shutting down
 			t.lastEvents.record(eventKey{event: "held", group: t.groupOf(resource)})
 		}
 		t.recordWait(ctx, f, took, "held", nil)
-	case errors.Is(err, fencedlock.ErrTicketGone): // queues deliver twice
+	case errors.Is(err, fencedlock.ErrTicketGone): // not an error: a message queue may deliver a ticket twice
 		t.recordWait(ctx, f, took, "gone", nil)
 	case t.callerGaveUp(ctx, k, resource, err):
 		excused = true

@@ -23,7 +23,8 @@ func (t *Telemetry) phaseOf(w fencedlock.Wait) phaseKey {
 	return phaseKey{t.groupOf(w.Resource), w.Election}
 }
 
-// phases has the start times of the waits, or of the holds, that are under way.
+// phases tracks the start times of lock waits or holds in progress, for the gauges of their number
+// and age.
 type phases struct {
 	mu   sync.Mutex
 	open map[phaseKey]*list.List // of time.Time
@@ -60,14 +61,15 @@ func (p *phases) read(key phaseKey) (count int, oldest time.Duration) {
 
 type eventKey struct{ event, group, reason string }
 
-// lastEvents has the time of each kind's last event. A counter cannot show an event from before
-// the first scrape, nor one that brings a restarted process to its predecessor's count.
+// lastEvents records when each kind of event last happened. Counters are not enough for alerts:
+// Prometheus sees no increase if an event precedes the first scrape, or if a restarted process
+// reaches the same count as before.
 type lastEvents struct {
 	mu    sync.Mutex
 	times map[eventKey]time.Time
 
-	uncollected chan struct{} // closed by the next collection; nil unless an incident awaits it
-	collected   time.Time     // of the last collection with a new incident
+	uncollected chan struct{} // made by recordIncident; the next metrics collection closes and clears it
+	collected   time.Time     // when uncollected was last closed
 }
 
 func (l *lastEvents) record(key eventKey) {
@@ -76,7 +78,8 @@ func (l *lastEvents) record(key eventKey) {
 	l.times[key] = time.Now()
 }
 
-// recordIncident is mark for an event that WaitForScrape waits for.
+// recordIncident records an event's time, and makes WaitForScrape wait until the event is
+// collected.
 func (l *lastEvents) recordIncident(key eventKey) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -112,11 +115,14 @@ func (l *lastEvents) collect() map[eventKey]time.Time {
 // gauges are read at each collection.
 type gauges struct {
 	waits, holds phases
-	blockers     phases // the waits, but of a set only the lock in its way
-	lastEvents   lastEvents
+	// blockers feeds fenced.lock.wait.age. Unlike waits, it tracks a multi-lock acquire only under
+	// the lock that currently blocks it.
+	blockers   phases
+	lastEvents lastEvents
 }
 
-// createGauges registers a callback and never removes it, because a job's last export may follow Close.
+// createGauges creates the observable instruments. Their callback is never unregistered, because a
+// job's last export may come after Close.
 func (t *Telemetry) createGauges(meter metric.Meter, longHold time.Duration) error {
 	t.waits.open = map[phaseKey]*list.List{}
 	t.holds.open = map[phaseKey]*list.List{}

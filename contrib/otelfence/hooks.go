@@ -79,7 +79,7 @@ func chainWait[A any](first, next func(context.Context, A) func()) func(context.
 		return first
 	}
 	return func(ctx context.Context, a A) func() {
-		nextDone := next(ctx, a) // before first, so that a panic leaves no wait open
+		nextDone := next(ctx, a) // the user's hook runs first, so that its panic cannot leak our gauge entry
 		done := first(ctx, a)
 		return func() {
 			done()
@@ -102,7 +102,8 @@ func (t *Telemetry) onWaiting(ctx context.Context, w fencedlock.Wait) (done func
 	return func() { endWait(); endBlock() }
 }
 
-// onBlocked gives the age of a set's wait to the lock that is in the way.
+// onBlocked reports the whole wait of a multi-lock acquire under the group of the lock that now
+// blocks it. onWaiting handles single locks.
 func (t *Telemetry) onBlocked(ctx context.Context, _ string) (done func()) {
 	if k := t.lockOf(ctx); k != nil && k.wait.Size > 1 {
 		return t.blockers.begin(t.phaseOf(k.wait), k.began)
@@ -126,15 +127,17 @@ func (t *Telemetry) onAcquired(ctx context.Context, f fencedstore.Fence, a fence
 	}
 }
 
-// recordWait records a wait at its end, because no hook gives the result for the other locks of a set
-// that failed.
+// recordWait records the duration and the span of a finished wait. The span is created only now,
+// and backdated: if a multi-lock acquire fails, only one lock gets AcquireFailed, so open spans of
+// the others would get no result.
 func (t *Telemetry) recordWait(ctx context.Context, f fencedstore.Fence, took time.Duration, outcome string, err error) {
 	attrs := append(errorType(err), outcomeKey.String(outcome))
 	if t.waitOf(ctx).Election {
 		attrs = append(attrs, electionKey.Bool(true))
 	}
 	t.waitTime.Record(ctx, took.Seconds(), t.labels(f.Resource, attrs...))
-	start := t.startSpan // a set fails only once
+	// A multi-lock acquire reports only one failure, so failures are exempt from maxTracedLocks.
+	start := t.startSpan
 	if outcome == "acquired" {
 		start = t.startLockSpan
 	}

@@ -19,16 +19,17 @@ type lockState struct {
 	wait  fencedlock.Wait // set before the lock is granted
 
 	interrupted bool          // the caller's context ended during the acquire
-	pending     time.Duration // see Hooks.Interrupted
+	pending     time.Duration // how long the interrupted acquire had waited for Redis or the stores
 
-	mu       sync.Mutex // Lost runs on another goroutine, and may overtake Acquired
+	mu       sync.Mutex // the Lost hook runs on another goroutine, possibly before Acquired
 	ended    bool
-	span     trace.Span // of the hold; nil until it begins
+	span     trace.Span // the fenced.hold span; nil until the lock is acquired
 	acquired time.Time
-	untrack  func() // nil unless the hold counts for hold.age
+	untrack  func() // removes the lock from the hold.age gauge; nil if it was never added
 }
 
-// lockOf returns nil if the user has replaced the Acquiring hook.
+// lockOf returns the state that our Acquiring hook put into ctx, or nil if the user has replaced
+// that hook.
 func (t *Telemetry) lockOf(ctx context.Context) *lockState {
 	k, _ := ctx.Value(lockKey{t}).(*lockState)
 	return k
@@ -55,7 +56,8 @@ func (t *Telemetry) beginHold(ctx context.Context, k *lockState, f fencedstore.F
 	}
 }
 
-// beginWork makes an expiring lock count as a hold. Without work, it is meant to be left alone.
+// beginWork adds a lock with MaxHold to the hold.age gauge once work starts under it. Until then
+// the lock is left out, because it may have been acquired only to expire, as for rate limiting.
 func (t *Telemetry) beginWork(k *lockState) {
 	if k == nil {
 		return
@@ -67,7 +69,8 @@ func (t *Telemetry) beginWork(k *lockState) {
 	}
 }
 
-// meantToExpire reports whether this is an expiring lock without work. k may be nil.
+// meantToExpire reports whether the lock has a MaxHold and was never used with Do or Lock.Context.
+// The expiry of such a lock is not a loss. k may be nil.
 func (k *lockState) meantToExpire() bool {
 	if k == nil {
 		return false
@@ -94,7 +97,7 @@ func (k *lockState) endHold() (_ trace.Span, held time.Duration) {
 	return k.span, time.Since(k.acquired)
 }
 
-// holdSpan returns nil if the hold has not begun. k may be nil.
+// holdSpan returns the fenced.hold span, or nil before the lock is acquired. k may be nil.
 func (k *lockState) holdSpan() trace.Span {
 	if k == nil {
 		return nil

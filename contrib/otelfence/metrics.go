@@ -37,7 +37,7 @@ var (
 		fencedlock.Forced:      reasonKey.String("forced"),
 		fencedlock.Closed:      reasonKey.String("closed"),
 	}
-	// secondsBuckets reach from a free lock to a nightly job.
+	// secondsBuckets range from an uncontended acquire (1 ms) to a nightly job (2 h).
 	secondsBuckets = []float64{.001, .005, .025, .1, .25, 1, 2.5, 10, 30, 60, 300, 1800, 7200}
 )
 
@@ -82,7 +82,8 @@ func (t *Telemetry) createInstruments(meter metric.Meter) (failed error) {
 	return failed
 }
 
-// startAtZero creates every series, or Prometheus's increase would miss its first event.
+// startAtZero initializes every series of c to 0. Otherwise Prometheus's increase() would miss the
+// first event of each series.
 func (t *Telemetry) startAtZero(c metric.Int64Counter, reasons []attribute.KeyValue) {
 	for _, group := range t.allGroups() {
 		if len(reasons) == 0 {
@@ -94,7 +95,7 @@ func (t *Telemetry) startAtZero(c metric.Int64Counter, reasons []attribute.KeyVa
 	}
 }
 
-// count adds n events, which have one reason or none.
+// count adds n to c, and records the event's time. Pass at most one reason.
 func (t *Telemetry) count(ctx context.Context, c counter, n int, resource string, reason ...attribute.KeyValue) {
 	key := eventKey{event: c.event, group: t.groupOf(resource)}
 	if len(reason) > 0 {

@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// exportGracePeriod is left to an exporter to send what it has collected.
+// exportGracePeriod is how long WaitForScrape gives an exporter to send the collected metrics.
 const exportGracePeriod = time.Second
 
 // WaitForScrape keeps a process that is about to exit from losing its last events, such as the

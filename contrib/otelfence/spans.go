@@ -50,7 +50,7 @@ func errorType(err error) []attribute.KeyValue {
 	return []attribute.KeyValue{errorTypeKey.String("_OTHER")}
 }
 
-// startSpan starts the span of a phase that has lasted for age.
+// startSpan starts a span, backdated by age.
 func (t *Telemetry) startSpan(ctx context.Context, name string, age time.Duration, f fencedstore.Fence, attrs ...attribute.KeyValue) trace.Span {
 	if size := t.waitOf(ctx).Size; size > 1 {
 		attrs = append(attrs, attribute.Int("fenced.set.size", size))
@@ -59,7 +59,8 @@ func (t *Telemetry) startSpan(ctx context.Context, name string, age time.Duratio
 	return span
 }
 
-// startLockSpan is startSpan for a span that each lock of a set would have.
+// startLockSpan starts a span for one lock. In a multi-lock acquire, locks beyond maxTracedLocks
+// get a no-op span.
 func (t *Telemetry) startLockSpan(ctx context.Context, name string, age time.Duration, f fencedstore.Fence, attrs ...attribute.KeyValue) trace.Span {
 	if t.waitOf(ctx).Index >= maxTracedLocks {
 		return noop.Span{}
@@ -79,7 +80,8 @@ func markError(span trace.Span, err error) {
 	}
 }
 
-// spanAttributes leaves out the holder. One string that is not UTF-8 would fail a whole OTLP export.
+// spanAttributes returns f's resource and ID as attributes, but not the holder's secret. It
+// replaces invalid UTF-8, which would fail a whole OTLP export.
 func spanAttributes(f fencedstore.Fence, more ...attribute.KeyValue) trace.SpanStartEventOption {
 	resource := attribute.String("fenced.resource", strings.ToValidUTF8(f.Resource, "\uFFFD"))
 	if f.ID != 0 {
@@ -88,7 +90,8 @@ func spanAttributes(f fencedstore.Fence, more ...attribute.KeyValue) trace.SpanS
 	return trace.WithAttributes(append(more, resource)...)
 }
 
-// outerKey has the context that a hold's span was put into.
+// outerKey is the context key of the caller's context from before the fenced.hold span was added.
+// addEvent falls back to that context's span.
 type outerKey struct{}
 
 // onWorking makes the hold's span the current span of parent, unless the caller has started another
@@ -104,21 +107,23 @@ func (t *Telemetry) onWorking(ctx, parent context.Context) context.Context {
 		return parent
 	case k.wait.Election: // a leader's whole term would be a single trace, sampled or dropped as a whole
 		return parent
-	case hold.SpanContext().Equal(caller): // from a no-op provider; it would hide the caller's span
+	case hold.SpanContext().Equal(caller): // a no-op provider made hold, which would only hide the caller's real span
 		return parent
 	}
 	return trace.ContextWithSpan(context.WithValue(parent, outerKey{}, parent), hold)
 }
 
-// onWorked marks the hold with the failure of its work. Cancellation is how work is shut down.
+// onWorked records the error of the user's function on the fenced.hold span. Cancellation is a
+// normal shutdown, and is ignored.
 func (t *Telemetry) onWorked(ctx context.Context, _ fencedstore.Fence, err error) {
 	if hold := t.lockOf(ctx).holdSpan(); hold != nil && !errors.Is(err, context.Canceled) {
 		markError(hold, err)
 	}
 }
 
-// addEvent adds to the current span or, if that has ended, to the span around the hold. A stale
-// write usually comes after the loss that ended the hold's span.
+// addEvent adds an event to the current span or, if that has ended, to the span of the lock's
+// caller. A stale write usually needs this fallback, because losing the lock has ended the
+// fenced.hold span.
 func addEvent(ctx context.Context, name string, attrs trace.EventOption) {
 	for ok := true; ok; ctx, ok = ctx.Value(outerKey{}).(context.Context) {
 		if span := trace.SpanFromContext(ctx); span.IsRecording() {
