@@ -22,10 +22,12 @@ import (
 //   - ErrUnsafe: autocommit is off or completion_type is not NO_CHAIN, so the wrapper cannot tell
 //     where a transaction ends.
 //
-// It logs the findings of [SQLStore.CheckDurability] as warnings, and also a DB that is not wrapped.
+// It logs the findings of [SQLStore.CheckDurability] as warnings. It also warns if the DB is not
+// wrapped.
 func (s *SQLStore) Check(ctx context.Context) error {
 	findings, err := withConn(ctx, s, "check", func(c *conn) ([]Finding, error) {
-		if err := c.checkNotTiDB(ctx); err != nil { // first, because no other remedy helps there
+		// Check for TiDB first, because the advice of the other checks would not help on TiDB.
+		if err := c.checkNotTiDB(ctx); err != nil {
 			return nil, err
 		}
 		if _, err := c.readFloor(ctx); err != nil {
@@ -48,8 +50,9 @@ func (s *SQLStore) Check(ctx context.Context) error {
 	return nil
 }
 
-// checkNotTiDB refuses TiDB, which either rejects a guard's shared lock or ignores it. Its version
-// looks like 8.0.11-TiDB-v8.5.0. The setting server-version can replace that text, so the comment counts too.
+// checkNotTiDB refuses TiDB, which either rejects a guard's shared lock or ignores it. TiDB's
+// version looks like 8.0.11-TiDB-v8.5.0. Its setting server-version can override that string, so
+// version_comment is checked too.
 func (c *conn) checkNotTiDB(ctx context.Context) error {
 	v, err := c.variables(ctx, "version", "version_comment")
 	if strings.Contains(v["version"], "-TiDB-") || strings.HasPrefix(v["version_comment"], "TiDB Server") {
@@ -58,7 +61,8 @@ func (c *conn) checkNotTiDB(ctx context.Context) error {
 	return err
 }
 
-// checkRights sends the writes of a claim, for no row.
+// checkRights tests the account's privileges by running the same kinds of write as a claim, with
+// conditions that match no row.
 func (c *conn) checkRights(ctx context.Context) error {
 	for _, statement := range []string{
 		"INSERT INTO " + c.marks + " (resource, fence_id, holder, claimed_at) SELECT name, n, name, NOW() FROM " + c.state + " WHERE name = ''",
@@ -81,7 +85,9 @@ func (c *conn) checkTables(ctx context.Context) error {
 	return err
 }
 
-// inDatabase names no collation, because that of the column depends on lower_case_table_names.
+// inDatabase returns an SQL condition that limits a query of information_schema to the store's
+// database. It has no COLLATE, because the collation of table_schema depends on
+// lower_case_table_names.
 func (c *conn) inDatabase() string {
 	return "table_schema = _utf8mb4 X'" + c.database + "'"
 }
@@ -98,7 +104,7 @@ func (c *conn) checkOnePrimary(ctx context.Context) error {
 	return err
 }
 
-// variables leaves out the names that the server does not know.
+// variables reads global server variables. Unknown names are left out of the result.
 func (c *conn) variables(ctx context.Context, names ...string) (map[string]string, error) {
 	rows, err := c.QueryAll(ctx, "SHOW GLOBAL VARIABLES WHERE variable_name IN ('"+strings.Join(names, "', '")+"')")
 	values := make(map[string]string, len(rows))
@@ -110,7 +116,7 @@ func (c *conn) variables(ctx context.Context, names ...string) (map[string]strin
 
 // Finding is a warning of [SQLStore.CheckDurability].
 type Finding struct {
-	// Name is what was looked at, in a word that never changes: persistence, binlog, replicas or engine.
+	// Name is a stable identifier of the check: persistence, binlog, replicas or engine.
 	Name string
 	// Text states the finding, Advice what to do about it.
 	Text, Advice string
@@ -144,7 +150,7 @@ func (c *conn) durabilityFindings(ctx context.Context) (findings []Finding, err 
 	if err != nil {
 		return nil, err
 	}
-	// Even a semi-synchronous primary goes on alone after its timeout.
+	// Semi-synchronous replicas count too: after a timeout, the primary commits without them.
 	if slices.ContainsFunc(processes, func(p process) bool { return strings.HasPrefix(p.State, "Binlog Dump") }) {
 		findings = append(findings, Finding{"replicas", "replicas are connected, and a promoted one may lack claims", "call Raise, or run `fenced raise`, after every failover"})
 	}

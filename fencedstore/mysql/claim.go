@@ -20,7 +20,8 @@ import (
 //
 // If ctx carries the lease of f, as it does in a Locker's claim, such transactions are ended after
 // Options.EvictAfter, and the claim waits until the deadline of ctx. Otherwise it waits for at most
-// Options.LockTimeout. If they are still there, it fails with a *[BusyError].
+// Options.LockTimeout. If the transactions are still open then, the claim fails with a
+// *[BusyError].
 //
 // Other errors are a *[fencedstore.StaleError], a *[fencedstore.FenceReusedError], an
 // ErrInvalidFence, an [ErrSchema], an [ErrRights], an [ErrReadOnly], an [ErrUnsafe], an
@@ -48,16 +49,18 @@ func (s *SQLStore) Claim(ctx context.Context, f fencedstore.Fence) error {
 	return pkg.Wrap(ctx, "claim", f, err)
 }
 
-// claim is one call of Claim.
+// claim holds the state of one call of Claim, across its attempts.
 type claim struct {
 	takeover.Plan
 	store *SQLStore
 	fence fencedstore.Fence
 
-	busy              BusyError // as last seen
-	eviction          Eviction  // not yet reported, if it has PIDs
-	unknownOutcome    error     // the unknown outcome of a statement that may still be queued, or was withdrawn too late
-	discardedReadOnly bool      // the last attempt has discarded a read-only session
+	busy     BusyError // what last blocked the claim; returned if the claim gives up
+	eviction Eviction  // killed connections that the hooks have not yet been told about
+	// unknownOutcome is set if an attempt failed but may take effect anyway: its statement may
+	// still be queued in the server, or was interrupted during its commit.
+	unknownOutcome    error
+	discardedReadOnly bool // the last attempt got a read-only connection, and closed it
 }
 
 // Why an attempt has to be repeated.
@@ -69,9 +72,11 @@ var (
 func (c *claim) run(ctx context.Context) error {
 	for reconnects := c.store.handle.DB.Stats().OpenConnections; ; {
 		err := c.attempt(ctx)
-		c.reportEviction(ctx) // hooks may need the connection
+		// Run the hooks only after attempt has released its connection, because a hook may need
+		// one.
+		c.reportEviction(ctx)
 		switch {
-		case c.discardedReadOnly && reconnects > 0: // every pooled connection may lead to a former primary
+		case c.discardedReadOnly && reconnects > 0: // after a failover, every pooled connection may be to the old primary
 			reconnects--
 		case !errors.Is(err, errRaced) && !errors.Is(err, errBlocked):
 			return err
@@ -98,7 +103,8 @@ func (c *claim) attempt(ctx context.Context) (err error) {
 		}
 		conn.release()
 	}()
-	// A claim that cannot succeed must not queue for the mark: it would stall the holder.
+	// Read the mark without a lock first. A stale claim must not queue for the row lock, because
+	// the current holder's guards would queue behind it.
 	f := c.fence
 	current, err := conn.readMark(ctx, conn, f.Resource)
 	if err != nil {
@@ -112,7 +118,9 @@ func (c *claim) attempt(ctx context.Context) (err error) {
 	}
 	statement := fmt.Sprintf("UPDATE %s SET holder = X'%s', fence_id = %d, claimed_at = UTC_TIMESTAMP(6) WHERE resource = %s AND fence_id < %[3]d",
 		conn.marks, holderHash(f), f.ID, literal(f.Resource))
-	if current.holder == "" { // the floor stays locked until the mark is there
+	// If the resource has no mark yet, insert one. The shared lock keeps Forget and Raise from
+	// raising the floor past f before the INSERT commits.
+	if current.holder == "" {
 		statement = fmt.Sprintf("INSERT INTO %s (holder, fence_id, claimed_at, resource) SELECT X'%s', %d, UTC_TIMESTAMP(6), %s"+
 			" FROM %s WHERE name = 'floor' AND n < %[3]d LOCK IN SHARE MODE", conn.marks, holderHash(f), f.ID, literal(f.Resource), conn.state)
 	}
@@ -136,8 +144,9 @@ func (c *claim) connect(ctx context.Context) (*conn, error) {
 	return nil, err
 }
 
-// confirmExisting confirms a claim that is already there. The first read may have been a dirty one. And a
-// claim is visible before a semi-synchronous replica has it, so a write has to wait for that replica.
+// confirmExisting handles a repeated claim, whose fence is already the mark. It reads the mark
+// again, because the first read may have seen uncommitted data. It then makes a dummy write, whose
+// commit waits until a semi-synchronous replica has the earlier claim too.
 func (c *claim) confirmExisting(ctx context.Context, conn *conn) error {
 	committed, err := conn.readCommittedMark(ctx, c.fence.Resource)
 	if err != nil {
@@ -150,8 +159,8 @@ func (c *claim) confirmExisting(ctx context.Context, conn *conn) error {
 	return asWriteError(ctx, "claim", c.fence, err)
 }
 
-// write sends the statement that claims, in autocommit: a claimer that is paused then blocks nobody.
-// connection is the ID of conn.
+// write sends the claim's INSERT or UPDATE. It uses autocommit, so that a paused process cannot
+// keep the row locked. connID is the server's ID of conn.
 func (c *claim) write(ctx context.Context, conn *conn, connID int64, statement string) error {
 	w := watch{claim: c, connID: connID}
 	changed, err := w.exec(ctx, conn, statement)
@@ -165,7 +174,9 @@ func (c *claim) write(ctx context.Context, conn *conn, connID int64, statement s
 		return errBlocked
 	case w.withdrawn && err == nil && changed > 0:
 		return c.handleLateKill(ctx)
-	case w.waited && c.Evicts() && errors.Is(err, mysqldriver.ErrInvalidConn): // the driver's readTimeout must not prevent the eviction
+	// The driver's readTimeout may have expired while the claim was blocked. Retry, or a
+	// readTimeout shorter than EvictAfter would prevent every eviction.
+	case w.waited && c.Evicts() && errors.Is(err, mysqldriver.ErrInvalidConn):
 		c.unknownOutcome = asWriteError(ctx, "claim", c.fence, err)
 		return errBlocked
 	case mayHaveCommitted(err) && w.connectErr != nil:
@@ -178,8 +189,9 @@ func (c *claim) write(ctx context.Context, conn *conn, connID int64, statement s
 
 var errWithdrawn = errors.New("it was withdrawn during its commit, so a semi-synchronous replica may lack it")
 
-// handleLateKill follows a claim that has succeeded in spite of KILL QUERY, which also ends a commit's wait
-// for a replica. If there is time, the next attempt waits for the replica again.
+// handleLateKill handles a claim that committed despite our KILL QUERY. The kill may have cut short
+// the commit's wait for a semi-synchronous replica, so the outcome is unknown. If time remains,
+// errRaced causes another attempt, which waits for the replica again.
 func (c *claim) handleLateKill(ctx context.Context) error {
 	c.unknownOutcome = asWriteError(ctx, "claim", c.fence, errWithdrawn)
 	if ctx.Err() == nil && time.Now().Before(c.GiveUpAt) {
@@ -188,5 +200,5 @@ func (c *claim) handleLateKill(ctx context.Context) error {
 	return c.unknownOutcome
 }
 
-// sqlComment begins the statement that claims, so that it can be recognised in the process list.
+// sqlComment returns the prefix that identifies the claim's statement in the process list.
 func (c *claim) sqlComment() string { return "/* fenced claim " + holderHash(c.fence)[:16] + " */ " }

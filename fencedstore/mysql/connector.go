@@ -28,8 +28,9 @@ type ConnectorOptions struct {
 	// DisableEviction, and for a fence that does not come from a Locker in this process, as under
 	// "fenced run" or behind an API.
 	IdleTimeout time.Duration
-	// BareDriver makes sql.DB.Driver return the wrapped driver, for code that asserts its type.
-	// Handles that are built on that driver are not guarded. By default they are.
+	// BareDriver makes sql.DB.Driver return the underlying driver, for code that asserts its type.
+	// Handles that are opened with that driver are not guarded. By default sql.DB.Driver returns a
+	// wrapper, whose handles are guarded.
 	BareDriver bool
 }
 
@@ -59,27 +60,28 @@ func OpenSQL(driverName, dataSourceName string, opts *ConnectorOptions) (*sql.DB
 // are in the database that the connector selects. A bad argument is an
 // [fencedstore.ErrInvalidArgument].
 //
-// For a holder that has not been overtaken, the handle does what the driver does; the package
-// overview lists the differences. A statement outside a transaction gets one of its own, which is
-// committed before the rows are handed out. A transaction is guarded when it begins. If the context
-// of a statement carries further fences, they guard the transaction from that statement on.
+// Until a newer holder claims, the handle behaves like the driver; the package overview lists the
+// differences. A statement outside a transaction gets its own transaction, which commits before the
+// rows are returned. A transaction is guarded when it begins. If the context of a statement carries
+// further fences, they guard the transaction from that statement on.
 //
 // A guard adds two round trips to a transaction, and four to a statement outside one. Each further
-// 64 fences of a set add about one.
+// 64 fences add about one round trip.
 //
-// A fence that is not the newest claim is a *[fencedstore.StaleError], a
+// A fence that is not the newest claim fails with a *[fencedstore.StaleError], a
 // *[fencedstore.FenceReusedError] or a *[fencedstore.NotClaimedError]. A statement that could end
-// the guard, such as DDL or CALL, is an ErrInvalidArgument and is not sent. Each of these rolls the
-// transaction back.
+// the guard, such as DDL or CALL, fails with ErrInvalidArgument and is not sent. Each of these
+// rolls the transaction back.
 //
-// If the server rolls a transaction back, as after a deadlock, its later statements and Commit are an
-// [ErrRolledBack]. A COMMIT whose reply is lost is an ErrUnknownOutcome, which database/sql does
-// not retry. The refusal of a protected table is an ErrNoFence. Other errors of statements stay
-// the driver's.
+// If the server rolls a transaction back, as after a deadlock, its later statements and Commit fail
+// with [ErrRolledBack]. A COMMIT whose reply is lost is an ErrUnknownOutcome, which database/sql
+// does not retry. The refusal of a protected table is an ErrNoFence. Other errors of statements
+// come unchanged from the driver.
 //
-// In sql.Conn.Raw, prefer the connection's ExecContext to its Exec, which has only the fences that
-// sql.DB.Conn got, and none if that call waited for the pool to open a connection. Its method
-// Unwrap() driver.Conn returns the driver's own connection, which is not guarded.
+// In sql.Conn.Raw, prefer the connection's ExecContext to its Exec. Exec takes no context, so it
+// uses the fences that were passed to sql.DB.Conn. It has no fences if sql.DB.Conn waited for the
+// pool to open a connection. The connection's method Unwrap() driver.Conn returns the driver's own
+// connection, which is not guarded.
 func NewConnector(inner driver.Connector, opts *ConnectorOptions) (driver.Connector, error) {
 	return newConnector(inner, nil, opts)
 }
@@ -94,7 +96,7 @@ func newConnector(inner driver.Connector, dsn *string, opts *ConnectorOptions) (
 	}
 	return sqlwrap.NewConnector(inner, sqlwrap.Config{
 		Package: pkg, ErrSavepoint: ErrSavepoint, HandleOf: handleOf, Strict: o.Strict, DSN: dsn, BareDriver: o.BareDriver,
-		StrictExcept: "SELECT VERSION()", // of gorm.Open
+		StrictExcept: "SELECT VERSION()", // gorm.Open sends this without a fence
 		NewDialect:   func() sqlwrap.Dialect { return &dialect{idleTimeout: o.IdleTimeout} },
 	}), nil
 }

@@ -30,9 +30,10 @@ type dialect struct {
 	traits      atomic.Pointer[traits] // set by the first connection
 }
 
-// traits are what the DSN has decided. The driver does not show its configuration.
+// traits holds the DSN's settings that matter to the wrapper. The driver does not expose its
+// configuration, so probeTraits detects them with trial statements.
 type traits struct {
-	tables          *tables // nil without a database
+	tables          *tables // nil if the DSN names no database
 	multiStatements bool
 	preparesArgs    bool
 }
@@ -80,7 +81,7 @@ func (*dialect) CheckAutocommit(text sqltext.Text) error {
 	return checkKeepsGuard(text)
 }
 
-// checkKeepsGuard refuses a text that could end a guarded transaction.
+// checkKeepsGuard refuses SQL that could end the transaction, and with it the guard.
 func checkKeepsGuard(text sqltext.Text) error {
 	if !text.Has(sqltext.Standalone | sqltext.Begin | sqltext.End) {
 		return nil
@@ -89,7 +90,7 @@ func checkKeepsGuard(text sqltext.Text) error {
 	command := cmp.Or(text.Find(sqltext.Standalone), text.Find(sqltext.Begin|sqltext.End))
 	advice := "to run it unguarded, send it outside the transaction, with fencedstore.WithoutFences(ctx) on a handle that is not Strict"
 	switch {
-	case command == "": // only ambiguous statements could end the transaction
+	case command == "": // the SQL ends the transaction only under a non-default sql_mode
 		return pkg.Invalid("sql", "has a backslash before a quote, so sql_mode decides where its statements end: "+
 			`double the quote, as in 'O''Brien', or pass the value as an argument`)
 	case !text.Has(sqltext.Standalone) || command == "SET TRANSACTION":
@@ -105,7 +106,8 @@ func checkKeepsGuard(text sqltext.Text) error {
 // ClassifyUnguarded implements [sqlwrap.Dialect].
 func (*dialect) ClassifyUnguarded(err error) error { return asUnfencedError(err) }
 
-// idleLimit returns what ConnectorOptions.IdleTimeout means under a lease, which may be nil.
+// idleLimit returns the idle timeout of a guarded transaction, or 0 for none. If IdleTimeout is
+// unset, the default applies unless the lease's stores can evict a paused holder. lease may be nil.
 func (d *dialect) idleLimit(lease fencedstore.Lease) time.Duration {
 	if d.idleTimeout == 0 && !takeover.StoresEvict(lease, func(s *SQLStore) bool { return !s.opts.DisableEviction }) {
 		return DefaultIdleTimeout
@@ -118,25 +120,31 @@ type session struct {
 	dialect *dialect
 	*traits
 	conn *sqlwrap.Conn
-	// mayHaveMode is set if a SET TRANSACTION without a fence may be waiting for the next transaction.
-	// Any read of a table outside a transaction would use that mode up.
+	// mayHaveMode is true if an unguarded SET TRANSACTION may have set the next transaction's mode,
+	// such as its isolation level. Any autocommit read of a table would consume that setting.
 	mayHaveMode bool
 }
 
 // PreparesArgs implements [sqlwrap.Session].
 func (s *session) PreparesArgs() bool { return s.preparesArgs }
 
-// Abandon implements [sqlwrap.Session]. The driver has no pool of its own.
+// Abandon implements [sqlwrap.Session]. It is a no-op, because the driver has no pool that could
+// reuse the connection.
 func (*session) Abandon(context.Context) {}
 
-// InTransaction implements [sqlwrap.Session]. Table locks count, since a new transaction would release them.
+// InTransaction implements [sqlwrap.Session]. It also reports true under LOCK TABLES, because
+// beginning a transaction would release those locks.
 func (s *session) InTransaction(ctx context.Context) (bool, error) {
-	s.mayHaveMode = true // the wrapper asks after every such statement
+	// After an unguarded SET TRANSACTION, the wrapper always calls InTransaction before a guarded
+	// Begin. So assume that one was sent.
+	s.mayHaveMode = true
 	if open, err := isLeftOpen(ctx, s.conn.Conn); open || err != nil || s.tables == nil {
 		return open, err
 	}
 	probe := "SELECT 1 FROM " + s.tables.state + " AS fenced_probe LIMIT 0"
-	stmt, err := s.conn.PrepareContext(ctx, probe) // opens the table, but does not read it
+	// Under LOCK TABLES, opening any other table fails. Preparing opens the table without reading
+	// it.
+	stmt, err := s.conn.PrepareContext(ctx, probe)
 	if err == nil {
 		return false, stmt.Close()
 	}
@@ -149,8 +157,8 @@ func (s *session) InTransaction(ctx context.Context) (bool, error) {
 	return false, err
 }
 
-// isLeftOpen is a [claimpool.Probe]. With autocommit off, every session is in a transaction, and the
-// error names that setting.
+// isLeftOpen reports whether an earlier user of conn has left a transaction open. If the cause may
+// be a setting such as autocommit=0, it returns an ErrUnsafe that names the setting instead.
 func isLeftOpen(ctx context.Context, conn sqldriver.Conn) (bool, error) {
 	if open, err := inTransaction(ctx, conn); !open {
 		return false, err
@@ -165,13 +173,16 @@ func isLeftOpen(ctx context.Context, conn sqldriver.Conn) (bool, error) {
 	return true, nil
 }
 
-// inTransaction asks the server. Outside a transaction, a savepoint is gone before it can be released.
+// inTransaction reports whether conn has an open transaction. It sets a savepoint and releases it:
+// outside a transaction, the release fails.
 func inTransaction(ctx context.Context, conn sqldriver.Conn) (bool, error) {
 	err := conn.Run(ctx, "SAVEPOINT fenced_probe")
 	if hasCode(err, codeEngineLacks) { // the transaction has used an engine without savepoints, such as Aria
 		return true, nil
 	}
-	if hasCode(err, codeNotPreparable) { // MySQL, below a wrapper that only prepares
+	// Some driver wrappers prepare every statement, and MySQL cannot prepare SAVEPOINT. Fall back
+	// to a SET that fails inside a transaction.
+	if hasCode(err, codeNotPreparable) {
 		err = conn.Run(ctx, "SET @@transaction_isolation = @@transaction_isolation")
 		if hasCode(err, codeInTransaction) {
 			return true, nil
@@ -188,7 +199,8 @@ func inTransaction(ctx context.Context, conn sqldriver.Conn) (bool, error) {
 	return err == nil, err
 }
 
-// beginTries is how often a transaction is begun while its first guard conflicts with a claim.
+// beginTries limits the attempts of Begin, which retries if the guard has a deadlock or a snapshot
+// conflict with a concurrent claim.
 const beginTries = 5
 
 // Begin implements [sqlwrap.Session].
@@ -232,7 +244,7 @@ func (s *session) beginGuarded(ctx context.Context, fs txguard.Fences, opts sqlw
 	if t.inner == nil {
 		return nil, err
 	}
-	if opts.Implicit { // the driver's Commit ignores the context
+	if opts.Implicit { // send COMMIT as SQL, because the driver's Commit takes no context
 		text := sqlwrap.TextTx{Ctx: ctx, Conn: s.conn}
 		if s.conn.Package() != sqldriver.MySQL {
 			text.Traced = t.inner
@@ -250,8 +262,12 @@ func (s *session) beginGuarded(ctx context.Context, fs txguard.Fences, opts sqlw
 	return t, err
 }
 
-// begin opens t.inner, and returns the optional fences that apply. It reads their marks ahead of the
-// transaction, whose snapshot the read would fix. t.inner may be open after an error.
+// begin opens t.inner, and returns the optional fences that must guard it. t.inner may be open even
+// after an error.
+//
+// The marks are read before BEGIN, so that the read does not take the transaction's snapshot. If
+// that read could consume a pending SET TRANSACTION, begin reads after BEGIN instead, and then
+// restarts the transaction.
 func (t *tx) begin(ctx context.Context, optional []fencedstore.Fence, opts driver.TxOptions) (outer []fencedstore.Fence, err error) {
 	mustKeepMode := t.mayHaveMode && len(optional) > 0
 	t.mayHaveMode = false
@@ -271,5 +287,5 @@ func (t *tx) begin(ctx context.Context, optional []fencedstore.Fence, opts drive
 	if outer, err = t.readApplicable(ctx, optional); err != nil {
 		return nil, err
 	}
-	return outer, t.conn.Run(ctx, "COMMIT AND CHAIN NO RELEASE") // begins anew, in the same mode
+	return outer, t.conn.Run(ctx, "COMMIT AND CHAIN NO RELEASE") // restart without the snapshot, in the same mode
 }

@@ -120,18 +120,21 @@
 //     sql.LevelReadCommitted for such transactions.
 //
 // Both checks also cover a lock whose store is on another handle, wherever its fence is in the
-// context. If the transaction does not see a claim of such a lock, the wrapper looks for the claim on
-// a second connection. That connection is a spare (see [NewSQL]) if the pool is exhausted, or if no
-// lock of the context has a store on this handle. If the look fails or takes a second, the
+// context. If the transaction does not see a claim of such a lock, the wrapper looks for the claim
+// on a second connection. That connection is a spare (see [NewSQL]) if the pool is exhausted, or if
+// no lock of the context has a store on this handle. If that lookup fails or takes a second, the
 // transaction locks the mark instead, and other claims may have to wait until the transaction ends.
 // With sql.LevelReadCommitted, no second connection is needed.
 //
-// The wrapper skips that look for a name that has no mark in the transaction's snapshot, if the lock
-// has no stores, or only those of the packages filestore, memstore, postgres, redisstore and s3compat.
-// You may claim such a lock by hand, with [SQLStore.Claim]. The transactions that are open in your
-// process then look for the claims of all locks that were taken inside them. If another process claims
-// for you, the second check can miss the first claims of a name, and its first claims after
-// [SQLStore.Forget]. To close that gap, add that process's Claimer to the lock's Options.Stores.
+// The wrapper skips the lookup if the snapshot has no mark for the resource, and the lock cannot
+// have claimed in MySQL. That is so if the lock has no stores, or only stores of the packages
+// filestore, memstore, postgres, redisstore and s3compat.
+//
+// You may still claim such a lock yourself, with [SQLStore.Claim]. The transactions that are open
+// in your process then look up the claims of all locks that were taken inside them. If another
+// process claims for you, the second check can miss the first claims of a resource, and its first
+// claims after [SQLStore.Forget]. To close that gap, add that process's Claimer to the lock's
+// Options.Stores.
 //
 // [docs/mysql.md]: https://github.com/fenced-go/fenced/blob/main/docs/mysql.md
 package mysql

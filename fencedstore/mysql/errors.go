@@ -43,20 +43,21 @@ var (
 	// ErrUnsafe says that a setting of the server or the session defeats the guard. Nothing was
 	// done. The text names the setting and its remedy.
 	ErrUnsafe = errors.New("unsafe setting")
-	// ErrNumbering says that a fence does not come from a clock, which [SQLStore.Forget] and
-	// [SQLStore.Raise] assume by default. The call has changed only the marks that it counts.
+	// ErrNumbering says that a fence ID is not a timestamp, as [SQLStore.Forget] and
+	// [SQLStore.Raise] assume by default. The count that the call returns says how many marks it
+	// had already changed.
 	ErrNumbering = errors.New("fences are not numbered by a clock")
 )
 
-// BusyError is an [ErrBusy].
+// BusyError has the details of a claim that failed with [ErrBusy].
 type BusyError struct {
 	// Fence is the one that was not claimed.
 	Fence fencedstore.Fence
 	// PIDs are the connections that were in the way, by their IDs in SHOW PROCESSLIST. Those of
 	// other accounts are visible only with the PROCESS privilege.
 	PIDs []int64
-	// RollingBack says that the claim has ended connections. A large transaction holds its locks
-	// until the server has undone it.
+	// RollingBack is true if the claim has killed the older connections, but their locks are not
+	// yet free. A large transaction holds its locks until the server has rolled it back.
 	RollingBack bool
 	// EvictErr is the error that kept the claim from evicting, such as an [ErrRights], or nil.
 	EvictErr error
@@ -81,8 +82,9 @@ func (e *BusyError) Is(target error) bool { return target == ErrBusy }
 
 const lockedTableAdvice = "the table fenced_marks may be locked, as by OPTIMIZE TABLE or a backup: see SHOW PROCESSLIST"
 
-// explainUnansweredRead adds advice to err of a plain read of the marks, if the read may have timed
-// out. Such a read waits for no row lock. The driver reports its readTimeout as ErrInvalidConn.
+// explainUnansweredRead adds advice to err if a non-locking read of the marks may have timed out.
+// Such a read never waits for row locks, so the whole table may be locked. ErrInvalidConn is how
+// the driver reports its readTimeout.
 func explainUnansweredRead(err error) error {
 	clientGaveUp := errors.Is(err, context.DeadlineExceeded) || errors.Is(err, mysqldriver.ErrInvalidConn)
 	if clientGaveUp || hasCode(err, codeLockTimeout, codeStatementTimeout, codeQueryTimeout) {
@@ -97,7 +99,7 @@ const evictGrant = "GRANT PROCESS, CONNECTION_ADMIN ON *.* (on MariaDB: PROCESS,
 
 // The server's error numbers.
 const (
-	codeSnapshot         = 1020 // MariaDB's innodb_snapshot_isolation; it rolls back
+	codeSnapshot         = 1020 // a conflict under MariaDB's innodb_snapshot_isolation; rolls back
 	codeShutdown         = 1053
 	codeDuplicate        = 1062
 	codeSyntax           = 1064
@@ -132,12 +134,13 @@ func hasCode(err error, codes ...uint16) bool {
 	return ok && slices.Contains(codes, e.Number)
 }
 
-// mayHaveCommitted reports whether a COMMIT, or a statement in autocommit, may have taken effect in
-// spite of err. Numbers from 2000 are a client's, which a proxy passes on.
+// mayHaveCommitted reports whether a COMMIT, or a statement in autocommit, may have taken effect
+// despite err. Codes 2000 to 2999 are client errors, such as a lost connection, which a proxy may
+// forward.
 func mayHaveCommitted(err error) bool {
 	e, ok := errors.AsType[*mysqldriver.MySQLError](err)
 	if !ok {
-		return err != nil && !errors.Is(err, driver.ErrBadConn) // the driver's word for "not sent"
+		return err != nil && !errors.Is(err, driver.ErrBadConn) // ErrBadConn means that nothing was sent
 	}
 	ofConnection := (2000 <= e.Number && e.Number < 3000) || strings.HasPrefix(string(e.SQLState[:]), "08")
 	return ofConnection || hasCode(err, codeShutdown, codeDuringCommit, codeInterrupted, codeKilled, codeSessionKilled)
@@ -147,7 +150,8 @@ const migrateAdvice = "run migrate.Up of package migrations/mysql/migrate, or `f
 
 var errNoState = fmt.Errorf("%w (fenced_state lacks a row): %s", ErrSchema, migrateAdvice)
 
-// asSetupError classifies err of a statement on the fence tables. It may be nil.
+// asSetupError wraps the error of a statement on the fence tables in ErrSchema, ErrRights or
+// ErrReadOnly, if one applies. err may be nil.
 func asSetupError(err error) error {
 	switch {
 	case hasCode(err, codeNoTable):
@@ -161,7 +165,8 @@ func asSetupError(err error) error {
 	return err
 }
 
-// asWriteError classifies err, which may be nil, of a write of the store's own.
+// asWriteError classifies the error of a write to the fence tables. If the write may have
+// committed, the result is an UnknownOutcomeError. err may be nil.
 func asWriteError(ctx context.Context, op string, f fencedstore.Fence, err error) error {
 	if mayHaveCommitted(err) {
 		return &fencedstore.UnknownOutcomeError{Op: op, Fence: f, Err: storekit.WithCause(ctx, err)}
@@ -172,7 +177,7 @@ func asWriteError(ctx context.Context, op string, f fencedstore.Fence, err error
 // retryable is an error after which database/sql repeats the call on another connection.
 type retryable struct{ error }
 
-// Is implements errors.Is.
+// Is matches driver.ErrBadConn, which makes database/sql retry.
 func (retryable) Is(target error) bool { return target == driver.ErrBadConn }
 
 // Unwrap returns the reason.

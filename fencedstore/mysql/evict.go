@@ -34,7 +34,9 @@ func (s *SQLStore) Evict(ctx context.Context, resource string) ([]int64, error) 
 		return nil, err
 	}
 	return withConn(ctx, s, "evict", func(c *conn) ([]int64, error) {
-		// Looking twice keeps a transaction that begins or ends meanwhile from passing for a hidden one.
+		// If the mark is locked but no guard is visible, the account probably lacks privileges.
+		// Check twice, because a transaction that begins or ends between the queries looks the
+		// same.
 		for range 2 {
 			processes, err := c.processes(ctx)
 			if err != nil {
@@ -64,8 +66,9 @@ func (c *conn) isLocked(ctx context.Context, resource string) (bool, error) {
 	return err == nil && len(rows) == 0, err
 }
 
-// kill ends those of ids that still guard resource, for as long as allowed agrees. A connection
-// that moves on to other work between the last check and KILL is hit in that work.
+// kill kills each connection in ids that still guards resource, and stops once allowed returns
+// false. There is a race: a connection that starts other work between the check and KILL is killed
+// anyway.
 func (c *conn) kill(ctx context.Context, resource string, ids []int64, allowed func() (bool, error)) (killed []int64, denied error) {
 	for _, id := range ids {
 		if ok, err := allowed(); !ok {

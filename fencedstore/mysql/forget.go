@@ -17,8 +17,8 @@ const DefaultForgetMax = 1000
 
 // ForgetOptions change [SQLStore.Forget]. A nil *ForgetOptions and the zero value mean the defaults.
 type ForgetOptions struct {
-	// Max is how many resources a call forgets at most. Zero means DefaultForgetMax, which is also
-	// the most.
+	// Max limits how many resources one call forgets. Zero means DefaultForgetMax, which is also
+	// the largest allowed value.
 	Max int
 	// OneCounter says that fence IDs do not come from a clock but from one counter that numbers
 	// the tenures of all resources.
@@ -26,15 +26,18 @@ type ForgetOptions struct {
 }
 
 // Forget deletes the marks of resources whose newest fence was claimed more than age ago, and
-// returns how many it deleted. age is at least an hour. Call it now and then, until it returns less
-// than Max. Each call on a store resumes where the last one stopped, so such a round reads the table
-// about twice. A resource with a guarded transaction open is not forgotten, and does not count
-// towards Max. After an error the count is a lower bound.
+// returns how many it deleted. age must be at least an hour.
 //
-// Older holders stay locked out: resources without a mark share the floor, which is at least the
-// highest fence that was forgotten. A fence that does not exceed it is a *[fencedstore.StaleError].
-// That works only if the fences of all resources grow together, as those of package fencedlock do.
-// Other fences are an [ErrNumbering] unless OneCounter is set.
+// Run Forget periodically, in a loop until it returns less than Max. Each call on a store resumes
+// where the last one stopped, so the whole loop reads the table about twice. A resource with a
+// guarded transaction open is not forgotten, and does not count towards Max. After an error the
+// count is a lower bound.
+//
+// Older holders stay locked out: resources without a mark share one lower bound, the floor, which
+// is at least the highest forgotten fence. A fence at or below the floor fails with a
+// *[fencedstore.StaleError]. That works only if the fences of all resources grow together, as those
+// of package fencedlock do. If a fence ID is not a timestamp, Forget fails with [ErrNumbering],
+// unless OneCounter is set.
 //
 // The account needs DELETE on fenced_marks ([ErrRights]). After an ErrUnknownOutcome, call it again.
 func (s *SQLStore) Forget(ctx context.Context, age time.Duration, opts *ForgetOptions) (int64, error) {
@@ -60,13 +63,15 @@ func (s *SQLStore) Forget(ctx context.Context, age time.Duration, opts *ForgetOp
 	})
 }
 
-// forgetMarks raises the floor to the highest of old, and deletes the marks that are not in use.
+// forgetMarks raises the floor to the highest fence ID in old, and then deletes the marks in old
+// that are not in use.
 func (s *SQLStore) forgetMarks(ctx context.Context, c *conn, old []oldMark, oneCounter bool) (int64, error) {
 	floor, err := floorAbove(old, oneCounter)
 	if err != nil {
 		return 0, err
 	}
-	if err := c.raiseFloor(ctx, "forget", floor); err != nil { // first, so that no forgotten fence can return
+	// Raise the floor before deleting, so that a forgotten fence can never be claimed again.
+	if err := c.raiseFloor(ctx, "forget", floor); err != nil {
 		return 0, err
 	}
 	s.forgetAfter.Store(&old[len(old)-1].resource)
@@ -79,7 +84,8 @@ type oldMark struct {
 	now      time.Time // by the server's clock
 }
 
-// oldMarks lists up to limit marks that are older than age: those after a resource, and then the others.
+// oldMarks lists up to limit marks that are older than age, in resource order. It starts past the
+// cursor after, and wraps around at the end of the table.
 func (c *conn) oldMarks(ctx context.Context, age time.Duration, after string, limit int) (old []oldMark, err error) {
 	for _, side := range []string{">", "<="} {
 		rows, err := c.QueryAll(ctx, fmt.Sprintf("SELECT HEX(resource), fence_id, UNIX_TIMESTAMP() FROM %s WHERE resource %s X'%s'"+
@@ -110,9 +116,11 @@ func (c *conn) raiseFloor(ctx context.Context, op string, floor int64) error {
 	return asWriteError(ctx, op, fencedstore.Fence{}, err)
 }
 
-// deleteMarks deletes those of old that are unchanged, and that no transaction guards.
+// deleteMarks deletes the marks in old, except those that were claimed again or are locked by a
+// guard.
 func (c *conn) deleteMarks(ctx context.Context, old []oldMark) (int64, error) {
-	// A caller that is paused in this transaction would block claims, and cannot be evicted.
+	// If this process paused inside the transaction, it would block claims and could not be
+	// evicted. So set a short idle timeout, and do not return the connection to the pool.
 	defer c.Discard()
 	if _, err := c.exec(ctx, "SET @@wait_timeout = 10"); err != nil {
 		return 0, err
@@ -136,7 +144,8 @@ func (c *conn) deleteMarks(ctx context.Context, old []oldMark) (int64, error) {
 	return deleted, nil
 }
 
-// deleteUnlocked names each row by itself: IN would wait for guards of other rows.
+// deleteUnlocked deletes the marks in old that are unchanged and not locked. It selects each row
+// separately, because WHERE resource IN (...) could block on guards of other rows.
 func (c *conn) deleteUnlocked(ctx context.Context, old []oldMark) (int64, error) {
 	selects := make([]string, len(old))
 	for i, m := range old {

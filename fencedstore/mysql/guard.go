@@ -13,14 +13,16 @@ import (
 	"github.com/fenced-go/fenced/internal/refusals"
 )
 
-// readApplicable returns the optional fences that were claimed here, or overtaken. It does not lock:
-// locking a missing mark would block the first claims of other resources.
+// readApplicable returns the optional fences that must guard the transaction, because they or newer
+// fences were claimed in this database. It reads without locking: the gap lock on a missing mark
+// would block the first claims of other resources.
 func (t *tx) readApplicable(ctx context.Context, optional []fencedstore.Fence) ([]fencedstore.Fence, error) {
 	marks, err := t.readMarks(ctx, optional, false)
 	return filterApplicable(optional, marks), err
 }
 
-// filterApplicable returns the optional fences whose marks are at least as high.
+// filterApplicable returns the fences that were claimed or superseded in this database. marks[i] is
+// the mark for optional[i].
 func filterApplicable(optional []fencedstore.Fence, marks []mark) (fences []fencedstore.Fence) {
 	for i, m := range marks {
 		if m.id >= optional[i].ID {
@@ -30,7 +32,8 @@ func filterApplicable(optional []fencedstore.Fence, marks []mark) (fences []fenc
 	return fences
 }
 
-// startGuard is lockMarks for a holder under a lease, which may be nil.
+// startGuard sets the transaction's idle timeout, and then locks and checks the marks of fences.
+// lease may be nil.
 func (t *tx) startGuard(ctx context.Context, fences []fencedstore.Fence, lease fencedstore.Lease) error {
 	t.lastSent = time.Now()
 	if err := t.limitIdle(ctx, t.dialect.idleLimit(lease)); err != nil {
@@ -39,8 +42,9 @@ func (t *tx) startGuard(ctx context.Context, fences []fencedstore.Fence, lease f
 	return t.lockMarks(ctx, fences)
 }
 
-// lockMarks keeps fences the newest claims until the transaction ends, or returns a refusal. It sorts
-// them, because guards in opposite orders would deadlock through queued claims.
+// lockMarks takes shared locks on the marks of fences, which block newer claims until the
+// transaction ends. It fails if a fence is not the newest claim. It locks in sorted order, because
+// two guards in opposite orders could deadlock behind waiting claims.
 func (t *tx) lockMarks(ctx context.Context, fences []fencedstore.Fence) error {
 	fences = slices.SortedFunc(slices.Values(fences), func(a, b fencedstore.Fence) int { return cmp.Compare(a.Resource, b.Resource) })
 	marks, err := t.readMarks(ctx, fences, true)
@@ -57,7 +61,9 @@ func (t *tx) firstRefusal(ctx context.Context, fences []fencedstore.Fence, marks
 			if err != nil {
 				return err
 			}
-			marks[i].id = floor.id // without the holder: a mark that was not locked guards nothing
+			// Leave the holder empty, so that f is refused even if it was claimed just now: that
+			// new mark would not be locked.
+			marks[i].id = floor.id
 		}
 		if err := marks[i].refusal(f); err != nil {
 			return err
@@ -66,8 +72,9 @@ func (t *tx) firstRefusal(ctx context.Context, fences []fencedstore.Fence, marks
 	return nil
 }
 
-// readMarks returns the mark of each fence, zero where there is none. With lock, it also locks the
-// marks and tags the connection. Each mark has a SELECT of its own, since IN can lock other rows.
+// readMarks returns the mark of each fence, or a zero mark if there is none. If lock is true, it
+// also locks the rows, and takes the named locks by which evictions find this connection. Each mark
+// has its own SELECT, because IN (...) can lock other rows.
 func (t *tx) readMarks(ctx context.Context, fences []fencedstore.Fence, lock bool) ([]mark, error) {
 	if t.tables == nil {
 		return nil, errNoDatabase
@@ -105,7 +112,8 @@ func (t *tx) readMarks(ctx context.Context, fences []fencedstore.Fence, lock boo
 // from failing on a mark that is newer than it.
 const noSnapshotIsolation = "/*M!110602 SET STATEMENT innodb_snapshot_isolation = OFF FOR */ "
 
-// wrapGuardError wraps err, which may be nil, of a guard whose first fence is first.
+// wrapGuardError converts a guard's error for the caller, and reports a refusal to observers. Other
+// failures are labeled with the fence first. err may be nil.
 func wrapGuardError(ctx context.Context, first fencedstore.Fence, err error) error {
 	if f, _, refused := refusals.As(err); refused {
 		return storekit.ExplainReleased(ctx, f, fencedstore.ReportWrite(ctx, err))

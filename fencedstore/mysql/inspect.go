@@ -15,7 +15,7 @@ type Mark struct {
 	// ID is the newest fence that was claimed. For a resource without a mark of its own, it is
 	// the floor that [SQLStore.Forget] or [SQLStore.Raise] has left, or 0.
 	ID int64 `json:"id"`
-	// ClaimedAt is when that was; zero for the floor.
+	// ClaimedAt is when the fence was claimed. It is zero if the resource has no mark.
 	ClaimedAt time.Time `json:"claimed_at,omitzero"`
 	// Sessions are the open transactions that a claim would wait for. Those of other accounts are
 	// visible only with the PROCESS privilege.
@@ -31,7 +31,7 @@ func (s *SQLStore) Inspect(ctx context.Context, resources ...string) ([]Mark, er
 		}
 	}
 	return withConn(ctx, s, "inspect", func(c *conn) (all []Mark, err error) {
-		if len(resources) == 0 { // which still tells whether the tables are there
+		if len(resources) == 0 { // query anyway, so that missing tables are reported
 			_, err = c.inspect(ctx, nil, []string{""})
 			return nil, err
 		}

@@ -15,11 +15,15 @@ import (
 	"github.com/fenced-go/fenced/internal/refusals"
 )
 
-// Guard implements [txguard.Tx]. It leaves to runDelayedChecks whatever needs a plain read. That read would
-// take the snapshot ahead of the caller's own, and hide commits that the caller's row locks wait for.
+// Guard implements [txguard.Tx]. It adds fences to an open transaction, and locks the marks of the
+// required ones.
+//
+// Checks that need a non-locking read are left to runDelayedChecks. Such a read would take the
+// snapshot too early: if the caller then waited for a row lock, its plain SELECTs would miss the
+// commit that it had waited for.
 func (t *tx) Guard(ctx context.Context, fs txguard.Fences, at txguard.Position) error {
 	t.limitCommitAndRollback()
-	if at != txguard.AtStart { // the wrapper does not watch statements without a fence
+	if at != txguard.AtStart { // an earlier unguarded statement may have ended the transaction unnoticed
 		t.mayHaveEnded = true
 	}
 	if err := t.checkOpen(ctx); err != nil {
@@ -34,8 +38,8 @@ func (t *tx) Guard(ctx context.Context, fs txguard.Fences, at txguard.Position) 
 	return t.wrapLateError(ctx, fs.First(), t.startGuard(ctx, required, fs.Lease))
 }
 
-// runDelayedChecks completes the guards that joined the open transaction. It runs just ahead of the caller's
-// first plain read, or else of the commit.
+// runDelayedChecks finishes checking the fences that Guard added after BEGIN. It runs just before
+// the caller's next non-locking read, or else before the commit.
 func (t *tx) runDelayedChecks(ctx context.Context) error {
 	first := slices.Concat(t.lateRequired, t.lateOptional)[0]
 	err := t.completeGuards(ctx)
@@ -64,8 +68,9 @@ func (t *tx) completeGuards(ctx context.Context) error {
 	return t.checkSnapshot(ctx, hidden)
 }
 
-// noteAcquiredAfterBegin notes the optional fences whose claims may be newer than the snapshot, and a store that
-// can look for them. The order in ctx says nothing about the age of a fence.
+// noteAcquiredAfterBegin records the optional fences whose locks may have been acquired after
+// BEGIN, because the snapshot may not show their claims. It also sets t.store, for hiddenClaims. It
+// compares acquisition times, because an outer lock in ctx is not always the older one.
 func (t *tx) noteAcquiredAfterBegin(ctx context.Context, optional []fencedstore.Fence) {
 	if len(optional) == 0 || t.isolation == sql.LevelReadCommitted {
 		return
@@ -78,7 +83,8 @@ func (t *tx) noteAcquiredAfterBegin(ctx context.Context, optional []fencedstore.
 	}
 }
 
-// storeIn returns a store of the locks of ctx that claims through the connector of s, or nil.
+// storeIn searches the locks in ctx for a store that uses the same connector as s. It returns nil
+// if there is none.
 func (s *session) storeIn(ctx context.Context) *SQLStore {
 	for _, tenure := range slices.Concat(fencedstore.Tenures(ctx)) {
 		if tenure.Lease == nil {
@@ -94,9 +100,9 @@ func (s *session) storeIn(ctx context.Context) *SQLStore {
 	return nil
 }
 
-// hiddenClaims returns the fences that apply in this database, although the snapshot does not show
-// that. shown has the snapshot's mark of each postponed fence. Only a second connection can read newer
-// marks without locking them.
+// hiddenClaims returns the optional fences that were claimed or superseded after the transaction
+// took its snapshot. It reads the current marks on a second connection, to avoid locking them.
+// shown[i] is the snapshot's mark for t.lateOptional[i].
 func (t *tx) hiddenClaims(ctx context.Context, shown []mark) ([]fencedstore.Fence, error) {
 	var missing []fencedstore.Fence
 	for _, tenure := range t.maybeAfterBegin {
@@ -117,16 +123,17 @@ func (t *tx) hiddenClaims(ctx context.Context, shown []mark) ([]fencedstore.Fenc
 	return filterApplicable(missing, marks), err
 }
 
-// mayHaveNewMark reports whether a fence may have been claimed here since the transaction began.
-// Without a lease, nothing is known about its stores.
+// mayHaveNewMark reports whether the lock of lease may have been claimed in this database since
+// BEGIN. It is true for a nil lease, because the lock's stores are then unknown.
 func (t *tx) mayHaveNewMark(lease fencedstore.Lease) bool {
 	return lease == nil || mayClaimInMySQL(lease) || claimsByHand.Load() != t.claimsByHand
 }
 
-// secondConnTimeout limits how long a transaction depends on a second connection.
+// secondConnTimeout limits how long an open transaction waits for readMarksOnSecondConn.
 const secondConnTimeout = time.Second
 
-// readMarksOnSecondConn is readMarks on a second connection.
+// readMarksOnSecondConn reads the current marks of fences outside the transaction's snapshot,
+// without locking them.
 func (t *tx) readMarksOnSecondConn(ctx context.Context, fences []fencedstore.Fence) ([]mark, error) {
 	ctx, cancel := context.WithTimeout(ctx, secondConnTimeout)
 	defer cancel()
@@ -142,17 +149,19 @@ func (t *tx) readMarksOnSecondConn(ctx context.Context, fences []fencedstore.Fen
 		if err != nil {
 			return nil, err
 		}
-		if current.holder != "" { // not the floor
+		if current.holder != "" { // a resource without a mark keeps the zero value
 			marks[i] = current.mark
 		}
 	}
 	return marks, nil
 }
 
-// secondConn returns another connection to the transaction's database. Only a store knows the pool,
-// and an exhausted pool may be waiting for this transaction.
+// secondConn returns another connection to the transaction's database. It uses a spare connection
+// outside the pool if no store gives access to the pool, or if the pool is exhausted. Waiting for
+// an exhausted pool could deadlock with this transaction.
 func (t *tx) secondConn(ctx context.Context) (*claimpool.SQLConn, func(), error) {
-	const lane = claimpool.GroupLane // the other lane may have a claim that waits for this transaction
+	// SingleLane's spare connection may be in use by a claim that this transaction blocks.
+	const lane = claimpool.GroupLane
 	if t.store == nil || t.store.pool.Exhausted() {
 		return claimpool.AcquireSQLSpare(ctx, t.conn.Connector(), lane)
 	}
@@ -161,8 +170,8 @@ func (t *tx) secondConn(ctx context.Context) (*claimpool.SQLConn, func(), error)
 
 func (t *tx) hasDelayedChecks() bool { return len(t.lateRequired)+len(t.lateOptional) > 0 }
 
-// checkSnapshot refuses a transaction whose plain reads do not see the claims of fences, which it
-// has locked. They would miss the last holder's writes too.
+// checkSnapshot fails if the transaction's snapshot is older than the claims of fences, because the
+// snapshot could then miss the previous holder's writes too. The marks must already be locked.
 func (t *tx) checkSnapshot(ctx context.Context, fences []fencedstore.Fence) error {
 	marks, err := t.readMarks(ctx, fences, false)
 	if err != nil {

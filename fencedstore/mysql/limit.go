@@ -8,8 +8,9 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/internal/sqlwrap"
 )
 
-// withGrace makes the Commit and Rollback of tx end at most sqldriver.Grace after ctx. The driver's
-// own take no context. The transaction of a tracer stays as it is, since only its methods can end it.
+// withGrace wraps tx so that Commit and Rollback return at most sqldriver.Grace after ctx ends. If
+// conn belongs to a driver wrapper such as a tracer, tx is returned unchanged, because that wrapper
+// needs its own Commit or Rollback to be called.
 func withGrace(ctx context.Context, conn sqldriver.Conn, tx driver.Tx) driver.Tx {
 	if conn.Package() != sqldriver.MySQL {
 		return tx
@@ -17,7 +18,8 @@ func withGrace(ctx context.Context, conn sqldriver.Conn, tx driver.Tx) driver.Tx
 	return limitedTx{ctx: ctx, conn: conn, inner: tx}
 }
 
-// limitCommitAndRollback limits the end of a transaction that has no limit yet.
+// limitCommitAndRollback makes Commit and Rollback time out after t.ctx ends, unless they already
+// do.
 func (t *tx) limitCommitAndRollback() {
 	switch t.inner.(type) {
 	case limitedTx, sqlwrap.TextTx:
@@ -26,7 +28,8 @@ func (t *tx) limitCommitAndRollback() {
 	}
 }
 
-// limitedTx sends what the driver's transaction would, as a statement with a context.
+// limitedTx sends COMMIT and ROLLBACK as SQL statements, so that they can time out. The driver's
+// own methods take no context.
 type limitedTx struct {
 	ctx   context.Context
 	conn  sqldriver.Conn
@@ -35,7 +38,7 @@ type limitedTx struct {
 
 // Commit implements driver.Tx.
 func (t limitedTx) Commit() error {
-	if !t.conn.IsValid() { // the driver says why, and sends nothing
+	if !t.conn.IsValid() { // the connection is broken, so let the driver return its usual error
 		return t.inner.Commit()
 	}
 	return t.conn.RunWithGrace(t.ctx, sqldriver.Grace, "COMMIT")

@@ -13,7 +13,8 @@ type limiter struct {
 	waiting atomic.Int64
 }
 
-// acquire admits a claim, in the order of arrival. It follows a pool that changes its size.
+// acquire waits for a permit, in FIFO order. If poolSize has changed, it first replaces the
+// semaphore with one of the right size.
 func (l *limiter) acquire(ctx context.Context, poolSize int) (release func(), err error) {
 	size := max(poolSize/2, 1)
 	if old := l.permits.Load(); old == nil || cap(*old) != size {

@@ -15,11 +15,12 @@ func mayClaimInMySQL(lease fencedstore.Lease) bool {
 	return lease != nil && slices.ContainsFunc(lease.Stores(), mayLeadToMySQL)
 }
 
-// otherStores are the packages below fencedstore whose stores keep their marks elsewhere. Importing
-// them would link their clients into every program.
+// otherStores lists our packages whose stores never keep marks in MySQL. They are matched by name,
+// because importing them would link their clients into every program.
 var otherStores = []string{"filestore", "memstore", "postgres", "redisstore", "s3compat"}
 
-// mayLeadToMySQL is true for every unknown type, which may decorate an SQLStore or call another service.
+// mayLeadToMySQL reports whether a claim in store may end up in MySQL. It is true for every unknown
+// type, since that type may wrap an SQLStore or call another service.
 func mayLeadToMySQL(store fencedstore.Claimer) bool {
 	t := reflect.TypeOf(store)
 	if t == nil || t.Kind() != reflect.Pointer {
@@ -29,8 +30,9 @@ func mayLeadToMySQL(store fencedstore.Claimer) bool {
 	return !isOurs || !slices.Contains(otherStores, name)
 }
 
-// claimsByHand counts the finished claims of this process that the stores of their locks do not
-// explain. It is global, because any two handles may lead to one database.
+// claimsByHand counts finished calls of Claim for fences with no known MySQL store, as when a user
+// calls Claim directly. A change tells open transactions that their snapshots may miss such a
+// claim. The counter is global, because any two handles may share a database.
 var claimsByHand atomic.Uint64
 
 func countIfByHand(ctx context.Context, f fencedstore.Fence) {

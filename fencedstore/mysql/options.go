@@ -22,11 +22,12 @@ type Options struct {
 	// it fails with a *[BusyError]. The claim of a Locker waits until its deadline instead. Zero
 	// means DefaultLockTimeout; the least is a millisecond.
 	LockTimeout time.Duration
-	// EvictAfter is how long a lock holder's claim waits for those transactions before it ends
-	// their connections. A short deadline evicts sooner, but never a holder younger than
-	// EvictAfter. Zero means DefaultEvictAfter; the least is a millisecond.
+	// EvictAfter is how long a lock holder's claim waits for the guarded transactions of older
+	// holders before it kills their connections. A claim with a short deadline evicts sooner, but
+	// only if the older holder claimed at least EvictAfter ago. Zero means DefaultEvictAfter; the
+	// minimum is a millisecond.
 	EvictAfter time.Duration
-	// DisableEviction makes claims end no connection.
+	// DisableEviction stops claims from killing the connections of older holders.
 	DisableEviction bool
 	// Logger gets a warning for each eviction, and the findings of Check. Nil means slog.Default().
 	Logger *slog.Logger

@@ -27,16 +27,17 @@ import (
 // On MariaDB the account itself needs TRIGGER and SELECT, because a trigger runs without roles.
 // `fenced triggers` prints the same statements, for an administrator or a migration tool.
 //
-// Protect replaces the earlier settings, also if a tool has renamed their triggers. It leaves your
-// own triggers alone. A protected table stays protected meanwhile, also if the call fails.
-// Calls from several processes take turns. Each
-// statement waits up to 5 s for the open transactions on the table. New ones wait behind it,
-// and either can fail with a deadlock or error 1615. So call Protect in a migration, and not at each
-// start.
+// Protect replaces the triggers of an earlier call, even if a tool has renamed them. It leaves your
+// own triggers alone. A protected table stays protected meanwhile, even if the call fails. Calls
+// from several processes run one at a time.
 //
-// A bad argument is a [fencedstore.ErrInvalidArgument], and so is a table that was renamed while it was
-// protected: first call [Unprotect] with the old name. A missing privilege is an [ErrRights]. The
-// server's errors include 1146 (no such table) and 1205 (still busy). After that one, and after a
+// Each DDL statement waits up to 5 s for the open transactions on the table. New transactions queue
+// behind the statement, and both sides can fail with a deadlock or error 1615. So call Protect in a
+// migration, and not at each start.
+//
+// A bad argument is a [fencedstore.ErrInvalidArgument], and so is a table that was renamed while it
+// was protected: first call [Unprotect] with the old name. A missing privilege is an [ErrRights].
+// The server's errors include 1146 (no such table) and 1205 (still busy). After 1205, and after a
 // [fencedstore.ErrUnknownOutcome], call Protect again.
 //
 // # Gaps
@@ -69,9 +70,9 @@ func Protect(ctx context.Context, db *sql.DB, table, resource string) error {
 // column cannot be written.
 //
 // The column is an integer without ZEROFILL, MariaDB's UUID, or CHAR, VARCHAR, TEXT or ENUM in any
-// character set. Another type or engine is a [fencedstore.ErrInvalidArgument]. Text counts as it is
-// stored, whatever the collation ignores, and a BOOLEAN is 0 or 1. A new row needs its lock too, so
-// the program must know the value beforehand, and AUTO_INCREMENT does not fit.
+// character set. Another type or engine is a [fencedstore.ErrInvalidArgument]. Text must match
+// exactly as it is stored, regardless of the collation, and a BOOLEAN is 0 or 1. A new row needs
+// its lock too, so the program must know the value beforehand, and AUTO_INCREMENT does not fit.
 //
 // column is a bare name, without quotes. The server's error is 1054 if it does not exist. When you
 // rename the column, call ProtectBy again: until then the server refuses every write.
@@ -163,8 +164,9 @@ func runScript(ctx context.Context, conn *sql.Conn, op, table string, script tri
 	return nil
 }
 
-// leaveRole deactivates a role of MariaDB that may be the only source of a right. The triggers
-// would run without the role, so the server must refuse to create them.
+// leaveRole deactivates the session's MariaDB role if the script may depend on the role's
+// privileges. Triggers run without roles, so a missing privilege should fail now, and not at every
+// later write.
 func leaveRole(ctx context.Context, conn *sql.Conn, script triggers.Script) error {
 	if script.DependsOnRole == "" {
 		return nil
@@ -197,7 +199,8 @@ func strayDrops(ctx context.Context, conn *sql.Conn, table string) (statements [
 	return statements, rows.Err()
 }
 
-// acquireScriptLock takes a named lock for the table. Two scripts at once could drop each other's triggers.
+// acquireScriptLock waits for a named lock that serializes changes to the table's triggers.
+// Concurrent scripts could drop each other's triggers.
 func acquireScriptLock(ctx context.Context, conn *sql.Conn, table string) error {
 	query := "SELECT GET_LOCK(CONCAT('" + triggers.Prefix(table) + "', LEFT(SHA2(COALESCE(DATABASE(), '-'), 256), 32)), 1) <=> 1 LIMIT 1"
 	for granted := false; !granted; {
@@ -208,7 +211,8 @@ func acquireScriptLock(ctx context.Context, conn *sql.Conn, table string) error 
 	return nil
 }
 
-// asUnfencedError makes the refusal of a protected table an ErrNoFence, whose own text would mislead.
+// asUnfencedError makes the error from a protected table's trigger match ErrNoFence. It omits
+// ErrNoFence's message, whose advice to use an unguarded repository would mislead here.
 func asUnfencedError(err error) error {
 	e, ok := errors.AsType[*mysqldriver.MySQLError](err)
 	if !ok || string(e.SQLState[:]) != triggers.SQLState || errors.Is(err, fencedstore.ErrNoFence) {

@@ -12,12 +12,15 @@ import (
 // raisePageSize is how many marks one statement of Raise lifts.
 const raisePageSize = 1000
 
-// Raise makes every fence below id stale, on all resources, and returns how many marks it lifted.
-// Call it after the database was restored, and after every failover. An id of 0 means an hour above
-// both the clock and the newest mark; that is an [ErrNumbering] unless all fences come from clocks.
+// Raise makes every fence below id stale, on all resources, and returns how many marks it raised.
+// Call it after the database was restored, and after every failover.
 //
-// It lifts the marks in pages. Each page waits for its guarded transactions, and fails with an
-// [ErrBusy] after the server's innodb_lock_wait_timeout. After any error, call Raise again.
+// If id is 0, Raise uses the server's clock or the newest mark, whichever is later, plus one hour.
+// That fails with [ErrNumbering] unless all fence IDs are timestamps.
+//
+// Raise updates the marks in batches. Each batch waits for the guarded transactions on its marks,
+// and fails with [ErrBusy] after the server's innodb_lock_wait_timeout. After any error, call Raise
+// again.
 func (s *SQLStore) Raise(ctx context.Context, id int64) (int64, error) {
 	if id < 0 || id > storekit.MaxFloor {
 		return 0, pkg.Invalid("id", "must be from 0 to 2^62 - 2")
@@ -28,7 +31,9 @@ func (s *SQLStore) Raise(ctx context.Context, id int64) (int64, error) {
 			id, err = c.aboveAllFences(ctx, floor)
 		}
 		if err == nil {
-			err = c.raiseFloor(ctx, "raise", id) // first, so that no lower mark can be added behind a page
+			// Raise the floor first. Otherwise a claim could insert a mark below id into a page
+			// that is already done.
+			err = c.raiseFloor(ctx, "raise", id)
 		}
 		var after string
 		for err == nil {
@@ -57,8 +62,9 @@ func (c *conn) aboveAllFences(ctx context.Context, floor int64) (int64, error) {
 	return newest + time.Hour.Microseconds(), nil
 }
 
-// raisePage lifts the marks that follow a resource, and returns the last of them, or "" at the end
-// of the table. Both are in hexadecimal. The holder that it stores is nobody's hash.
+// raisePage raises one page of marks to id, starting past the cursor after. It returns the next
+// cursor, or "" at the end of the table. A cursor is a resource name in hexadecimal. Raised marks
+// get a dummy holder that matches no fence.
 func (c *conn) raisePage(ctx context.Context, id int64, after string) (lifted int64, last string, err error) {
 	page := fmt.Sprintf("resource > X'%s'", after)
 	rows, err := c.QueryAll(ctx, fmt.Sprintf("SELECT HEX(resource) FROM %s WHERE %s ORDER BY resource LIMIT %d, 1", c.marks, page, raisePageSize-1))

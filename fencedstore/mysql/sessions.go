@@ -26,7 +26,7 @@ type Session struct {
 // process is any connection that the account can see.
 type process struct {
 	Session
-	statement string // its first 100 characters
+	statement string // the first 100 characters of the running statement
 }
 
 // processes lists the connections by ID. It avoids information_schema.processlist: MySQL fails
@@ -43,8 +43,9 @@ func (c *conn) processes(ctx context.Context) ([]process, error) {
 	return list, err
 }
 
-// guardSessions returns, for each of at most maxUnion resources, the processes that hold its tag. The
-// server's own list of lock waits needs a grant, and names bystanders on MariaDB.
+// guardSessions returns the sessions that guard each of at most maxUnion resources. It finds them
+// by their named locks. The server's list of lock waits would need an extra privilege, and on
+// MariaDB includes unrelated sessions.
 func (c *conn) guardSessions(ctx context.Context, processes []process, resources ...string) ([][]Session, error) {
 	tags := make([]string, len(resources))
 	for i, resource := range resources {
@@ -69,7 +70,7 @@ func (c *conn) guardSessions(ctx context.Context, processes []process, resources
 	return sessions, nil
 }
 
-// guardIDs is guards for the IDs on one resource.
+// guardIDs returns the IDs of the connections that guard resource.
 func (c *conn) guardIDs(ctx context.Context, processes []process, resource string) (ids []int64, err error) {
 	sessions, err := c.guardSessions(ctx, processes, resource)
 	if err != nil {

@@ -16,7 +16,8 @@ import (
 	"github.com/fenced-go/fenced/internal/bridge"
 )
 
-// guardReporter lets a Locker warn of a lock under which no guard has run.
+// guardReporter marks the store as reporting its guards, so that a Locker can warn if a lock
+// guarded no write.
 type guardReporter = bridge.GuardReporter //nolint:unused // it is only embedded
 
 // SQLStore claims fences in one database. There is nothing to close. It is safe for concurrent use.
@@ -29,7 +30,7 @@ type SQLStore struct {
 	tables atomic.Pointer[tables]
 
 	claims  limiter
-	watchMu chan struct{} // a mutex for the second connection of claims that wait
+	watchMu chan struct{} // lets only one blocked claim at a time use a second connection
 
 	forgetAfter atomic.Pointer[string] // the resource, in hexadecimal, at which Forget has stopped
 }
@@ -66,16 +67,17 @@ type conn struct {
 	release func()
 }
 
-// connect takes a connection of the pool, or the spare of lane.
+// connect takes a connection from the pool. If the pool stays exhausted, it uses the spare
+// connection that lane selects.
 func (s *SQLStore) connect(ctx context.Context, lane claimpool.Lane) (*conn, error) {
 	return s.connectWithPermit(ctx, lane, func() {})
 }
 
-// connectWithPermit is connect for a caller that has taken a slot of a semaphore. It calls releasePermit
-// when the connection is released, or if there is no connection.
+// connectWithPermit gets a connection for a caller that holds a semaphore's permit. It calls
+// releasePermit when the connection is released, or if connecting fails.
 func (s *SQLStore) connectWithPermit(ctx context.Context, lane claimpool.Lane, releasePermit func()) (connected *conn, err error) {
 	c := &conn{release: releasePermit}
-	defer func() { // also when a tracer panics
+	defer func() { // release on an error, and if a tracer panics
 		if connected == nil {
 			c.release()
 		}
@@ -99,9 +101,12 @@ func (s *SQLStore) connectWithPermit(ctx context.Context, lane claimpool.Lane, r
 	return c, nil
 }
 
-// findTables prefers the tables of the wrapper, which has asked a connection that was still unused.
+// findTables returns the qualified names of the fence tables. It prefers the names that the wrapper
+// read on its first connection, because a USE may have changed the database of c.
 func (s *SQLStore) findTables(ctx context.Context, c *conn) (*tables, error) {
-	t, err := currentTables(ctx, c) // this also reveals a wrapper below another one
+	// Always run this query: if a tracer hides our wrapper, s.handle discovers the wrapper only
+	// when a statement goes through it.
+	t, err := currentTables(ctx, c)
 	if err != nil {
 		return nil, err
 	}
@@ -116,7 +121,7 @@ func (s *SQLStore) findTables(ctx context.Context, c *conn) (*tables, error) {
 	return t, nil
 }
 
-// withConn runs an operator's call.
+// withConn calls fn with a connection, and prefixes any error with op.
 func withConn[T any](ctx context.Context, s *SQLStore, op string, fn func(*conn) (T, error)) (result T, err error) {
 	if err := pkg.CheckContext(ctx); err != nil {
 		return result, err
@@ -141,8 +146,8 @@ func (c *conn) QueryAll(ctx context.Context, query string) (all [][]string, err 
 	return all, err
 }
 
-// readCommittedMark reads a mark at repeatable read, whatever the session's default is. It does without
-// sql.Tx, whose Rollback has no limit on a handle that is not wrapped.
+// readCommittedMark reads a mark at repeatable read, in case the session's default allows dirty
+// reads. It avoids sql.Tx, whose Rollback has no timeout on an unwrapped handle.
 func (c *conn) readCommittedMark(ctx context.Context, resource string) (m markState, err error) {
 	ctx = c.Unguarded(ctx)
 	err = c.WithDriver(func(conn sqldriver.Conn) error {
@@ -156,7 +161,7 @@ func (c *conn) readCommittedMark(ctx context.Context, resource string) (m markSt
 	return m, err
 }
 
-// exec returns how many rows a statement has changed.
+// exec runs a statement without a guard, and returns the number of affected rows.
 func (c *conn) exec(ctx context.Context, query string) (int64, error) {
 	result, err := c.ExecContext(c.Unguarded(ctx), query)
 	if err != nil {
@@ -165,8 +170,9 @@ func (c *conn) exec(ctx context.Context, query string) (int64, error) {
 	return result.RowsAffected()
 }
 
-// readFloor returns the floor, and checks the session.
+// readFloor returns the floor: the ID that a fence must exceed if its resource has no mark. It also
+// checks the session's settings.
 func (c *conn) readFloor(ctx context.Context) (int64, error) {
-	m, err := c.readMark(ctx, c, "") // no resource has this name
+	m, err := c.readMark(ctx, c, "") // no resource is named "", so this returns the floor
 	return m.id, err
 }

@@ -11,24 +11,25 @@ import (
 	"github.com/fenced-go/fenced/internal/refusals"
 )
 
-// querier returns all rows of a query as text. NULL is "".
+// querier returns all rows of a query as strings. NULL is "".
 //
-// The store's statements have no arguments, which would cost the driver a round trip. Users' text
-// is in them only as hexadecimal literals.
+// The store's statements use no placeholders, because preparing a statement costs a round trip. To
+// prevent SQL injection, user input is inlined only as hexadecimal literals.
 type querier interface {
 	QueryAll(ctx context.Context, query string) ([][]string, error)
 }
 
-// tables names the fence tables of one database. The names are qualified, so that USE cannot send
-// a guard to other marks than the claim.
+// tables names the fence tables of one database. The names include the database, so that guards and
+// claims use the same tables even after a USE.
 type tables struct {
 	marks, state string
-	database     string // in hexadecimal, which no character set changes
+	database     string // the name in hexadecimal, so that the session's character set cannot alter it
 }
 
 var errNoDatabase = fmt.Errorf("%w: the connection selects no database; name one in the DSN", ErrSchema)
 
-// currentTables returns nil if the connection has no database.
+// currentTables returns the names of the fence tables in the connection's current database, or nil
+// if no database is selected.
 func currentTables(ctx context.Context, q querier) (*tables, error) {
 	rows, err := q.QueryAll(ctx, "SELECT DATABASE(), HEX(DATABASE()) LIMIT 1")
 	if err != nil || len(rows) == 0 || rows[0][0] == "" {
@@ -38,9 +39,9 @@ func currentTables(ctx context.Context, q querier) (*tables, error) {
 	return &tables{marks: prefix + "fenced_marks", state: prefix + "fenced_state", database: rows[0][1]}, nil
 }
 
-// tag is the expression for the named lock that a connection holds while it guards resource. Named
-// locks are global to a server, and their names have at most 64 characters. The triggers of protected
-// tables build the same name.
+// tag returns an SQL expression for the name of the GET_LOCK lock that a connection holds while it
+// guards resource. The name has a hash of the database and the resource, because lock names are
+// server-wide and limited to 64 characters. Package triggers builds the same name.
 func (t *tables) tag(resource, connection string) string {
 	return fmt.Sprintf("CONCAT('%s', %s)", t.tagPrefix(resource), connection)
 }
@@ -62,13 +63,14 @@ func parseInt(text string) int64 {
 	return n
 }
 
-// maxUnion is how many resources one statement names. The server's stack grows with a UNION.
+// maxUnion limits the SELECTs in one UNION, because a longer UNION needs more of the server's
+// stack.
 const maxUnion = 64
 
 // allRows overrides the session's sql_select_limit.
 const allRows = " LIMIT 18446744073709551615"
 
-// union joins SELECTs in parentheses.
+// union combines parenthesized SELECTs into one query.
 func union(selects []string) string {
 	if len(selects) == 1 {
 		return selects[0]
@@ -82,7 +84,7 @@ type mark struct {
 	holder string // empty if the resource has no mark, and id is the floor
 }
 
-// refusal returns nil if f is the newest claim.
+// refusal returns the error with which m refuses f, or nil if f is the newest claim.
 func (m mark) refusal(f fencedstore.Fence) error {
 	switch {
 	case m.id == f.ID && m.holder == holderHash(f):
@@ -93,14 +95,14 @@ func (m mark) refusal(f fencedstore.Fence) error {
 	return refusals.New(f, m.id)
 }
 
-// markState is a mark as a plain read sees it.
+// markState is the result of readMark: a mark with its age.
 type markState struct {
 	mark
-	connID    int64 // that has read it
+	connID    int64 // ID of the connection that read the mark
 	ageMicros int64
 }
 
-// readMark returns the mark of a resource without locking it, and checks the session.
+// readMark returns the mark of a resource without locking it, and checks the session's settings.
 func (t *tables) readMark(ctx context.Context, q querier, resource string) (markState, error) {
 	rows, err := q.QueryAll(ctx, fmt.Sprintf("SELECT COALESCE(m.fence_id, s.n), HEX(m.holder), CONNECTION_ID(),"+
 		" TIMESTAMPDIFF(MICROSECOND, m.claimed_at, UTC_TIMESTAMP(6)), %s FROM %s s LEFT JOIN %s m ON m.resource = %s WHERE s.name = 'floor'",
@@ -115,7 +117,8 @@ func (t *tables) readMark(ctx context.Context, q querier, resource string) (mark
 	return markState{mark{parseInt(row[0]), row[1]}, parseInt(row[2]), parseInt(row[3])}, checkSession(row[4:])
 }
 
-// sessionColumns come with every claim and guard, because any statement may change them.
+// sessionColumns selects the settings that checkSession validates. Every claim and guard reads them
+// again, because they can change at any time.
 const sessionColumns = "@@read_only, @@innodb_read_only, @@autocommit, @@completion_type"
 
 // checkSession checks the values of sessionColumns.

@@ -23,29 +23,38 @@ import (
 
 // tx implements [sqlwrap.Tx]. It makes sure that nothing is sent once the server has ended the
 // transaction, and with it the guard.
+//
+// A required fence must have been claimed in this database. An optional fence, such as that of an
+// outer lock with other stores, guards the transaction only if it was claimed or superseded here.
 type tx struct {
 	*session
-	ctx   context.Context // of Begin
+	ctx   context.Context // the context passed to Begin
 	inner driver.Tx
 
 	began        bridge.Moment
-	claimsByHand uint64 // their count when the transaction began
+	claimsByHand uint64 // value of the global claimsByHand at BEGIN
 	isolation    sql.IsolationLevel
 
-	tags      []string      // the named locks to release, once for each time that they were taken
-	idleLimit time.Duration // if not 0, wait_timeout has to be restored
-	lastSent  time.Time     // of the last statement under a fence
+	tags      []string      // the named locks to release, one entry per GET_LOCK call
+	idleLimit time.Duration // the idle timeout in force; if not 0, wait_timeout must be restored
+	lastSent  time.Time     // when the last guarded statement was sent
 
-	mayHaveEnded bool  // the transaction may have ended since it was last probed
-	statementErr error // of the doubt, if that is an error
+	mayHaveEnded bool  // the server may have ended the transaction; checkOpen finds out
+	statementErr error // the first error that may have ended the transaction, or nil
 
-	lateRequired    []fencedstore.Fence  // joined late; the snapshot may be older than their claims
-	lateOptional    []fencedstore.Fence  // joined late, are optional, and were not yet looked up
-	maybeAfterBegin []fencedstore.Tenure // postponed, and perhaps acquired after the transaction began
-	store           *SQLStore            // of this connector, or nil if no lock has one
+	// lateRequired has the required fences that were added after the first query. runDelayedChecks
+	// must verify that the snapshot shows their claims.
+	lateRequired []fencedstore.Fence
+	// lateOptional has the optional fences that were added after BEGIN, until their marks are read.
+	lateOptional []fencedstore.Fence
+	// maybeAfterBegin has the fences of lateOptional whose locks may have been acquired after
+	// BEGIN.
+	maybeAfterBegin []fencedstore.Tenure
+	// store provides the pool for secondConn. It is nil if no lock has a store on this connector.
+	store *SQLStore
 }
 
-// diagnostics matches a text that may ask about the statement before it.
+// diagnostics matches SQL that may ask about the previous statement, such as SHOW WARNINGS.
 var diagnostics = regexp.MustCompile(`(?is)\b(row_count|found_rows|warning_count|error_count)\b|\bshow\b.*\b(warnings|errors)\b`)
 
 // Admit implements [sqlwrap.Tx].
@@ -53,7 +62,9 @@ func (t *tx) Admit(ctx context.Context, text sqltext.Text) error {
 	if err := checkKeepsGuard(text); err != nil {
 		return err
 	}
-	// After a success the doubt is only a precaution, and the probe would change what the statement asks for.
+	// checkOpen's probe would overwrite what ROW_COUNT() or SHOW WARNINGS reports. So delay the
+	// probe past such a query, unless a statement has failed. Without a failure, the probe is only
+	// a precaution.
 	skipProbe := t.mayHaveEnded && t.statementErr == nil && diagnostics.MatchString(text.SQL)
 	if !skipProbe {
 		if err := t.checkOpen(ctx); err != nil {
@@ -70,8 +81,8 @@ func (t *tx) Admit(ctx context.Context, text sqltext.Text) error {
 	return nil
 }
 
-// Classify implements [sqlwrap.Tx]. Which errors roll back depends on the server's settings, so
-// every error raises a doubt.
+// Classify implements [sqlwrap.Tx]. It assumes that any error may have ended the transaction,
+// because the server's settings decide which errors roll back.
 func (t *tx) Classify(_ context.Context, err error) error {
 	t.mayHaveEnded = true
 	if t.statementErr == nil {
@@ -112,24 +123,26 @@ func (t *tx) checkOpen(ctx context.Context) error {
 	return pkg.Invalid("transaction", "was ended by an earlier statement, through a deadlock or an implicit commit, and cannot be guarded")
 }
 
-// endedError is an [ErrRolledBack] that the caller has not asked for.
+// endedError says that the server or a lost connection ended the transaction. It matches
+// [ErrRolledBack].
 type endedError struct{ cause error }
 
 func (e endedError) Error() string {
 	return "the transaction has ended: " + e.cause.Error()
 }
 
-// Is implements errors.Is.
+// Is matches ErrRolledBack.
 func (endedError) Is(target error) bool { return target == ErrRolledBack }
 
 // Unwrap returns the cause, which callers check before they repeat a transaction.
 func (e endedError) Unwrap() error { return e.cause }
 
-// pingAfterIdle is how long a connection may be silent before a commit tests it.
+// pingAfterIdle is the idle time after which Verify pings the connection before COMMIT.
 const pingAfterIdle = 250 * time.Millisecond
 
-// Verify implements [sqlwrap.Tx]. It tests a connection that may have been evicted: the error of
-// COMMIT would look like a lost reply.
+// Verify implements [sqlwrap.Tx]. It pings the connection if an eviction may have killed it. A
+// failed ping proves that nothing was committed, whereas a failed COMMIT would have an unknown
+// outcome.
 func (t *tx) Verify(ctx context.Context) error {
 	if err := t.checkOpen(ctx); err != nil {
 		return err
@@ -168,8 +181,8 @@ func (t *tx) limitIdle(ctx context.Context, limit time.Duration) error {
 	return t.conn.Run(ctx, fmt.Sprintf("SET @fenced_wait = @@wait_timeout, @@wait_timeout = CAST(LEAST(@@wait_timeout, %d) AS UNSIGNED)", (limit-1)/time.Second+1))
 }
 
-// restoreSession undoes what outlives the transaction. A connection that kept a tag could be
-// evicted in the middle of other work.
+// restoreSession releases the guard's named locks and restores wait_timeout, since both outlive the
+// transaction. A connection that kept a named lock could be evicted during unrelated work.
 func (t *tx) restoreSession() {
 	for tags := range slices.Chunk(t.tags, 4*maxUnion) {
 		t.runOrDiscard("DO RELEASE_LOCK(" + strings.Join(tags, "), RELEASE_LOCK(") + ")")
@@ -187,13 +200,15 @@ func (t *tx) runOrDiscard(query string) {
 	}
 }
 
-// Restart implements [txguard.Tx]. No statement has to come ahead of the guard.
+// Restart implements [txguard.Tx]. It is a no-op, because MySQL has no statement that must run
+// between BEGIN and the guard.
 func (*tx) Restart(context.Context, sqltext.Prologue, []txguard.Statement, bool) (bool, error) {
 	return false, nil
 }
 
-// NoteAccess implements [txguard.Tx]. An open transaction cannot change its mode.
+// NoteAccess implements [txguard.Tx]. It is a no-op, because an open MySQL transaction cannot
+// change its access mode.
 func (*tx) NoteAccess(sqltext.Access) {}
 
-// Run implements [txguard.Tx]. It is called only after a restart.
+// Run implements [txguard.Tx]. It is never called, because Restart never restarts the transaction.
 func (*tx) Run(context.Context, string) error { return errors.ErrUnsupported }

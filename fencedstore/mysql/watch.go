@@ -16,31 +16,34 @@ import (
 )
 
 const (
-	// pollInterval is the pause between two looks at a claim that waits. Transactions that are
-	// shorter are never evicted.
+	// pollInterval is the delay before each poll of a blocked claim. Only a poll evicts, so shorter
+	// transactions are never evicted.
 	pollInterval = 50 * time.Millisecond
-	// cancelGrace is how long a claim whose context has ended tries to withdraw its statement, and
-	// giveUpGrace is the same for one that has given up. After that, its outcome is unknown.
+	// cancelGrace and giveUpGrace limit how long a claim tries to interrupt its blocked statement:
+	// cancelGrace after the context ends, and giveUpGrace after GiveUpAt. The claim then closes the
+	// connection, and its outcome is unknown.
 	cancelGrace = 500 * time.Millisecond
 	giveUpGrace = 2 * time.Second
 )
 
-// watch acts, through a second connection, on the statement of a claim while that waits for the
-// mark. It evicts older holders, or withdraws the statement: the server's own lock timeout counts
-// whole seconds, and cannot be set for one statement on MySQL.
+// watch supervises a claim's statement while the statement waits for the mark's row lock. From a
+// second connection, it evicts older holders, or withdraws the statement with KILL QUERY. The
+// server's lock timeout is no substitute: it counts whole seconds, and MySQL cannot set it per
+// statement.
 type watch struct {
 	*claim
-	connID int64 // on which the statement runs
+	connID int64 // ID of the connection that runs the statement
 
-	waited     bool  // the statement has lasted until a look
-	connectErr error // why a look had no connection
+	waited     bool  // the statement was still running at the first poll
+	connectErr error // the first error from getting the second connection
 	withdrawn  bool  // KILL QUERY was sent
 	fatal      error // why the claim must not go on
 }
 
 // exec sends the claim's statement on conn, and watches it until it ends.
 func (w *watch) exec(ctx context.Context, conn *conn, statement string) (changed int64, err error) {
-	// Closing the connection would leave the statement queued, to commit later. The watch withdraws it.
+	// Detach from ctx. On cancellation the driver only closes the connection, and the statement
+	// could stay queued and commit later. The watch sends KILL QUERY instead.
 	sendCtx, abandon := context.WithCancel(context.WithoutCancel(ctx))
 	defer abandon()
 	stop := w.start(ctx, abandon)
@@ -48,8 +51,8 @@ func (w *watch) exec(ctx context.Context, conn *conn, statement string) (changed
 	return conn.exec(sendCtx, w.sqlComment()+statement)
 }
 
-// start watches until stop is called. It calls abandon if the statement cannot be withdrawn. A
-// panic in a look also abandons the statement, and continues in stop.
+// start polls in the background until stop is called. It calls abandon if the statement cannot be
+// interrupted in time, or if a poll panics. stop re-raises that panic.
 func (w *watch) start(ctx context.Context, abandon func()) (stop func()) {
 	pending, finish := context.WithCancel(context.WithoutCancel(ctx))
 	overdue := time.AfterFunc(max(time.Until(w.GiveUpAt), 0)+giveUpGrace, abandon)
@@ -62,7 +65,7 @@ func (w *watch) start(ctx context.Context, abandon func()) (stop func()) {
 	var relay panics.Relay
 	timer := time.AfterFunc(pollInterval, func() {
 		defer close(done)
-		defer abandon() // without a panic, the statement has ended by then
+		defer abandon() // unblocks the statement if poll panics
 		defer relay.Catch()
 		for w.poll(ctx, pending); sleep(pending, pollInterval); {
 			w.poll(ctx, pending)
@@ -79,7 +82,7 @@ func (w *watch) start(ctx context.Context, abandon func()) (stop func()) {
 	}
 }
 
-// sleep returns false if ctx ends first.
+// sleep waits for d. It returns false if ctx ends first.
 func sleep(ctx context.Context, d time.Duration) bool {
 	select {
 	case <-time.After(d):
@@ -89,8 +92,9 @@ func sleep(ctx context.Context, d time.Duration) bool {
 	}
 }
 
-// poll does what is due. ctx is the claim's, and pending ends with its statement. After an error
-// the next look tries again.
+// poll evicts older holders or interrupts the blocked statement, if either is due. ctx is the
+// claim's context, and pending ends when the statement returns. After an error, the next poll
+// retries.
 func (w *watch) poll(ctx, pending context.Context) {
 	w.waited = true
 	now := time.Now()
@@ -106,7 +110,8 @@ func (w *watch) poll(ctx, pending context.Context) {
 		return
 	}
 	defer conn.release()
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), giveUpGrace) // a cancelled query closes its connection
+	// Ignore the claim's cancellation, because a canceled query closes its connection.
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), giveUpGrace)
 	defer cancel()
 	processes, err := conn.processes(ctx)
 	if err == nil {
@@ -119,7 +124,9 @@ func (w *watch) poll(ctx, pending context.Context) {
 	if evict && blocked && w.evict(ctx, conn) {
 		return
 	}
-	if over || w.fatal != nil || (crowded && blocked) { // other claims need the connection
+	// A blocked claim also withdraws to give its connection to waiting claims. It retries after
+	// them.
+	if over || w.fatal != nil || (crowded && blocked) {
 		w.withdraw(ctx, conn, processes)
 	}
 }
@@ -133,8 +140,9 @@ func (s *SQLStore) connectWatcher(ctx context.Context) (*conn, error) {
 	return s.connectWithPermit(ctx, claimpool.GroupLane, func() { <-s.watchMu })
 }
 
-// withdraw interrupts the claim's statement. It first looks for its text: behind a load balancer,
-// the ID may be that of a stranger on another server.
+// withdraw interrupts the claim's statement with KILL QUERY, but only if the process list shows the
+// statement. Behind a load balancer, conn may reach another server, where the same ID is an
+// unrelated connection.
 func (w *watch) withdraw(ctx context.Context, conn *conn, processes []process) {
 	if slices.ContainsFunc(processes, func(p process) bool { return p.PID == w.connID && strings.Contains(p.statement, w.sqlComment()) }) {
 		w.withdrawn = true
@@ -142,7 +150,7 @@ func (w *watch) withdraw(ctx context.Context, conn *conn, processes []process) {
 	}
 }
 
-// evict ends the connections in the claim's way, and reports whether there were any.
+// evict kills the connections that block the claim, and reports whether it killed any.
 func (w *watch) evict(ctx context.Context, conn *conn) bool {
 	f := w.fence
 	if txguard.OutlivesOlderLock(f) {
@@ -150,10 +158,11 @@ func (w *watch) evict(ctx context.Context, conn *conn) bool {
 			" take the lock before beginning the transaction, or hold all locks with DoMany")
 		return false
 	}
-	fresh := slices.DeleteFunc(slices.Clone(w.busy.PIDs), func(id int64) bool { return slices.Contains(w.eviction.PIDs, id) }) // others still roll back
+	// Skip connections that were already killed. They stay listed while they roll back.
+	fresh := slices.DeleteFunc(slices.Clone(w.busy.PIDs), func(id int64) bool { return slices.Contains(w.eviction.PIDs, id) })
 	killed, err := conn.kill(ctx, f.Resource, fresh, func() (bool, error) {
 		older, err := conn.readMark(ctx, conn, f.Resource)
-		if err != nil || older.id >= f.ID { // the guards are a newer holder's, or this one's
+		if err != nil || older.id >= f.ID { // never evict this holder or a newer one
 			return false, err
 		}
 		w.eviction.OlderID = older.id
@@ -168,7 +177,8 @@ func (w *watch) evict(ctx context.Context, conn *conn) bool {
 	return len(killed) > 0
 }
 
-// noteEvictError keeps err, which may be nil, and logs the first one of a claim.
+// noteEvictError records a non-nil err for the BusyError. It logs only the claim's first such
+// error.
 func (w *watch) noteEvictError(ctx context.Context, err error) {
 	if err != nil && w.busy.EvictErr == nil {
 		w.store.opts.logger().WarnContext(ctx, "mysql: cannot evict an older holder", slog.Any("fence", w.fence), slog.Any("err", err))
@@ -176,7 +186,7 @@ func (w *watch) noteEvictError(ctx context.Context, err error) {
 	w.busy.EvictErr = cmp.Or(err, w.busy.EvictErr)
 }
 
-// reportEviction tells of the evictions of the last attempt.
+// reportEviction notifies observers and Hooks.Evicted if the last attempt killed any connections.
 func (c *claim) reportEviction(ctx context.Context) {
 	e := c.eviction
 	c.eviction = Eviction{}
