@@ -2,19 +2,19 @@ package sqlscan
 
 import "strings"
 
-// lexer splits a text into words, quoted texts and single characters.
+// lexer splits SQL into words, quoted strings and single characters.
 type lexer struct {
 	rest string
 	// escapesIn has the quotes inside which a backslash escapes the next byte.
 	escapesIn string
-	// unterminated says that the text has ended inside a quote or a comment.
+	// unterminated is true if the input ended inside a quoted string or a comment.
 	unterminated bool
 }
 
 // executable is the token for a comment such as /*!50000 COMMIT */, whose content the server may run.
 const executable = "/*!"
 
-// next returns "" at the end of the text.
+// next returns the next token, or "" at the end of the input.
 func (l *lexer) next() string {
 	for l.rest != "" {
 		switch c := l.rest[0]; {
@@ -57,7 +57,8 @@ func (l *lexer) word() string {
 	return l.take(n)
 }
 
-// quoted reads a doubled quote as the end of one text and the start of another.
+// quoted reads a quoted string or identifier. A doubled quote needs no special case: it just yields
+// two adjacent tokens.
 func (l *lexer) quoted(quote byte) string {
 	escapes := strings.IndexByte(l.escapesIn, quote) >= 0
 	for i := 1; i < len(l.rest); i++ {

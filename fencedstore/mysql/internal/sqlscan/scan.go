@@ -1,5 +1,5 @@
-// Package sqlscan finds out what a text of MySQL or MariaDB does to its transaction. It knows the
-// statements that leave a transaction open, and takes all others for ones that commit.
+// Package sqlscan finds out how an SQL string affects a MySQL or MariaDB transaction. It has an
+// allowlist of statements that leave the transaction open, and assumes that all others commit.
 package sqlscan
 
 import (
@@ -8,10 +8,12 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/internal/sqltext"
 )
 
-// Scan describes sql. multi says that the connection accepts several statements in one text.
+// Scan classifies the statements in sql. multi is true if the connection accepts several statements
+// in one string.
 //
-// A statement that is not known to keep its transaction is Standalone, Begin or End. One that
-// keeps it by the manuals, but runs too much of the server to rely on that, is MayCommit.
+// A statement that is not known to leave the transaction open is Standalone, Begin or End.
+// Statements such as SHOW and SET are documented to leave it open, but are MayCommit as a
+// precaution.
 func Scan(sql string, multi bool) sqltext.Text {
 	if !multi || !strings.Contains(strings.TrimRight(sql, "; \t\r\n"), ";") {
 		l := lexer{rest: sql, escapesIn: `'"`}
@@ -20,7 +22,7 @@ func Scan(sql string, multi bool) sqltext.Text {
 		return t
 	}
 	t := scanAll(sql, `'"`)
-	if strings.Contains(sql, `\`) { // where its statements end depends on sql_mode
+	if strings.Contains(sql, `\`) { // sql_mode decides whether a backslash escapes a quote, so try each mode
 		for _, escapesIn := range []string{"'", ""} { // ANSI_QUOTES, NO_BACKSLASH_ESCAPES
 			for _, c := range scanAll(sql, escapesIn).Commands {
 				c.Ambiguous = true
@@ -34,7 +36,7 @@ func Scan(sql string, multi bool) sqltext.Text {
 func scanAll(sql, escapesIn string) (t sqltext.Text) {
 	for l := (lexer{rest: sql, escapesIn: escapesIn}); l.rest != ""; {
 		s := readStatement(&l, true)
-		if s.executable { // it may hide a quote or a semicolon
+		if s.executable { // a /*! */ comment may hide a quote or a semicolon, so assume the worst
 			s.head = [3]string{executable}
 		} else if l.unterminated { // the server stops at this syntax error
 			break
@@ -57,7 +59,7 @@ func add(t *sqltext.Text, sql string, s statement) {
 	if writes(s.head[0]) {
 		t.Writes = true
 	}
-	t.Reads = t.Statements == 1 && s.head[0] == "select" // a WITH may go on with UPDATE
+	t.Reads = t.Statements == 1 && s.head[0] == "select" // not WITH, which can introduce an UPDATE
 	t.Prologue = sqltext.Prologue{}
 	if t.Statements == 1 && c.Kind&sqltext.Savepoint != 0 {
 		t.Prologue = sqltext.Prologue{SQL: sql, Whole: true, Savepoints: true}
@@ -78,7 +80,7 @@ type statement struct {
 	head       [3]string // the first tokens after opening parentheses, in lower case
 	executable bool      // it has an executable comment
 	hasBegin   bool      // it has the word BEGIN
-	setting    string    // a word with which a SET would change how transactions end
+	setting    string    // a word that makes a SET unsafe under a guard, such as "autocommit"
 }
 
 // readStatement reads up to and including the semicolon that ends a statement. If whole is false,
@@ -98,7 +100,7 @@ func readStatement(l *lexer, whole bool) (s statement) {
 		}
 		word := strings.ToLower(token)
 		switch {
-		case s.head[0] == "set" && s.head[1] == "statement" && word == "for": // MariaDB's prefix to any statement
+		case s.head[0] == "set" && s.head[1] == "statement" && word == "for": // skip MariaDB's prefix SET STATEMENT ... FOR
 			s.head = [3]string{}
 			i = 0
 			continue
@@ -139,7 +141,7 @@ func (s *statement) hasBody() bool { return s.hasBegin && s.classify().Kind == s
 var kinds = map[[2]string]sqltext.Kind{
 	{"begin"}: sqltext.Begin, {"begin", "not"}: sqltext.Standalone, {"start", "transaction"}: sqltext.Begin,
 	{"commit"}: sqltext.End, {"rollback"}: sqltext.End,
-	// Table locks are like a block: the next transaction would release them.
+	// LOCK TABLES counts as an open transaction, because the next BEGIN would release the locks.
 	{"lock"}: sqltext.Begin | sqltext.Standalone, {"unlock"}: sqltext.End | sqltext.Standalone,
 	{"savepoint"}: sqltext.Savepoint, {"release", "savepoint"}: sqltext.Savepoint,
 
@@ -169,7 +171,8 @@ func (s *statement) classify() sqltext.Command {
 	if kind, ok := kinds[[2]string{first}]; ok {
 		return sqltext.Command{Kind: kind, Name: first}
 	}
-	if len(first) > 16 || strings.Trim(first, "abcdefghijklmnopqrstuvwxyz") != "" { // it is no keyword, and may be data
+	// Name appears in error messages, so hide a token that may be user data and not a keyword.
+	if len(first) > 16 || strings.Trim(first, "abcdefghijklmnopqrstuvwxyz") != "" {
 		first = "unknown"
 	}
 	return sqltext.Command{Kind: sqltext.Standalone, Name: first}

@@ -2,8 +2,8 @@ package sqlscan
 
 import "strings"
 
-// ReadsSnapshot reports whether sql begins with a plain read of a table, which takes the
-// transaction's snapshot if it has none. In doubt it says no.
+// ReadsSnapshot reports whether the first statement of sql is a non-locking read of a table. The
+// first such read takes the transaction's snapshot. If unsure, ReadsSnapshot returns false.
 func ReadsSnapshot(sql string) (reads bool) {
 	l := lexer{rest: sql, escapesIn: `'"`}
 	// inSelect says, for each level of parentheses, whether the level has a SELECT. A FROM alone does
