@@ -10,8 +10,8 @@ import (
 // because MySQL garbles such a name in information_schema.
 var columnReference = regexp.MustCompile("CONVERT\\(NEW\\.`([^`]+)` USING")
 
-// Columns returns the column of each table of [ProtectBy], by the table's name. A column is empty
-// if it is unknown, as when the account may not see the SQL of the triggers.
+// Columns maps each table that [ProtectBy] protects to the column that names a row's resource. The
+// value is empty if the column is unknown, as when the account may not see the triggers' SQL.
 func Columns(ctx context.Context, db *sql.DB) (map[string]string, error) {
 	rows, err := db.QueryContext(ctx, "SELECT CAST(event_object_table AS BINARY), CAST(action_statement AS BINARY) FROM information_schema.triggers"+
 		" WHERE event_object_schema = DATABASE() AND action_timing = 'AFTER' AND trigger_name REGEXP _utf8mb4'"+namePattern+"insert'")

@@ -5,10 +5,12 @@ import (
 	"strings"
 )
 
-// The functions of this file return SQL for Script.Obstacle. A reason has no comma, where the
-// server's message about sql_mode would end.
+// The functions in this file build SQL for Script.Obstacle. A reason must not contain a comma: a
+// printed script raises the reason as an invalid sql_mode, which the server cuts at the first
+// comma.
 
-// renamedTo finds triggers on the table that were made for another name, and would stay.
+// renamedTo detects that table was renamed while protected. A script for the new name would leave
+// the old triggers in place.
 func renamedTo(table string) string {
 	return reasonIf("the table was protected under another name: first unprotect that name", "triggers",
 		"event_object_schema = DATABASE()",
@@ -17,7 +19,8 @@ func renamedTo(table string) string {
 		"trigger_name NOT REGEXP _utf8mb4'^"+Prefix(table)+"'")
 }
 
-// renamedFrom finds triggers that were made for this name, and that another table would lose.
+// renamedFrom detects that another table was protected under this name and then renamed. The script
+// would drop that table's triggers.
 func renamedFrom(table string) string {
 	return reasonIf("a renamed table still has the triggers of this name: unprotect this name and then protect both tables", "triggers",
 		"event_object_schema = DATABASE()",
@@ -32,7 +35,8 @@ func notInnoDB(table string) string {
 		"engine <> 'InnoDB'")
 }
 
-// hasWrongType is true for a column that the server does not print as Go does.
+// hasWrongType is an SQL condition for column types that the server formats differently from Go.
+// The trigger and the program would build different resource names from such a value.
 const hasWrongType = "(column_type LIKE '%int(%zerofill' OR CONVERT(data_type USING utf8mb4) NOT REGEXP _utf8mb4'^((tiny|small|medium|big)?int|.*char|.*text|enum|uuid)$')"
 
 func wrongType(table, column string) string {
@@ -43,19 +47,21 @@ func wrongType(table, column string) string {
 		hasWrongType)
 }
 
-// reasonIf is reason if a row of a view of information_schema meets all conditions, and otherwise NULL.
+// reasonIf returns a subquery that yields reason if any row of the information_schema view meets
+// all conditions, and otherwise NULL.
 func reasonIf(reason, view string, conditions ...string) string {
 	return fmt.Sprintf("(SELECT '%s'\n  FROM information_schema.%s WHERE %s LIMIT 1)", reason, view, strings.Join(conditions, "\n  AND "))
 }
 
 func firstOf(reasons ...string) string { return "COALESCE(" + strings.Join(reasons, ",\n") + ")" }
 
-// isColumn compares column_name with a name, in which case never matters.
+// isColumn returns an SQL condition that compares column_name with column, ignoring case.
 func isColumn(column string) string {
 	return "CAST(LOWER(column_name) AS BINARY) = CAST(LOWER(" + literal("_utf8mb4", column) + ") AS BINARY)"
 }
 
-// isTable compares a column of information_schema with a name, as the server compares names of tables.
+// isTable returns an SQL condition that compares a column of information_schema with a table name.
+// It honors lower_case_table_names.
 func isTable(column, table string) string {
 	const fold = "CAST(IF(@@lower_case_table_names, LOWER(%[1]s), %[1]s) AS BINARY)"
 	return fmt.Sprintf(fold, column) + "\n    = " + fmt.Sprintf(fold, literal("_utf8mb4", table))

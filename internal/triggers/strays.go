@@ -16,7 +16,9 @@ func Strays(table string) string {
 		"\n  AND (" + madeForTable + " OR (" + guardsTable + "))"
 }
 
-// StraysObstacle is a further obstacle for a printed script, which cannot drop the triggers of [Strays].
+// StraysObstacle returns an SQL expression that yields an error message if [Strays] finds renamed
+// triggers, and otherwise NULL. A printed script needs this check, because it cannot drop triggers
+// whose names it does not know.
 func StraysObstacle(table string) string {
 	const reason = "a tool has renamed the fence triggers of this table: find them with SHOW TRIGGERS and drop them"
 	return "IF(EXISTS (" + Strays(table) + "),\n  '" + reason + "', NULL)"

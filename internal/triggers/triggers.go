@@ -14,7 +14,8 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
-// SQLState is that of a refused write, as in Postgres.
+// SQLState is the SQLSTATE with which a trigger refuses a write. Our Postgres triggers use the same
+// code.
 const SQLState = "ZF004"
 
 // namePattern is a regular expression for the names of our triggers.
@@ -33,12 +34,12 @@ type Script struct {
 	// Probe, unless it is empty, is a query without rows that runs before the statements. It fails if
 	// the account may not read what the triggers read. The server would notice that only at each write.
 	Probe string
-	// Statements have no closing semicolon, but may contain others.
+	// Statements have no trailing semicolon, but a trigger's body contains semicolons.
 	Statements []string
 }
 
-// Settings keep names intact, and keep a statement that waits for an open transaction from blocking
-// the table for long.
+// Settings are the session variables that a [Script] needs. The character set preserves non-ASCII
+// names. The timeout limits how long DDL blocks the table while it waits for open transactions.
 const Settings = "character_set_client = utf8mb4, lock_wait_timeout = 5"
 
 // Protect assigns a whole table to a resource.
@@ -58,7 +59,8 @@ func Protect(table, resource string) (Script, error) {
 }
 
 // ProtectBy assigns each row to the resource that is named by prefix and the value of column. It
-// checks after the change, when the value is final. So the table must be able to roll back.
+// uses AFTER triggers, which see the column's final value. So the table's engine must be able to
+// roll back a refused write.
 func ProtectBy(table, column, prefix string) (Script, error) {
 	if err := checkName("table", table); err != nil {
 		return Script{}, err
@@ -79,7 +81,8 @@ func ProtectBy(table, column, prefix string) (Script, error) {
 	}, nil
 }
 
-// Unprotect drops the triggers that were made for the name table, also if the table was renamed since.
+// Unprotect drops the triggers that were created under the name table, even if the table was
+// renamed since.
 func Unprotect(table string) (Script, error) {
 	if err := checkName("table", table); err != nil {
 		return Script{}, err
@@ -100,7 +103,8 @@ func SelectColumn(table, column string) string {
 // Drop returns the statement that drops a trigger.
 func Drop(name string) string { return "DROP TRIGGER IF EXISTS " + identifier(name) }
 
-// Prefix begins the names of a table's triggers, which must be short and unique in the database.
+// Prefix returns the prefix of a table's trigger names. It hashes the table's name, because trigger
+// names must be short and unique in the database.
 func Prefix(table string) string {
 	sum := sha256.Sum256([]byte(table))
 	return fmt.Sprintf("fenced_%x_", sum[:8])
@@ -108,9 +112,9 @@ func Prefix(table string) string {
 
 const standIn = "_next"
 
-// replace returns the statements that set the trigger of each event. MySQL cannot replace a trigger
-// or roll DDL back, so stand-ins protect the table in between, and after a failure. They are dropped
-// last, so that List can tell an unfinished script.
+// replace returns the statements that create or replace the table's triggers. MySQL cannot replace
+// a trigger atomically, so temporary copies (stand-ins) protect the table between DROP and CREATE,
+// and after a failure. The copies are dropped last, so that List can detect an unfinished script.
 func replace(table, timing string, checks map[string]string) []string {
 	var addStandIns, swap, dropStandIns []string
 	for _, event := range events {
@@ -123,9 +127,11 @@ func replace(table, timing string, checks map[string]string) []string {
 	return slices.Concat(addStandIns, swap, dropStandIns)
 }
 
-// guardCheck asks for the named lock that a guard holds as long as its transaction. A NULL resource
-// gives a name that nobody holds. In a trigger, DATABASE() is the table's. MySQL takes messages of
-// up to 128 characters.
+// guardCheck is the trigger code that fails unless the connection holds the guard's named lock. Its
+// format arguments are the resource and the error message.
+//   - A NULL resource gives a lock name that nobody holds.
+//   - In a trigger, DATABASE() is the table's database.
+//   - MySQL limits the message to 128 characters.
 const guardCheck = `  IF NOT (IS_USED_LOCK(CONCAT('fenced:', COALESCE(LEFT(SHA2(CONCAT(CAST(HEX(DATABASE()) AS BINARY), ':',
       %s), 256), 32), '-'), ':', CONNECTION_ID())) <=> CONNECTION_ID()) THEN
     BEGIN
@@ -135,8 +141,8 @@ const guardCheck = `  IF NOT (IS_USED_LOCK(CONCAT('fenced:', COALESCE(LEFT(SHA2(
   END IF;
 `
 
-// requireGuard returns SQL that fails unless the transaction is guarded for a resource. That is
-// name, followed by the value of column unless column is empty.
+// requireGuard returns SQL that fails unless the transaction is guarded for the resource name. If
+// column is not empty, the column's value is appended to name.
 func requireGuard(table, name, column string) string {
 	resource := literal("_binary", name)
 	message := literal("_utf8mb4", printable("a write to "+table+" needs the lock "+name))
@@ -166,7 +172,8 @@ func identifier(name string) string { return "`" + strings.ReplaceAll(name, "`",
 
 var plain = regexp.MustCompile(`^[\w ./:-]+$`)
 
-// literal is readable where that is safe in every sql_mode, and hexadecimal otherwise.
+// literal returns text as an SQL literal: quoted if that is safe in every sql_mode, and otherwise
+// hexadecimal.
 func literal(charset, text string) string {
 	if plain.MatchString(text) {
 		return charset + "'" + text + "'"
