@@ -17,14 +17,14 @@ import (
 
 // The SQLSTATEs of a step that must not run now. Class ZF belongs to no standard.
 const (
-	codeBusy    = "ZFM01" // another process is at a step
-	codeApplied = "ZFM02" // another process has applied this one
+	codeBusy    = "ZFM01" // another process holds the migration lock
+	codeApplied = "ZFM02" // another process has already applied this migration
 )
 
-// lockSQL begins every step, in the step's own transaction: the lock ends with that,
-// whichever server session it runs in. It never waits for the lock, since a transaction
-// that waits would hold up others with its snapshot. Above READ COMMITTED, the check
-// whether the step was applied would see the state from before the lock.
+// lockSQL takes the migration lock at the start of each migration's transaction.
+//   - The lock ends with the transaction, so it works behind a pooler.
+//   - It fails instead of waiting, because a waiting transaction's snapshot would hold up others.
+//   - It sets READ COMMITTED, so that the "already applied" check sees all commits up to the lock.
 const lockSQL = `
 SET TRANSACTION ISOLATION LEVEL READ COMMITTED;
 -- +goose StatementBegin
@@ -42,7 +42,7 @@ END $lock$;
 -- +goose StatementEnd
 `
 
-// lockingFS are migrations whose steps take the lock.
+// lockingFS inserts lockSQL into each migration file that is opened.
 type lockingFS struct{ fs.FS }
 
 // Open implements fs.FS.

@@ -143,14 +143,14 @@ func step(s *goose.Source, at time.Time) Step {
 	return Step{Version: s.Version, File: path.Base(s.Path), AppliedAt: at}
 }
 
-// newProvider is goose with nothing of the application's in it: neither its Go
-// migrations nor its version table. The steps lock by themselves.
+// newProvider returns a goose provider that ignores the application's Go migrations and version
+// table. It needs no goose locker, because each migration runs lockSQL.
 func newProvider(db *sql.DB, files fs.FS) (*goose.Provider, error) {
 	versions, err := database.NewStore(database.DialectPostgres, migrations.TableName)
 	if err != nil {
 		return nil, err
 	}
-	return goose.NewProvider("", db, lockingFS{files}, // the store has the dialect
+	return goose.NewProvider("", db, lockingFS{files}, // no dialect, because WithStore supplies it
 		goose.WithStore(versions),
 		goose.WithDisableGlobalRegistry(true),
 	)

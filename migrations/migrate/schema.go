@@ -98,8 +98,9 @@ func recordInstalled(ctx context.Context, db *sql.DB) error {
 }
 
 const (
-	// unrecordedSQL reads the version from the catalogue, as the migrations do: in the same
-	// snapshot as the table, and without calling a function that another role may have made.
+	// unrecordedSQL lists the installed versions that goose's table lacks. Like the migrations, it
+	// parses the source of fencedstore.version() instead of calling the function. That reads the
+	// same snapshot as the table, and runs no code that another role may have planted.
 	unrecordedSQL = `
 SELECT v, true FROM pg_catalog.pg_proc, generate_series(0, substring(prosrc FROM '[0-9]+')::int) v
  WHERE pronamespace = (SELECT oid FROM pg_catalog.pg_namespace WHERE nspname = 'fencedstore')
@@ -109,8 +110,8 @@ SELECT v, true FROM pg_catalog.pg_proc, generate_series(0, substring(prosrc FROM
 	recordInstalledSQL = `DO $$ BEGIN PERFORM pg_advisory_xact_lock(%d); INSERT INTO %s (version_id, is_applied) %s; END $$`
 )
 
-// appliedVersions reads goose's version table itself, because goose would create the
-// table and take the lock to answer.
+// appliedVersions reads goose's version table directly, because goose would create the table if it
+// is missing.
 func appliedVersions(ctx context.Context, db *sql.DB) (map[int64]time.Time, error) {
 	there, err := exists(ctx, db, tableExistsSQL, migrations.TableName)
 	if err != nil || !there {
