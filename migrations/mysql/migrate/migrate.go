@@ -40,13 +40,14 @@ type Step struct {
 }
 
 // Up applies every pending migration and returns those that it applied itself. Any number of
-// processes may call it at once: they take turns under a named lock of the database, for which each
-// waits at most [LockTimeout]. When a step fails the earlier ones stay, and are returned with the
-// error; the next call repeats the step.
+// processes may call it at once: a named lock serializes them, and each waits at most [LockTimeout]
+// for that lock. When a step fails the earlier ones stay, and are returned with the error; the next
+// call repeats the step.
 //
-// If nothing is pending, as also on a newer schema, Up takes no lock and needs only SELECT on the
-// two tables. It puts back a table or a row of fenced_state that is missing, as after a dump without
-// data. Lost marks stay lost: if older holders may still run, raise the marks afterwards.
+// If nothing is pending, or the schema is newer than this release, Up takes no lock and needs only
+// SELECT on the two tables. Up recreates a missing table or a missing row of fenced_state, as after
+// restoring a schema-only dump. Lost marks stay lost: if older holders may still run, raise the
+// marks afterwards.
 func Up(ctx context.Context, db *sql.DB) ([]Step, error) {
 	p, err := newProvider(ctx, db)
 	if err != nil {
@@ -75,7 +76,8 @@ func Status(ctx context.Context, db *sql.DB) ([]Step, error) {
 		return nil, wrapError("status", err)
 	}
 	defer func() { _ = conn.Close() }()
-	installed, err := versions{}.GetLatestVersion(unguarded.NewContext(ctx), conn) // goose would lock
+	// Read the version directly, because goose's own Status would take the migration lock.
+	installed, err := versions{}.GetLatestVersion(unguarded.NewContext(ctx), conn)
 	if err != nil {
 		return nil, wrapError("status", err)
 	}
@@ -97,7 +99,7 @@ func newProvider(ctx context.Context, db *sql.DB) (*goose.Provider, error) {
 	case db == nil:
 		return nil, invalid("db", "is nil")
 	}
-	return goose.NewProvider("", db, migrations.FS, // the store has the dialect
+	return goose.NewProvider("", db, migrations.FS, // no dialect, because WithStore supplies it
 		goose.WithStore(versions{}), goose.WithSessionLocker(locker{}), goose.WithDisableGlobalRegistry(true))
 }
 

@@ -20,8 +20,9 @@ func hasCode(err error, code uint16) bool {
 	return ok && e.Number == code
 }
 
-// versions is goose's view of the version in fenced_state. A second record could disagree with the
-// tables: after plain SQL, a partial dump, or a crash between a migration and its record.
+// versions is a goose store that reads the schema version from fenced_state. A separate goose table
+// could disagree with the schema: after an installation with plain SQL, a partial dump, or a crash
+// just after a migration.
 type versions struct{}
 
 // Tablename implements database.Store.
@@ -30,7 +31,8 @@ func (versions) Tablename() string { return "fenced_state" }
 // CreateVersionTable implements database.Store. The first migration creates the table.
 func (versions) CreateVersionTable(context.Context, database.DBTxConn) error { return nil }
 
-// Insert implements database.Store. The migration has written its version.
+// Insert implements database.Store. It only commits, because each migration records its own
+// version.
 func (versions) Insert(ctx context.Context, db database.DBTxConn, _ database.InsertRequest) error {
 	return commit(ctx, db)
 }
@@ -78,7 +80,7 @@ func (v versions) ListMigrations(ctx context.Context, db database.DBTxConn) ([]*
 	return applied, nil
 }
 
-// commit ends the transaction that any statement begins where autocommit is off.
+// commit ends the implicit transaction that is open if the session has autocommit off.
 func commit(ctx context.Context, db database.DBTxConn) error {
 	_, err := db.ExecContext(ctx, "COMMIT AND NO CHAIN NO RELEASE")
 	return err
