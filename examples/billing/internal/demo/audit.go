@@ -24,6 +24,6 @@ func auditTables(ctx context.Context, conn *pgx.Conn) (a audit, err error) {
 	err = conn.QueryRow(ctx, `SELECT (SELECT count(*) FROM accounts), count(*), count(*) - count(DISTINCT (account_id, night)),
 		(SELECT count(*) FROM accounts LEFT JOIN (SELECT account_id AS id, count(DISTINCT night) AS nights FROM invoices GROUP BY 1) billed USING (id)
 		  WHERE balance <> $1 + fee * coalesce(nights, 0))
-		FROM invoices`, opening).Scan(&a.Accounts, &a.Invoices, &a.Duplicates, &a.WrongBalances)
+		FROM invoices`, openingBalance).Scan(&a.Accounts, &a.Invoices, &a.Duplicates, &a.WrongBalances)
 	return a, err
 }

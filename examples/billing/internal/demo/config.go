@@ -27,7 +27,7 @@ var night = time.Date(1999, time.December, 31, 0, 0, 0, 0, time.UTC)
 
 func (c *config) flags() *flag.FlagSet {
 	fs := flag.NewFlagSet("billing", flag.ContinueOnError)
-	fs.SetOutput(io.Discard) // errors are printed once, by complain
+	fs.SetOutput(io.Discard) // errors are printed once, by printError
 	fs.IntVar(&c.accounts, "accounts", 12, "accounts to bill, 2 to 10000")
 	fs.IntVar(&c.workers, "workers", 2, "workers that want to bill them, 2 to 32")
 	c.ttl = time.Second
@@ -65,7 +65,7 @@ func parseFlags(args []string) (config, error) {
 	case c.redis == "" && c.postgres != "":
 		return c, unusable("-postgres is given and -redis is missing")
 	}
-	return c, c.checkObjects()
+	return c, c.checkS3()
 }
 
 // What keeps workers apart.
@@ -88,10 +88,10 @@ func (c *config) checkLockless() error {
 	return nil
 }
 
-// checkObjects checks the flags that go with -s3. It allows fewer accounts, because the
+// checkS3 checks the flags that go with -s3. It allows fewer accounts, because the
 // statements are one resource, and each commit to it sends the list of all of
 // them.
-func (c *config) checkObjects() error {
+func (c *config) checkS3() error {
 	switch {
 	case c.s3 == "":
 		return nil

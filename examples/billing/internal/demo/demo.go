@@ -58,7 +58,7 @@ func runStory(ctx context.Context, args []string, stdout, stderr io.Writer) int 
 	}
 	var right bool
 	if err == nil {
-		right, err = tell(ctx, cfg, stdout)
+		right, err = playAndAudit(ctx, cfg, stdout)
 	}
 	switch {
 	case err == nil && right:
@@ -66,17 +66,17 @@ func runStory(ctx context.Context, args []string, stdout, stderr io.Writer) int 
 	case err == nil:
 		return exitWrongBooks
 	case ctx.Err() != nil:
-		complain(stderr, errors.New("interrupted; locks are released"))
+		printError(stderr, errors.New("interrupted; locks are released"))
 		return exitInterrupted
 	case errors.Is(err, errUnusable):
-		complain(stderr, err)
+		printError(stderr, err)
 		return exitUsage
 	}
-	complain(stderr, err)
+	printError(stderr, err)
 	return exitFailed
 }
 
-// complain prints err on one line, whatever is in it.
-func complain(w io.Writer, err error) {
+// printError prints err on one line, whatever is in it.
+func printError(w io.Writer, err error) {
 	_, _ = fmt.Fprintln(w, "billing:", strings.Join(strings.Fields(err.Error()), " "))
 }

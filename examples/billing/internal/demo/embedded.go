@@ -38,12 +38,12 @@ func (e *embedded) describe() string {
 	return "In-process Redis, fenced store in memory.\n" + stall
 }
 
-func (e *embedded) start(ctx context.Context, n int, stallAt int64, tell func(event)) (actor, error) {
+func (e *embedded) start(ctx context.Context, n int, stallAt int64, emit func(event)) (actor, error) {
 	g := &goroutine{awake: make(chan struct{})}
 	rdb := redis.NewClient(&redis.Options{Addr: e.server.Addr(), Dialer: g.dial})
 	w := &worker{
 		workerConfig: workerConfig{N: n, StallAt: stallAt, TTL: e.cfg.ttl},
-		tell:         func(s step) { tell(event{n, s}) }, awake: g.awake, done: ctx.Done(),
+		emit:         func(s step) { emit(event{n, s}) }, awake: g.awake, done: ctx.Done(),
 	}
 	opts := w.lockOptions(e.ledger.store.Handle())
 	locker, err := fencedlock.New(rdb, &opts)
@@ -55,7 +55,7 @@ func (e *embedded) start(ctx context.Context, n int, stallAt int64, tell func(ev
 		job.Locker = &naiveLock{rdb, e.cfg.ttl}
 	}
 	go func() {
-		defer w.tell(step{Kind: ended})
+		defer w.emit(step{Kind: ended})
 		defer func() { _ = rdb.Close() }()
 		defer func() { _ = locker.Close() }()
 		_ = w.runJob(ctx, job) // was told
@@ -70,13 +70,13 @@ func (e *embedded) close(context.Context) { e.server.Close() }
 // goroutine is a worker that stands still like a paused process: it does
 // nothing, and what it sends stays where it is and goes out late.
 type goroutine struct {
-	awake  chan struct{}
-	line   sync.RWMutex // locked while nothing goes out
-	frozen bool
+	awake     chan struct{}
+	writeGate sync.RWMutex // locked while nothing goes out
+	frozen    bool
 }
 
 func (g *goroutine) freeze() error {
-	g.line.Lock()
+	g.writeGate.Lock()
 	g.frozen = true
 	return nil
 }
@@ -85,7 +85,7 @@ func (g *goroutine) freeze() error {
 func (g *goroutine) thaw() error {
 	if g.frozen {
 		g.frozen = false
-		g.line.Unlock()
+		g.writeGate.Unlock()
 		close(g.awake)
 	}
 	return nil
@@ -94,16 +94,16 @@ func (g *goroutine) thaw() error {
 // dial connects the worker's Redis client.
 func (g *goroutine) dial(ctx context.Context, network, addr string) (net.Conn, error) {
 	conn, err := new(net.Dialer).DialContext(ctx, network, addr)
-	return wire{conn, &g.line}, err
+	return pausableConn{conn, &g.writeGate}, err
 }
 
-type wire struct {
+type pausableConn struct {
 	net.Conn
-	line *sync.RWMutex
+	writeGate *sync.RWMutex
 }
 
-func (w wire) Write(b []byte) (int, error) {
-	w.line.RLock()
-	defer w.line.RUnlock()
+func (w pausableConn) Write(b []byte) (int, error) {
+	w.writeGate.RLock()
+	defer w.writeGate.RUnlock()
 	return w.Conn.Write(b)
 }

@@ -19,8 +19,8 @@ import (
 // objectsPrefix begins every key of the example in the bucket.
 const objectsPrefix = "billing-example"
 
-// openWithin bounds s3compat.Open, which sends some forty requests one after the other.
-const openWithin = 30 * time.Second
+// openTimeout bounds s3compat.Open, which sends some forty requests one after the other.
+const openTimeout = 30 * time.Second
 
 // files are where statements are kept, one for each account.
 type files interface {
@@ -49,7 +49,7 @@ func openFiles(ctx context.Context, addr string, unsafe bool) (files, error) {
 			return aws.Credentials{AccessKeyID: u.User.Username(), SecretAccessKey: secret}, nil
 		}),
 	})
-	ctx, cancel := context.WithTimeout(ctx, openWithin)
+	ctx, cancel := context.WithTimeout(ctx, openTimeout)
 	defer cancel()
 	store, err := s3compat.Open(ctx, client, bucket, &s3compat.Options{Prefix: objectsPrefix})
 	if err != nil {
@@ -86,11 +86,11 @@ func (f fencedFiles) read(ctx context.Context, account int64) (string, error) {
 
 // plainFiles are objects as any program writes them: the last writer wins.
 type plainFiles struct {
-	api *s3.Client
-	in  string
+	api        *s3.Client
+	bucketName string
 }
 
-func (f plainFiles) bucket() string { return f.in }
+func (f plainFiles) bucket() string { return f.bucketName }
 
 func (f plainFiles) key(account int64) *string {
 	return aws.String(objectsPrefix + "/plain/" + statementKey(account))
@@ -98,13 +98,13 @@ func (f plainFiles) key(account int64) *string {
 
 func (f plainFiles) write(ctx context.Context, account int64, text string) error {
 	_, err := f.api.PutObject(ctx, &s3.PutObjectInput{
-		Bucket: &f.in, Key: f.key(account), Body: strings.NewReader(text), ContentType: aws.String("text/csv"),
+		Bucket: &f.bucketName, Key: f.key(account), Body: strings.NewReader(text), ContentType: aws.String("text/csv"),
 	})
 	return err
 }
 
 func (f plainFiles) read(ctx context.Context, account int64) (string, error) {
-	out, err := f.api.GetObject(ctx, &s3.GetObjectInput{Bucket: &f.in, Key: f.key(account)})
+	out, err := f.api.GetObject(ctx, &s3.GetObjectInput{Bucket: &f.bucketName, Key: f.key(account)})
 	if _, missing := errors.AsType[*types.NoSuchKey](err); missing {
 		return "", fencedstore.ErrNotFound
 	}

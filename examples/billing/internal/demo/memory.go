@@ -117,7 +117,7 @@ func (m *memoryLedger) audit(ctx context.Context) (a audit, err error) {
 		a.Accounts++
 		a.Invoices += len(c.Invoices)
 		a.Duplicates += len(c.Invoices) - len(nights)
-		if c.Balance != opening+c.Fee*int64(len(nights)) {
+		if c.Balance != openingBalance+c.Fee*int64(len(nights)) {
 			a.WrongBalances++
 		}
 	})

@@ -53,7 +53,7 @@ func TestOverlappingNightsLoseNoUpdate(t *testing.T) {
 		bill := func(night time.Time, afterRead func()) error {
 			awake := make(chan struct{})
 			close(awake)
-			w := &worker{workerConfig: workerConfig{StallAt: 1}, awake: awake, tell: func(s step) {
+			w := &worker{workerConfig: workerConfig{StallAt: 1}, awake: awake, emit: func(s step) {
 				if s.Kind == stalled {
 					afterRead()
 				}
@@ -75,8 +75,8 @@ func TestOverlappingNightsLoseNoUpdate(t *testing.T) {
 			t.Fatal(err)
 		}
 		err = <-second
-		if a, readErr := (service.Repository{DB: pool}).Account(t.Context(), 1); errors.Join(err, readErr) != nil || a.Balance != opening+2*a.Fee {
-			t.Errorf("%s: got a balance of %d, %v, %v, want %d", mode, a.Balance, err, readErr, opening+2*a.Fee)
+		if a, readErr := (service.Repository{DB: pool}).Account(t.Context(), 1); errors.Join(err, readErr) != nil || a.Balance != openingBalance+2*a.Fee {
+			t.Errorf("%s: got a balance of %d, %v, %v, want %d", mode, a.Balance, err, readErr, openingBalance+2*a.Fee)
 		}
 	}
 }

@@ -18,12 +18,12 @@ import (
 // workerEnv makes this program a worker: it holds a workerConfig.
 const workerEnv = "FENCED_BILLING_WORKER"
 
-// endWithin is how long a worker may take to end after it was interrupted.
-const endWithin = 15 * time.Second
+// exitTimeout is how long a worker may take to end after it was interrupted.
+const exitTimeout = 15 * time.Second
 
-// tie makes the system kill a worker together with this process, where it can: a worker
+// killWithParent makes the system kill a worker together with this process, where it can: a worker
 // that is stopped when its parent is killed would otherwise stay for ever.
-var tie = func(*exec.Cmd) {}
+var killWithParent = func(*exec.Cmd) {}
 
 // process is a worker in a process of its own.
 type process struct {
@@ -35,7 +35,7 @@ type process struct {
 // startProcess runs this program again, as a worker. The worker prints one event
 // per line. A line on its standard input ends its stall, and the worker exits when
 // its standard input is closed.
-func startProcess(ctx context.Context, c workerConfig, tell func(event)) (*process, error) {
+func startProcess(ctx context.Context, c workerConfig, emit func(event)) (*process, error) {
 	self, err := os.Executable()
 	if err != nil {
 		return nil, err
@@ -47,7 +47,7 @@ func startProcess(ctx context.Context, c workerConfig, tell func(event)) (*proce
 	p := &process{cmd: exec.CommandContext(ctx, self)}
 	p.cmd.Env = append(os.Environ(), workerEnv+"="+string(b))
 	p.cmd.Cancel = p.interrupt
-	p.cmd.WaitDelay = endWithin
+	p.cmd.WaitDelay = exitTimeout
 	p.cmd.Stderr = os.Stderr
 	if p.stdin, err = p.cmd.StdinPipe(); err != nil {
 		return nil, err
@@ -56,28 +56,28 @@ func startProcess(ctx context.Context, c workerConfig, tell func(event)) (*proce
 	if err != nil {
 		return nil, err
 	}
-	tie(p.cmd)
+	killWithParent(p.cmd)
 	if err := p.cmd.Start(); err != nil {
 		return nil, err
 	}
-	go p.relay(stdout, c.N, tell)
+	go p.relay(stdout, c.N, emit)
 	return p, nil
 }
 
 // relay tells what the worker writes, until it has ended.
-func (p *process) relay(stdout io.Reader, n int, tell func(event)) {
+func (p *process) relay(stdout io.Reader, n int, emit func(event)) {
 	lines := bufio.NewScanner(stdout)
 	for lines.Scan() {
 		var s step
 		if err := json.Unmarshal(lines.Bytes(), &s); err == nil {
-			tell(event{n, s})
+			emit(event{n, s})
 		}
 	}
 	last := step{Kind: ended}
 	if err := p.cmd.Wait(); err != nil && !errors.Is(err, context.Canceled) {
 		last.Err = err.Error()
 	}
-	tell(event{n, last})
+	emit(event{n, last})
 }
 
 func (p *process) freeze() error { return stop(p.cmd.Process) }
@@ -100,7 +100,7 @@ func (p *process) interrupt() error {
 func runWorker(ctx context.Context, _ []string, stdout, stderr io.Writer) int {
 	var c workerConfig
 	if err := json.Unmarshal([]byte(os.Getenv(workerEnv)), &c); err != nil {
-		complain(stderr, err)
+		printError(stderr, err)
 		return exitFailed
 	}
 	ctx, cancel := context.WithCancel(ctx)
@@ -115,11 +115,11 @@ func runWorker(ctx context.Context, _ []string, stdout, stderr io.Writer) int {
 		_, _ = io.Copy(io.Discard, in)
 	}()
 	lines := json.NewEncoder(stdout)
-	w := &worker{workerConfig: c, tell: func(s step) { _ = lines.Encode(s) }, awake: awake, done: ctx.Done()}
+	w := &worker{workerConfig: c, emit: func(s step) { _ = lines.Encode(s) }, awake: awake, done: ctx.Done()}
 	err := w.runOnServers(ctx)
 	if err == nil || errors.Is(err, fencedstore.ErrStale) || ctx.Err() != nil {
 		return 0
 	}
-	complain(stderr, fmt.Errorf("worker %d: %w", c.N, err))
+	printError(stderr, fmt.Errorf("worker %d: %w", c.N, err))
 	return exitFailed
 }

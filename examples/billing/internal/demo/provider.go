@@ -23,7 +23,7 @@ func newProvider(ctx context.Context) (*provider, error) {
 		return nil, err
 	}
 	p := &provider{url: "http://" + l.Addr().String(), keys: map[string]bool{}}
-	p.server = &http.Server{Handler: http.HandlerFunc(p.accept), ReadHeaderTimeout: reachWithin}
+	p.server = &http.Server{Handler: http.HandlerFunc(p.accept), ReadHeaderTimeout: connectTimeout}
 	go func() { _ = p.server.Serve(l) }()
 	return p, nil
 }

@@ -18,23 +18,23 @@ import (
 	"github.com/fenced-go/fenced/migrations/migrate"
 )
 
-// reachWithin is how long a server may take to answer for the first time.
-const reachWithin = 5 * time.Second
+// connectTimeout is how long a server may take to answer for the first time.
+const connectTimeout = 5 * time.Second
 
 // servers is a stage on a real Redis and Postgres: workers are processes.
 type servers struct {
-	cfg     config
-	mailURL string
-	redis   string          // where it is, for people
-	conn    *pgx.ConnConfig // into our schema
-	admin   *pgx.Conn       // holds the advisory lock that keeps other runs out
-	files   files           // of statements; nil without -s3
+	cfg        config
+	mailURL    string
+	redisAddr  string          // where it is, for people
+	connConfig *pgx.ConnConfig // into our schema
+	admin      *pgx.Conn       // holds the advisory lock that keeps other runs out
+	files      files           // of statements; nil without -s3
 }
 
 func newServers(ctx context.Context, cfg config, mailURL string) (_ *servers, err error) {
 	s := &servers{cfg: cfg, mailURL: mailURL}
 	if cfg.mode == modeLock {
-		if s.redis, err = reachRedis(ctx, cfg.redis); err != nil {
+		if s.redisAddr, err = reachRedis(ctx, cfg.redis); err != nil {
 			return nil, err
 		}
 	}
@@ -47,8 +47,8 @@ func newServers(ctx context.Context, cfg config, mailURL string) (_ *servers, er
 	if err != nil {
 		return nil, err
 	}
-	s.conn = pool.ConnConfig
-	if s.admin, err = reachPostgres(ctx, s.conn); err != nil {
+	s.connConfig = pool.ConnConfig
+	if s.admin, err = reachPostgres(ctx, s.connConfig); err != nil {
 		return nil, err
 	}
 	if err := s.install(ctx); err != nil {
@@ -65,7 +65,7 @@ func reachRedis(ctx context.Context, addr string) (string, error) {
 	}
 	rdb := redis.NewClient(opts)
 	defer func() { _ = rdb.Close() }()
-	ctx, cancel := context.WithTimeout(ctx, reachWithin)
+	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
 	defer cancel()
 	if err := rdb.Ping(ctx).Err(); err != nil {
 		return "", unusable("Redis at %s cannot be used: %w", opts.Addr, userinput.ExplainTLS(err, opts.TLSConfig != nil))
@@ -80,19 +80,19 @@ func poolConfig(addr string) (*pgxpool.Config, error) {
 		return nil, unusable("-postgres: %w", err)
 	}
 	c.ConnConfig.RuntimeParams["search_path"] = schema
-	c.ConnConfig.ConnectTimeout = 3 * reachWithin // a busy server answers, but slowly
+	c.ConnConfig.ConnectTimeout = 3 * connectTimeout // a busy server answers, but slowly
 	return c, nil
 }
 
 // reachPostgres waits for a server that has only just been started.
 func reachPostgres(ctx context.Context, cfg *pgx.ConnConfig) (*pgx.Conn, error) {
-	for began := time.Now(); ; time.Sleep(reachWithin / 20) {
+	for began := time.Now(); ; time.Sleep(connectTimeout / 20) {
 		conn, err := pgx.ConnectConfig(ctx, cfg)
 		if err == nil {
 			return conn, nil
 		}
 		answer, answered := errors.AsType[*pgconn.PgError](err)
-		if (answered && answer.Code != startingUp) || ctx.Err() != nil || time.Since(began) > reachWithin {
+		if (answered && answer.Code != startingUp) || ctx.Err() != nil || time.Since(began) > connectTimeout {
 			return nil, unusable("Postgres at %s:%d cannot be used: %w", cfg.Host, cfg.Port, err)
 		}
 	}
@@ -104,7 +104,7 @@ const startingUp = "57P03"
 // install adds fenced's schema where it is missing, as a service does when it
 // is deployed, and makes the example's own anew.
 func (s *servers) install(ctx context.Context) error {
-	db := stdlib.OpenDB(*s.conn)
+	db := stdlib.OpenDB(*s.connConfig)
 	defer func() { _ = db.Close() }()
 	if _, err := migrate.Up(ctx, db); err != nil {
 		return unusable("%w", err)
@@ -126,14 +126,14 @@ func (s *servers) install(ctx context.Context) error {
 }
 
 func (s *servers) describe() string {
-	where := fmt.Sprintf("Postgres at %s:%d/%s.\nWorkers are processes, a stall is a SIGSTOP.", s.conn.Host, s.conn.Port, s.conn.Database)
+	where := fmt.Sprintf("Postgres at %s:%d/%s.\nWorkers are processes, a stall is a SIGSTOP.", s.connConfig.Host, s.connConfig.Port, s.connConfig.Database)
 	switch s.cfg.mode {
 	case modeOnce:
 		return "No lock: the night is one transaction, which one worker commits.\n" + where
 	case modeQueue:
 		return "No lock: each account is a job in a queue; a fence is the number of an attempt.\n" + where
 	}
-	where = fmt.Sprintf("Redis at %s, %s", s.redis, where)
+	where = fmt.Sprintf("Redis at %s, %s", s.redisAddr, where)
 	if s.files != nil {
 		where += fmt.Sprintf("\nStatements are files in bucket %q.", s.files.bucket())
 	}
@@ -143,16 +143,16 @@ func (s *servers) describe() string {
 	return where
 }
 
-func (s *servers) start(ctx context.Context, n int, stallAt int64, tell func(event)) (actor, error) {
+func (s *servers) start(ctx context.Context, n int, stallAt int64, emit func(event)) (actor, error) {
 	return startProcess(ctx, workerConfig{
 		N: n, StallAt: stallAt, Mode: s.cfg.mode, TTL: s.cfg.ttl, Unsafe: s.cfg.unsafe,
 		Redis: s.cfg.redis, Postgres: s.cfg.postgres, S3: s.cfg.s3, MailURL: s.mailURL,
-	}, tell)
+	}, emit)
 }
 
 // audit takes a connection of its own: Postgres may have been restarted.
 func (s *servers) audit(ctx context.Context) (audit, error) {
-	conn, err := pgx.ConnectConfig(ctx, s.conn)
+	conn, err := pgx.ConnectConfig(ctx, s.connConfig)
 	if err != nil {
 		return audit{}, err
 	}
@@ -171,7 +171,7 @@ func (s *servers) audit(ctx context.Context) (audit, error) {
 }
 
 func (s *servers) close(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), reachWithin)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), connectTimeout)
 	defer cancel()
 	_, _ = s.admin.Exec(ctx, "SELECT pg_advisory_unlock_all()") // Close does not wait for the server
 	_ = s.admin.Close(ctx)

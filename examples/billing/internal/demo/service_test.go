@@ -207,7 +207,7 @@ func TestDemoDoesNotMakeTheServiceStale(t *testing.T) {
 	store, err := fencedpg.New(d.pool, nil)
 	check(t, err)
 	// The demo has a Redis of its own, and claims in the service's database.
-	demo := watchedLocker{locktest.Start(t).Locker(t, &fencedlock.Options{Stores: []fencedstore.Claimer{store}}), &worker{tell: func(step) {}}}
+	demo := watchedLocker{locktest.Start(t).Locker(t, &fencedlock.Options{Stores: []fencedstore.Claimer{store}}), &worker{emit: func(step) {}}}
 	d.Ledger = afterRead{d.Ledger, func(int64) {
 		check(t, demo.Do(t.Context(), service.Resource, nil, func(context.Context, fencedstore.Fence) error { return nil }))
 	}}

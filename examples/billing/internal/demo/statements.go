@@ -16,7 +16,7 @@ import (
 type withStatements struct {
 	service.Ledger
 	files files
-	tell  func(step)
+	emit  func(step)
 }
 
 // Bill writes the statement, then the invoice. Each store refuses a stale worker by
@@ -31,7 +31,7 @@ func (w withStatements) Bill(ctx context.Context, inv service.Invoice, e service
 		f, _ := fencedstore.FromContext(ctx) // who was refused had one
 		refusal := step{Kind: fileRefused, Fence: f.ID, Account: inv.AccountID}
 		refusal.setErr(err)
-		w.tell(refusal)
+		w.emit(refusal)
 	} else if err != nil {
 		return fmt.Errorf("statement: %w", err)
 	}

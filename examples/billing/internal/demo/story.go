@@ -13,9 +13,9 @@ type stage interface {
 	// describe is one sentence for the reader.
 	describe() string
 	// start starts worker n, which ends when ctx does. If stallAt is not 0, the worker
-	// stalls before it writes the invoice of that account, until it is thawed. tell gets
+	// stalls before it writes the invoice of that account, until it is thawed. emit gets
 	// every step of the worker, the last one when it has ended.
-	start(ctx context.Context, n int, stallAt int64, tell func(event)) (actor, error)
+	start(ctx context.Context, n int, stallAt int64, emit func(event)) (actor, error)
 	audit(ctx context.Context) (audit, error)
 	close(ctx context.Context)
 }
@@ -29,17 +29,17 @@ type actor interface {
 
 // story directs the workers.
 type story struct {
-	cfg      config
-	stage    stage
-	timeline *timeline
-	events   chan event
-	running  int
-	refused  int // invoices
-	files    int // statements that were refused
+	cfg               config
+	stage             stage
+	timeline          *timeline
+	events            chan event
+	running           int
+	refusedInvoices   int // invoices
+	refusedStatements int // statements that were refused
 }
 
-// tell plays the story and reports whether the books are right afterwards.
-func tell(ctx context.Context, cfg config, w io.Writer) (right bool, err error) {
+// playAndAudit plays the story and reports whether the books are right afterwards.
+func playAndAudit(ctx context.Context, cfg config, w io.Writer) (right bool, err error) {
 	mail, err := newProvider(ctx)
 	if err != nil {
 		return false, err
@@ -63,9 +63,9 @@ func tell(ctx context.Context, cfg config, w io.Writer) (right bool, err error) 
 		return false, err
 	}
 	a.Emails, a.RepeatedEmails = mail.count()
-	s.timeline.audit(a, s.refused, s.files)
+	s.timeline.audit(a, s.refusedInvoices, s.refusedStatements)
 	right = a.right()
-	if right && (s.refused == 0 || (cfg.s3 != "" && s.files == 0)) {
+	if right && (s.refusedInvoices == 0 || (cfg.s3 != "" && s.refusedStatements == 0)) {
 		return false, errors.New("nobody was refused: the first worker woke up before its lease had ended")
 	}
 	return right, nil
@@ -81,7 +81,7 @@ func newStage(ctx context.Context, cfg config, mailURL string) (stage, error) {
 // play has the first worker stall, the others take over, and the first wake up
 // when one of them has finished.
 func (s *story) play(ctx context.Context) (err error) {
-	ctx, cancel := context.WithTimeout(ctx, patience(s.cfg.ttl))
+	ctx, cancel := context.WithTimeout(ctx, storyTimeout(s.cfg.ttl))
 	defer cancel()
 	first, err := s.start(ctx, 1, s.cfg.stallAt())
 	if err != nil {
@@ -124,8 +124,8 @@ func (s *story) overtaken(e event) bool {
 	return e.worker != 1 && (billedRest || onlyFirst)
 }
 
-// patience bounds the story: the lease has to run out once.
-func patience(ttl time.Duration) time.Duration { return 2*time.Minute + 3*ttl }
+// storyTimeout bounds the story: the lease has to run out once.
+func storyTimeout(ttl time.Duration) time.Duration { return 2*time.Minute + 3*ttl }
 
 func (s *story) start(ctx context.Context, n int, stallAt int64) (actor, error) {
 	a, err := s.stage.start(ctx, n, stallAt, func(e event) { s.events <- e })
@@ -165,10 +165,10 @@ func (s *story) note(e event) {
 		s.running--
 	}
 	if e.Kind == refused {
-		s.refused++
+		s.refusedInvoices++
 	}
 	if e.Kind == fileRefused {
-		s.files++
+		s.refusedStatements++
 	}
 	s.timeline.event(e)
 }

@@ -13,8 +13,8 @@ const (
 	schema = "billing_example"
 	// schemaComment tells the demo's schema from anybody else's.
 	schemaComment = "made by github.com/fenced-go/fenced/examples/billing, which drops it at every run"
-	// opening is what every account owes before the night, in cents.
-	opening = 500
+	// openingBalance is what every account owes before the night, in cents.
+	openingBalance = 500
 )
 
 // jobsTable is the queue of -mode queue: one job for each account.
@@ -30,7 +30,7 @@ INSERT INTO jobs (id) SELECT id FROM accounts;`
 
 // newAccount is an account before the night.
 func newAccount(id int64) service.Account {
-	return service.Account{ID: id, Email: fmt.Sprintf("customer%d@example.com", id), Fee: 30 + 3*id, Balance: opening}
+	return service.Account{ID: id, Email: fmt.Sprintf("customer%d@example.com", id), Fee: 30 + 3*id, Balance: openingBalance}
 }
 
 // installTables makes the schema anew. Without unique, an account can have two invoices for a night.

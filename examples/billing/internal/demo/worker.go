@@ -37,14 +37,14 @@ type workerConfig struct {
 // worker runs the service, and reports its steps. It belongs to one goroutine.
 type worker struct {
 	workerConfig
-	tell        func(step)
+	emit        func(step)
 	awake, done <-chan struct{} // the end of the stall, and of the worker
 	current     step
 }
 
 func (w *worker) report(k kind) {
 	w.current.Kind = k
-	w.tell(w.current)
+	w.emit(w.current)
 }
 
 func (w *worker) lockOptions(stores ...fencedstore.Claimer) fencedlock.Options {
@@ -91,7 +91,7 @@ func (w *worker) runOnServers(ctx context.Context) error {
 		job.Ledger = service.Repository{DB: pool}
 	}
 	if statements != nil {
-		job.Ledger = withStatements{job.Ledger, statements, w.tell}
+		job.Ledger = withStatements{job.Ledger, statements, w.emit}
 	}
 	return w.runJob(ctx, job)
 }
@@ -169,7 +169,7 @@ func (l watchedLedger) Account(ctx context.Context, id int64) (service.Account, 
 		return a, err
 	}
 	f, _ := fencedstore.FromContext(ctx) // none without a fenced lock
-	l.w.tell(step{Kind: stalled, Fence: f.ID, Account: id})
+	l.w.emit(step{Kind: stalled, Fence: f.ID, Account: id})
 	select {
 	case <-l.w.awake:
 		return a, nil
