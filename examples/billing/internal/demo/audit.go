@@ -6,14 +6,14 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
-// audit is what counting the books found.
+// audit holds the counts that show whether the billing was correct.
 type audit struct {
 	Accounts, Invoices int
 	Duplicates         int // invoices beyond one for an account and night
 	WrongBalances      int // accounts that do not owe one fee for each billed night
 
-	Emails, RepeatedEmails      int // delivered, and dropped by the provider
-	Statements, WrongStatements int // expected, and missing or different
+	Emails, RepeatedEmails      int // emails delivered; duplicates that the provider dropped
+	Statements, WrongStatements int // statement files expected; those missing or incorrect
 }
 
 func (a audit) right() bool {

@@ -68,7 +68,7 @@ func parseFlags(args []string) (config, error) {
 	return c, c.checkS3()
 }
 
-// What keeps workers apart.
+// The values of -mode, which selects how workers avoid billing twice.
 const (
 	modeLock  = "lock"
 	modeOnce  = "once"
@@ -88,9 +88,8 @@ func (c *config) checkLockless() error {
 	return nil
 }
 
-// checkS3 checks the flags that go with -s3. It allows fewer accounts, because the
-// statements are one resource, and each commit to it sends the list of all of
-// them.
+// checkS3 checks the flags that go with -s3. It allows fewer accounts, because all statement files
+// belong to one resource, and each S3 commit uploads that resource's whole file list.
 func (c *config) checkS3() error {
 	switch {
 	case c.s3 == "":
@@ -103,8 +102,7 @@ func (c *config) checkS3() error {
 	return nil
 }
 
-// stallAt is the account before whose invoice the first worker stalls: a third
-// is billed by then.
+// stallAt returns the account at which the first worker stalls, a third of the way through.
 func (c *config) stallAt() int64 { return int64(c.accounts)/3 + 1 }
 
 func unusable(format string, args ...any) error {

@@ -30,7 +30,7 @@ const (
 
 // Main runs the story, or one of its worker processes, and exits.
 func Main() {
-	redis.SetLogger(silent{})                      // every error is returned as well
+	redis.SetLogger(silent{})                      // go-redis also returns the errors that it logs
 	slog.SetDefault(slog.New(slog.DiscardHandler)) // the timeline replaces the service's log
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	run := runStory
@@ -47,7 +47,7 @@ type silent struct{}
 // Printf drops a log line of go-redis.
 func (silent) Printf(context.Context, string, ...any) {}
 
-// errUnusable is matched by what a user can put right: flags and servers.
+// errUnusable matches the errors that the user can fix: bad flags and unusable servers.
 var errUnusable = errors.New("unusable")
 
 func runStory(ctx context.Context, args []string, stdout, stderr io.Writer) int {

@@ -12,8 +12,8 @@ import (
 	"github.com/fenced-go/fenced/fencedlock/locktest"
 )
 
-// embedded is a stage in this process: workers are goroutines, each with a Redis
-// client of its own.
+// embedded runs the demo inside this process. Workers are goroutines, each with its own Redis
+// client.
 type embedded struct {
 	cfg     config
 	mailURL string
@@ -58,7 +58,7 @@ func (e *embedded) start(ctx context.Context, n int, stallAt int64, emit func(ev
 		defer w.emit(step{Kind: ended})
 		defer func() { _ = rdb.Close() }()
 		defer func() { _ = locker.Close() }()
-		_ = w.runJob(ctx, job) // was told
+		_ = w.runJob(ctx, job) // runJob has already emitted the error as an event
 	}()
 	return g, nil
 }
@@ -67,11 +67,11 @@ func (e *embedded) audit(ctx context.Context) (audit, error) { return e.ledger.a
 
 func (e *embedded) close(context.Context) { e.server.Close() }
 
-// goroutine is a worker that stands still like a paused process: it does
-// nothing, and what it sends stays where it is and goes out late.
+// goroutine is an in-process worker that can simulate a paused process. While it is frozen, its
+// writes to Redis block, including lease renewals.
 type goroutine struct {
 	awake     chan struct{}
-	writeGate sync.RWMutex // locked while nothing goes out
+	writeGate sync.RWMutex // locked while frozen, to block writes to Redis
 	frozen    bool
 }
 
@@ -81,7 +81,7 @@ func (g *goroutine) freeze() error {
 	return nil
 }
 
-// thaw may be called again, and without a freeze.
+// thaw resumes the worker. It is a no-op unless the worker is frozen.
 func (g *goroutine) thaw() error {
 	if g.frozen {
 		g.frozen = false

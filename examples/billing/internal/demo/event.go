@@ -10,25 +10,25 @@ import (
 type kind string
 
 const (
-	waiting     kind = "waiting"      // for the lock
-	acquired    kind = "acquired"     // the lock
-	asked       kind = "asked"        // whether the night is billed, with -mode once
-	began       kind = "began"        // the transaction that bills it
-	takes       kind = "takes"        // jobs, with -mode queue
+	waiting     kind = "waiting"      // the worker waits for the lock
+	acquired    kind = "acquired"     // the worker got the lock
+	asked       kind = "asked"        // -mode once: checking whether the night is already billed
+	began       kind = "began"        // -mode once: the billing transaction began
+	takes       kind = "takes"        // -mode queue: the worker starts taking jobs
 	stalled     kind = "stalled"      // between reading an account and writing its invoice
 	finished    kind = "finished"     // nothing is left to bill
-	refused     kind = "refused"      // by the ledger
-	fileRefused kind = "file refused" // by the bucket
-	failed      kind = "failed"       // for any other reason
+	refused     kind = "refused"      // the ledger refused a stale write
+	fileRefused kind = "file refused" // the S3 store refused a stale write
+	failed      kind = "failed"       // the run failed with any other error
 	ended       kind = "ended"        // always a worker's last step
 )
 
 // step is what a worker reports. A field that does not apply is zero.
 type step struct {
 	Kind    kind
-	Fence   int64 // or the attempt at a job
+	Fence   int64 // the fence ID; with -mode queue, the job's attempt number
 	Account int64
-	Billed  int // accounts, in this run
+	Billed  int // accounts billed in this run
 	Err     string
 	Newest  int64 // the store's mark, if Err says that the fence is stale
 }

@@ -22,7 +22,7 @@ const objectsPrefix = "billing-example"
 // openTimeout bounds s3compat.Open, which sends some forty requests one after the other.
 const openTimeout = 30 * time.Second
 
-// files are where statements are kept, one for each account.
+// files stores one billing statement for each account.
 type files interface {
 	write(ctx context.Context, account int64, text string) error
 	// read returns a fencedstore.ErrNotFound if none was written.
@@ -61,8 +61,7 @@ func openFiles(ctx context.Context, addr string, unsafe bool) (files, error) {
 	return fencedFiles{store}, nil
 }
 
-// fencedFiles are written by the newest fence only, which they find in the
-// context.
+// fencedFiles guards each write with the fence in its context, so a stale worker is refused.
 type fencedFiles struct{ store *s3compat.Store }
 
 func (f fencedFiles) bucket() string { return f.store.Report().Bucket }

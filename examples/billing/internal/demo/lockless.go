@@ -24,7 +24,8 @@ func (w *worker) runLockless(ctx context.Context) error {
 	bill := w.billQueued
 	if w.Mode == modeOnce {
 		bill = w.billOnce
-		// Like a lease: a worker that is paused in its transaction for longer makes room for another.
+		// The timeout acts as a lease: Postgres ends a paused worker's transaction after the TTL,
+		// so that another worker can take over.
 		cfg.ConnConfig.RuntimeParams["idle_in_transaction_session_timeout"] = strconv.FormatInt(w.TTL.Milliseconds(), 10)
 	}
 	pool, err := pgxpool.NewWithConfig(ctx, cfg)
@@ -37,7 +38,7 @@ func (w *worker) runLockless(ctx context.Context) error {
 
 var errPaused = errors.New("the server ended its transaction")
 
-// onceKey records that a night is billed.
+// onceKey returns the key under which RunOnce records that night is billed.
 func onceKey(night time.Time) string { return "examples/billing/" + night.Format(time.DateOnly) }
 
 // billOnce bills the night in one transaction, which exactly one worker commits.
@@ -45,13 +46,15 @@ func (w *worker) billOnce(ctx context.Context, pool *pgxpool.Pool, night time.Ti
 	w.report(asked)
 	_, err := fencedpg.RunOnce(ctx, pool, onceKey(night), func(tx pgx.Tx) error {
 		w.report(began)
-		// The key excludes only workers of this night; a later night would catch up on the same invoices.
+		// Lock the accounts, because RunOnce excludes only runs for the same night. A run for a
+		// later night also bills earlier unbilled nights, and could write the same invoices.
 		if _, err := tx.Exec(ctx, "SELECT id FROM accounts ORDER BY id FOR UPDATE"); err != nil {
 			return err
 		}
 		return w.watch(&service.Job{Ledger: service.Repository{DB: tx}}).BillAll(ctx, night)
 	})
-	// A client that only finds its connection closed takes the idle timeout for the reason.
+	// After the idle timeout, the client may see only a closed connection instead of 25P03. Treat
+	// both alike.
 	pg, ok := errors.AsType[*pgconn.PgError](err)
 	idleTimeout := ok && pg.Code == "25P03"
 	if idleTimeout || errors.Is(err, pgx.ErrTxClosed) || pgconn.SafeToRetry(err) {
@@ -60,7 +63,7 @@ func (w *worker) billOnce(ctx context.Context, pool *pgxpool.Pool, night time.Ti
 	return err
 }
 
-// pollEvery is how often a worker looks for jobs that come back from others.
+// pollEvery is how often an idle worker checks for jobs whose lease has expired.
 const pollEvery = 20 * time.Millisecond
 
 // billQueued takes accounts from a queue until none is left, or an attempt is overtaken.

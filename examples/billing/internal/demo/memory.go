@@ -17,12 +17,12 @@ import (
 // memoryLedger is a service.Ledger on a memstore. It is safe for concurrent use.
 type memoryLedger struct {
 	store  *memstore.Store
-	admin  fencedstore.Fence // of a resource that no worker locks, so it is never stale
+	admin  fencedstore.Fence // never stale, because no worker locks its resource
 	unsafe bool              // all workers use admin, and may bill a night twice
 	mu     sync.Mutex        // one transaction at a time, so that none conflicts
 }
 
-// customer is the value of an account's key.
+// customer is the record that the memstore holds for one account.
 type customer struct {
 	service.Account
 	Invoices []service.Invoice

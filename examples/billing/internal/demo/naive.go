@@ -13,17 +13,16 @@ import (
 
 const naivePoll = 20 * time.Millisecond
 
-// naiveLock is the lock of many services: GET, and SET if there was nothing. It
-// is wrong in more than one way. Two can GET before either SETs; the end deletes
-// whatever key is there; and its holder may outlive the TTL without anybody
-// noticing, which is what the story shows.
+// naiveLock is a common but broken lock: GET, then SET if the key is absent. It has three faults:
+//   - Two workers can both GET before either SETs.
+//   - The release deletes the key even if another worker now owns it.
+//   - A holder can outlive the TTL and keep writing. The demo shows this fault.
 type naiveLock struct {
 	rdb *redis.Client
 	ttl time.Duration
 }
 
-// Do has the signature of fencedlock's, so that the job is the same. There is no
-// fence to give it.
+// Do has the signature of fencedlock's Do, so that the job runs unchanged. fn gets a zero fence.
 func (l *naiveLock) Do(ctx context.Context, resource string, _ *fencedlock.AcquireOptions, fn func(ctx context.Context, f fencedstore.Fence) error) error {
 	key := prefix + "naive:" + resource
 	for {

@@ -15,14 +15,15 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
-// workerEnv makes this program a worker: it holds a workerConfig.
+// workerEnv names the environment variable that makes this program run as a worker. Its value is a
+// workerConfig in JSON.
 const workerEnv = "FENCED_BILLING_WORKER"
 
 // exitTimeout is how long a worker may take to end after it was interrupted.
 const exitTimeout = 15 * time.Second
 
-// killWithParent makes the system kill a worker together with this process, where it can: a worker
-// that is stopped when its parent is killed would otherwise stay for ever.
+// killWithParent makes Linux kill the worker when this process dies, and is a no-op elsewhere.
+// Otherwise a worker under SIGSTOP could be left behind forever.
 var killWithParent = func(*exec.Cmd) {}
 
 // process is a worker in a process of its own.
@@ -64,7 +65,7 @@ func startProcess(ctx context.Context, c workerConfig, emit func(event)) (*proce
 	return p, nil
 }
 
-// relay tells what the worker writes, until it has ended.
+// relay emits each step that the worker prints, and a final event when the process exits.
 func (p *process) relay(stdout io.Reader, n int, emit func(event)) {
 	lines := bufio.NewScanner(stdout)
 	for lines.Scan() {
@@ -82,7 +83,7 @@ func (p *process) relay(stdout io.Reader, n int, emit func(event)) {
 
 func (p *process) freeze() error { return stop(p.cmd.Process) }
 
-// thaw lets the process go on, where it finds the line that ends its stall.
+// thaw ends the worker's stall with a line on its stdin, and resumes the stopped process.
 func (p *process) thaw() (err error) {
 	p.once.Do(func() { _, err = fmt.Fprintln(p.stdin) })
 	if err != nil {

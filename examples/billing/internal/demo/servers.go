@@ -21,14 +21,14 @@ import (
 // connectTimeout is how long a server may take to answer for the first time.
 const connectTimeout = 5 * time.Second
 
-// servers is a stage on a real Redis and Postgres: workers are processes.
+// servers runs the demo against a real Redis and Postgres. Workers are child processes.
 type servers struct {
 	cfg        config
 	mailURL    string
-	redisAddr  string          // where it is, for people
-	connConfig *pgx.ConnConfig // into our schema
+	redisAddr  string          // for display only
+	connConfig *pgx.ConnConfig // has search_path set to the demo's schema
 	admin      *pgx.Conn       // holds the advisory lock that keeps other runs out
-	files      files           // of statements; nil without -s3
+	files      files           // the statement files; nil without -s3
 }
 
 func newServers(ctx context.Context, cfg config, mailURL string) (_ *servers, err error) {
@@ -73,7 +73,7 @@ func reachRedis(ctx context.Context, addr string) (string, error) {
 	return opts.Addr, nil
 }
 
-// poolConfig is how workers connect: into the schema of the example.
+// poolConfig parses addr, and sets search_path to the demo's schema.
 func poolConfig(addr string) (*pgxpool.Config, error) {
 	c, err := userinput.Postgres(addr, pgxpool.ParseConfig)
 	if err != nil {
@@ -101,8 +101,8 @@ func reachPostgres(ctx context.Context, cfg *pgx.ConnConfig) (*pgx.Conn, error) 
 // startingUp is the SQLSTATE of a server that cannot be used yet.
 const startingUp = "57P03"
 
-// install adds fenced's schema where it is missing, as a service does when it
-// is deployed, and makes the example's own anew.
+// install migrates fenced's schema, as a service does when it is deployed. It then drops and
+// recreates the demo's own schema.
 func (s *servers) install(ctx context.Context) error {
 	db := stdlib.OpenDB(*s.connConfig)
 	defer func() { _ = db.Close() }()
@@ -117,7 +117,7 @@ func (s *servers) install(ctx context.Context) error {
 	if !alone {
 		return unusable("another run of this example is using the database")
 	}
-	if s.cfg.mode == modeOnce { // another run may have billed the night
+	if s.cfg.mode == modeOnce { // delete an earlier run's key, or RunOnce would skip the night
 		if _, err := s.admin.Exec(ctx, "DELETE FROM fencedstore.once WHERE key = $1", onceKey(night)); err != nil {
 			return unusable("%w", err)
 		}
@@ -157,7 +157,7 @@ func (s *servers) audit(ctx context.Context) (audit, error) {
 		return audit{}, err
 	}
 	defer func() { _ = conn.Close(ctx) }()
-	if s.cfg.mode != modeLock { // no lock picks a worker to empty the outbox
+	if s.cfg.mode != modeLock { // in the lockless modes workers send no emails, so send them here
 		relay := service.Job{Ledger: service.Repository{DB: conn}, Mailer: service.HTTPMailer(s.mailURL)}
 		if err := relay.SendEmails(ctx); err != nil {
 			return audit{}, err
@@ -173,7 +173,9 @@ func (s *servers) audit(ctx context.Context) (audit, error) {
 func (s *servers) close(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), connectTimeout)
 	defer cancel()
-	_, _ = s.admin.Exec(ctx, "SELECT pg_advisory_unlock_all()") // Close does not wait for the server
+	// Unlock explicitly, so that the next run can start at once. Close does not wait for the server
+	// to release the lock.
+	_, _ = s.admin.Exec(ctx, "SELECT pg_advisory_unlock_all()")
 	_ = s.admin.Close(ctx)
 }
 

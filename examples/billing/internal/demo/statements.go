@@ -19,16 +19,15 @@ type withStatements struct {
 	emit  func(step)
 }
 
-// Bill writes the statement, then the invoice. Each store refuses a stale worker by
-// itself. The two writes are not one step: if the invoice fails, the account is still to
-// be billed, and the next run writes the same statement again.
+// Bill writes the statement file, then the invoice. The two writes are not atomic: if the invoice
+// fails, the account stays unbilled, and the next run writes the same file again.
 //
-// A service would stop at the first refusal. This one goes on, for the story: the
-// database refuses the invoice as well.
+// A real service would stop when the file is refused as stale. The demo continues, to show that the
+// database refuses the invoice too.
 func (w withStatements) Bill(ctx context.Context, inv service.Invoice, e service.Email) error {
 	err := w.files.write(ctx, inv.AccountID, statement(inv))
 	if errors.Is(err, fencedstore.ErrStale) {
-		f, _ := fencedstore.FromContext(ctx) // who was refused had one
+		f, _ := fencedstore.FromContext(ctx) // cannot fail: ErrStale implies that ctx has a fence
 		refusal := step{Kind: fileRefused, Fence: f.ID, Account: inv.AccountID}
 		refusal.setErr(err)
 		w.emit(refusal)

@@ -8,9 +8,9 @@ import (
 	"time"
 )
 
-// stage is where the story plays.
+// stage is the environment in which the workers run: this process, or real servers.
 type stage interface {
-	// describe is one sentence for the reader.
+	// describe returns a summary of the setup, which is printed above the timeline.
 	describe() string
 	// start starts worker n, which ends when ctx does. If stallAt is not 0, the worker
 	// stalls before it writes the invoice of that account, until it is thawed. emit gets
@@ -20,22 +20,21 @@ type stage interface {
 	close(ctx context.Context)
 }
 
-// actor is a worker that can be made to stand still altogether, renewals of its
-// lock included.
+// actor is a worker that can be paused completely, including its lease renewals.
 type actor interface {
 	freeze() error
 	thaw() error
 }
 
-// story directs the workers.
+// story runs the demo's scenario: it starts, pauses and resumes the workers.
 type story struct {
 	cfg               config
 	stage             stage
 	timeline          *timeline
 	events            chan event
 	running           int
-	refusedInvoices   int // invoices
-	refusedStatements int // statements that were refused
+	refusedInvoices   int
+	refusedStatements int
 }
 
 // playAndAudit plays the story and reports whether the books are right afterwards.
@@ -115,16 +114,17 @@ func (s *story) play(ctx context.Context) (err error) {
 	return s.await(ctx, "the workers to end", func(event) bool { return s.running == 0 })
 }
 
-// overtaken reports whether another worker has finished the first one's work. A worker that
-// finds nothing left to bill does not count: it may report that before the worker that
-// billed the rest.
+// overtaken reports whether another worker has finished worker 1's billing, or all others have
+// exited. A worker that billed nothing does not count, because its event can arrive before that of
+// the worker that did the billing.
 func (s *story) overtaken(e event) bool {
 	onlyFirst := s.running == 1
 	billedRest := e.Kind == finished && e.Billed > 0
 	return e.worker != 1 && (billedRest || onlyFirst)
 }
 
-// storyTimeout bounds the story: the lease has to run out once.
+// storyTimeout limits the whole demo. It grows with ttl, because the paused worker's lease must
+// expire.
 func storyTimeout(ttl time.Duration) time.Duration { return 2*time.Minute + 3*ttl }
 
 func (s *story) start(ctx context.Context, n int, stallAt int64) (actor, error) {
@@ -135,7 +135,7 @@ func (s *story) start(ctx context.Context, n int, stallAt int64) (actor, error) 
 	return a, err
 }
 
-// await prints what happens until the event that is waited for.
+// await prints events until one satisfies the predicate.
 func (s *story) await(ctx context.Context, what string, is func(event) bool) error {
 	for {
 		select {
@@ -153,7 +153,7 @@ func (s *story) await(ctx context.Context, what string, is func(event) bool) err
 	}
 }
 
-// drain waits for workers that were told to end, so that they release.
+// drain waits until all workers have exited, so that they can release their locks.
 func (s *story) drain() {
 	for s.running > 0 {
 		s.note(<-s.events)

@@ -28,7 +28,7 @@ CREATE TABLE jobs (
 CREATE INDEX jobs_due ON jobs (due, id) WHERE done_at IS NULL;
 INSERT INTO jobs (id) SELECT id FROM accounts;`
 
-// newAccount is an account before the night.
+// newAccount returns an account in its initial state, before any billing.
 func newAccount(id int64) service.Account {
 	return service.Account{ID: id, Email: fmt.Sprintf("customer%d@example.com", id), Fee: 30 + 3*id, Balance: openingBalance}
 }

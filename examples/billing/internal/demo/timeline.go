@@ -104,7 +104,8 @@ func describe(e step) string {
 	return ""
 }
 
-// reason is the short form of a refusal. In the demo, only a worker's claim raises a mark.
+// reason returns a short explanation of a refusal. It can call the mark "claimed", because only
+// claims raise marks in the demo.
 func reason(s step) string {
 	if s.Newest == 0 {
 		return s.Err
@@ -112,7 +113,7 @@ func reason(s step) string {
 	return fmt.Sprintf("%d was claimed", s.Newest)
 }
 
-// audit prints the last line; scripts may read it.
+// audit prints the final summary. Scripts may parse its last line.
 func (t *timeline) audit(a audit, refused, files int) {
 	t.printf("\nemails: %d delivered, %d repeats dropped by their idempotency key\n", a.Emails, a.RepeatedEmails)
 	t.printf("balances: %d agree with the fees, %d do not\n", a.Accounts-a.WrongBalances, a.WrongBalances)

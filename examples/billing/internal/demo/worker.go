@@ -18,16 +18,17 @@ import (
 const (
 	prefix  = "billing-example:" // of every key in Redis
 	maxRuns = 5
-	// namespace begins the demo's resources, so that a copy of the service can share its database.
+	// namespace prefixes the demo's resource names, so that they cannot collide with those of a
+	// real billing service in the same database.
 	namespace      = "examples/"
 	ledgerResource = namespace + service.Resource
 )
 
-// workerConfig reaches a worker process in the environment, which other users cannot read,
-// because the URLs may hold passwords.
+// workerConfig configures a worker. A child process gets it through the environment, which other
+// users cannot read, because the URLs may contain passwords.
 type workerConfig struct {
 	N                            int
-	StallAt                      int64 // an account, or 0
+	StallAt                      int64 // the account at which to stall, or 0
 	Mode                         string
 	TTL                          time.Duration
 	Unsafe                       bool
@@ -38,7 +39,7 @@ type workerConfig struct {
 type worker struct {
 	workerConfig
 	emit        func(step)
-	awake, done <-chan struct{} // the end of the stall, and of the worker
+	awake, done <-chan struct{} // closing awake ends the stall; closing done stops the worker
 	current     step
 }
 
@@ -142,7 +143,8 @@ type watchedLocker struct {
 	w *worker
 }
 
-// Do locks in the demo's namespace, and reports the wait for the ledger and its fence.
+// Do adds the demo's namespace to resource. For the ledger's lock, it also emits the "waiting" and
+// "acquired" steps.
 func (l watchedLocker) Do(ctx context.Context, resource string, opts *fencedlock.AcquireOptions, fn func(context.Context, fencedstore.Fence) error) error {
 	if resource != service.Resource {
 		return l.Locker.Do(ctx, namespace+resource, opts, fn)
@@ -168,7 +170,7 @@ func (l watchedLedger) Account(ctx context.Context, id int64) (service.Account, 
 	if err != nil || id != l.w.StallAt {
 		return a, err
 	}
-	f, _ := fencedstore.FromContext(ctx) // none without a fenced lock
+	f, _ := fencedstore.FromContext(ctx) // zero with -unsafe and in the lockless modes
 	l.w.emit(step{Kind: stalled, Fence: f.ID, Account: id})
 	select {
 	case <-l.w.awake:
