@@ -15,7 +15,8 @@ import (
 // Email is a row of the outbox. Key is its idempotency key.
 type Email struct{ Key, To, Body string }
 
-// The key is made once and stored with the invoice, so every worker sends the same key.
+// invoiceEmail builds the email for an invoice. Its idempotency key is stored with the invoice, so
+// every worker that sends the email uses the same key.
 func invoiceEmail(to string, inv Invoice) Email {
 	night := inv.Night.Format(time.DateOnly)
 	key := fmt.Sprintf("invoice/%s/%d/%s", night, inv.AccountID, rand.Text())

@@ -17,16 +17,16 @@ const (
 	outboxResource = "billing/outbox"
 )
 
-// ErrRejected is a fault of one account or one email, after which the job goes on with the others.
-// Any other error ends the pass.
+// ErrRejected marks a failure of one account or one email, after which the job continues with the
+// others. Any other error stops BillAll or SendEmails.
 var ErrRejected = errors.New("rejected")
 
-// progressError is the error of a pass that has done a part of its work. Nightly retries it soon.
+// progressError is the error of a run that did part of its work. It resets Nightly's backoff.
 type progressError struct{ error }
 
 func (e progressError) Unwrap() error { return e.error }
 
-// withProgress makes err a progressError if the pass has finished any items.
+// withProgress wraps err in a progressError if any items were finished.
 func withProgress(finished int, err error) error {
 	if finished == 0 {
 		return err
@@ -78,7 +78,7 @@ func (j *Job) BillAll(ctx context.Context, night time.Time) error {
 	rejected := map[int64]bool{}
 	for _, d := range due {
 		if rejected[d.AccountID] {
-			continue // its later nights wait too, so that its invoices have no gap
+			continue // skip the account's later nights too, so that its invoices have no gap
 		}
 		switch err := j.Bill(ctx, d.Night, d.AccountID); {
 		case err == nil:
@@ -118,7 +118,7 @@ func (j *Job) SendEmails(ctx context.Context) error {
 		return fmt.Errorf("reading the outbox: %w", err)
 	}
 	marked := 0
-	send := j.Mailer // a provider that is down gets only one request
+	send := j.Mailer // do not retry the first email, in case the provider is down
 	for _, e := range emails {
 		rejection := ""
 		if err := send(ctx, e); errors.Is(err, ErrRejected) {
@@ -127,7 +127,7 @@ func (j *Job) SendEmails(ctx context.Context) error {
 		} else if err != nil {
 			return withProgress(marked, fmt.Errorf("sending %s: %w", e.Key, err))
 		}
-		send = j.sendWithRetry // the provider is up, so a failure is probably its rate limit
+		send = j.sendWithRetry // the provider is up, so retry later failures: probably rate limits
 		switch err := j.Ledger.MarkSent(ctx, e.Key, rejection); {
 		case err == nil:
 			marked++
