@@ -84,7 +84,7 @@ func (s *shard) checksum(ctx context.Context, table, tenant string) (string, err
 	var sum string
 	batch := newStrictBatch()
 	batch.Queue("SELECT set_config('TimeZone', 'UTC', true)")
-	batch.Queue("SELECT set_config('DateStyle', 'ISO', true)") // JSON has a range of dates as plain text
+	batch.Queue("SELECT set_config('DateStyle', 'ISO', true)") // date ranges follow DateStyle even in JSON
 	batch.Queue(query, tenant).QueryRow(scanInto(&sum))
 	err := s.db.SendBatch(ctx, batch).Close()
 	return sum, err

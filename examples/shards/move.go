@@ -46,10 +46,11 @@ func (s *service) purge(ctx context.Context, tenant, shardName string) error {
 	})
 }
 
-// lockTenant calls fn under all locks of a tenant, which it claims on the tenant's shard and on other.
-// It passes a new version for the tenant.
+// lockTenant calls fn while it holds all of the tenant's locks. It claims them on both the tenant's
+// home shard and the other shard. fn gets the version to use for a move.
 func (s *service) lockTenant(ctx context.Context, tenant string, other *shard, fn func(ctx context.Context, home location, version int64) error) error {
-	// Ask the other shard first. If it is frozen, a claim there would keep the tenant's jobs waiting.
+	// Check that the other shard responds before taking the locks. Otherwise a hanging claim there
+	// would block the tenant's jobs.
 	if _, err := other.placement(ctx, tenant); err != nil {
 		return fmt.Errorf("shard %s: %w", other.name, err)
 	}
@@ -63,7 +64,8 @@ func (s *service) lockTenant(ctx context.Context, tenant string, other *shard, f
 			if err := s.confirm(ctx, home); err != nil {
 				return err
 			}
-			// A fence ID differs from the versions of failed moves. It can be too low if lockNames has changed.
+			// Use the fence ID as the version, so that a failed move's version is not reused. max
+			// keeps versions rising if lockNames has changed, and the first lock now has lower IDs.
 			version := max(fences[0].ID, home.version+1)
 			return fn(ctx, home, version)
 		})

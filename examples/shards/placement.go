@@ -97,8 +97,9 @@ func retryIfMoved(attempt func() error) error {
 	}
 }
 
-// locate is lookUp for scripts, which cannot publish the move of a dead mover themselves.
-// It takes no lock, so the script must check the tenant's placement again under its own.
+// locate returns a tenant's location for external scripts. If a mover died before it updated the
+// directory, locate updates it. It takes no lock, so the script must check the placement again
+// under its own lock.
 func (s *service) locate(ctx context.Context, tenant string) (location, error) {
 	var home location
 	err := retryIfMoved(func() (err error) {

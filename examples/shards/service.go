@@ -16,7 +16,7 @@ var errUnknownShard = errors.New("no such shard")
 
 // service runs each job on the shard of its tenant.
 type service struct {
-	locker    *fencedlock.Locker // without Options.Stores
+	locker    *fencedlock.Locker // has no Options.Stores: each call names its shards' stores
 	directory *pgxpool.Pool      // not wrapped, because it has no marks
 	shards    map[string]*shard
 }
