@@ -154,8 +154,8 @@ func (b *Batch) Clear() error {
 	return nil
 }
 
-// Copy copies a value from one key of the resource to another when the batch is
-// committed. No data is moved. If the key from is absent then, the whole batch fails with
+// Copy copies a value from one key of the resource to another when the batch is committed. No data
+// is moved. If the source key does not exist at commit time, the whole batch fails with
 // [fencedstore.ErrNotFound].
 func (b *Batch) Copy(from, to string) error {
 	if err := b.checkCall(from, to); err != nil {

@@ -39,14 +39,14 @@ var (
 	// many writes of the resource are unfinished at once: there is room for a few hundred, with about
 	// 12,000 parts in all.
 	ErrTooLarge = register.ErrTooLarge
-	// ErrContended says that a claim or a commit lost to other writers too
-	// often, or that another process wrote the key of a [Store.Publish]. It had no effect.
+	// ErrContended says that a claim or commit lost too many races to other writers, or that
+	// another process wrote the same key during a [Store.Publish]. The failed call had no effect.
 	ErrContended = s3err.ErrContended
 	// ErrInvalidKey says that a key is malformed. It is a [fencedstore.ErrInvalidArgument].
 	// For details, use errors.As with *[InvalidKeyError].
 	ErrInvalidKey = errors.New("s3compat: invalid key")
-	// ErrReadOnly says that a call needs to write, and the Store was opened with
-	// Options.ReadOnly. Nothing was sent.
+	// ErrReadOnly says that a call needs to write, and the Store was opened with Options.ReadOnly.
+	// No write was sent.
 	ErrReadOnly = errors.New("s3compat: the store was opened read-only")
 	// ErrRange says that a range begins beyond the end of the value.
 	ErrRange = errors.New("s3compat: the range lies outside the value")
@@ -93,7 +93,7 @@ func (e *InvalidKeyError) Is(target error) bool {
 
 // VersionError is an [ErrVersion].
 type VersionError struct {
-	// Version is the one that was found.
+	// Version is the format version of the register that could not be read.
 	Version int
 }
 
@@ -111,7 +111,8 @@ func validateKey(key string) error {
 	return nil
 }
 
-// notFoundError tells wrapError which key is absent. A call with a fence may omit the resource.
+// notFoundError tells wrapError which key is absent. If resource is empty, wrapError uses the
+// resource of the call's fence.
 type notFoundError struct{ resource, key string }
 
 func (e *notFoundError) Error() string { return fencedstore.ErrNotFound.Error() }

@@ -63,7 +63,7 @@ type file struct {
 
 	snap   *snapshot
 	offset int64
-	body   io.ReadCloser // from offset on, or nil
+	body   io.ReadCloser // the open download, positioned at offset, or nil
 	closed bool
 }
 

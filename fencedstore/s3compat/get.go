@@ -19,8 +19,8 @@ type Info struct {
 	Key string
 	// Size is its number of bytes.
 	Size int64
-	// SHA256 is its checksum, in hexadecimal. It is empty for a presigned
-	// upload whose checksum was not given.
+	// SHA256 is the value's checksum, in hexadecimal. It is empty for a presigned upload whose
+	// checksum was not given, and may be empty for a value that [Store.Repair] has found.
 	SHA256 string
 	// ContentType and Metadata are those of [PutOptions].
 	ContentType string
@@ -95,7 +95,8 @@ func (s *Store) find(ctx context.Context, resource, key string, fn func(*registe
 	})
 }
 
-// view checks the arguments of a read, and calls fn as [commit.Registers.View] does.
+// view validates resource and ctx, and calls fn with the current register. It may call fn again if
+// an object is missing: see [commit.Registers.View].
 func (s *Store) view(ctx context.Context, resource string, fn func(commit.State) error) error {
 	if err := fencedstore.ValidateResource(resource); err != nil {
 		return err

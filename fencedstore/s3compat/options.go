@@ -38,20 +38,21 @@ const (
 	// inlineTotal bounds the inline values of one register: each commit sends all
 	// of them again.
 	inlineTotal = 256 << 10
-	// tinyValue is the size up to which a value is inline in a resource of any size. Larger
-	// ones would make the pages that List and GC read much longer.
+	// tinyValue is the largest value, in bytes, that is still stored inline after a resource has
+	// outgrown its register or used up inlineTotal. Larger inline values would bloat the pages that
+	// List and GC read.
 	tinyValue = 512
 )
 
 // Options change a [Store]. A nil *Options and the zero value mean the defaults.
 type Options struct {
-	// Prefix, followed by a slash, begins the keys of all objects. It is UTF-8 of at most
-	// 400 bytes, without a slash at its ends. Empty means DefaultPrefix.
+	// Prefix, followed by a slash, begins the keys of all objects except those of [Store.Publish].
+	// It is UTF-8 of at most 400 bytes, without a slash at its ends. Empty means DefaultPrefix.
 	Prefix string
-	// InlineLimit is the size of the largest value that is kept in the
-	// register itself, in bytes, 256 KiB at most. Zero means DefaultInlineLimit;
-	// negative means none. The limit drops to 512 bytes once the inline values of a resource take
-	// 256 KiB, or its entries have moved to pages.
+	// InlineLimit is the size of the largest value that is kept in the register itself, in bytes,
+	// 256 KiB at most. Zero means DefaultInlineLimit; negative means none. The limit drops to 512
+	// bytes once the inline values of a resource take 256 KiB, or its entries have moved to pages.
+	// Under MaxVersion 2, it instead drops to zero once the inline values take 256 KiB.
 	InlineLimit int
 	// PartSize is the size of a part of a multipart upload, in bytes. A Put or an
 	// Update needs up to five times as much memory. S3 allows 10 000 parts, so it bounds
@@ -69,10 +70,9 @@ type Options struct {
 	// if the write may have taken effect, and otherwise with the last request's error. Zero means
 	// DefaultSettleTimeout; the minimum is a millisecond.
 	SettleTimeout time.Duration
-	// Grace is how long GC keeps data that nothing refers to any more, for readers that
-	// are still reading it, by the clock of the store. It should not be less than the
-	// expires given to [Store.PresignPut] and [Store.PresignGet].
-	// Zero means DefaultGrace; negative means none.
+	// Grace is how long GC keeps unreferenced data, so that reads in progress can finish. It is
+	// measured by the store's clock, and should be at least the expires argument of
+	// [Store.PresignPut] and [Store.PresignGet]. Zero means DefaultGrace; negative means none.
 	Grace time.Duration
 	// Presigner signs uploads and, if it is a [GetPresigner], downloads. Without one,
 	// [Store.PresignPut] and [Store.PresignGet] fail.

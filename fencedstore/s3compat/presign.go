@@ -123,9 +123,9 @@ func (s *Store) CommitUpload(ctx context.Context, f fencedstore.Fence, key, name
 		if register.DataFence(name) != f.ID {
 			return pkg.Invalid("name", "is not an upload of this fence")
 		}
-		// Prepare checks again that the upload exists whenever the commit retries on a newer
-		// register. Meanwhile, another writer may have committed and deleted the value, and GC may
-		// have removed its object.
+		// Check that the upload exists in Prepare, which runs again if the commit retries on a
+		// newer register. Between two tries, another writer may have committed and deleted the
+		// value, and GC may have removed its object.
 		var head bucket.Info
 		var headErr error
 		b.write.Prepare = func(ctx context.Context) { head, headErr = s.headUpload(ctx, f, name) }

@@ -20,8 +20,8 @@ type Download struct {
 	URL string
 }
 
-// DownloadOptions change the answer to a [Download]. A nil *DownloadOptions and the zero value
-// mean the defaults.
+// DownloadOptions set the response headers of a [Download]. A nil *DownloadOptions and the zero
+// value mean the defaults.
 type DownloadOptions struct {
 	// ContentDisposition is the header of that name, printable ASCII. Empty means an attachment
 	// that is named like the last element of the key.
@@ -33,9 +33,10 @@ type DownloadOptions struct {
 // key is replaced or deleted, the URL shows the old value until GC removes it, for at least
 // Options.Grace. A URL that was signed with temporary credentials stops working when they expire.
 //
-// A value that is inline has no object, so PresignGet first uploads a copy, which lasts as long
-// as the value. With Options.ReadOnly that is an [ErrReadOnly]: give the writers a
-// negative Options.InlineLimit.
+// A small value that is stored inline has no object of its own. PresignGet first uploads a copy of
+// such a value, and the copy lasts as long as the value. With Options.ReadOnly, PresignGet cannot
+// upload, and returns [ErrReadOnly]. To avoid inline values, give the writers a negative
+// Options.InlineLimit.
 func (s *Store) PresignGet(ctx context.Context, resource, key string, expires time.Duration, opts *DownloadOptions) (Download, error) {
 	opts = cmp.Or(opts, new(DownloadOptions))
 	if !printable(opts.ContentDisposition) {

@@ -75,8 +75,8 @@ func (s *Store) Copy(ctx context.Context, f fencedstore.Fence, from, to string) 
 	return s.update(ctx, "copy", f, func(b *Batch) error { return b.Copy(from, to) })
 }
 
-// stage reads body to its end and makes an entry of it, uploading what does not
-// belong into the register.
+// stage reads all of body and returns the register entry for the value. A value that is too large
+// to store inline is uploaded as its own object.
 func (b *Batch) stage(ctx context.Context, key string, body io.Reader, opts *PutOptions) (*register.Entry, error) {
 	opts = cmp.Or(opts, new(PutOptions))
 	if err := opts.validate(); err != nil {
@@ -94,7 +94,8 @@ func (b *Batch) stage(ctx context.Context, key string, body io.Reader, opts *Put
 	return en, err
 }
 
-// inlineRoom returns how many more bytes of inline values the resource can take.
+// inlineRoom returns how many bytes are left of inlineTotal, the resource's budget for inline
+// values. A resource whose entries are in a tree of pages has no budget.
 func (s *Store) inlineRoom(ctx context.Context, resource string, st commit.State) (int64, error) {
 	if st.Register.Manifest == nil {
 		return inlineTotal - st.Register.InlineSize(), nil

@@ -25,8 +25,8 @@ type Repaired struct {
 	// Damaged are the keys whose data has the wrong size, sorted. They stay, and reading them is
 	// an [ErrCorrupt]: put or delete them.
 	Damaged []string
-	// Found are the values below [LostAndFound], also those of earlier repairs. Values of earlier
-	// commits come first.
+	// Found lists all values below [LostAndFound], including those that earlier repairs have found.
+	// Values that were written earlier come first.
 	Found []Found
 }
 
