@@ -26,8 +26,8 @@ const (
 type Draft struct {
 	View
 
-	shadowing map[string]*Entry // set of changed keys whose old entry, if any, is in the manifest
-	released  []string          // data and pages that lost a reference
+	shadowing map[string]*Entry // set of keys new to reg.Entries, which may override keys in the manifest
+	released  []string          // names of values and pages that lost a reference, to be listed for GC
 	changed   bool
 	compact   bool
 	lostOwn   bool // set by Salvage if values of the draft's own fence may have lost their keys
@@ -41,7 +41,7 @@ type NewPage struct {
 	Page *Page
 }
 
-// Commit is a finished draft.
+// Commit is an encoded draft, ready to upload: first Pages, then Body as the new register.
 type Commit struct {
 	Register *Register
 	Body     []byte
@@ -162,7 +162,8 @@ func (d *Draft) needsFlush() bool {
 	return weight-values > smallEntries || values > smallValues || !d.changed
 }
 
-// finishUnpaged encodes the draft in format 1 if all entries fit the register, or else in format 2.
+// finishUnpaged encodes the draft without a tree or log, for Options.MaxVersion 2. All entries go
+// into the register if they fit (format 1), and otherwise into a single page (format 2).
 func (d *Draft) finishUnpaged(ctx context.Context) (*Commit, error) {
 	if err := d.unpage(ctx, nil); err != nil {
 		return nil, err

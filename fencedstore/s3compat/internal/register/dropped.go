@@ -106,15 +106,17 @@ func (r *Register) raiseLapsed(at string) {
 	}
 }
 
-// mayHaveLapsed reports whether an object written at modified is old enough to have had a Dropped
-// record that was since discarded or lost.
+// mayHaveLapsed reports whether an object may have been dropped although no Dropped record says so.
+// That is possible if records were lost, and the object was written no later than the newest of
+// them.
 func (r *Register) mayHaveLapsed(modified time.Time) bool {
 	at := parseTime(r.Lapsed)
 	return r.Lapsed != "" && (at.IsZero() || !modified.After(at))
 }
 
-// walkLog visits the pages of the log that were added after version since, newest first. It ends
-// at a page that is missing or corrupt, and returns that one.
+// walkLog visits the log of dropped objects, newest page first. It covers only pages with a Seq
+// above since that GC has not finished with. If a page is missing or corrupt, walkLog stops and
+// returns that page as lost.
 func (v View) walkLog(ctx context.Context, since int64, visit func(LogRef, []Dropped)) (lost *LogRef, err error) {
 	for ref := v.reg.Log; ref != nil && ref.Seq > max(since, v.reg.Collected); {
 		pages, err := v.pages.Load(ctx, []Ref{ref.Ref})

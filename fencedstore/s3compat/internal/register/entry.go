@@ -37,7 +37,7 @@ type Entry struct {
 	ETag     string            `json:"etag,omitempty"` // of the data, without quotes
 	Offset   *int64            `json:"offset,omitempty,string"`
 
-	Value []byte `json:"-"` // when inline
+	Value []byte `json:"-"` // the bytes of an inline value
 }
 
 // Inline reports whether the value is stored with the entry.

@@ -6,7 +6,8 @@ import (
 )
 
 const (
-	// pageSize is about the most bytes in a page of the tree, unless one entry is larger.
+	// pageSize is the approximate size limit of a tree page, in bytes. A single large entry can
+	// exceed it.
 	pageSize = 16 << 10
 	// minPageSize is the size below which a rewritten page is joined with the next one.
 	minPageSize = pageSize / 4
@@ -37,7 +38,8 @@ func (d *Draft) flush(ctx context.Context) error {
 	return nil
 }
 
-// merge returns the items of a page with sorted changes applied. They may be too many for a page.
+// merge applies changes, sorted by key, to the subtree whose top page holds items. It returns that
+// page's new items, which the caller must split if they no longer fit one page.
 func (d *Draft) merge(ctx context.Context, items, changes []item) ([]item, error) {
 	if !isBranch(items) {
 		return mergeLeaf(items, changes), nil
@@ -97,7 +99,8 @@ func (d *Draft) takePage(ctx context.Context, child item) ([]item, error) {
 	return opened[0], nil
 }
 
-// split writes items to pages of even size, and returns the items of a branch over them.
+// split spreads items over new pages of about equal size. It returns one item per page, for the
+// parent branch.
 func (d *Draft) split(items []item) (children []item) {
 	least := 1
 	if isBranch(items) {

@@ -33,14 +33,15 @@ func (l Layout) Resource(folder string) (string, bool) {
 	return Unescape(strings.TrimSuffix(strings.TrimPrefix(folder, l.Root()), "/"))
 }
 
-// Keys of S3 metadata that repeats the fence ID and write ID from a register's body, for operators
-// and to detect torn reads. The body is authoritative.
+// Keys of the S3 metadata that holds an object's fence ID and a register's write ID. The metadata
+// helps operators, and reveals torn reads. A register's body has both IDs too, and is
+// authoritative.
 const (
 	MetaFence = "fence-id"
 	MetaWrite = "write-id"
 )
 
-// Metadata returns the metadata of an object that a tenure writes.
+// Metadata returns S3 metadata that tags an object with its writer's fence ID.
 func Metadata(fenceID int64) map[string]string {
 	return map[string]string{MetaFence: strconv.FormatInt(fenceID, 10)}
 }
@@ -48,7 +49,8 @@ func Metadata(fenceID int64) map[string]string {
 // metaKey is the metadata that tells a repair under which key a value was put.
 const metaKey = "key"
 
-// SetKeyHint adds key to the metadata of its value. Any key fits S3's bound of 2 KB.
+// SetKeyHint stores a value's key in its object's metadata, so that a repair can recover the key.
+// Even the longest key, encoded, fits S3's 2 KB limit on metadata.
 func SetKeyHint(metadata map[string]string, key string) {
 	metadata[metaKey] = base64.RawURLEncoding.EncodeToString([]byte(key))
 }

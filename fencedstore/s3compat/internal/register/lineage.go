@@ -14,9 +14,9 @@ import (
 const (
 	// maxTakeovers is how many takeovers a register lists.
 	maxTakeovers = 16
-	// recentTakeovers is how many of the newest takeovers are always kept. Among older takeovers,
-	// those with the largest jump in fence ID are kept, because the first claim after a rollback
-	// makes such a jump.
+	// recentTakeovers is how many of the newest records always stay in Register.Takeovers. The rest
+	// of the list keeps the takeovers that skipped the most fence IDs: the first claim on a
+	// rolled-back register skips every fence that the register has lost.
 	recentTakeovers = 8
 )
 
@@ -28,7 +28,8 @@ type Takeover struct {
 	Seq  int64 `json:"seq,string"`
 }
 
-// recordTakeover notes that r is the first version of its fence. from is 0 for a new register.
+// recordTakeover records that a claim has raised the mark to r.Fence. from is the previous mark, or
+// 0 if the claim creates the register.
 func (r *Register) recordTakeover(from int64) {
 	if from == 0 {
 		r.Origin = r.Fence
@@ -55,10 +56,11 @@ func (r *Register) contradicts(fence, seq int64) bool {
 // deleted or rolled back: the fence and version in their names do not fit its history. names must
 // list all objects of the resource.
 func (s *Sweep) Forgotten(names []string) (forgotten []string) {
-	// The loop visits the names from the newest fence to the oldest.
+	// Visit the names from the newest fence to the oldest. Versions only grow, so an object with a
+	// higher version than a newer fence's object proves a rollback.
 	var fence int64
-	var leastSeen int64 = math.MaxInt64    // the least version among the names so far
-	var leastOfNewer int64 = math.MaxInt64 // the least version among the names of newer fences
+	var leastSeen int64 = math.MaxInt64    // lowest register version in the names visited
+	var leastOfNewer int64 = math.MaxInt64 // lowest register version in the names of newer fences
 	for _, name := range slices.Backward(slices.Sorted(slices.Values(names))) {
 		seq := dataSeq(name)
 		if DataFence(name) == 0 {
@@ -79,17 +81,17 @@ func (s *Sweep) Forgotten(names []string) (forgotten []string) {
 	return forgotten
 }
 
-// PredatesOrigin reports whether fenceID is older than the register's Origin. An orphaned object of such
-// a fence makes every GC fail until a repair.
+// PredatesOrigin reports whether fenceID is older than the start of the register's known history.
+// An orphaned object of such a fence proves that a register was lost, so GC fails until a repair.
 func (v View) PredatesOrigin(fenceID int64) bool { return fenceID < v.reg.Origin }
 
-// RaiseOriginAbove raises Origin above fenceID, so that orphaned objects of fences up to fenceID make every
-// GC fail until a repair. Unlike the evidence in Takeovers, Origin survives any number of later
-// claims.
+// RaiseOriginAbove records that the register's history up to fenceID was lost, so that GC keeps
+// failing on those fences' orphaned objects until a repair. Takeovers alone cannot preserve that
+// evidence, because later claims displace its records.
 func (d *Draft) RaiseOriginAbove(fenceID int64) {
 	d.reg.Origin = max(d.reg.Origin, min(fenceID, math.MaxInt64-1)+1)
 }
 
-// RaiseDoubt records that orphaned objects of fences up to fenceID may be values that have lost their
-// keys. GC keeps those objects, and still collects other garbage.
+// RaiseDoubt records that orphaned objects of fences up to fenceID may be values that have lost
+// their keys. GC keeps those objects, and still collects other garbage.
 func (d *Draft) RaiseDoubt(fenceID int64) { d.reg.Doubt = max(d.reg.Doubt, fenceID) }

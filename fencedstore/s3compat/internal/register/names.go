@@ -40,8 +40,8 @@ func Unescape(name string) (string, bool) {
 	return s, err == nil && Escape(s) == name
 }
 
-// Escape writes every byte but letters, digits, "-", "_" and inner dots as
-// %XX, so that no name is a path, hidden, or equal to another.
+// Escape percent-encodes every byte except ASCII letters, digits, "-", "_" and non-leading dots.
+// The result is a single path segment that is not a hidden file name, and is unique to s.
 func Escape(s string) string {
 	var b strings.Builder
 	for i := range len(s) {
@@ -56,8 +56,8 @@ func Escape(s string) string {
 	return b.String()
 }
 
-// DataName is a name for new data, below the resource's folder. No two are
-// equal: an object under it is written once.
+// DataName returns a new, unique object name for a value or page, relative to the resource's
+// folder. Names are never reused, so each such object is written once.
 func DataName(fenceID, seq int64) string {
 	return fmt.Sprintf(DataPrefix+"%020d/%012d-%s", fenceID, seq, rand.Text())
 }

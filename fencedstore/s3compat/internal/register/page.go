@@ -8,14 +8,14 @@ import (
 	"slices"
 )
 
-// The first lines of pages that are not leaves. A leaf begins with its entries, as the
-// manifest of version 2 does.
+// The first line of a branch page and of a log page. A leaf page has no magic line: it has the same
+// encoding as the single page of format 2.
 const (
 	branchMagic = "fenced-branch"
 	logMagic    = "fenced-log"
 )
 
-// Ref names a page and pins its bytes.
+// Ref points to a stored page. Readers verify the page against Size and SHA256.
 type Ref struct {
 	Data   string `json:"data"` // name below the resource's folder
 	Size   int64  `json:"size,string"`
@@ -106,7 +106,8 @@ func (p *Page) encode() []byte {
 	return append(jsonLine(entries), payload...)
 }
 
-// DecodePage reads the bytes that ref names. It fails with an [ErrCorrupt].
+// DecodePage verifies b against the size and checksum in ref, and decodes it. Every error is an
+// [ErrCorrupt].
 func DecodePage(ref Ref, b []byte) (*Page, error) {
 	if int64(len(b)) != ref.Size || checksum(b) != ref.SHA256 {
 		return nil, Corrupt("a page is not what was written")

@@ -5,7 +5,8 @@ import (
 	"time"
 )
 
-// maxRecordBytes bounds the records of a register, in bytes, so that a claim always has room.
+// maxRecordBytes limits the space that unfinished Publish calls take in a register, so that a claim
+// never fails because the register is full.
 const maxRecordBytes = MaxSize / 2
 
 // Record describes an unfinished Publish call. It is immutable once it is in a register.
@@ -18,7 +19,7 @@ type Record struct {
 	Upload string   `json:"upload,omitempty"`
 	Parts  []string `json:"parts,omitempty"` // ETags
 	Size   int64    `json:"size,omitempty,string"`
-	// Over is the ETag of the previous object, empty if there was none.
+	// Over is the ETag of the object that the Publish overwrites, or empty if the key is new.
 	Over string `json:"over,omitempty"`
 	// Conditional says that CompleteMultipartUpload is sent with If-Match: Over, or with
 	// If-None-Match: * if Over is empty.
@@ -30,7 +31,8 @@ type Record struct {
 	Until time.Time `json:"until,omitzero"`
 }
 
-// MetaPublish is the metadata by which an ordinary object shows which write made it.
+// MetaPublish is the S3 metadata key under which a published object carries the ID of the Publish
+// call that wrote it.
 const MetaPublish = "fenced-write"
 
 // Committed reports whether the upload is recorded in r, after which CompleteMultipartUpload may be
@@ -51,7 +53,7 @@ func (r *Record) weight(key string) int {
 	return n
 }
 
-// Record returns the record of a key of the bucket, or nil.
+// Record returns the record of the unfinished Publish to the S3 object key, or nil.
 func (v View) Record(key string) *Record { return v.reg.Publishing[key] }
 
 // SetRecord records r as the unfinished Publish of key. It returns [ErrTooLarge] if the records

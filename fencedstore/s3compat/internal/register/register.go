@@ -25,7 +25,8 @@ const (
 	// VersionPaged has a tree of pages with recent changes in the register, or a log of
 	// dropped data, or both.
 	VersionPaged = 3
-	// VersionPublishing is any of the others with records of unfinished writes.
+	// VersionPublishing has the layout of format 1, 2 or 3, plus records of unfinished Publish
+	// calls.
 	VersionPublishing = 4
 )
 
@@ -78,7 +79,7 @@ type Register struct {
 	// Publishing has the unfinished writes of ordinary objects, by their keys in the bucket.
 	Publishing map[string]*Record `json:"publishing,omitempty"`
 
-	version int // format of the entries, 1 to 3; storedVersion adds format 4
+	version int // format 1, 2 or 3; stored as format 4 while Publishing is not empty
 	size    int64
 }
 
@@ -225,7 +226,7 @@ func parseHead(head string) (version int, sum string, err error) {
 	return version, sum, nil
 }
 
-// check validates what was decoded, and cuts the inline values out of payload.
+// check validates a decoded register, and fills in its entries' inline values from payload.
 func (r *Register) check(payload []byte) error {
 	if err := r.checkRecords(); err != nil {
 		return err

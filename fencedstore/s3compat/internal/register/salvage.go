@@ -68,11 +68,12 @@ func (d *Draft) takeSubtree(ctx context.Context, items []item, end string, all m
 // rebuilt. It returns the key ranges of unreadable pages.
 func (d *Draft) Salvage(ctx context.Context) (lost []KeyRange, err error) {
 	d.changed = true
-	// Orphaned objects older than Origin make GC fail. Convert Origin to Doubt, so that GC only
-	// keeps them.
+	// GC fails if it finds an orphaned object of a fence below Origin. After the repair, GC should
+	// run and merely keep such objects, which is what Doubt means.
 	d.RaiseDoubt(d.reg.Origin - 1)
-	// If Doubt covers the current fence, the register was either restored or repaired under this
-	// fence. A repair clears Origin and Takeovers, so if either is set, it was a restore.
+	// Find out whether the register was restored from a backup under the current fence. A restore
+	// raises Doubt to that fence. An earlier repair of damage raises Doubt too, but also clears
+	// Origin and Takeovers.
 	restored := d.reg.Doubt >= d.reg.Fence && (d.reg.Origin != 0 || len(d.reg.Takeovers) > 0)
 	d.reg.Origin = 0
 	err = d.unpage(ctx, &lost)
@@ -80,13 +81,15 @@ func (d *Draft) Salvage(ctx context.Context) (lost []KeyRange, err error) {
 	return lost, err
 }
 
-// Keyless returns the objects that a repair must examine. Call it after Salvage, with the names of
-// all objects. It returns nothing unless damaged is true or Keyless itself finds signs of damage.
+// Keyless returns the objects that no key refers to, oldest first, for a repair to examine. Call it
+// after Salvage, with the names of all objects. It is a no-op unless damaged is true or Keyless
+// itself finds signs of damage.
 //
-// After damage, it returns every object that no key refers to, oldest first. It also empties the
-// Dropped list and the log, so the caller must Put or Release each returned object. Uploads that
-// the draft's own fence may yet commit are left out, unless Salvage found a lost page or a restore
-// under that fence.
+// Keyless empties the Dropped list and the log, so the caller must Put or Release each returned
+// object.
+//
+// Uncommitted uploads of the current fence are left out, because a writer may yet commit them. They
+// are included if Salvage found a lost page, or a restore under the current fence.
 func (d *Draft) Keyless(ctx context.Context, names []string, damaged bool) ([]string, error) {
 	s, err := d.NewSweep(ctx, time.Time{})
 	if err != nil {
@@ -116,7 +119,8 @@ func (d *Draft) Keyless(ctx context.Context, names []string, damaged bool) ([]st
 	}), nil
 }
 
-// showsDamage reports whether the log is broken, or an object may be a value that has lost its key.
+// showsDamage reports whether a repair has work to do: a log page is missing or corrupt, or one of
+// the named objects may be a value that has lost its key.
 func (s *Sweep) showsDamage(names []string) bool {
 	return s.lostLog != nil || len(s.Forgotten(names)) > 0 || slices.ContainsFunc(names, func(name string) bool {
 		_, isCopy := parseCopyName(name)
@@ -125,10 +129,11 @@ func (s *Sweep) showsDamage(names []string) bool {
 	})
 }
 
-// Release lists an orphan as dropped.
+// Release lists the named object as dropped, so that GC deletes it after the grace period.
 func (d *Draft) Release(name string) { d.released = append(d.released, name) }
 
-// ReadOrphan returns the entries in the bytes of the object name, and whether it is a page.
+// ReadOrphan tries to decode b, the body of an unreferenced object, as a page. It reports whether b
+// is a page, and returns the entries if the page is a leaf.
 func ReadOrphan(name string, b []byte) (entries map[string]*Entry, isPage bool) {
 	p, err := DecodePage(Ref{Data: name, Size: int64(len(b)), SHA256: checksum(b)}, b)
 	switch {

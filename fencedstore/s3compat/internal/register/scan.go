@@ -6,8 +6,8 @@ import (
 	"strings"
 )
 
-// maxReadAhead is how many pages a scan loads at once. It starts with one, since its caller
-// may stop early.
+// maxReadAhead is the most pages that a scan loads at once. A scan starts with one page and doubles
+// from there, because its caller may stop early.
 const maxReadAhead = 32
 
 // Range calls yield, until it returns false, for the keys that have prefix and are not below

@@ -23,7 +23,7 @@ type Sweep struct {
 	cutoff       time.Time
 	used         map[string]bool
 	expired      map[string]bool // for each dropped object, whether it was last dropped before cutoff
-	expiredLog   []LogRef        // log pages older than the first page with an unexpired record
+	expiredLog   []LogRef        // the oldest log pages, as long as all their records are older than cutoff
 	lostLog      *LogRef         // the missing or corrupt page at which the log breaks off, or nil
 	unusedCopies []string        // PresignGet's copies of deleted or replaced values, to be listed as dropped
 }
@@ -112,14 +112,15 @@ func (s *Sweep) Judge(name string, modified *time.Time) Verdict {
 	return Wait
 }
 
-// NeedsCommit reports whether [Draft.Forget] has something to do.
+// NeedsCommit reports whether GC must update the register's lists of garbage, with [Draft.Forget].
 func (s *Sweep) NeedsCommit() bool {
 	return len(s.expiredLog) > 0 || s.lostLog != nil || len(s.unusedCopies) > 0 ||
 		slices.ContainsFunc(s.reg.Dropped, func(d Dropped) bool { return d.Before(s.cutoff) })
 }
 
-// Forget removes expired records from the Dropped list and from the log, and starts the grace period
-// of unused copies. The caller must have deleted every object for which s gave the verdict Remove.
+// Forget records a finished GC run in the draft. It removes expired records from the Dropped list
+// and its overflow log. It also lists PresignGet's unused copies as dropped, which starts their
+// grace period. The caller must have deleted every object for which s gave the verdict Remove.
 func (d *Draft) Forget(s *Sweep) {
 	d.released = append(d.released, s.unusedCopies...)
 	done := map[Dropped]bool{}

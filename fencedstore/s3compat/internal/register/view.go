@@ -69,7 +69,8 @@ type childKeys struct {
 	items []item // the child page's items; not loaded if keys is empty
 }
 
-// distribute splits sorted keys among the children of a branch, and loads those that get any.
+// distribute assigns each of the sorted keys to the child of branch that covers the key. It loads
+// the pages of the children that get at least one key.
 func (v View) distribute(ctx context.Context, branch, keys []item) ([]childKeys, error) {
 	shares := make([]childKeys, len(branch))
 	var wanted []item
@@ -118,8 +119,8 @@ func (v View) References(ctx context.Context) (map[string]bool, error) {
 	return v.references(ctx, false)
 }
 
-// references implements References. If copies is true, the result also has the checksum of each
-// inline value and the name of its copy.
+// references returns the set of object names in use. If copies is true, it adds each inline value's
+// [CopyName] and checksum, by which GC recognizes the copies that presigned URLs may still need.
 func (v View) references(ctx context.Context, copies bool) (map[string]bool, error) {
 	names := map[string]bool{}
 	s := &scan{View: v, onPage: func(ref Ref) { names[ref.Data] = true }, yield: func(_ string, en *Entry) bool {
