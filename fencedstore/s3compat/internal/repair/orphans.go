@@ -14,7 +14,8 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
 )
 
-// orphan is an object without a reference.
+// orphan is an object that no key refers to. Unlike in package register, the term includes objects
+// that were listed as dropped.
 type orphan struct {
 	name    string
 	value   *register.Entry            // nil for a page
@@ -46,7 +47,8 @@ func (r *repairer) examine(ctx context.Context, name string) (orphan, error) {
 	return o, nil
 }
 
-// adopt examines the named orphans. Values get a lost+found key, and pages are released for GC.
+// adopt examines the named unreferenced objects. Values get a lost+found key, and pages are
+// released for GC.
 func (r *repairer) adopt(ctx context.Context, names []string) error {
 	objects := make([]orphan, len(names))
 	err := parallel.Each(ctx, len(names), object.MaxParallel, func(i int) (err error) {

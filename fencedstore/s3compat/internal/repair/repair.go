@@ -22,10 +22,11 @@ type Report struct {
 	Found      []Found
 }
 
-// Found is the new key of a value, and its old one if that is known.
+// Found describes a recovered value. Key is its lost+found key, and Was its original key, if known.
 type Found struct{ Key, Was string }
 
-// Run repairs the draft of the resource in folder. Found values get keys that begin with prefix.
+// Run repairs the draft d to match the objects in folder. It deletes the keys whose objects are
+// gone. If it sees damage, it gives each unreferenced value a new key that begins with prefix.
 func Run(ctx context.Context, b *bucket.Bucket, folder string, d *register.Draft, prefix string) (Report, error) {
 	listed, err := b.ListObjects(ctx, folder+register.DataPrefix)
 	if err != nil {
