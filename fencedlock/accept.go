@@ -120,8 +120,10 @@ func (l *Locker) Discard(ctx context.Context, t Ticket) error {
 	return l.discard(ctx, t, MaxTTL, nil)
 }
 
-// discard takes the locks from t and releases them. ttl is an upper bound on t's lifetime. Inside
-// DoTicket, d is not nil, and the locks go back to d's ticket instead.
+// discard takes the locks from t and releases them. ttl is an upper bound on t's lifetime.
+//
+// d is not nil if the job of a DoTicket made t, and failed to send it. The locks then go back to
+// the job's own ticket instead.
 func (l *Locker) discard(ctx context.Context, t Ticket, ttl time.Duration, d *delivery) error {
 	ctx = context.WithoutCancel(ctx)
 	a, err := l.newAcceptance(ctx, t, &AcquireOptions{Stores: []fencedstore.Claimer{}}, noWait)
@@ -184,7 +186,7 @@ func (a *acquisition) takeTicket(ctx context.Context) (*member, error) {
 		case a.mode == noWait: // only Discard uses this mode, and it frees every lock
 			a.releaseTicketLocks(a.members)
 		case len(rest) == 0 || !errors.Is(err, ErrTicketGone):
-		case a.delivery != nil: // DoTicket releases the rest later, in freeLeftovers
+		case a.delivery != nil: // DoTicket releases the other locks later, in freeLeftovers
 		case ticket.MayHaveWinner(l.backend.Inspect(l.requestContext(ctx), []backend.Keys{first[0].req.Keys})[0]):
 			l.orphans.ReleaseAfter(l.opts.TTL, a.ticketOrphans(rest)...)
 		default:
@@ -204,12 +206,14 @@ func (a *acquisition) takeTicket(ctx context.Context) (*member, error) {
 	return nil, nil
 }
 
-// releaseTicketLocks releases, in the background, the ticket's locks that members have not taken.
+// releaseTicketLocks releases, in the background, any of the members' resources that the ticket
+// still holds.
 func (a *acquisition) releaseTicketLocks(members []*member) {
 	a.locker.orphans.Submit(&a.releases, a.ticketOrphans(members)...)
 }
 
-// ticketOrphans returns release requests for the ticket's locks that members have not taken.
+// ticketOrphans returns requests that release the ticket's locks on the members' resources. It
+// skips the locks that we have already taken from the ticket.
 func (a *acquisition) ticketOrphans(members []*member) []cleanup.Orphan {
 	var orphans []cleanup.Orphan
 	for _, m := range filter(members, func(m *member) bool { return !m.isGranted() }) {

@@ -126,7 +126,9 @@ func (l *Locker) acquireAny(ctx context.Context, resources []string, opts *Acqui
 	return a.members[0].lock, nil
 }
 
-// takeAny gets one slot from Redis. It looks for a free one, unless earlier calls are waiting.
+// takeAny acquires one of the call's slots. It searches for a free slot, and a call that may wait
+// queues if there is none. Such a call skips the search if earlier calls are queued for the same
+// slots, unless Options.Unfair is set.
 func (a *acquisition) takeAny(ctx context.Context) error {
 	l := a.locker
 	k := a.members[0].lock
@@ -194,9 +196,9 @@ var errKeyFromContext = &backend.ConfigError{Need: "a go-redis hook must rewrite
 // checkHooksEvery is how long takeFromQueue caches a successful check of the go-redis hooks.
 const checkHooksEvery = time.Second
 
-// takeFromQueue waits for a slot, and then checks that the key does not depend on ctx. The queue
-// sends its requests without the values of ctx, so a go-redis hook that reads those values would
-// make the queue lock the wrong key.
+// takeFromQueue waits for a slot, and then checks that no go-redis hook rewrites keys using the
+// values of ctx, such as a tenant. Queued slots are acquired in the background without those
+// values, so with such a hook we would hold the wrong key.
 func (a *acquisition) takeFromQueue(ctx context.Context, w *slots.Waiter[*member]) error {
 	if err := a.awaitSlot(ctx, w); err != nil {
 		return err
@@ -259,7 +261,8 @@ func (a *acquisition) awaitSlot(ctx context.Context, w *slots.Waiter[*member]) (
 	return interruptionError(ctx)
 }
 
-// adopt replaces the call's member with the member that has won a slot, or returns r.Err.
+// adopt gives this call the lock that serveSlot has acquired in the background. From then on, the
+// lock uses the call's hooks and stores. If the wait has failed, adopt returns r.Err.
 func (a *acquisition) adopt(r slots.Result[*member]) error {
 	m := a.members[0]
 	won := r.Lock
@@ -276,9 +279,10 @@ func (a *acquisition) adopt(r slots.Result[*member]) error {
 	return nil
 }
 
-// maxYields is how many times in a row serveSlot gives up its place in Redis' queue after MaxWait,
-// so that other processes can overtake. With fewer yields, twelve busy processes starve a quiet
-// one. With no limit, we would never get ahead of callers that wait longer.
+// maxYields limits how many times in a row serveSlot moves to the end of Redis' queue because
+// MaxWait has passed. Yielding lets other processes overtake: with a lower limit, twelve busy
+// processes starve one that rarely calls. But with no limit, we would never get ahead of callers
+// that wait longer.
 const maxYields = 4
 
 // serveSlot repeatedly acquires one slot and delivers it to the first waiting call, until no call

@@ -43,7 +43,7 @@ func (s Severity) String() string {
 	}
 }
 
-// MarshalText makes reports readable in JSON, and so in logs.
+// MarshalText returns the name of s, so that JSON and logs show a word instead of a number.
 func (s Severity) MarshalText() ([]byte, error) { return []byte(s.String()), nil }
 
 // Finding is one thing that [Locker.Check] found.
@@ -175,7 +175,7 @@ var publicSeverities = [...]Severity{
 	health.Unknown: Unknown, health.Notice: Notice, health.Warning: Warning, health.Critical: Critical,
 }
 
-// publicReport sorts the worst findings first.
+// publicReport converts r to a Report, with the worst findings first.
 func publicReport(r health.Report) Report {
 	report := Report{Nodes: r.Nodes}
 	for _, f := range r.Findings {
@@ -214,7 +214,8 @@ func (l *Locker) selfTest(ctx context.Context, resource string) error {
 	return errors.Join(release(), waiting.finishSelfTest(ctx))
 }
 
-// finishSelfTest takes the lock from the queue, replaces its fence, and leaves the queue.
+// finishSelfTest tests the commands that a queued waiter needs: it acquires the lock, requests a
+// higher fence, releases the lock, and removes its queue entry.
 func (a *acquisition) finishSelfTest(ctx context.Context) error {
 	m := a.members[0]
 	b := m.locker.backend

@@ -21,12 +21,12 @@ const (
 	maxFenceReplacements = 3
 	// maxClaimAttempts limits the attempts of a claim that keeps failing with an unknown outcome.
 	maxClaimAttempts = 3
-	// maxConcurrentClaims is how many locks of a set claim in parallel. A store can batch parallel
-	// claims into one commit.
+	// maxConcurrentClaims limits how many fences of a set are claimed in parallel. Parallel claims
+	// can share a store's round trips and commits.
 	maxConcurrentClaims = 128
 )
 
-// errUnclaimed reports that Claim called runtime.Goexit.
+// errUnclaimed is the result of a claim whose goroutine has exited through runtime.Goexit.
 var errUnclaimed = errors.New("it has not returned")
 
 func (a *acquisition) claim(ctx context.Context) (*member, error) {
@@ -96,9 +96,9 @@ func forEachConcurrently(members []*member, fn func(*member)) {
 	wg.Wait()
 }
 
-// claim has every store claim the fence. A store may know a newer fence, for example after Redis
-// has lost data. claim then takes a higher fence, and all stores claim again. It fails if the lease
-// ends meanwhile.
+// claim has every store claim the fence. If a store knows a newer fence, for example after Redis
+// has lost data, claim takes a higher fence, and all stores claim again. The lease is renewed
+// meanwhile, and claim fails if it ends.
 func (m *member) claim(ctx context.Context, a *acquisition) error {
 	var err error
 	for round := 0; len(m.lock.stores) > 0 && err == nil; round++ {

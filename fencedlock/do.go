@@ -138,7 +138,7 @@ type acquisition struct {
 	delivery  *delivery       // nil unless the call is DoTicket
 	tx        *txClaim        // nil unless the call is DoTx
 	ticketTTL time.Duration   // upper bound on the lifetime of the ticket being accepted
-	allHeld   bool            // AcquireAny gives up because no slot is free
+	allHeld   bool            // AcquireAny only: the call is failing because every slot is held
 	releases  cleanup.Receipt // tracks the background releases of locks that the call gave back
 	stepBegan time.Duration   // when the call last began to request locks, or to claim
 	maxWait   time.Duration   // 0 for no limit
@@ -366,14 +366,15 @@ func (k *Lock) work(ctx context.Context, fn func(ctx context.Context, f fencedst
 
 var errNotReturned = errors.New("fencedlock: the function panicked or ended its goroutine")
 
-// releasable is a Lock, a LockSet, or the delivery of a DoTicket.
+// releasable is the lock or locks under which workUnder runs a function: a Lock, a LockSet, or
+// DoTicket's wrapper around a LockSet.
 type releasable interface {
 	Context(parent context.Context) (context.Context, context.CancelFunc)
 	Release(ctx context.Context) error
 }
 
-// workUnder calls fn and then releases k, even if fn panics. Hooks and logs name only first, the
-// first lock of k.
+// workUnder calls fn and then releases k, even if fn panics. first is the first lock of k, which
+// represents a whole set in hooks and logs.
 func workUnder(ctx context.Context, k releasable, first *Lock, fn func(ctx context.Context) error) (t workResult) {
 	cancel := func() {}
 	returned := false

@@ -15,8 +15,9 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
-// maxBlockingTicketAge limits DoTicket's wait for a lock that an unaccepted ticket holds. DoTicket
-// gives up once that ticket is this old, because the ticket's job may need this worker.
+// maxBlockingTicketAge limits how long DoTicket waits for a lock that another ticket holds.
+// DoTicket gives up once that ticket is this old, because the waiting worker may be the only one
+// that can accept it.
 const maxBlockingTicketAge = 5 * time.Second
 
 // DoTicket is the call for a queue's worker: it takes the lock or set of a ticket, calls fn as
@@ -84,10 +85,12 @@ type delivery struct {
 	*LockSet     // nil while acquiring
 	acquisition  *acquisition
 	ticket       Ticket
-	ticketExpiry time.Time        // zero unless the call got its locks from the ticket
-	leftovers    []cleanup.Orphan // if the ticket is gone: its locks after the first, which may still exist
-	succeeded    bool
-	returned     atomic.Bool // the ticket has the locks again
+	ticketExpiry time.Time // zero unless the call got its locks from the ticket
+	// leftovers is set if the ticket no longer holds its first lock. It lists the ticket's other
+	// locks, which may still exist in Redis and block this call.
+	leftovers []cleanup.Orphan
+	succeeded bool
+	returned  atomic.Bool // returnLocks has passed the locks back to the ticket
 }
 
 // takeForDelivery takes the locks from the ticket. If the ticket is gone, it waits for the locks as
@@ -207,8 +210,8 @@ func (m *member) waitUnlessTicketStays(ctx context.Context, limit waitqueue.Limi
 // returns false if ctx ends first.
 func (l *Locker) awaitIdleTicket(ctx context.Context, keys backend.Keys) (backend.LockInfo, bool) {
 	var fenceID int64
-	// A ticket's age comes from the timestamp in its fence ID. That timestamp may be in the future,
-	// so also count from when we first saw the fence.
+	// A fence ID is a timestamp, and so gives the ticket's age. But the ID may be ahead of our
+	// clock, so also measure the age from when we first saw the ID.
 	var firstSeen time.Time
 	for {
 		lock := l.backend.Inspect(l.requestContext(ctx), []backend.Keys{keys})[0]
@@ -233,8 +236,8 @@ func (d *delivery) Release(ctx context.Context) error {
 	switch {
 	case !d.succeeded:
 		if !d.ticketExpiry.IsZero() {
-			// The job may have failed because Redis is down. renew blocks until Redis is back, so
-			// that returnLocks can succeed.
+			// The job may have failed because Redis is down. renew waits for Redis until ctx or the
+			// lease ends, so that returnLocks can succeed.
 			_, _ = d.acquisition.renew(ctx, d.acquisition.members)
 		}
 		return d.returnLocks(ctx, d.LockSet)

@@ -110,8 +110,8 @@ func DoTx[T any](ctx context.Context, l *Locker, store fencedstore.TxStore[T], r
 var errNotRun = errors.New("fencedlock: the function was not called")
 
 // withoutUnknownOutcome hides ErrUnknownOutcome in the error of an acquire or a claim. The caller
-// of DoTx would read it as "the transaction may have committed". If another call's unknown outcome
-// has canceled ctx, err quotes that message, and is reworded too.
+// of DoTx would read it as "the transaction may have committed". The cause of ctx is checked too,
+// because err may quote it: another call may have canceled ctx with an unknown outcome.
 func withoutUnknownOutcome(ctx context.Context, err error) error {
 	if errors.Is(err, fencedstore.ErrUnknownOutcome) || errors.Is(context.Cause(ctx), fencedstore.ErrUnknownOutcome) {
 		return notRunError{err}
@@ -174,9 +174,9 @@ type txClaim struct {
 	driver interface{ CanClaim() bool }
 	holder string
 	begin  func(ctx context.Context) (claimed bool)
-	cancel context.CancelFunc // ends the context of begin
-	// acquired is set just before fn runs. From then on, a store that refuses the context's fence
-	// explains that fn has bypassed the transaction.
+	cancel context.CancelFunc // cancels the context that was passed to begin
+	// acquired is set just before the callback of DoTx runs. From then on, if the store refuses the
+	// context's fence as reused, the callback has bypassed the transaction, and the error says so.
 	acquired bool
 }
 

@@ -98,11 +98,12 @@ func (k *Lock) lead(ctx context.Context, fn func(ctx context.Context, f fencedst
 // queries the stores only after a write was refused.
 type termWatcher struct {
 	lock *Lock
-	// refusals has one refusal that is yet to be checked. Further ones are dropped.
+	// refusals buffers the error of one refused write until it is checked. Further errors are
+	// dropped while the buffer is full.
 	refusals chan error
-	// sameID is the latest refusal in which the store's mark equals our fence ID, or nil. Another
-	// holder may have claimed that ID, which needs an extra check, so this refusal must not be
-	// dropped.
+	// sameID is the latest refusal by a store whose mark equals our fence ID, or nil. Another
+	// holder may have claimed the same ID, and claimLost tests for that only if it gets this
+	// refusal. So it is kept outside the channel, which may drop it.
 	sameID atomic.Pointer[error]
 }
 
@@ -175,7 +176,9 @@ func (w *termWatcher) check(ctx context.Context, refusal error) {
 // at most ClaimTimeout, even if they ignore their context.
 func (w *termWatcher) claimLost(ctx context.Context, refusal error) (bool, error) {
 	k := w.lock
-	if err := k.Renew(ctx); err != nil { // the check sends claims, so confirm that we still lead
+	// ClaimLost sends claims to the stores, which a deposed leader must not do. So first confirm
+	// that we still hold the lock.
+	if err := k.Renew(ctx); err != nil {
 		return false, err
 	}
 	// Renew calls no hook, and postpones the scheduled renewal. So report this renewal ourselves.

@@ -47,7 +47,7 @@ var (
 
 // HeldError is an [ErrHeld].
 type HeldError struct {
-	// Resource is what was asked for.
+	// Resource is the name of the lock.
 	Resource string
 	// Label is the holder's label, or empty if the holder has none.
 	Label string
@@ -56,8 +56,8 @@ type HeldError struct {
 	TTL time.Duration
 	// FenceID is the holder's fence.
 	FenceID int64
-	// Kept is true when the holder has released the lock, and AcquireOptions.KeepFor
-	// keeps others out for TTL.
+	// Kept is true if the holder has released the lock, but AcquireOptions.KeepFor keeps the
+	// resource locked. TTL is then the time until the resource is free.
 	Kept bool
 	// Legacy is true when the holder uses the old lock of Options.Legacy. It has no Label and
 	// no FenceID.
@@ -84,7 +84,7 @@ func (e *HeldError) Is(target error) bool { return target == ErrHeld }
 // ReentrantError is an [ErrReentrant]. To make a goroutine wait until its parent releases the lock,
 // give it a context from [fencedstore.WithoutFences].
 type ReentrantError struct {
-	// Fence is that of the lock that the context holds.
+	// Fence is the fence of the lock that the context already holds.
 	Fence fencedstore.Fence
 }
 
@@ -181,7 +181,7 @@ type UnavailableError struct {
 	// ExpiresIn is set by a failed release: the lock ends by itself within this
 	// time.
 	ExpiresIn time.Duration
-	// Err is what went wrong.
+	// Err is the underlying error, such as a network error.
 	Err error
 }
 
@@ -196,12 +196,12 @@ func (e *UnavailableError) Error() string {
 // Is makes errors.Is(e, ErrUnavailable) true.
 func (e *UnavailableError) Is(target error) bool { return target == ErrUnavailable }
 
-// Unwrap returns what went wrong.
+// Unwrap returns Err.
 func (e *UnavailableError) Unwrap() error { return e.Err }
 
 // ConfigError is an [ErrConfig].
 type ConfigError struct {
-	// Op is what was tried, on Resource.
+	// Op is the operation that failed, and Resource is the name of the lock.
 	Op, Resource string
 	// Need says what is missing, as a sentence.
 	Need string
@@ -225,7 +225,7 @@ func (e *ConfigError) Unwrap() error { return e.Err }
 
 // ReplyError is an [ErrUnexpectedReply].
 type ReplyError struct {
-	// Op is what was tried, on Resource.
+	// Op is the operation that failed, and Resource is the name of the lock.
 	Op, Resource string
 	// Reply describes what came back, in at most 100 bytes.
 	Reply string
@@ -245,8 +245,8 @@ func invalid(name, reason string) error {
 	return &ArgumentError{Package: "fencedlock", Name: name, Reason: reason}
 }
 
-// joinedError joins the errors of a call that failed for more than one reason, or
-// because its context or the Locker ended.
+// joinedError wraps one or more errors of a failed call, such as a canceled context and an outage.
+// Its message names the operation and the resource only once.
 type joinedError struct {
 	op, resource string
 	errs         []error

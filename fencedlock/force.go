@@ -15,9 +15,9 @@ var ErrFenceMismatch = errors.New("fencedlock: another tenure")
 
 // FenceMismatchError is an [ErrFenceMismatch].
 type FenceMismatchError struct {
-	// Resource is what was to be released.
+	// Resource is the name of the lock.
 	Resource string
-	// Want is the fence ID that was named.
+	// Want is the fence ID that was passed to ForceRelease.
 	Want int64
 	// Got is the fence ID of the current lock, 0 when the resource is free.
 	Got int64
@@ -101,8 +101,8 @@ func (m *member) takeOver(ctx context.Context, fenceID int64) error {
 	if err != nil {
 		return err
 	}
-	// Absent proves that the resource was free only if no reply was lost. Otherwise our earlier
-	// attempt may have taken the lock, which has since expired.
+	// Redis replies Absent if nobody holds the lock. After a lost reply, that does not prove that
+	// the resource was free: our earlier attempt may have taken the lock, which then expired.
 	wasFree := reply.Status == backend.Absent && m.unanswered == 0
 	if reply.Status == backend.Held || wasFree {
 		m.lastHeld = &HeldError{Resource: resource, FenceID: reply.Current.FenceID, Label: reply.Current.Label}

@@ -92,7 +92,7 @@ func innermostLocks(ctx context.Context) []*Lock {
 	return []*Lock{own.lock}
 }
 
-// handOver makes the ticket, and calls send unless it is nil.
+// handOver passes locks to a new ticket. If send is not nil, it then calls send with the ticket.
 func (l *Locker) handOver(ctx context.Context, validFor time.Duration, send func(context.Context, Ticket) error, locks ...*Lock) (Ticket, error) {
 	first := locks[0]
 	// The receiver does the writes, so suppress the warning "the lock guarded no write".
@@ -154,7 +154,7 @@ type handOver struct {
 	locks    []*Lock
 	validFor time.Duration
 	ticket   ticket.Ticket
-	members  []*member                 // request the locks on the ticket's behalf; their leases never start
+	members  []*member                 // one per lock, to request it for the ticket; their leases never start
 	cancels  []context.CancelCauseFunc // cancel the contexts of the sender's locks
 }
 

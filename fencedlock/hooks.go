@@ -92,7 +92,8 @@ type Wait struct {
 	Resource string
 	// Election is true for [Locker.Elect], where long waits and long holds are normal.
 	Election bool
-	// Expiring is true with AcquireOptions.MaxHold, where a lock may end without a release.
+	// Expiring is true if AcquireOptions.MaxHold is set. It is normal for such a lock to end
+	// without a release.
 	Expiring bool
 	// Index is the lock's place among the Size locks of the call, from 0.
 	Index, Size int
@@ -259,7 +260,8 @@ func (e events) healed(mark int64) {
 	}
 }
 
-// released reports the first release of a lock, which returned err.
+// released reports a lock's first release to the hooks and the log. If err, the result of the
+// release, shows that the lock was lost, it reports the loss instead.
 func (e events) released(err error) {
 	if e.lock.lease.State() != lease.Released {
 		return // never reported as acquired, or already reported as lost

@@ -27,8 +27,8 @@ type Status struct {
 	// Since is when the tenure began, by the clock of its holder: see
 	// [fencedstore.Fence.Time].
 	Since time.Time
-	// Kept is true when the holder has released the lock, and AcquireOptions.KeepFor
-	// keeps others out for TTL.
+	// Kept is true if the holder has released the lock, but AcquireOptions.KeepFor keeps the
+	// resource locked. TTL is then the time until the resource is free.
 	Kept bool
 	// TTL is how long the lock still lasts unless its holder renews it; negative
 	// if it has no end.

@@ -18,8 +18,8 @@ import (
 	"github.com/fenced-go/fenced/fencedlock/internal/waitqueue"
 )
 
-// legacyPoll is the mean pause between two requests for a legacy key that is held. Its
-// holder sends no wake-up.
+// legacyPoll is the mean interval at which a waiter polls for the old library's key
+// (Options.Legacy). That library sends no wake-up messages.
 const legacyPoll = 25 * time.Millisecond
 
 // Legacy describes the lock that a service used before this package: redsync, bsm/redislock, or any
@@ -126,7 +126,8 @@ func (m *member) yieldToLegacy(ctx context.Context) error {
 	return m.locker.sleep(ctx, m.locker.legacy.Gap(m.req.Keys))
 }
 
-// waitForLegacy polls until the legacy key is taken, or the lock is lost.
+// waitForLegacy polls until it acquires the old library's key (Options.Legacy), the lock is lost,
+// or limit is reached.
 func (m *member) waitForLegacy(ctx context.Context, limit waitqueue.Limit) error {
 	l := m.locker
 	first := true

@@ -31,11 +31,11 @@ type lockState struct {
 	own        Lock // the Lock that the Locker uses internally; inline to save an allocation
 	locker     *Locker
 	lease      *lease.Lease
-	leaseValue lease.Lease       // what lease points to, which saves an allocation
-	fence      fencedstore.Fence // its ID changes while acquiring
+	leaseValue lease.Lease       // storage for *lease; inline to save an allocation
+	fence      fencedstore.Fence // the ID is final only once the acquire has finished
 	label      string
 	set        *LockSet  // the set that the lock belongs to, or nil
-	delivery   *delivery // only in the first lock of a DoTicket
+	delivery   *delivery // the DoTicket call that holds the lock, or nil; set only on its first lock
 	tx         *txClaim  // nil unless a DoTx has begun to claim this lock
 	stores     []fencedstore.Claimer
 	acquiredAt bridge.Moment
@@ -46,7 +46,8 @@ type lockState struct {
 	// lateAcquire is set if an acquire request got no reply. That request may reach Redis after our
 	// release and take the lock again, so the release must be repeated.
 	lateAcquire *cleanup.Orphan
-	// handingOver is set while the lock's contexts outlast its lease: see [HandOver].
+	// handingOver is set during a hand-over. The lease has then ended, but the lock's contexts stay
+	// alive for the send callback of [HandOver].
 	handingOver atomic.Bool
 	usage       usage
 	lateStart   atomic.Pointer[lateStart] // set if waiting used up most of the call's deadline
@@ -58,7 +59,7 @@ type lockState struct {
 	// mutex guards these fields for all locks.
 	releaseMu    sync.Mutex
 	releaseState releaseState
-	releaseErr   error // the result, once releaseDone
+	releaseErr   error // what further calls of Release return, once the state is releaseDone
 }
 
 var errNoLock = invalid("lock", "is nil or was not acquired")
@@ -115,7 +116,8 @@ func (k *Lock) Err() error {
 }
 
 // Remaining returns how long the lock lasts if no renewal succeeds. It returns 0 if the lock has
-// ended, or if a jump of the clock has put it in doubt. It looks at the clock and sends nothing.
+// ended, or if the clock has jumped and a renewal must first confirm the lock. It looks at the
+// clock and sends nothing.
 func (k *Lock) Remaining() time.Duration {
 	if k.check() != nil {
 		return 0
@@ -181,7 +183,7 @@ func (k *Lock) bind(parent context.Context) (context.Context, context.CancelFunc
 	}
 }
 
-// noLockContext is the context of a lock that was never acquired.
+// noLockContext returns the context for a nil or zero Lock or LockSet. It is already canceled.
 func noLockContext(parent context.Context) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancelCause(parent)
 	cancel(errNoLock)
@@ -189,8 +191,8 @@ func noLockContext(parent context.Context) (context.Context, context.CancelFunc)
 }
 
 // asTenure returns the fence and lease to put into a context. The result points to k.own, not to
-// the caller's Lock. Contexts can live long, as in idle database connections, and would keep an
-// abandoned Lock from being garbage collected and reported.
+// the caller's Lock. The lease and idle database connections retain contexts, and would otherwise
+// keep an abandoned Lock from being garbage collected and reported.
 func (k *Lock) asTenure() fencedstore.Tenure {
 	return fencedstore.Tenure{Fence: k.fence, Lease: lockLease{&k.own}}
 }
@@ -230,8 +232,8 @@ func (l *Locker) checkReentry(ctx context.Context, resources ...string) error {
 	return nil
 }
 
-// blockedBy reports whether k holds its resource in this Locker's Redis. Only Redis can
-// tell: k may be another Locker's, or lost without its holder knowing yet.
+// blockedBy reports whether k would block this Locker from acquiring k's resource. It asks Redis,
+// because k may belong to a Locker with another Redis or prefix, or may have been lost unnoticed.
 func (l *Locker) blockedBy(ctx context.Context, k *Lock) bool {
 	status, err := l.Inspect(ctx, k.fence.Resource)
 	if err != nil {
@@ -244,7 +246,7 @@ func (l *Locker) blockedBy(ctx context.Context, k *Lock) bool {
 	return slices.ContainsFunc(status.Nodes, func(n NodeStatus) bool { return n.FenceID == id })
 }
 
-// String names the lock's tenure, without the holder's secret.
+// String describes the lock by its fence, without the holder's secret.
 func (k *Lock) String() string { return fmt.Sprintf("lock with %v", k.peekFence()) }
 
 // Format implements [fmt.Formatter]: every verb prints what String returns, and so hides the
@@ -262,6 +264,6 @@ func (k *Lock) LogValue() slog.Value {
 	if k == nil {
 		return slog.Value{}
 	}
-	state := cmp.Or(k.lockState, &lockState{}) // a zero Lock has no state
+	state := cmp.Or(k.lockState, &lockState{})
 	return slog.GroupValue(slog.Any("fence", state.fence), slog.String("label", state.label))
 }

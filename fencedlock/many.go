@@ -74,8 +74,8 @@ func (l *Locker) acquireMany(ctx context.Context, resources []string, opts *Acqu
 	return a.lockSet(), nil
 }
 
-// newSetAcquisition sorts and deduplicates resources, checks their number, and calls
-// newAcquisition.
+// newSetAcquisition prepares an acquisition of resources, which may be unsorted and have
+// duplicates.
 func (l *Locker) newSetAcquisition(ctx context.Context, resources []string, opts *AcquireOptions, mode waitMode) (*acquisition, error) {
 	if len(resources) == 0 {
 		return nil, invalid("resources", "is empty")
@@ -231,5 +231,5 @@ func (s *LockSet) Format(w fmt.State, _ rune) {
 	_, _ = fmt.Fprintf(w, "locks with %v", s.peekFences())
 }
 
-// LogValue implements [slog.LogValuer] by [fencedstore.LogFences].
+// LogValue implements [slog.LogValuer]. It logs the fences with [fencedstore.LogFences].
 func (s *LockSet) LogValue() slog.Value { return fencedstore.LogFences(s.peekFences()...) }

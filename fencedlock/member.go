@@ -27,8 +27,8 @@ type member struct {
 
 	footprint   footprint.State
 	unanswered  int        // requests that may still reach Redis
-	hasLegacy   bool       // the legacy key is held too
-	unconfirmed bool       // held across a wait or an outage, so a renewal must confirm the lock
+	hasLegacy   bool       // we also hold the old library's key (Options.Legacy)
+	unconfirmed bool       // Redis may have lost the lock during a wait or an outage; renew to find out
 	contended   bool       // the resource was found held
 	lastHeld    *HeldError // who held the resource at the last reply; nil if unknown
 }
@@ -77,7 +77,8 @@ func (m *member) enqueue(waker string) {
 	m.footprint.Apply(footprint.OnEnqueue)
 }
 
-// record notes the result of a request.
+// record stores the result of an acquire request, and notes whether the request may have taken the
+// lock.
 func (m *member) record(reply backend.AcquireReply, failure error) {
 	m.reply = reply
 	m.failure = failure

@@ -173,9 +173,9 @@ type Options struct {
 	// Legacy makes every lock exclude the holders of redsync, redislock or a similar library, while
 	// a service moves from it. The default is to ignore them.
 	Legacy *Legacy
-	// CounterTTL is how long Redis keeps a resource's last fence ID, which takes about 170 bytes.
-	// It is at least a minute, and the default is DefaultCounterTTL. An ID that is ahead of the
-	// clock, say by an hour, is kept an hour longer.
+	// CounterTTL is how long Redis keeps a resource's last fence ID after issuing it. It is at
+	// least a minute, and the default is DefaultCounterTTL. Each ID takes about 170 bytes. An ID
+	// that is ahead of the clock, say by an hour, is kept an hour longer.
 	//
 	// Once the ID has expired, the next ID comes from the client's clock. So IDs rise even without
 	// a store, as long as the clients' clocks differ by less than CounterTTL.
@@ -265,7 +265,8 @@ func (o *Options) complete() (Options, error) {
 	return c, nil
 }
 
-// noLogger stands for a nil Options.Logger.
+// noLogger replaces a nil Options.Logger. Compare with it to tell whether the user has set a
+// logger.
 var noLogger = slog.New(slog.DiscardHandler)
 
 // mistakeLogger returns the logger for warnings about misuse. Without Options.Logger it returns
@@ -424,7 +425,6 @@ func checkStores(name string, stores []fencedstore.Claimer) error {
 	return nil
 }
 
-// checkContext refuses a nil context.
 func checkContext(ctx context.Context) error {
 	if ctx == nil {
 		return invalid("ctx", "is nil")
@@ -432,7 +432,8 @@ func checkContext(ctx context.Context) error {
 	return nil
 }
 
-// defaultLabel is host/pid, in characters that a label may have.
+// defaultLabel returns host/pid. It drops unprintable characters, and truncates the host name to
+// fit MaxLabel.
 var defaultLabel = sync.OnceValue(func() string {
 	host, _ := os.Hostname()
 	host = strings.Map(func(r rune) rune {
@@ -489,7 +490,7 @@ var ErrNotReplicated = errors.New("fencedlock: not replicated")
 
 // NotReplicatedError is an [ErrNotReplicated].
 type NotReplicatedError struct {
-	// Resource is what was asked for.
+	// Resource is the name of the lock.
 	Resource string
 	// Want and Got are how many replicas had to have the lock, and how many did.
 	Want, Got int

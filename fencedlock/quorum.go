@@ -101,8 +101,8 @@ func (o *Options) validateQuorum(n int) error {
 	return nil
 }
 
-// quorumClients checks that each node is a *redis.Client for a different server, and returns the
-// clients.
+// quorumClients checks that each node is the *redis.Client of a single server, with a distinct
+// address. It returns the clients.
 func quorumClients(nodes []redis.UniversalClient) ([]*redis.Client, error) {
 	clients := make([]*redis.Client, len(nodes))
 	addrs := map[string]int{}
@@ -172,7 +172,7 @@ func (e NodeError) Error() string {
 // Unwrap returns Err.
 func (e NodeError) Unwrap() error { return e.Err }
 
-// isPermanent reports whether the node will go on refusing until somebody changes its set-up.
+// isPermanent reports whether the node will keep failing until somebody changes its configuration.
 func (e NodeError) isPermanent() bool {
 	return errors.Is(e.Err, ErrConfig) || errors.Is(e.Err, ErrUnexpectedReply)
 }

@@ -13,7 +13,8 @@ import (
 	"github.com/fenced-go/fenced/fencedlock/internal/retry"
 )
 
-// releaseState is how far the removal of a lock from Redis has come. It only rises.
+// releaseState tracks the progress of removing a lock from Redis. It never goes back to an earlier
+// state.
 type releaseState uint8
 
 const (
@@ -190,7 +191,8 @@ func (l *Locker) detectLosses(ctx context.Context, batch []*lockRelease) {
 	}
 }
 
-// finish turns the reply into the caller's error, and leaves a failed release to the background.
+// finish sets r.err from Redis' reply. If Redis was unavailable, it has the release retried in the
+// background.
 func (r *lockRelease) finish() {
 	k := r.lock
 	l := k.locker

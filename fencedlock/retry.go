@@ -33,11 +33,12 @@ type waitMode uint8
 const (
 	noWait waitMode = iota
 	waitForLock
-	// waitForElection returns during an outage, so that Elect reports it and tries again.
+	// waitForElection waits for other holders, but fails if an outage lasts, so that Elect can
+	// report the error and try again.
 	waitForElection
-	// waitForSlot waits like waitForLock, but never cancels a request in flight. serveSlot uses it,
-	// because a canceled request could reach Redis after its cleanup, and block the slot for up to
-	// a second.
+	// waitForSlot is the mode of the background acquires for AcquireAny. It waits like waitForLock,
+	// but never cancels a request in flight. A canceled request could reach Redis after the release
+	// that should undo it, and block the slot for up to a second.
 	waitForSlot
 )
 
@@ -167,7 +168,7 @@ func (m *member) lockedOutError(failure error) error {
 
 func (m *member) waitsThroughOutage(elapsed time.Duration) bool {
 	switch {
-	case m.lock.Err() != nil: // the lock was lost while refence was requesting a higher fence
+	case m.lock.Err() != nil: // we had the lock, and lost it while requesting a higher fence
 		return false
 	case m.mode == waitForElection:
 		return m.contended && elapsed < reportOutageEvery

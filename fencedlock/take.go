@@ -34,12 +34,12 @@ func (a *acquisition) take(ctx context.Context) (*member, error) {
 	return a.takeAll(ctx)
 }
 
-// takeAll asks for all locks together. If a lock is held, takeAll gives back the other locks, waits
-// for the held lock (the blocker), and asks again.
+// takeAll requests all locks together. If a lock is held, takeAll releases the other locks, waits
+// for the held lock (the blocker), and tries again.
 //
-// This loop could go on forever, so after waitsBeforeKeeping waits the set keeps the locks whose names
-// sort before the blocker. Keeping only those locks cannot deadlock. If the wait is long, the set
-// gives them back after all, and keeps its locks longer during later waits.
+// This loop could go on forever. So after waitsBeforeKeeping waits, the call keeps the locks whose
+// names sort before the blocker, which cannot deadlock. It keeps them for a limited time, to avoid
+// blocking others. If a wait exceeds that limit, the limit is raised for the later waits.
 func (a *acquisition) takeAll(ctx context.Context) (*member, error) {
 	l := a.locker
 	keep := initialKeepTime
@@ -78,7 +78,8 @@ func (a *acquisition) takeAll(ctx context.Context) (*member, error) {
 	}
 }
 
-// waitKeeping waits for blocker, and gives back the kept locks if that takes longer than keep.
+// waitKeeping waits for the lock of blocker, while the call holds the locks in kept. If the wait
+// takes longer than keep, it releases those locks and goes on waiting.
 func (a *acquisition) waitKeeping(ctx context.Context, blocker *member, kept []*member, keep time.Duration, limit waitqueue.Limit) error {
 	a.blocked = true
 	if done := blocker.events().blocked(); done != nil {
@@ -158,7 +159,9 @@ func (a *acquisition) requestBatch(ctx context.Context, batch []*member) (*membe
 			batch = []*member{failed}
 		}
 		if len(batch) == 0 {
-			return nil, nil // nothing to retry: the locks that lacked their legacy keys were lost
+			// The failed request was for legacy keys, and their locks have been lost since. So
+			// there is nothing to retry.
+			return nil, nil
 		}
 		failed, err = a.locker.tryAll(ctx, batch, failures == 0)
 		return failed, err

@@ -10,8 +10,8 @@ import (
 	"github.com/fenced-go/fenced/fencedlock/internal/ticket"
 )
 
-// MaxTicket is the longest text of a [Ticket], in bytes. A ticket for one resource has less
-// than 800.
+// MaxTicket is the maximum length of a [Ticket]'s text, in bytes. A ticket for one resource is
+// shorter than 800 bytes.
 const MaxTicket = 256 << 10
 
 // Ticket is a lock, or a set of locks, on its way to another process: see [Lock.HandOver]. It is a

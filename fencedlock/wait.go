@@ -8,9 +8,9 @@ import (
 	"github.com/fenced-go/fenced/fencedlock/internal/waitqueue"
 )
 
-// queuesAtOnce reports whether a call for a single lock should queue without trying Redis first.
-// That is the case if a local queue or a subscription already exists. Otherwise trying first is
-// cheaper, because a free resource needs no subscription.
+// queuesAtOnce reports whether a call for a single lock should join the queue without first trying
+// to acquire. Trying first avoids subscribing to wake-up messages if the lock is free. That saves
+// nothing if the Locker is already subscribed, or has other waiters for the resource.
 func (m *member) queuesAtOnce() bool {
 	l := m.locker
 	return !m.isGranted() && m.mode != noWait && !l.opts.Unfair && l.waiters.Active(m.req.Keys.Lock)

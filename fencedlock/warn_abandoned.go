@@ -39,7 +39,7 @@ func handOutSet(set *LockSet, err error) (*LockSet, error) {
 // pointer to it, so that warnIfAbandoned can tell when the caller has dropped the Lock.
 func (k *Lock) newHandle() *Lock {
 	handle := &Lock{k.lockState}
-	if !k.lease.Terms().FreeAtMaxHold { // a lock that frees itself at MaxHold may be dropped
+	if !k.lease.Terms().FreeAtMaxHold { // a lock that frees itself at MaxHold needs no Release
 		k.abandon.handle = weak.Make(handle)
 		k.abandon.active.Store(true)
 	}

@@ -14,12 +14,12 @@ import (
 type usage struct {
 	claimed    atomic.Bool // the lock was acquired, and has claimed at one or more stores
 	askedFence atomic.Bool
-	inFunction atomic.Bool // the holder is the function of Do or a variant
+	inFunction atomic.Bool // the lock is held for the callback of Do or a variant
 	// parent is the context most recently passed to Lock.Context, or nil if Context was never
 	// called.
 	parent atomic.Pointer[context.Context]
-	// watch records whether a store has run a guard with the fence. It is nil if no store reports
-	// its guards, and after stopWatching.
+	// watch records whether a store has run a guard with the fence. It is nil unless trackUsage has
+	// started a watch, and after stopWatching.
 	watch atomic.Pointer[bridge.GuardWatch]
 }
 
@@ -31,7 +31,9 @@ func (a *acquisition) trackUsage() {
 		return
 	}
 	first.usage.claimed.Store(true)
-	if a.tx != nil || !bridge.AnyReportsGuards(first.stores) { // DoTx always guards
+	// Do not watch for guards under DoTx, whose transaction is always guarded, or if no store
+	// reports them.
+	if a.tx != nil || !bridge.AnyReportsGuards(first.stores) {
 		return
 	}
 	fences := make([]fencedstore.Fence, len(a.members))
@@ -52,7 +54,8 @@ func (u *usage) stopWatching() {
 // isUnused reports whether the lock is known to have guarded nothing.
 func (u *usage) isUnused() bool {
 	if u.parent.Load() == nil {
-		// A holder that takes only the fence may pass it to another process.
+		// The holder never called Lock.Context. A call of Lock.Fence then counts as use, because
+		// the holder may have sent the fence to another process.
 		return u.claimed.Load() && !u.askedFence.Load()
 	}
 	w := u.watch.Load()
@@ -72,16 +75,16 @@ func (k *Lock) checkUsage(cutShort bool) {
 	}
 }
 
-// checkUsageAtRelease warns if a released lock was never used. The work counts as cut short if the
-// lock was lost, or the holder's context has ended.
+// checkUsageAtRelease warns if a released lock was never used. A missing guard is not reported if
+// the lock was lost, or the holder's context has ended.
 func (k *Lock) checkUsageAtRelease(wasLost bool) {
 	parent := k.usage.parent.Load()
 	wasCancelled := parent != nil && (*parent).Err() != nil
 	k.checkUsage(wasLost || wasCancelled)
 }
 
-// checkUsageAtLoss ends the usage tracking of a lost lock, because its holder may never call
-// Release. Only a lock that has reached MaxHold is checked for use.
+// checkUsageAtLoss stops tracking the use of a lost lock, because its holder may never call
+// Release. It can log "the lock guarded no write" only if the lock has reached MaxHold.
 func (k *Lock) checkUsageAtLoss(reason Reason) {
 	switch {
 	case k.usage.inFunction.Load(): // workUnder checks the usage when the caller's function returns
