@@ -153,8 +153,9 @@ func (q *queue[L]) currentStates() States {
 	return states
 }
 
-// refresh has the idle slots requested again, in case one has become free unnoticed. It reports
-// whether a reply is still worth waiting for. See [waitqueue.Queues.Refresh].
+// refresh triggers a new request for each slot whose last reply is old, because the slot may have
+// become free since. It reports whether to keep waiting for a reply. See
+// [waitqueue.Queues.Refresh].
 func (q *queue[L]) refresh(limit waitqueue.Limit) (pending bool) {
 	for _, name := range q.Names {
 		if q.cfg.Waiters.Refresh(q.keys(name).Lock, limit) {
@@ -171,9 +172,9 @@ type Slot[L any] struct {
 	index int
 }
 
-// MaxWait returns how long the slot's goroutine may keep its place in Redis' queue: at least the
-// longest MaxWait of the waiters, or 0 if a waiter has no limit. If places were kept indefinitely,
-// busy processes would always be ahead of those that rarely call.
+// MaxWait returns how long the slot's goroutine may wait in Redis' queue before it must rejoin at
+// the end. That is at least the longest MaxWait of the waiters, or 0 (no limit) if any waiter has
+// no limit. Without rejoining, busy processes would always be ahead of those that rarely call.
 func (s Slot[L]) MaxWait() time.Duration {
 	longest := time.Duration(len(s.queue.Names)) * requeueInterval
 	s.queue.mu.Lock()
@@ -266,7 +267,8 @@ type reply struct {
 	outage error
 }
 
-// FirstToExpire returns the holder with the least TTL among those that the queue has recorded, or nil.
+// FirstToExpire returns the held slot with the shortest TTL, or nil. Unlike [Waiter.States], it
+// uses only what this queue has recorded.
 func (w *Waiter[L]) FirstToExpire() *Held {
 	w.queue.mu.Lock()
 	defer w.queue.mu.Unlock()
@@ -278,7 +280,8 @@ func (w *Waiter[L]) States() States { return w.queue.currentStates() }
 
 // Await blocks until one of these happens:
 //   - The waiter gets a lock or an error: served is true, and Leave returns the result.
-//   - MaxWait passes: overdue is the holder with the least TTL.
+//   - MaxWait has passed, and a reachable slot is known to be held: overdue is the one with the
+//     shortest TTL.
 //   - ctx ends, or the Locker is closed.
 //
 // Meanwhile, Await calls report on the caller's goroutine for each [Slot.Report] that it receives.

@@ -24,7 +24,7 @@ const (
 // ErrInterrupted says that the context of a search ended between two slots.
 var ErrInterrupted = errors.New("the search was interrupted")
 
-// Seeker is the call that looks for a slot.
+// Seeker sends the acquire requests of a search, on behalf of one call of AcquireAny.
 type Seeker interface {
 	// MoveTo abandons the current slot, and makes slot the target of the next Try.
 	MoveTo(slot string)
@@ -44,16 +44,18 @@ type search[L any] struct {
 	names       []string
 	waits       bool // the call queues if it finds no slot, so it may skip unresponsive servers
 	states      States
-	current     int           // the seeker's slot
+	current     int           // index in names of the slot being requested
 	candidates  []int         // the slots that may be free, in the order to request them
-	found       bool          // the seeker has its slot
-	readFailed  bool          // reading the slots has failed
+	found       bool          // a slot was acquired
+	readFailed  bool          // a whole batch of reads failed, so request slots without reading
 	readTimeout time.Duration // kept short, because reading the slots is only an optimization
 }
 
-// Search tries to acquire one of the sorted names for seeker, and reports whether it succeeded.
-// False with a nil error means that all slots are held. If waits is set, it can also mean that
-// Redis is unavailable, and that the caller should wait in the queue.
+// Search tries to acquire one of names, which must be sorted, and reports whether it succeeded.
+// False with a nil error means that all slots are held.
+//
+// waits says that the caller will queue if it gets no slot. Search may then also return false and
+// nil if Redis is unavailable.
 func (s *Slots[L]) Search(ctx context.Context, seeker Seeker, names []string, waits bool) (bool, States, error) {
 	f := &search[L]{Slots: s, seeker: seeker, names: names, waits: waits, states: make(States, len(names))}
 	f.resetCandidates()
@@ -108,8 +110,9 @@ func (f *search[L]) tryCandidates(ctx context.Context) error {
 	}
 }
 
-// switchAfterFailure moves the seeker to a free slot, if it finds one, after a request has failed.
-// It returns false if the search should stop, so that the call waits out the outage in the queue.
+// switchAfterFailure looks for a free slot to request in place of the slot whose request has
+// failed. It returns false if the search should stop, and the call should queue until the outage is
+// over.
 func (f *search[L]) switchAfterFailure(ctx context.Context) bool {
 	if f.dropHeld(ctx) {
 		f.candidates = append(f.candidates, f.current)
@@ -181,7 +184,7 @@ func (f *search[L]) popCandidates(n int) (taken []int) {
 	return taken
 }
 
-// next moves the seeker to the next candidate slot.
+// next makes the next candidate the slot to request.
 func (f *search[L]) next() {
 	f.current = f.popCandidates(1)[0]
 	f.seeker.MoveTo(f.names[f.current])

@@ -13,7 +13,7 @@ import (
 	"github.com/fenced-go/fenced/fencedlock/internal/waitqueue"
 )
 
-// Config is the parts of a Locker that slots need.
+// Config holds the Locker's components and options that this package uses.
 type Config struct {
 	Backend        backend.Backend
 	Prefix         string
@@ -23,8 +23,8 @@ type Config struct {
 	Waiters        *waitqueue.Queues
 }
 
-// Slots has the state that the calls of one Locker share. L is a granted lock. It is safe for
-// concurrent use.
+// Slots holds the state that all AcquireAny calls of one Locker share. It is safe for concurrent
+// use. L is the caller's type for an acquired lock.
 type Slots[L any] struct {
 	cfg Config
 	// unresponsive is the set of Cluster servers that did not answer their latest request from a
@@ -43,7 +43,8 @@ func New[L any](cfg Config) *Slots[L] {
 
 func (s *Slots[L]) keys(slot string) backend.Keys { return backend.NewKeys(s.cfg.Prefix, slot) }
 
-// Held says who has a slot. It converts to the public HeldError.
+// Held describes the holder of a slot. It must have the same fields as fencedlock.HeldError, to
+// which it is converted.
 type Held struct {
 	Resource, Label string
 	TTL             time.Duration
@@ -64,7 +65,8 @@ type state struct {
 // States holds one state for each slot, in the order of the sorted names.
 type States []state
 
-// FirstToExpire returns a copy of the holder with the least TTL, or nil.
+// FirstToExpire returns a copy of the Held with the shortest TTL, or nil if no slot is known to be
+// held.
 func (states States) FirstToExpire() (first *Held) {
 	for _, s := range states {
 		if s.held == nil {
@@ -80,7 +82,8 @@ func (states States) FirstToExpire() (first *Held) {
 	return new(*first)
 }
 
-// Outage returns the index and the failure of a slot that Redis does not answer for, or a nil error.
+// Outage returns the index and the error of the first slot for which Redis is unavailable. The
+// error is nil if there is no such slot.
 func (states States) Outage() (int, error) {
 	for i, s := range states {
 		if s.outage != nil {
