@@ -20,12 +20,14 @@ import (
 const (
 	// MaxBatch is the most requests to put into one round trip.
 	MaxBatch = 256
-	// MaxFence bounds fence IDs, so that a store with an absurd mark cannot use them up.
+	// MaxFence bounds fence IDs, so that a store with an absurdly high mark cannot push a counter
+	// to the end of int64.
 	MaxFence = 1 << 62
 	// FirstLease is how long a lock granted from the queue lasts until its waiter extends
 	// it. The scripts have the same value.
 	FirstLease = 500 * time.Millisecond
-	// RecheckAfter is when to repeat a release that may have overtaken a delayed acquire.
+	// RecheckAfter is the delay before a release is sent a second time. An acquire that got no
+	// reply may reach Redis after the first release, and take the lock.
 	RecheckAfter = time.Second
 	// DefaultCounterTTL is how long Redis keeps the fence counter of an unused resource.
 	DefaultCounterTTL = time.Hour
@@ -54,8 +56,8 @@ type Backend interface {
 type Locks interface {
 	// Renew replies Renewed, Absent or Taken. It never creates a lock or shortens a lease.
 	Renew(ctx context.Context, reqs []RenewRequest) []Result[Status]
-	// Release replies Released, Absent or Taken. One deployment grants the freed lock to the first
-	// waiter; a quorum only wakes that waiter.
+	// Release replies Released, Absent or Taken. A single Redis deployment grants the freed lock to
+	// the first waiter; a quorum only wakes that waiter.
 	Release(ctx context.Context, reqs []ReleaseRequest) []Result[Status]
 	// Force replaces a lock's owner and keeps its fence. It replies Granted, Held or Absent.
 	Force(ctx context.Context, req ForceRequest) (AcquireReply, error)
@@ -68,8 +70,8 @@ type Locks interface {
 	// DependsOnContext reports whether the client's go-redis hooks rewrite key differently
 	// depending on the values in ctx. It sends nothing if there are no hooks.
 	DependsOnContext(ctx context.Context, key string) (bool, error)
-	// Scan yields batches of matching keys, some twice, until yield returns false. It
-	// needs no deadline.
+	// Scan yields batches of matching keys until yield returns false. A key may appear more than
+	// once. ctx needs no deadline.
 	Scan(ctx context.Context, pattern string, yield func(keys []string) bool) error
 }
 
@@ -85,7 +87,8 @@ type Voter interface {
 	Repair(ctx context.Context, reqs []RepairRequest) []Result[Status]
 	// Identify asks which server process answers.
 	Identify(ctx context.Context) (Identity, error)
-	// Dials counts the connections made so far. It rises before a new one is used.
+	// Dials returns the number of connections opened so far. A connection is counted before its
+	// first use.
 	Dials() uint64
 }
 
@@ -101,7 +104,7 @@ type Timeouts struct {
 	Command, Connect time.Duration
 }
 
-// Request is the deadline to give a request, which may have to connect first.
+// Request returns the timeout for one request, including the time to connect.
 func (t Timeouts) Request() time.Duration { return t.Connect + t.Command }
 
 // Capabilities are the differences between backends that matter to their callers.

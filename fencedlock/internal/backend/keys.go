@@ -53,7 +53,8 @@ func (k Keys) Forced() string { return strings.TrimSuffix(k.Lock, "lock") + "for
 // Waiters is the key of the waiters at a node of a quorum.
 func (k Keys) Waiters() string { return strings.TrimSuffix(k.Lock, "lock") + "waiters" }
 
-// Passed is the key of the newest fence that a node of a quorum has passed to another holder.
+// Passed is the key in which a quorum node records the old fence when it passes a lock to another
+// holder.
 func (k Keys) Passed() string { return strings.TrimSuffix(k.Lock, "lock") + "passed" }
 
 // LockPattern is a glob for the lock keys of the resources that begin with start.

@@ -6,8 +6,8 @@ import (
 )
 
 const (
-	// PresenceCheck is the presence check: grant.lua publishes it before a grant, to see whether the waiter
-	// is still subscribed.
+	// PresenceCheck is the message that grant.lua publishes before a grant, to see whether the
+	// waiter is still subscribed.
 	PresenceCheck = "?"
 	// HintNow, followed by a waiter's holder ID, tells that waiter that the lock is free and
 	// reserved for it.
@@ -39,7 +39,7 @@ type PubSub interface {
 	Subscribe(ctx context.Context, channel string) (Subscription, error)
 }
 
-// PubSubGroup is a Backend whose servers each wake waiters.
+// PubSubGroup is a Backend with several servers that each publish their own wake-ups: a quorum.
 type PubSubGroup interface {
 	// PubSubs returns the servers, and at how many of them a waiter has to listen.
 	PubSubs() (servers []PubSub, need int)
@@ -86,5 +86,5 @@ const (
 	Message EventKind = iota + 1
 	Subscribed
 	Unsubscribed // on request, or because the hash slot moved
-	Redirected   // a Subscribe was refused; the server does not name the channel
+	Redirected   // a Subscribe got a transient error such as MOVED; the channel is unknown
 )

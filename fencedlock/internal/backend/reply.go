@@ -46,7 +46,8 @@ type LockInfo struct {
 	Kept    bool          // released, but still locked because of ReleaseRequest.KeepFor
 }
 
-// Grant is a fence, and how many IDs after it are reserved for the same process.
+// Grant is the fence of a granted lock. Reserved counts the following fences that the same process
+// may give to its local waiters.
 type Grant struct {
 	FenceID  int64
 	Reserved int
@@ -79,8 +80,8 @@ type AcquireReply struct {
 	// SentAt is when a quorum began the round of voting that granted the lock. Other backends leave
 	// it zero.
 	SentAt clock.Instant
-	// Undecided is set if a quorum replies Absent although the nodes that failed could have
-	// completed a majority. The error names those nodes.
+	// Undecided is set if a quorum replies Absent only because some nodes failed: with their votes,
+	// the request might have been granted. The error names those nodes.
 	Undecided error
 }
 

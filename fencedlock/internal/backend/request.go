@@ -75,7 +75,7 @@ type AcquireRequest struct {
 	Owner
 	TTL      time.Duration
 	Proposal int64       // the client's clock in µs; becomes the fence if it is high enough
-	MinFence int64       // the lowest fence that the stores accept, or 0
+	MinFence int64       // the lowest acceptable fence, such as a store's mark + 1; or 0
 	Entry    *QueueEntry // the entry to enqueue if the lock is held; may be nil
 	// From, if not nil, passes the lock from that holder to Owner. Such a request never takes a
 	// free lock. The new fence is max(Proposal, MinFence); only a quorum may choose a higher one.
@@ -99,7 +99,9 @@ type ReleaseRequest struct {
 	Proposal int64         // the client's clock in µs, proposed as the next waiter's fence
 	KeepFor  time.Duration // if positive, the resource stays locked that long
 	Entry    *QueueEntry   // the owner's queue entry to remove; may be nil
-	Foreign  bool          // another process took the lock, so the Session knows nothing of it
+	// Foreign says that the lock was acquired elsewhere, as a hand-over ticket's is. A quorum then
+	// does not know which nodes have the lock, and asks them all.
+	Foreign bool
 }
 
 // ForceRequest takes over the lock with the given fence.
@@ -135,6 +137,6 @@ type WithdrawRequest struct {
 type RepairRequest struct {
 	LockRef
 	TTL    time.Duration
-	LastID int64 // the highest reserved fence
+	LastID int64 // the highest fence reserved with the lock; the counter is raised to it
 	Kept   bool  // as in LockInfo
 }
