@@ -2,7 +2,7 @@
 // what a failed call has to clean up.
 package footprint
 
-// State is what Redis may hold:
+// State says whether Redis may have a queue entry or the lock for one holder. The main transitions:
 //
 //	Nothing ◀────▶ MaybeLocked ─────┐
 //	   ▲                │           ▼
@@ -19,7 +19,7 @@ const (
 	Locked               // Redis has granted the lock, and the lease has started
 )
 
-// Event is what a holder learns or does.
+// Event is a step of an acquire that can change the State.
 type Event uint8
 
 // The events that change a State.
@@ -46,5 +46,6 @@ var transitions = [...][numEvents]State{
 // Apply moves to the state after e.
 func (s *State) Apply(e Event) { *s = transitions[*s][e] }
 
-// MayHaveLock reports whether a failure must release the lock.
+// MayHaveLock reports whether Redis may have granted the lock, so that a failed call must release
+// it.
 func (s State) MayHaveLock() bool { return s != Nothing && s != Queued }
