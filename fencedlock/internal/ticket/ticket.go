@@ -44,7 +44,7 @@ func hashPrefix(prefix string) [8]byte {
 	return [8]byte(sum[:])
 }
 
-// HasPrefix reports whether t was made by a Locker with that prefix of keys.
+// HasPrefix reports whether t was made by a Locker with the given key prefix (Options.Prefix).
 func (t Ticket) HasPrefix(prefix string) bool { return t.prefixHash == hashPrefix(prefix) }
 
 // Encode returns the ticket as text. The length depends only on Resources, so a caller can check
@@ -120,9 +120,9 @@ func LockIn(s backend.Snapshot) (lock backend.LockInfo, ok bool) {
 	return lock, ok
 }
 
-// MayHaveWinner reports whether another receiver may have won the race for a ticket, or may still
-// win it. lock is the state of the ticket's first resource. A wrong answer can make that receiver
-// fail, but never lets two receivers win.
+// MayHaveWinner reports whether another receiver may have accepted a ticket that we failed to
+// accept, or may still accept it. lock is the state of the ticket's first resource, for which
+// receivers race. A wrong answer can make that receiver fail, but never lets two receivers win.
 func MayHaveWinner(lock backend.Result[backend.Snapshot]) bool {
 	undecided := func(n backend.NodeSnapshot) bool { return n.Err != nil || Holds(n.Reply.LockInfo) }
 	return lock.Err != nil || lock.Reply.Held || slices.ContainsFunc(lock.Reply.Nodes, undecided)
