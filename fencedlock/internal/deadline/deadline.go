@@ -30,7 +30,8 @@ func Within(ctx context.Context, d time.Duration) context.Context {
 	return &lazyContext{Context: ctx, deadline: at}
 }
 
-// Detach returns a context with the values of ctx that ends only d from now.
+// Detach returns a context that times out after d. It has the values of ctx, but ignores its
+// cancellation and deadline.
 func Detach(ctx context.Context, d time.Duration) context.Context {
 	return DetachUntil(ctx, time.Now().Add(d))
 }
