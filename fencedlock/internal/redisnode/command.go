@@ -28,8 +28,8 @@ func (c command) withSource() command {
 	return c
 }
 
-// buffer lets the frequent commands allocate once: their arguments point into it, and
-// go-redis follows the pointers.
+// buffer holds a command's arguments and the values that they point to, so that building a frequent
+// command takes one allocation. go-redis dereferences pointer arguments.
 type buffer[Request any] struct {
 	req             Request
 	ttl, counterTTL int64
@@ -96,8 +96,8 @@ func proposeCommand(req backend.ProposeRequest) command {
 	return command{proposeScript, r.Keys.Lock, args}
 }
 
-// passCommand returns the command that passes a lock to a new holder. moreKeys is Keys.Passed on a
-// quorum node, and otherwise empty.
+// passCommand returns the command that passes a lock to a new holder. Only a quorum node needs
+// moreKeys, to record the old fence in Keys.Passed.
 func passCommand(from string, to backend.Owner, ttl time.Duration, fenceID int64, moreKeys ...any) command {
 	args := []any{to.Holder, to.Label, ttl.Milliseconds(), fenceID, from, counterTTLAt(to, fenceID)}
 	return passScript.call(2+len(moreKeys), to.Keys.Lock, slices.Concat([]any{to.Keys.Counter}, moreKeys, args)...)

@@ -27,7 +27,8 @@ func (p *perClient[T]) get(c *redis.Client) (value *T, first bool) {
 
 var dialCounts perClient[atomic.Uint64]
 
-// countDials counts the connections of c. The count rises before a new one is used.
+// countDials returns a counter of the connections that c opens. A connection is counted before its
+// first use.
 func countDials(c *redis.Client) *atomic.Uint64 {
 	count, first := dialCounts.get(c)
 	if !first {

@@ -39,7 +39,7 @@ func (n *Node) acquireDurably(ctx context.Context, reqs []backend.AcquireRequest
 	return results
 }
 
-// acquireAtPrimaries sends the requests of each primary together.
+// acquireAtPrimaries groups reqs by primary, and sends one batch to each.
 func (n *Node) acquireAtPrimaries(ctx context.Context, reqs []backend.AcquireRequest) acquireResults {
 	indexes := map[redis.UniversalClient][]int{}
 	for i, req := range reqs {

@@ -35,8 +35,8 @@ func (n *Node) classify(err error) error {
 	case strings.HasPrefix(err.Error(), "redis: can't parse"):
 		return &backend.ReplyError{Reply: "not a string"}
 	}
-	// Only our clone never retries. Any other client may have sent the command in an earlier
-	// attempt, even if err says that the last attempt was not sent.
+	// Unless the client came from cloneClient, go-redis may have retried. An earlier attempt may
+	// then have sent the command, even if err says that the last one did not.
 	return &backend.TransientError{Err: err, MaybeApplied: !n.cloned || !notSent(err), ClientClosed: errors.Is(err, redis.ErrClosed)}
 }
 

@@ -12,7 +12,7 @@ import (
 	"github.com/fenced-go/fenced/fencedlock/internal/deadline"
 )
 
-// execEach runs one command for each request in one round trip, and parses the replies.
+// execEach builds one command for each request, runs them as a batch, and parses the replies.
 func execEach[Request, Reply any](ctx context.Context, n *Node, reqs []Request, build func(Request) command, parse func(Request, string) (Reply, error)) []backend.Result[Reply] {
 	results := make([]backend.Result[Reply], len(reqs))
 	set := func(i int, text string, err error) {
@@ -60,7 +60,7 @@ func (n *Node) exec(ctx context.Context, c command) (text string, err error) {
 	return text, n.observe(err)
 }
 
-// execAll runs commands in a pipeline.
+// execAll runs commands, in a pipeline if possible. It resends after READONLY and NOSCRIPT.
 func (n *Node) execAll(ctx context.Context, commands []command) []backend.Result[string] {
 	ctx, cancel := deadline.Arm(ctx)
 	defer cancel()
@@ -122,8 +122,8 @@ func (n *Node) processAll(ctx context.Context, commands []command) []backend.Res
 	return n.processSingly(ctx, commands)
 }
 
-// asNotSent classifies err and clears its MaybeApplied flag. Use it when a preparatory request
-// failed, so that the actual commands were never sent.
+// asNotSent marks a transient err as not applied, and returns other errors unchanged. Use it when a
+// preparatory request failed, so that the actual commands were never sent.
 func (n *Node) asNotSent(err error) error {
 	if e, ok := errors.AsType[*backend.TransientError](n.classify(err)); ok {
 		return &backend.TransientError{Err: e.Err, Replied: e.Replied, ClientClosed: e.ClientClosed}
@@ -176,16 +176,17 @@ func (n *Node) submit(ctx context.Context, h *hookState, process redis.ProcessHo
 	return cmds
 }
 
-// processOnOneConn sends commands, followed by last, on one connection to the server of the first
-// key. If it fails before sending commands, it does not send last either. It may ignore deadlines,
-// so call it inside runAbandonable.
+// processOnOneConn sends commands and then last (a WAIT) on a single connection to the primary of
+// the first command. If the setup fails, none of them is sent. It may ignore deadlines, so call it
+// inside runAbandonable.
 func (n *Node) processOnOneConn(ctx context.Context, commands []command, last *redis.Cmd) []backend.Result[string] {
 	keys, err := n.resolveKeys(ctx, commands[0].key)
 	var primary redis.UniversalClient
 	if err == nil {
 		primary, err = n.PrimaryFor(ctx, commands[0].key)
 	}
-	server, _ := primary.(*redis.Client) // never nil for the client types that Durability allows, unless err is set
+	// With every client type that supports Durability, a primary is a *redis.Client.
+	server, _ := primary.(*redis.Client)
 	if err == nil && keys.rewrites && !n.cloned {
 		commands, err = keys.forClusterNode(ctx, server, commands)
 	}

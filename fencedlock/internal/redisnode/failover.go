@@ -26,7 +26,8 @@ type rediscovery struct {
 	running int
 }
 
-// start runs search in the background, unless one began recently or limit are running.
+// start runs search in the background. It is a no-op if a search began within rediscoverEvery, or
+// if the number of running searches has reached limit.
 func (r *rediscovery) start(limit int, search func()) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -43,8 +44,8 @@ func (r *rediscovery) start(limit int, search func()) {
 	}()
 }
 
-// rediscover makes the client look for a new primary. go-redis does so on redirects, but not
-// when a server falls silent or refuses.
+// rediscover makes the client look for a new primary. go-redis looks by itself after a redirect,
+// but not when a server stops answering or refuses requests.
 func (n *Node) rediscover() {
 	if !n.connected.Load() {
 		return // the client is still discovering the primary for the first time

@@ -19,11 +19,11 @@ const firstKey = 3
 
 // newCmd converts c to a go-redis command, as Script.Run would build it.
 //
-// c.args may contain pointers, to save allocations. Only our clone without application hooks gets
-// them as they are. Other clients get a copy with plain values, because:
+// c.args may contain pointers, to save allocations. That is safe only for a *redis.Client without
+// application hooks. Other clients get a copy with plain values, because:
 //
 //   - Hooks may modify the arguments, and a Cluster or Ring may have hooks on its nodes.
-//   - In older versions, a Cluster or Ring hashes the pointer's address instead of the key.
+//   - In older go-redis versions, a Cluster or Ring hashes the pointer instead of the key.
 func (n *Node) newCmd(ctx context.Context, h *hookState, c command) *redis.Cmd {
 	if !n.cloned || h.appHooks != 0 {
 		c.args = plainArgs(c.args)
@@ -44,8 +44,8 @@ func plainArgs(args []any) []any {
 	return plain
 }
 
-// processAndWait returns when cmd has its outcome. The Process of an AsyncAutoPipeline only queues a
-// command, and the first look at its outcome then waits without a deadline.
+// processAndWait sends cmd and blocks until it has a result. With go-redis' AsyncAutoPipeline,
+// Process only queues the command, and it is cmd.Err that blocks, without a deadline.
 func processAndWait(ctx context.Context, rdb redis.UniversalClient, cmd *redis.Cmd) {
 	_ = rdb.Process(ctx, cmd)
 	_ = cmd.Err()
@@ -87,8 +87,8 @@ func newPipeline(rdb redis.UniversalClient) (p redis.Pipeliner, done func()) {
 	return rdb.Pipeline(), func() {}
 }
 
-// execPipeline runs p and leaves the outcome in its commands. If they get no connection,
-// older versions return the error without setting it on any command.
+// execPipeline runs p, and makes sure that its commands report a failure. If there is no
+// connection, older go-redis versions return the error from Exec without setting it on any command.
 func execPipeline(ctx context.Context, p redis.Pipeliner) {
 	cmds, err := p.Exec(ctx)
 	if err == nil || slices.ContainsFunc(cmds, hasOutcome) {
@@ -105,8 +105,8 @@ func hasOutcome(cmd redis.Cmder) bool {
 	return cmd.Err() != nil || (ok && script.Val() != nil)
 }
 
-// noSentinel reports whether a dial failed because no sentinel named the primary. Older
-// versions do not wrap the causes, so only the text tells.
+// noSentinel reports whether a dial failed because no sentinel named the primary. It matches the
+// error message, because older go-redis versions do not wrap the causes.
 func noSentinel(err error) bool {
 	return strings.Contains(err.Error(), "all sentinels specified in configuration are unreachable")
 }
@@ -128,7 +128,7 @@ func hasAllPools(c *redis.Client) bool {
 	return !pool.IsValid() || !pool.IsZero()
 }
 
-// withAllPools returns the first of clients that has all its pools, or nil.
+// withAllPools returns the first client that supports Subscribe and PoolStats, or nil.
 func withAllPools(clients ...*redis.Client) redis.UniversalClient {
 	if i := slices.IndexFunc(clients, hasAllPools); i >= 0 {
 		return clients[i]

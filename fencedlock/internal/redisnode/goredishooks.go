@@ -123,8 +123,9 @@ func borrowHooks(clone, original *redis.Client) {
 	}))
 }
 
-// clonesKeepHooks reports whether WithTimeout installs a client's hooks in the clone. It
-// probes a client of its own, because a clone may share its list of hooks with the original.
+// clonesKeepHooks reports whether, in this go-redis version, a clone from WithTimeout runs the
+// original's hooks. The test adds a hook, so it uses a throwaway client: even a clone of the
+// application's client may share that client's list of hooks.
 var clonesKeepHooks = sync.OnceValue(func() bool {
 	probe := redis.NewClient(&redis.Options{Addr: "127.0.0.1:0", Protocol: 2}) // never connects
 	defer func() { _ = probe.Close() }()

@@ -11,7 +11,7 @@ import (
 type hookState struct {
 	count    int                   // number of hooks, including ours
 	appHooks int                   // number of the application's hooks, or unknownHooks
-	clone    redis.UniversalClient // has the hooks that were added after New; nil if there are none
+	clone    redis.UniversalClient // replaces Node.rdb if hooks were added after New; otherwise nil
 	keys     *atomic.Pointer[keyMap]
 }
 

@@ -17,7 +17,7 @@ type keyMap struct {
 	prefix, before, after string
 
 	rewrites  bool
-	pipelines bool // the probe found that pipelines get the same keys as single commands
+	pipelines bool // pipelines are known to get the same keys as single commands
 	opaque    bool // a hook changes the "{name}:lock" part, so keys cannot be mapped
 	probed    bool // learned by asking Redis, not just from a command's arguments
 
@@ -79,7 +79,8 @@ func (h *hookState) knownKeys() keyMap {
 	return keyMap{}
 }
 
-// observeKey notes if a hook has rewritten the first key of cmd in place.
+// observeKey learns how hooks rewrite keys from a command that has run: cmd was built with key, and
+// a hook may have changed that argument in place.
 func (h *hookState) observeKey(key string, cmd *redis.Cmd) {
 	if sent, ok := cmd.Args()[firstKey].(string); ok && sent != key && !h.knownKeys().rewrites {
 		h.keys.Store(new(newKeyMap(key, sent)))
@@ -89,8 +90,9 @@ func (h *hookState) observeKey(key string, cmd *redis.Cmd) {
 // echoKey is a script that returns its key as Redis received it, after any hooks.
 const echoKey = "return KEYS[1]"
 
-// resolveKeys returns what the hooks do to keys. If the application has hooks, the first call
-// asks Redis for the name of key, alone and in a pipeline. The error is not classified.
+// resolveKeys returns how the application's hooks rewrite keys. Unless that is already known, it
+// has Redis echo key, once in a single command and once in a pipeline. The caller must classify the
+// error.
 func (n *Node) resolveKeys(ctx context.Context, key string) (keyMap, error) {
 	h := n.currentHooks()
 	onServer := n.hooksOnServer(ctx, key)

@@ -65,7 +65,8 @@ func (v *LegacyVoter) Release(ctx context.Context, reqs []backend.ReleaseRequest
 	return v.Withdraw(ctx, asWithdrawals(reqs))
 }
 
-// Identify implements [backend.Voter]. It sends nothing, and so hides restarts.
+// Identify implements [backend.Voter]. It returns a constant run ID without asking the server, so
+// restarts go unnoticed.
 func (v *LegacyVoter) Identify(context.Context) (backend.Identity, error) {
 	return backend.Identity{RunID: v.id}, nil
 }

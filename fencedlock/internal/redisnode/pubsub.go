@@ -11,8 +11,9 @@ import (
 	"github.com/fenced-go/fenced/fencedlock/internal/backend"
 )
 
-// PubSubMode implements [backend.PubSub]. A Cluster publishes to all nodes but counts the
-// subscribers of one. A Ring publishes on one server, which need not be the subscriber's.
+// PubSubMode implements [backend.PubSub]. In a Cluster, PUBLISH reaches all nodes, but counts only
+// the publishing node's subscribers. In a Ring, it reaches one server, and the subscriber may be on
+// another.
 func (n *Node) PubSubMode() backend.PubSubMode {
 	switch n.pools.(type) {
 	case *redis.Client:
@@ -61,12 +62,13 @@ func (n *Node) Subscribe(ctx context.Context, channel string) (backend.Subscript
 	return &subscription{node: n, hooks: h, sub: sub, ownChannel: func(string) string { return channel }}, nil
 }
 
-// tryPublish is a script that publishes as grant.lua does, to a channel without waiters.
+// tryPublish is a script that tests whether the ACL lets grant.lua publish wake-ups. It uses a
+// channel without waiters.
 const tryPublish = `local heard = redis.pcall('PUBLISH', string.match(KEYS[1], '^[^{]*') .. 'wake:check', '?')
 return type(heard) == 'number' and 'allowed' or 'denied'`
 
-// DeniesWakeUps reports whether Redis refuses to subscribe or to publish to the channels of prefix.
-// key is a lock's key. After any other failure the result is false.
+// DeniesWakeUps reports whether the ACL denies SUBSCRIBE or PUBLISH on the wake-up channels under
+// prefix. key is any lock key with that prefix. Other failures, such as timeouts, give false.
 func (n *Node) DeniesWakeUps(ctx context.Context, prefix, key string) bool {
 	if n.PubSubMode() == backend.Disabled {
 		return false

@@ -12,7 +12,8 @@ import (
 	"github.com/fenced-go/fenced/fencedlock/internal/deadline"
 )
 
-// minHedgeDelay keeps short leases from opening connections on every hiccup.
+// minHedgeDelay keeps Renew from opening an extra connection on every hiccup when the lease is
+// short.
 const minHedgeDelay = 100 * time.Millisecond
 
 var errPoolSilent = errors.New("no reply through the client's connection pool")
@@ -95,7 +96,7 @@ func (n *Node) renewDirectly(ctx context.Context, reqs []backend.RenewRequest) s
 	switch keys := h.knownKeys(); {
 	case n.cloned:
 		node.hooks.Store(&hookState{appHooks: h.appHooks, keys: h.keys})
-	case keys.rewrites && !keys.opaque: // direct cannot run a Cluster's or Ring's hooks, so rewrite the keys here
+	case keys.rewrites && !keys.opaque: // the new client lacks the Cluster's or Ring's hooks, so rewrite the keys here
 		return execEach(ctx, node, reqs, func(r backend.RenewRequest) command { return keys.withActualKeys(renewCommand(r)) }, parseRenewed)
 	default:
 		node.hooks.Store(newHookState(c))

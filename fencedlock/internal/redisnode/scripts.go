@@ -10,7 +10,8 @@ import (
 //go:embed scripts/*.lua
 var scriptFiles embed.FS
 
-// script is a Lua script and its digest, boxed once for use as arguments.
+// script is a Lua script and its SHA-1 digest. Both are strings, stored as any so that using them
+// as command arguments does not allocate.
 type script struct {
 	sha, source any
 }

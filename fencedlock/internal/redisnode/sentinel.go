@@ -14,9 +14,9 @@ import (
 )
 
 const (
-	// sentinelTimeout is how long a dial may take before we switch to another sentinel. It is below
-	// every default ReadTimeout, because after that timeout go-redis repeats the query while
-	// holding its mutex.
+	// sentinelTimeout is how long a dial may take before we switch to another sentinel. It must be
+	// below go-redis' default ReadTimeout in every version. After a ReadTimeout, go-redis asks the
+	// sentinel again, this time holding a mutex that other dials need.
 	sentinelTimeout = 2500 * time.Millisecond
 	// detachedDialTimeout bounds a dial that continues after its caller has given up. It allows for
 	// several searches for a sentinel.
@@ -34,8 +34,8 @@ const (
 //   - That search holds a mutex for a whole ReadTimeout, and a dial whose context ends
 //     meanwhile discards the result. So sentinelGuard detaches dials from their callers.
 type sentinelGuard struct {
-	// epoch is incremented when replaceSentinel starts and ends, so it is odd in between. A
-	// replacement slows down the dials that overlap it, and those must not trigger another.
+	// epoch keeps a dial that replaceSentinel has slowed down from triggering another replacement.
+	// It is incremented when a replacement starts and ends, so it is odd during one.
 	epoch atomic.Uint64
 	dials atomic.Int64
 	// lastProbe is when a probe last succeeded, or nil.
@@ -95,9 +95,9 @@ func (g *sentinelGuard) probe(ctx context.Context, o *redis.Options) error {
 	return err
 }
 
-// awaitSentinel waits for a trial dial through the sentinelGuard if the next command would have to
-// dial. It is needed before go-redis 9.22, where we cannot hook the pool's own dials. One of those
-// that timed out would discard the result of a search for a new sentinel.
+// awaitSentinel waits for a trial dial through the sentinelGuard if the pool has no idle
+// connection. Before go-redis 9.22, the pool's own dials bypass the sentinelGuard. If such a dial
+// timed out while go-redis was searching for a new sentinel, the search's result would be lost.
 func (n *Node) awaitSentinel(ctx context.Context) error {
 	c, ok := n.pools.(*redis.Client)
 	if n.sentinel == nil || CanHookLiveClients || !ok || !n.connected.Load() || idleConns(c, false) > 0 {

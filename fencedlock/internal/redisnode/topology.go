@@ -86,7 +86,8 @@ func (n *Node) Primaries(ctx context.Context) ([]redis.UniversalClient, error) {
 
 var errHiddenPrimaries = &backend.ConfigError{Need: "the Locker must have the *redis.ClusterClient itself, because a wrapper hides its primaries"}
 
-// hidesPrimaries reports whether the client is a wrapper around a Cluster with several primaries.
+// hidesPrimaries reports whether the client is a custom type in front of a Cluster with several
+// primaries. Such a client gives us no way to list them.
 func (n *Node) hidesPrimaries(ctx context.Context) bool {
 	switch n.rdb.(type) {
 	case interface{ Options() *redis.Options }, *redis.ClusterClient, *redis.Ring:
