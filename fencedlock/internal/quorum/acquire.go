@@ -252,9 +252,10 @@ func (r *round) decide(pending int) (result backend.Result[backend.AcquireReply]
 	return result, true
 }
 
-// isSplitVote reports whether no rival is known to have enough nodes to hold the lock. Replies
-// identify a rival only by fence and label. If both equal our own, proposals are colliding, and
-// what looks like one rival may be several.
+// isSplitVote reports whether the votes may be divided so that nobody holds the lock.
+//
+// Replies identify a rival only by fence and label. If the top rival has our own fence and label,
+// then callers are making identical proposals, and its votes may belong to several of them.
 func (r *round) isSplitVote() bool {
 	other, votes := mostCommon(r.others)
 	looksLikeOurs := other.FenceID == r.proposal.FenceID && other.Label == r.proposal.Label

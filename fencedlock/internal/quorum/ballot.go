@@ -12,7 +12,7 @@ import (
 // come late, out of order, or never. A "write" is any request that may put the lock on a node.
 type ballot struct {
 	mu           sync.Mutex
-	votes        []vote        // by node
+	votes        []vote        // indexed by node
 	proposed     int64         // the highest fence proposed or reserved
 	seen         int64         // the highest fence in any reply
 	granted      int64         // the highest fence that a majority granted or reserved
@@ -33,7 +33,7 @@ type vote struct {
 
 	nextWrite chan struct{} // closed when a write finishes; made on demand
 
-	// For releases that overlap with writes.
+	// These fields handle a release that races with requests that set the lock.
 	releaseDue          bool // a release is about to be sent
 	releases            int  // number of releases in flight
 	queuedDuringRelease bool // the node replied Queued while a release was in flight
@@ -76,9 +76,9 @@ func ballotOf(o backend.Owner) *ballot {
 	return b
 }
 
-// nextProposal returns the next fence to propose, at least floor, and sets aside reserve fences
-// after it. The fence is above all earlier proposals, so that a delayed withdrawal of those cannot
-// remove the new lock.
+// nextProposal returns the next fence to propose, which is at least floor. reserve is how many
+// following fences to set aside. The fence is above all earlier proposals, so that a delayed
+// withdrawal of those cannot remove the new lock.
 func (b *ballot) nextProposal(floor, reserve int64) int64 {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -182,7 +182,7 @@ func (b *ballot) finishWrite(node int, fence int64, e effect) (undo, bool) {
 	case !v.unwanted(b.withdrawUpTo):
 	case v.releaseDue: // leave it to the release, which would report a lost lock if a withdrawal came first
 	case v.releases > 0:
-		v.writeDuringRelease = true // finishRelease decides whether to withdraw
+		v.writeDuringRelease = true // a release is in flight, so let finishRelease decide on the cleanup
 	case v.writeCancelled && e == writeAccepted:
 		v.clear()
 	default:
@@ -244,7 +244,7 @@ func (b *ballot) finishQueueing(node int) bool {
 	defer b.mu.Unlock()
 	v := &b.votes[node]
 	if v.releases > 0 {
-		v.queuedDuringRelease = true // finishRelease has the entry withdrawn
+		v.queuedDuringRelease = true // withdraw the entry later, when the release has finished
 		return false
 	}
 	return b.withdrawUpTo == backend.AllFences && !v.releaseDue
@@ -320,7 +320,8 @@ func (b *ballot) finishRelease(node int, result backend.Result[backend.Status]) 
 	return undo{upTo: backend.AllFences, recheck: replyLost}, overtaken || replyLost || requeued
 }
 
-// setReleased records that a node has dropped the lock, or keeps it until it expires.
+// setReleased records that the release has taken effect on the node: the lock is deleted, or set to
+// expire after KeepFor.
 func (b *ballot) setReleased(node int) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -15,8 +15,8 @@ const (
 	// stallAfter is how long a node may leave all requests unanswered before it is skipped,
 	// even if none has failed yet.
 	stallAfter = 100 * time.Millisecond
-	// maxInFlight bounds the requests in flight to one node. Only a forced request to a responsive
-	// node may exceed it.
+	// maxInFlight bounds the requests in flight to one node. A request that bypasses the breaker
+	// may exceed the limit, but only if the node is responsive.
 	maxInFlight = 4096
 )
 

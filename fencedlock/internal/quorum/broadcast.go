@@ -12,7 +12,7 @@ import (
 
 // operation says how to send one kind of request to a node. Only send is required.
 type operation[Request, Reply any] struct {
-	// relevant filters the requests for a node. The others get a zero result.
+	// relevant reports whether to send req to n. If not, n's result for req is the zero value.
 	relevant func(n *node, req Request) bool
 	// bypassBreaker says that the requests go to a node even if its breaker is open.
 	bypassBreaker func(n *node, reqs []Request) bool
@@ -41,9 +41,9 @@ type responses[Reply any] struct {
 	urgent   bool
 }
 
-// nodeTimeout returns how long one node may take to answer: normally a fifth of ttl, since the
-// lease is running meanwhile. There is a lower bound, because breakers are shared: one lock with a
-// tiny TTL must not get healthy nodes skipped for all locks.
+// nodeTimeout returns how long one node may take to answer: the request timeout, shortened to a
+// fifth of ttl because the lease is already running. There is a lower bound, so that one lock with
+// a tiny TTL cannot trip the breakers of healthy nodes, which all locks share.
 func (q *Quorum) nodeTimeout(ttl time.Duration) time.Duration {
 	return min(q.Timeouts().Request(), max(ttl/5, min(q.config.TTL/5, q.Timeouts().Command), time.Millisecond))
 }
@@ -52,7 +52,8 @@ func (q *Quorum) nodeTimeout(ttl time.Duration) time.Duration {
 // needs late replies too.
 func (op *operation[Request, Reply]) broadcast(ctx context.Context, q *Quorum, timeout time.Duration, reqs ...Request) *responses[Reply] {
 	if end, ok := ctx.Deadline(); ok {
-		timeout = min(timeout, time.Until(end)*9/10) // silent nodes fail before the caller gives up
+		// Time out before ctx does, to leave time for deciding without the unresponsive nodes.
+		timeout = min(timeout, time.Until(end)*9/10)
 	}
 	end := time.Now().Add(timeout)
 	force := q.tooFewHealthy()
@@ -80,7 +81,7 @@ func (op *operation[Request, Reply]) broadcast(ctx context.Context, q *Quorum, t
 	return &responses[Reply]{quorum: q, urgent: op.urgent, incoming: incoming, received: make([]response[Reply], 0, len(q.nodes))}
 }
 
-// filter returns the requests for n, and the indexes of the others.
+// filter returns the requests to send to n, and the indexes of the omitted requests.
 func (op *operation[Request, Reply]) filter(n *node, reqs []Request) (subset []Request, omitted []int) {
 	if op.relevant == nil {
 		return reqs, nil
@@ -111,7 +112,7 @@ func forEach[Request any](n *node, reqs []Request, f func(*node, Request)) {
 	}
 }
 
-// tooFewHealthy reports whether a majority needs nodes whose breaker is open.
+// tooFewHealthy reports whether the healthy nodes are fewer than a majority.
 func (q *Quorum) tooFewHealthy() bool {
 	healthy := 0
 	now := q.now()

@@ -17,8 +17,8 @@ func (c *counterCache) get(key string) int64 {
 	return c.byKey[key]
 }
 
-// update raises the cached counter of key to id. It adds a new key only if wasBehind, which means
-// that a node refused our fence as too low.
+// update raises the cached counter of key to id. An uncached key is added only if a node has
+// refused our fence as too low (wasBehind).
 func (c *counterCache) update(key string, id int64, wasBehind bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

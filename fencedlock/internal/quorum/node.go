@@ -26,7 +26,8 @@ type node struct {
 
 var errSkipped = &backend.TransientError{Err: errors.New("not asked, because it has just failed to answer")}
 
-// track calls send, and records whether n replied. The breaker must have allowed it.
+// track calls send, and tells n's breaker whether n replied. Call it only after breaker.allow has
+// returned true.
 func track[Reply any](ctx context.Context, n *node, send func() []backend.Result[Reply]) []backend.Result[Reply] {
 	began := n.quorum.now()
 	results := send()
@@ -96,7 +97,7 @@ func (n *node) finishWrite(o backend.Owner, ttl time.Duration, lastID int64, sta
 	}
 }
 
-// TryNode makes the member with the given index accept, renew and withdraw a lock of o.
+// TryNode tests a single node for a health check: it takes, renews and removes a lock for o there.
 func (q *Quorum) TryNode(ctx context.Context, index int, o backend.Owner) error {
 	n := q.nodes[index]
 	id := q.config.Clock().Proposal()

@@ -11,8 +11,9 @@ import (
 type passRound struct{ *round }
 
 // decide replies Absent if a majority has answered, but too few nodes had the old holder's lock.
-// The round then withdraws its votes, which ends that lock for good. Retrying until the failed
-// nodes return would block a resource that an ordinary acquire could get.
+// The caller then withdraws its votes, and the lock is lost, even if the failed nodes still have
+// it. The alternative is to retry until those nodes return, which would block the resource
+// meanwhile.
 func (r passRound) decide(pending int) (result backend.Result[backend.AcquireReply], ok bool) {
 	q := r.quorum
 	lacking := r.absent + r.taken
@@ -36,12 +37,12 @@ func (r passRound) decide(pending int) (result backend.Result[backend.AcquireRep
 	return result, true
 }
 
-// awaitOldHolders delays requests that pass a lock while the old holder's acquire is still in
-// flight to n. If such a request arrived first, n would have no lock to pass. The old holder's lock
-// is not withdrawn from n until done is called.
+// awaitOldHolders is called before locks are passed to new holders on n. It waits for the old
+// holders' acquires that are still in flight to n, since n has no lock to pass until they arrive.
+// Those locks are not withdrawn from n until done is called.
 //
-// The wait is shorter than RecheckAfter, so that the request still arrives before the hand-over's
-// receiver repeats its cleanup of n.
+// The wait is shorter than RecheckAfter. Otherwise a hand-over's lock could reach n after the
+// receiver's last cleanup, and stay there.
 func (n *node) awaitOldHolders(reqs []backend.ProposeRequest) (done func()) {
 	var delayed []backend.ProposeRequest
 	var writes []<-chan struct{}
@@ -63,8 +64,8 @@ func (n *node) awaitOldHolders(reqs []backend.ProposeRequest) (done func()) {
 	}
 	return func() {
 		for _, req := range delayed {
-			// End the placeholder write that followWrite registered. Behind means that nothing
-			// changed.
+			// Allow withdrawals again, which followWrite has held back. The status Behind records
+			// that nothing was written.
 			n.finishWrite(*req.From, req.TTL, 0, backend.Behind, nil)
 		}
 	}

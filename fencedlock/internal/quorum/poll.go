@@ -61,8 +61,8 @@ func (t *tally) lossStatus() backend.Status {
 	return backend.Absent
 }
 
-// failure is the error when too few nodes answered. It is permanent only if the nodes that
-// refuse permanently leave no majority.
+// failure returns the error for a request that too few nodes answered. The error is transient,
+// unless permanent errors alone rule out a majority.
 func (t *tally) failure() error {
 	q := t.quorum
 	slices.SortStableFunc(t.errs, func(a, b backend.NodeError) int { return cmp.Compare(a.Addr, b.Addr) })

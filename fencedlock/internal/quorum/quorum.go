@@ -44,10 +44,10 @@ type Quorum struct {
 	config     Config
 	nodes      []*node
 	majority   int // nodes needed to acquire
-	toKeep     int // nodes needed to keep a lock
+	toKeep     int // nodes that must have a lock for it to count as held
 	counters   counterCache
 	tasks      *task.Group
-	registerAt atomic.Int64 // when the next registration is due
+	registerAt atomic.Int64 // when to call Register next, on the monotonic clock
 }
 
 // New returns a Quorum of members. It sends nothing.
@@ -65,16 +65,16 @@ func New(members []Member, config Config) *Quorum {
 	return q
 }
 
-// majority is how many of n nodes must agree, so that two majorities still share a node
-// when lossy nodes lose their data in between.
+// majority returns how many of n nodes must grant a lock. lossy is how many nodes may lose their
+// data. Any two majorities overlap in more nodes than that.
 func majority(n, lossy int) int { return (n + lossy + 2) / 2 }
 
-// toKeep is how many of n nodes must have a lock to deny everybody else a majority, even if
-// lossy of them lose it next. With lossy 0 it is the majority.
+// toKeep returns how many of n nodes must have a lock so that no rival can get a majority. lossy is
+// how many of them may still lose their data. If lossy is 0, the result is a simple majority.
 func toKeep(n, lossy int) int { return max(majority(n, 0), n-majority(n, lossy)+1+lossy) }
 
-// quarantinePeriod returns how long a node must not vote after it starts. By then, any lock that it
-// lost in a restart has expired, and any acquire that counted on its vote has timed out.
+// quarantinePeriod returns how long a node must not vote after it starts. By then, every lease that
+// relied on a vote lost in the restart has expired, even if its acquire was still in flight.
 func (c Config) quarantinePeriod() time.Duration {
 	if c.Lossy > 0 || c.NodesPersist {
 		return 0

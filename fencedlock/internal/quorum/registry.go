@@ -13,8 +13,8 @@ import (
 	"github.com/fenced-go/fenced/fencedlock/internal/backend"
 )
 
-// Two quorums that share only some servers do not exclude each other. So each quorum in use
-// records its members at its nodes, where a check can find the other.
+// Two quorums that share only some servers can both grant the same lock. So each quorum in use
+// stores its member list on its nodes, where Locker.Check can detect the mismatch.
 
 const (
 	registerEvery = 10 * time.Minute
@@ -58,7 +58,7 @@ func (r Registration) line() string {
 	return fmt.Sprintf("%x %s", id[:8], text)
 }
 
-// registerIfDue registers in the background.
+// registerIfDue calls Register in the background, at most once per registerEvery.
 func (q *Quorum) registerIfDue() {
 	due := q.registerAt.Load()
 	now := q.now()
@@ -78,7 +78,8 @@ func (q *Quorum) Register(ctx context.Context) [][]Registration {
 	}
 	others := make([][]Registration, len(q.nodes))
 	q.forEachRegistry(ctx, func(ctx context.Context, n *node, registry backend.Registry) {
-		// Registering is best effort. Lock requests report a faulty node.
+		// Ignore the error: registering is best effort, and other requests will report a faulty
+		// node.
 		lines, _ := registry.Register(ctx, q.config.RegistryKey, own.line(), RegistrationTTL)
 		for _, line := range lines {
 			var r Registration

@@ -9,8 +9,8 @@ import (
 	"github.com/fenced-go/fenced/fencedlock/internal/retry"
 )
 
-// KeepAttempts limits the attempts to copy a lock that was released with KeepFor to a node. With
-// backoff, they take one to two seconds.
+// KeepAttempts is how many times Release, with KeepFor, tries to copy the lock to a node that lacks
+// it. With backoff, the attempts take one to two seconds.
 const KeepAttempts = 6
 
 var releaseOp = operation[backend.ReleaseRequest, backend.Status]{
@@ -34,7 +34,7 @@ var releaseOp = operation[backend.ReleaseRequest, backend.Status]{
 }
 
 // Release implements [backend.Locks]. If KeepFor is set, it also copies the lock to the nodes that
-// lack it. On a bare majority, one restart would free the resource too early.
+// lack it. If only a bare majority had the lock, one restart would free the resource too early.
 func (q *Quorum) Release(ctx context.Context, reqs []backend.ReleaseRequest) []backend.Result[backend.Status] {
 	polls := make([]poll[backend.Status], len(reqs))
 	for i, req := range reqs {
@@ -94,8 +94,8 @@ func (p *releasePoll) decide(pending int) (result backend.Result[backend.Status]
 	return result, true
 }
 
-// copyKeptLock copies a lock that was released with KeepFor to n. It retries, because n may be
-// unresponsive, or still have the lock of a rival that lost the vote.
+// copyKeptLock gives n a copy of a lock that must stay for KeepFor after its release. It retries,
+// because n may be unresponsive, or still have the lock of a rival that lost the vote.
 func (n *node) copyKeptLock(ctx context.Context, ref backend.LockRef) {
 	b := ballotOf(ref.Owner)
 	req := backend.RepairRequest{LockRef: ref, Kept: true}

@@ -17,8 +17,9 @@ var renewOp = renewOperation{
 	},
 }
 
-// renewWithSlowNodesOp bypasses the breaker of slow nodes, but not of nodes that seem to hang.
-// Waiting for those would tie up the renewal goroutines, which other leases need.
+// renewWithSlowNodesOp also asks slow nodes, which the breaker would skip. It still skips nodes
+// that seem to hang, because waiting for them would tie up goroutines that other leases need for
+// their renewals.
 var renewWithSlowNodesOp = renewOperation{
 	send: renewOp.send,
 	bypassBreaker: func(n *node, reqs []backend.RenewRequest) bool {

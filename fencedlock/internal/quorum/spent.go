@@ -10,11 +10,11 @@ import (
 	"github.com/fenced-go/fenced/fencedlock/internal/ticket"
 )
 
-// dropSpentTickets removes the locks of used hand-over tickets that keep this round from a
-// majority, and reports whether it found any.
+// dropSpentTickets removes leftover locks of finished hand-overs that block this round's majority,
+// and reports whether it found any.
 //
-// A node that was down when a ticket was accepted keeps the ticket's lock for up to a day. The
-// ticket is known to be used if another node has recorded its fence, or a later one, in
+// If a node is down while a receiver accepts a ticket, that node keeps the ticket's lock for up to
+// a day. The lock is a leftover if another node has recorded its fence, or a later one, in
 // Keys.Passed.
 func (r *round) dropSpentTickets(ctx context.Context) (dropped bool) {
 	q := r.quorum

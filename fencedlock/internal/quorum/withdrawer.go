@@ -25,7 +25,7 @@ type withdrawer struct {
 	added chan struct{}
 
 	mu      sync.Mutex
-	pending map[string]*withdrawal // by key
+	pending map[string]*withdrawal // by lock key and holder
 	running bool
 }
 
