@@ -24,7 +24,7 @@ func (g *gaps) record(key string, held time.Duration) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.byKey == nil || len(g.byKey) >= maxGaps {
-		g.byKey = map[string]time.Duration{} // dropping all is fine: a busy key returns with its next release
+		g.byKey = map[string]time.Duration{} // clearing is fine: a busy key is added again at its next release
 	}
 	g.byKey[key] = min(held/2, maxGap)
 }

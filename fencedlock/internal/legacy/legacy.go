@@ -35,7 +35,7 @@ func New(b backend.Backend, lockPrefix string, old backend.Backend, prefix strin
 // keyState is the state of one legacy key.
 type keyState struct {
 	old     backend.Session
-	takenAt time.Duration // needs no mutex: Take sets it before the key is recorded as held
+	takenAt time.Duration // when Take last ran; needs no mutex, since it is read only once the key is held
 }
 
 // NewKeySession returns the Session for a [backend.LegacyKey].
