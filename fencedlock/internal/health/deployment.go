@@ -11,7 +11,8 @@ import (
 	"github.com/fenced-go/fenced/fencedlock/internal/redisnode"
 )
 
-// maxTestNames limits the resource names that testResources tries to find one for each primary.
+// maxTestNames limits how many resource names testResources tries while looking for one on each
+// primary.
 const maxTestNames = 10_000
 
 // Deployment checks the primaries of one Redis deployment.

@@ -13,7 +13,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
-// Legacy checks the servers of another lock library, after those of its Checker.
+// Legacy runs the embedded Checker, and then checks the servers of another lock library.
 type Legacy struct {
 	Checker
 	Quorum  *quorum.Quorum
