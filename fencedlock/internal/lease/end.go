@@ -57,7 +57,8 @@ func (l *Lease) RemoveCancel(id uint64) {
 	delete(l.end.cancels, id)
 }
 
-// TakeCancels removes the functions of AddCancel, and leaves it to the caller to call them.
+// TakeCancels unregisters and returns the functions that were passed to AddCancel. The caller must
+// call them.
 func (l *Lease) TakeCancels() []context.CancelCauseFunc {
 	_ = l.Err() // if the lease has expired, this ends it and calls the cancel functions
 	l.scheduler.mu.Lock()

@@ -50,7 +50,7 @@ func (t *Terms) longestHold() time.Duration { return max(t.MaxHold, t.KeepFor, b
 type Observer interface {
 	// LossError builds the error of a lost lease. The mutex is held.
 	LossError(fenceID int64, reason Reason, renewErr error) error
-	// Lost is called in the background for a lease that was Held.
+	// Lost is called in the background when the lease is lost, but only if it had reached Held.
 	Lost(err error)
 	// Renewed and RenewFailed are called in the background after scheduled renewals.
 	Renewed(fenceID int64, remaining time.Duration)
@@ -69,7 +69,7 @@ type Lease struct {
 	begun       bool            // Scheduler.Begin was called
 	begunAt     time.Duration
 	validity    Validity
-	shortened   bool // a renewal's TTL was cut to end at MaxHold, which validity does not reflect
+	shortened   bool // FreeAtMaxHold has cut a renewal's TTL, so validity holds only until MaxHold
 	keepDropped bool // a release ignores KeepFor
 	renewal     renewalState
 	end         endState
@@ -126,8 +126,8 @@ func (l *Lease) Start(grant backend.Grant, v Validity) bool {
 	l.scheduler.mu.Lock()
 	defer l.scheduler.mu.Unlock()
 	if l.ref.Legacy.FenceID != 0 {
-		// The lease must not outlast the legacy key, and a new grant does not extend that key's
-		// TTL.
+		// The lease also holds another library's lock key (Options.Legacy), and must not outlast
+		// it. A new grant does not extend that key, so keep the old validity.
 		v = l.validity
 	}
 	if !l.start(grant, v, l.scheduler.now()) {
@@ -154,8 +154,9 @@ func (l *Lease) start(grant backend.Grant, v Validity, now clock.Instant) bool {
 // Passing skips the backend, so it would not notice that an operator has force-released the lock.
 const maxInheritAge = backend.FirstLease
 
-// Inherit starts l with the lock and the next reserved fence of prev, which was just
-// released, without telling the backend. It returns false if that is not safe.
+// Inherit passes the lock from prev, which was just released, to l without a request to the
+// backend. l gets the next of the fences that the backend reserved for this process. Inherit
+// returns false if passing the lock is not safe.
 func (l *Lease) Inherit(prev *Lease) bool {
 	l.scheduler.mu.Lock()
 	defer l.scheduler.mu.Unlock()

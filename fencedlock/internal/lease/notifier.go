@@ -9,8 +9,8 @@ import (
 // maxNotifiers bounds the goroutines that report renewals to observers.
 const maxNotifiers = 8
 
-// notifier reports renewal results to observers. It starts no goroutines, but borrows those that
-// have just sent a batch.
+// notifier reports renewal results to observers. It has no goroutines of its own: the callbacks run
+// on goroutines that have finished renewing a batch.
 type notifier struct {
 	mu      sync.Mutex
 	workers int
@@ -36,7 +36,8 @@ func (n *notifier) notify(batch []*attempt) {
 	}
 }
 
-// report calls the observers without the mutex, and retakes it even after runtime.Goexit.
+// report unlocks n.mu while it calls the observers. It relocks even if an observer calls
+// runtime.Goexit.
 func (n *notifier) report(batch []*attempt) {
 	n.mu.Unlock()
 	defer n.mu.Lock()

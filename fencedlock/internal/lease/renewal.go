@@ -55,7 +55,8 @@ func (s *Scheduler) Renew(ctx context.Context, leases ...*Lease) []error {
 		if ended != nil {
 			continue
 		}
-		// After a clock jump, left is 0, but the lease has up to TTL/3 to be renewed (see expire).
+		// left is 0 after a clock jump. The lease then has up to TTL/3 to be renewed (see expire),
+		// so use that as the timeout.
 		timeout = min(timeout, cmp.Or(left, l.terms.TTL/3))
 		s.mu.Lock()
 		attempts[i] = l.newAttempt(0, s.now())
@@ -89,8 +90,8 @@ func (l *Lease) tick(now clock.Instant) {
 	l.scheduler.schedule(l, now)
 }
 
-// expire ends the lease if its time is up, and reports whether it did. After a clock jump it makes
-// a renewal due at once.
+// expire ends the lease if its time is up, and reports whether it did. After a clock jump, the time
+// left is uncertain, so a renewal becomes due at once and must succeed within TTL/3 at most.
 func (l *Lease) expire(now clock.Instant) bool {
 	r := &l.renewal
 	var over bool
@@ -139,7 +140,8 @@ func (l *Lease) nextTick(now clock.Instant) time.Duration {
 	}
 }
 
-// applyResult updates the lease after an attempt.
+// applyResult extends the lease, ends it or schedules a retry. It ignores the result if the lease's
+// fence or legacy key has changed since the request.
 func (l *Lease) applyResult(a *attempt, sent, now clock.Instant) {
 	current := (l.state == Granted || l.state == Held) && a.req.FenceID == l.ref.FenceID && a.req.Legacy.FenceID == l.ref.Legacy.FenceID
 	if !current || l.expire(now) {
@@ -191,7 +193,7 @@ func (l *Lease) backOff(err error, now clock.Instant) {
 // firstRenewal is when to renew after a grant.
 func (l *Lease) firstRenewal(now clock.Instant) time.Duration {
 	due := l.nextRenewal()
-	if l.validity.TTL < l.terms.TTL { // inherited from a shorter lease
+	if l.validity.TTL < l.terms.TTL { // the lock was passed on by a local holder with a shorter TTL
 		due = min(due, now.Mono+l.validity.Remaining(now)/4)
 	}
 	if l.scheduler.renewEarly {
@@ -200,7 +202,8 @@ func (l *Lease) firstRenewal(now clock.Instant) time.Duration {
 	return due
 }
 
-// nextRenewal has jitter to spread the renewals of locks acquired together.
+// nextRenewal returns when the next renewal is due. Jitter spreads out the renewals of locks that
+// were acquired together.
 func (l *Lease) nextRenewal() time.Duration {
 	return l.validity.Start.Mono + l.terms.RenewEvery - retry.Jitter(l.terms.RenewEvery/10)
 }

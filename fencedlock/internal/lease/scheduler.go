@@ -13,7 +13,7 @@ const (
 	// MaxSleep is the Scheduler's longest sleep. On waking, it compares the wall and monotonic
 	// clocks to detect a system suspend.
 	MaxSleep = time.Second
-	// minSleepLimit is the lower bound of Scheduler.sleepLimit.
+	// minSleepLimit is the Scheduler's shortest sleep, unless a lease is due sooner.
 	minSleepLimit = 50 * time.Millisecond
 	// maxDrift is how far the wall clock may gain on the monotonic clock during one sleep. Beyond
 	// that, all leases are checked for a clock jump.
@@ -43,7 +43,7 @@ type Scheduler struct {
 	timer          *time.Timer
 	wakeAt         time.Duration // when timer fires
 	sleepLimit     time.Duration // caps each sleep, so that new leases rarely need to reset timer
-	keepSleepLimit bool          // a lease was scheduled with a near deadline, so runDue must not double sleepLimit
+	keepSleepLimit bool          // a lease has needed a short sleep since the last runDue, so sleepLimit must not grow
 	clockOffset    time.Duration // wall clock minus monotonic clock, at the last runDue
 }
 

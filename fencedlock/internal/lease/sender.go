@@ -15,9 +15,9 @@ const maxSenders = 8
 // serverQueue holds the due renewals of one server, so that an unresponsive server does not delay
 // the others. The Scheduler's mutex guards it.
 type serverQueue struct {
-	ready    leaseHeap // the leases that wait for a sender, by expiry
+	ready    leaseHeap // leases whose renewal is due but not yet sent, earliest expiry first
 	senders  int
-	starting int // senders that have not taken their batch yet
+	starting int // runSender goroutines that have not yet taken their batch from ready
 }
 
 // queueFor returns the queue of the server that has key. The mutex is held.
@@ -47,7 +47,8 @@ func (l *Lease) dequeue() {
 	}
 }
 
-// serveQueues starts the senders of all servers, and forgets idle servers. The mutex is held.
+// serveQueues starts sending the due renewals of each server, and deletes idle queues. The mutex is
+// held.
 func (s *Scheduler) serveQueues() {
 	for server, q := range s.queues {
 		s.startSenders(q)

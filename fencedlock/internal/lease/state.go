@@ -47,7 +47,7 @@ var transitions = [...][numEvents]State{
 
 func (s State) accepts(e event) bool { return transitions[s][e] != Pending }
 
-// apply moves to the state after e, or returns false.
+// apply makes the transition for e. It returns false if the current state does not allow e.
 func (s *State) apply(e event) bool {
 	if !s.accepts(e) {
 		return false
@@ -59,7 +59,7 @@ func (s *State) apply(e event) bool {
 // Reason is why a lease was lost.
 type Reason uint8
 
-// The reasons, as the public type of the same name documents them.
+// The reasons for a loss. fencedlock.Reason documents them.
 const (
 	Expired Reason = iota + 1
 	Taken
