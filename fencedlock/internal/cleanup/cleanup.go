@@ -155,7 +155,7 @@ func (r *Releaser) ReleaseAll(reqs []backend.ReleaseRequest) error {
 		if backend.IsTransient(err) {
 			return err
 		}
-		return nil // the error concerns only one key, so still send the remaining batches
+		return nil // a permanent error concerns only one key, so still send the remaining batches
 	}, func([]backend.ReleaseRequest, error) {})
 	return failed
 }

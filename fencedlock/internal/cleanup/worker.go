@@ -10,7 +10,8 @@ import (
 	"github.com/fenced-go/fenced/fencedlock/internal/task"
 )
 
-// step is what a job has yet to do.
+// step is what a job has yet to do. A recheck is a later release, in case a delayed acquire has
+// taken the lock meanwhile.
 type step uint8
 
 const (
@@ -71,7 +72,7 @@ func (r *Releaser) submit(jobs ...*job) {
 	r.warn(jobs[room:]...)
 }
 
-// warn logs jobs that are given up. A log may be slow, so the mutex is not held.
+// warn logs releases that were abandoned. Call it without the mutex, because logging may be slow.
 func (r *Releaser) warn(jobs ...*job) {
 	for _, j := range jobs {
 		r.log.Warn("fencedlock: a lock that nobody holds could not be released; it expires by itself",
@@ -111,8 +112,9 @@ func (w *worker) run() {
 // next returns the jobs to send, and moves them to the back of the queue. If no job is due, it
 // returns how long to wait. An empty batch with no wait means that the worker should exit.
 //
-// During shutdown, all jobs but rechecks are sent at once. A recheck must undo a delayed acquire,
-// and if sent early it could arrive first, leaving the lock held for its TTL.
+// During shutdown, jobs are sent at once, except for rechecks: releases that are meant to undo a
+// delayed acquire. Sent early, a recheck could overtake that acquire, and the lock would stay held
+// for its TTL.
 func (w *worker) next() (batch, expired []*job, wait time.Duration) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -160,7 +162,7 @@ func (w *worker) setQueue(queue []*job) {
 	}
 }
 
-// send returns false if any job has to be retried.
+// send sends the releases of batch, and returns false if any must be retried.
 func (w *worker) send(batch []*job) bool {
 	ctx, cancel := context.WithTimeout(context.Background(), w.backend.Timeouts().Request())
 	defer cancel()
@@ -188,8 +190,8 @@ func (w *worker) send(batch []*job) bool {
 	return ok
 }
 
-// advance moves j to its next step after a reply. If the lock was not there, its acquire may still
-// arrive, so a releaseAndRecheck job goes on to its recheck.
+// advance moves j to its next step after a reply. If the release found no lock, a delayed acquire
+// may still take it, so a releaseAndRecheck job releases again after RecheckAfter.
 func (j *job) advance(status backend.Status, now time.Duration) {
 	if j.step != recheck {
 		close(j.confirmed)
