@@ -80,7 +80,7 @@ type serverError string
 
 func (e serverError) Error() string { return string(e) }
 
-// RedisError makes it a [redis.Error].
+// RedisError implements [redis.Error].
 func (serverError) RedisError() {}
 
 // Only limits the faults to the named commands. A name is a Redis command, such as "get", or an
@@ -105,9 +105,9 @@ func (f *Faults) FailNext(n int, err error) {
 	f.failErr = err
 }
 
-// LoseReply lets the next n commands run, but loses their answers: the caller gets
-// an [ErrInjected] that looks like a broken connection. An answer that is an error
-// is not lost and does not count, since nothing happened.
+// LoseReply lets the next n commands run, but drops their replies: the caller gets an [ErrInjected]
+// that looks like a broken connection. A command that fails anyway keeps its own error, and does
+// not count toward n.
 func (f *Faults) LoseReply(n int) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -241,8 +241,8 @@ func (f *Faults) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.Proce
 	}
 }
 
-// apply puts the faults of plans into cmds and returns the pipeline's error:
-// that of the first command that has one, as go-redis does.
+// apply injects the planned faults into cmds. Like a go-redis pipeline, it returns the error of the
+// first command that failed.
 func (f *Faults) apply(cmds []redis.Cmder, plans []plan, err error) error {
 	for i, cmd := range cmds {
 		switch {

@@ -122,7 +122,8 @@ func (s *Server) endLocks(keys []string, end func()) {
 	}
 }
 
-// hasReservedFences reports whether key is a lock whose counter has moved past its fence.
+// hasReservedFences reports whether key is a lock whose Locker has reserved further fences for its
+// own waiters. The fence counter is then ahead of the lock's fence.
 func (s *Server) hasReservedFences(key string) bool {
 	stem, isLock := strings.CutSuffix(key, "}:lock")
 	value, lockErr := s.mini.Get(key)
