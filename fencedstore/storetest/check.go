@@ -11,7 +11,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
-// Two holders that differ.
+// The holder IDs that most cases use.
 const (
 	alice = "a11ce00000000000000000000000a11c"
 	bob   = "b0b0000000000000000000000000b0b0"

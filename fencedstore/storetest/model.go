@@ -26,7 +26,7 @@ type model struct {
 	values map[string]string
 }
 
-// claim returns the answer that the contract gives.
+// claim applies a claim of f to the model, and returns what a correct store must return.
 func (m *model) claim(f fencedstore.Fence) error {
 	newest := m.newest[f.Resource]
 	switch {

@@ -51,9 +51,9 @@ type Harness struct {
 	// method, and returns its results. It enables the case "forgotten-holders-stay-refused", whose
 	// fence IDs are timestamps from two days ago, in Unix microseconds.
 	Forget func(tb testing.TB, s fencedstore.Store) (int64, error)
-	// Check sets up a backend, runs the store's checks, and returns their error or a finding as an
-	// error. If unsafe is true, the backend must have a setting that can readmit a stale holder.
-	// Check enables the case "unsafe-setting-reaches-check".
+	// Check sets up a backend and runs the store's checks on it. It returns an error if the checks
+	// fail or report a finding. If unsafe is true, the backend must have a setting that can readmit
+	// a stale holder. Check enables the case "unsafe-setting-reaches-check".
 	Check func(tb testing.TB, unsafe bool) error
 }
 
@@ -61,10 +61,10 @@ type Harness struct {
 type Env interface {
 	// New returns an empty store that shares nothing with any other.
 	New() fencedstore.Store
-	// Reopen returns another handle on the state of s, false when it cannot.
+	// Reopen returns another handle on the state of s, or false if the Env does not support that.
 	Reopen(s fencedstore.Store) (fencedstore.Store, bool)
-	// LoseReply returns another handle on the state of s, whose next Write or
-	// Claim takes effect while its answer is lost; false when it cannot.
+	// LoseReply returns another handle on the state of s, whose next Write or Claim takes effect
+	// while its answer is lost. It returns false if the Env does not support that.
 	LoseReply(s fencedstore.Store) (fencedstore.Store, bool)
 }
 
