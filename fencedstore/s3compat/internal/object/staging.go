@@ -75,7 +75,7 @@ func (u *Staging) Add(ctx context.Context, en *register.Entry, v Value) (inline 
 
 // readFirstPart returns the first part of v: prefix, which was already read, and more bytes from
 // src. whole reports whether the part is full.
-func (u *Staging) readFirstPart(v Value, prefix []byte, src *source) (buf []byte, whole bool, err error) {
+func (u *Staging) readFirstPart(v Value, prefix []byte, src *source) (buf []byte, isFull bool, err error) {
 	partSize := max(u.store.partSize, int(min((v.SizeHint-1)/bucket.MaxParts+1, math.MaxInt)))
 	size := max(v.SizeHint, src.size)
 	if rest, ok := v.Body.(interface{ Len() int }); ok { // such as a bytes.Reader
@@ -89,11 +89,11 @@ func (u *Staging) readFirstPart(v Value, prefix []byte, src *source) (buf []byte
 // upload stores prefix and the rest of src as the object of en. A value smaller than one part is
 // sent in the background.
 func (u *Staging) upload(ctx context.Context, en *register.Entry, v Value, prefix []byte, src *source) error {
-	buf, whole, err := u.readFirstPart(v, prefix, src)
+	buf, isFull, err := u.readFirstPart(v, prefix, src)
 	if err != nil {
 		return err
 	}
-	if whole {
+	if isFull {
 		return u.putInParts(ctx, v.Key, en, buf, src)
 	}
 	en.Size = src.size

@@ -63,13 +63,13 @@ func (u *Staging) putWhole(key string, en *register.Entry, buf []byte) error {
 }
 
 // putInParts uploads first and the rest of src as the value of en, in parts as large as first.
-func (u *Staging) putInParts(ctx context.Context, key string, en *register.Entry, first []byte, src *source) error {
+func (u *Staging) putInParts(ctx context.Context, key string, en *register.Entry, firstPart []byte, src *source) error {
 	upload, err := u.store.bucket.CreateUpload(ctx, u.newObject(key, en))
 	if err != nil {
 		return err
 	}
 	sum := sha256.New()
-	etags, err := u.sendParts(ctx, upload, first, src, sum)
+	etags, err := u.sendParts(ctx, upload, firstPart, src, sum)
 	if err == nil {
 		en.Size = src.size
 		en.SHA256 = hex.EncodeToString(sum.Sum(nil))
@@ -86,16 +86,16 @@ func (s *Store) PutParts(ctx context.Context, upload bucket.Upload, body io.Read
 	u := s.Stage(ctx, fencedstore.Fence{}, 0) // no fence is needed, because u names no objects
 	defer u.Close(true)
 	src := &source{r: body}
-	first, _, err := u.readFirstPart(Value{Body: body, SizeHint: sizeHint}, nil, src)
+	firstPart, _, err := u.readFirstPart(Value{Body: body, SizeHint: sizeHint}, nil, src)
 	if err != nil {
 		return nil, 0, err
 	}
-	if len(first) > 0 {
-		etags, err = u.sendParts(ctx, upload, first, src, io.Discard)
+	if len(firstPart) > 0 {
+		etags, err = u.sendParts(ctx, upload, firstPart, src, io.Discard)
 		return etags, src.size, err
 	}
 	etags = make([]string, 1)
-	err = u.sendBuffer(ctx, first, func(ctx context.Context, p bucket.Payload) (err error) {
+	err = u.sendBuffer(ctx, firstPart, func(ctx context.Context, p bucket.Payload) (err error) {
 		etags[0], err = s.bucket.PutPart(ctx, upload, 0, p)
 		return err
 	})
@@ -107,9 +107,9 @@ func (s *Store) PutParts(ctx context.Context, upload bucket.Upload, body io.Read
 }
 
 // sendParts sends first and the rest of src in parts as large as first, and returns their ETags.
-func (u *Staging) sendParts(ctx context.Context, upload bucket.Upload, first []byte, src *source, sum io.Writer) ([]string, error) {
+func (u *Staging) sendParts(ctx context.Context, upload bucket.Upload, firstPart []byte, src *source, sum io.Writer) ([]string, error) {
 	var etags [bucket.MaxParts]string
-	n, err := u.startParts(ctx, first, src, sum, func(ctx context.Context, i int, p bucket.Payload) (err error) {
+	n, err := u.startParts(ctx, firstPart, src, sum, func(ctx context.Context, i int, p bucket.Payload) (err error) {
 		etags[i], err = u.store.bucket.PutPart(ctx, upload, i, p)
 		return err
 	})
