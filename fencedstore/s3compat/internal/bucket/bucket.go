@@ -67,8 +67,8 @@ type Bucket struct {
 	requests atomic.Int64
 	foreign  atomic.Bool // an endpoint that is not AWS's own was called
 	reached  atomic.Bool // the endpoint has answered
-	// trustCompletionETag is set once a reply to CompleteMultipartUpload has had the object's real
-	// ETag.
+	// trustCompletionETag is set once a HEAD has confirmed the ETag that CompleteMultipartUpload
+	// returned. Later uploads skip that check.
 	trustCompletionETag atomic.Bool
 	// slowTransfers counts the requests with data that have run for longer than AttemptTimeout.
 	slowTransfers atomic.Int64

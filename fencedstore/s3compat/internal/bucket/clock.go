@@ -53,7 +53,7 @@ func (c *Clock) observe(sent time.Time, answer smithy.Metadata) {
 	defer c.mu.Unlock()
 	c.driftAtSync = c.currentDrift()
 	switch {
-	case !ok: // the store sends no Date, so asking again would not help
+	case !ok: // the response has no Date, so keep the old offset
 	case offset.Abs() < clockTolerance:
 		c.offset = 0
 	default:

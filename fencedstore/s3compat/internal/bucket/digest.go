@@ -59,8 +59,8 @@ func signWith(sum string) func(*s3.Options) {
 	}
 }
 
-// contentMD5 returns a digest that every store knows, except AWS's directory buckets; those get
-// a CRC32 from the SDK.
+// contentMD5 returns the Content-MD5 header for body. It returns nil for AWS's directory buckets,
+// which do not support MD5 and get a CRC32 from the SDK instead.
 func (b *Bucket) contentMD5(body []byte) *string {
 	if b.IsDirectory() {
 		return nil

@@ -103,7 +103,7 @@ func (b *Bucket) Head(ctx context.Context, key string) (info Info, err error) {
 	return info, cmp.Or(err, absent)
 }
 
-// HeadOnce is Head with one request.
+// HeadOnce describes an object with one HEAD request, without retries.
 func (b *Bucket) HeadOnce(ctx context.Context, key string) (Info, error) {
 	out, err := send(ctx, b, b.api.HeadObject, &s3.HeadObjectInput{Bucket: &b.Name, Key: &key})
 	if err != nil {

@@ -10,7 +10,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 )
 
-// Errors for broken pagination. A listing fails rather than silently omit objects.
+// Errors for malformed listings. A listing fails rather than silently omit objects.
 var (
 	errSamePage  = errors.New("s3compat: the store lists the same page again and again")
 	errNoMarker  = errors.New("s3compat: the store says that a listing goes on, but not where")
@@ -85,7 +85,7 @@ func (b *Bucket) ListUploads(ctx context.Context, prefix string) (uploads []List
 // pages loop.
 type lister struct {
 	b           *Bucket
-	seenMarkers map[[2]string]bool // next-page markers so far, to detect a loop
+	seenMarkers map[[2]string]bool // the next-page markers of all pages so far
 }
 
 // ListObjectsV2 implements [s3.ListObjectsV2APIClient].

@@ -28,7 +28,7 @@ func (b *Bucket) CreateUpload(ctx context.Context, o Object) (u Upload, err erro
 	return u, err
 }
 
-// CreateUploadOnce is CreateUpload with one request.
+// CreateUploadOnce begins a multipart upload, without retries.
 func (b *Bucket) CreateUploadOnce(ctx context.Context, o Object) (Upload, error) {
 	in := b.newInput(o)
 	out, err := send(ctx, b, b.api.CreateMultipartUpload, &s3.CreateMultipartUploadInput{
@@ -116,8 +116,8 @@ func (b *Bucket) AbortUpload(ctx context.Context, u Upload) error {
 	return err
 }
 
-// AbortIfOpen is AbortUpload, and also reports whether the store has found the upload.
-// versitygw does not find an upload while it joins the parts.
+// AbortIfOpen aborts an upload, and reports whether the store found it. An upload that was not
+// found may still produce an object: versitygw hides an upload while it joins the parts.
 func (b *Bucket) AbortIfOpen(ctx context.Context, u Upload) (found bool, err error) {
 	_, err = sendWithRetry(ctx, b, b.api.AbortMultipartUpload, &s3.AbortMultipartUploadInput{Bucket: &b.Name, Key: &u.Key, UploadId: &u.ID})
 	if IsAbsent(err) {

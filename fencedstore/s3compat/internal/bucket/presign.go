@@ -19,7 +19,8 @@ func (b *Bucket) PresignPut(ctx context.Context, sign Signer[*s3.PutObjectInput]
 	return sign(ctx, in, b.presignOptions(expires))
 }
 
-// PresignGet returns a URL that answers with o, its content type and a Content-Disposition.
+// PresignGet returns a presigned URL that downloads o. The response has o's content type, and
+// disposition as its Content-Disposition.
 func (b *Bucket) PresignGet(ctx context.Context, sign Signer[*s3.GetObjectInput], o Object, disposition string, expires time.Duration) (string, error) {
 	req, err := sign(ctx, &s3.GetObjectInput{
 		Bucket: &b.Name, Key: &o.Key, ResponseContentType: optional(o.ContentType), ResponseContentDisposition: &disposition,

@@ -20,9 +20,8 @@ type Shown struct {
 	Write string // the write ID in the metadata; empty unless Publish wrote the object
 }
 
-// Published tells which object readers find under key.
-// It needs no length and accepts a weak ETag, because a proxy that decompresses the object omits
-// the length and marks the store's ETag as weak.
+// Published returns the identity of the object that readers see under key. Unlike Head, it accepts
+// a weak ETag and a missing length, because a proxy that decompresses the object causes both.
 func (b *Bucket) Published(ctx context.Context, key string) (Shown, error) {
 	var out *s3.HeadObjectOutput
 	err := b.RetryWithTimeout(ctx, 0, func(ctx context.Context) (err error) {
@@ -106,9 +105,10 @@ func (b *Bucket) UploadsOf(ctx context.Context, key string) (ids []string, err e
 	return ids, err
 }
 
-// isUnlisted reports whether listing the key's uploads proves that u is no longer open. Cloudflare
-// R2 is reported to give an upload a new ID in each listing, so any listed ID could be u, unless a
-// second listing has the same IDs.
+// isUnlisted reports whether listing the key's uploads proves that u is no longer open.
+//
+// Cloudflare R2 reportedly gives an upload a new ID in each listing, so an unknown ID could still
+// be u. isUnlisted therefore trusts the IDs only if a second listing repeats them.
 func (b *Bucket) isUnlisted(ctx context.Context, u Upload) bool {
 	ids, err := b.UploadsOf(ctx, u.Key)
 	if err != nil || slices.Contains(ids, u.ID) {

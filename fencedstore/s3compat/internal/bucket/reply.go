@@ -27,9 +27,9 @@ func findErrorIn200(o *s3.Options) {
 	})
 }
 
-// storeErrorHeader is a header that checkBody adds to a 200 or 507 whose body is an S3 error. It
-// tells the store's 507 from a proxy's. The error code cannot: the SDK makes up InsufficientStorage
-// for a proxy's 507, and a full versitygw sends the same code.
+// storeErrorHeader is a header that checkBody adds to a 200 or 507 whose body is an S3 error.
+// Without it, a full store would look the same as a proxy's 507: versitygw sends the code
+// InsufficientStorage, and the SDK makes up the same code for the proxy's response.
 const storeErrorHeader = "Fenced-Store-Error"
 
 // hasStoreError reports whether err comes from a 200 or 507 whose body is an S3 error.

@@ -22,8 +22,8 @@ const (
 	// maxSlowdown caps the factor by which a transfer's timeout grows when other slow transfers
 	// share the link.
 	maxSlowdown = 64
-	// maxJoinSize caps the size from which CompletionTimeout computes the timeout for completing an upload.
-	// It amounts to ten minutes; AWS says that completing can take minutes.
+	// maxJoinSize caps the upload size that CompletionTimeout allows for, so that the size adds at
+	// most ten minutes. AWS says that completing an upload can take minutes.
 	maxJoinSize = 600 * minRate
 )
 
@@ -35,7 +35,7 @@ func (b *Bucket) Retry(ctx context.Context, try func() error) error {
 	for i := 0; i < MaxTries || (b.isOutage(err) && time.Now().Before(end)); i++ {
 		if ctxErr := Pause(ctx, i); ctxErr != nil {
 			if isInconsistentRead(err) {
-				return ctxErr // omit err: too few reads have confirmed the inconsistency
+				return ctxErr // do not report corrupt or outdated data before all retries have confirmed it
 			}
 			return errors.Join(ctxErr, err)
 		}
@@ -100,7 +100,7 @@ func (b *Bucket) RetryWithTimeout(ctx context.Context, size int64, try func(ctx 
 func (b *Bucket) tryWithTimeout(ctx context.Context, size int64, lastErr error, try func(ctx context.Context) error) error {
 	limit := b.timeoutFor(size)
 	if errors.Is(lastErr, context.DeadlineExceeded) {
-		size *= 2 // the kernel is still sending the previous try's buffered bytes
+		size *= 2 // this try shares the link with the previous try's bytes, which the kernel is still sending
 		limit = b.timeoutFor(size * maxSlowdown)
 	}
 	attemptCtx, cancel := context.WithTimeout(ctx, limit)
@@ -128,9 +128,11 @@ func (b *Bucket) transfer(ctx context.Context, size int64, try func(ctx context.
 	return err
 }
 
-// waitAtSharedRate sleeps for the time that size bytes take if minRate is split among all current
-// callers, or until ctx ends. Transfers that finish within AttemptTimeout never call it, so they do
-// not delay the timeout of a dead connection.
+// waitAtSharedRate sleeps for as long as a transfer of size bytes may take, or until ctx ends.
+// Concurrent callers share minRate equally: with two, each sleeps twice as long.
+//
+// Only transfers that have outlasted AttemptTimeout call it, so fast transfers do not delay the
+// detection of a dead connection.
 func (b *Bucket) waitAtSharedRate(ctx context.Context, size int64) {
 	const ticksPerSecond = 10
 	b.slowTransfers.Add(1)
