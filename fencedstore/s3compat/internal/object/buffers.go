@@ -2,7 +2,7 @@ package object
 
 import "sync"
 
-// sharedBuffers holds the *[]byte of batches that have ended.
+// sharedBuffers lets a batch reuse the upload buffers of finished batches. It holds *[]byte.
 var sharedBuffers sync.Pool
 
 // buffers is the free list of one batch. A sync.Pool alone would not bound the batch's memory: a

@@ -46,18 +46,20 @@ func (s *Store) Stage(ctx context.Context, f fencedstore.Fence, seq int64) *Stag
 	return &Staging{store: s, f: f, seq: seq, ctx: ctx, background: background, cancel: cancel, running: parallel.New(MaxParallel)}
 }
 
-// Value is what [Staging.Add] reads.
+// Value is a value to be stored by [Staging.Add].
 type Value struct {
 	Key  string
 	Body io.Reader
 	// SizeHint is the size of Body, 0 if it is not known.
 	SizeHint int64
-	// InlineLimit is the size up to which the value stays in its entry.
+	// InlineLimit is the size up to which the value is stored in its register entry, instead of in
+	// a separate object.
 	InlineLimit int64
 }
 
-// Add reads v to its end, and makes it the value of en. A value that fits one request is sent in
-// the background: en is complete after Wait. Add returns the size of a value that stays inline.
+// Add reads v to its end, and makes it the value of en. It returns the value's size if the value is
+// stored inline in en, and otherwise 0. An upload may continue in the background, so call Wait
+// before using en.
 func (u *Staging) Add(ctx context.Context, en *register.Entry, v Value) (inline int64, err error) {
 	src := &source{r: v.Body}
 	prefix, err := src.fill(nil, int(v.InlineLimit)+1)
@@ -74,7 +76,7 @@ func (u *Staging) Add(ctx context.Context, en *register.Entry, v Value) (inline 
 }
 
 // readFirstPart returns the first part of v: prefix, which was already read, and more bytes from
-// src. whole reports whether the part is full.
+// src. isFull reports whether buf has reached the part size.
 func (u *Staging) readFirstPart(v Value, prefix []byte, src *source) (buf []byte, isFull bool, err error) {
 	partSize := max(u.store.partSize, int(min((v.SizeHint-1)/bucket.MaxParts+1, math.MaxInt)))
 	size := max(v.SizeHint, src.size)
@@ -103,7 +105,7 @@ func (u *Staging) upload(ctx context.Context, en *register.Entry, v Value, prefi
 // Wait waits for the uploads in the background, and returns the first error.
 func (u *Staging) Wait() error { return u.running.Wait() }
 
-// Close ends the uploads, and removes their objects if they are unused.
+// Close cancels the background uploads. If unused is true, it also deletes the uploaded objects.
 func (u *Staging) Close(unused bool) {
 	defer u.cancel()
 	defer u.buffers.close()

@@ -16,20 +16,22 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
 )
 
-// Describe returns the key, content type and metadata for writing the object name under f.
+// Describe returns the key, content type and metadata for an object written under f. name is
+// relative to the resource's folder.
 func (s *Store) Describe(f fencedstore.Fence, name, contentType string) bucket.Object {
 	return bucket.Object{Key: s.layout.Folder(f.Resource) + name, ContentType: contentType, Metadata: register.Metadata(f.ID)}
 }
 
-// Put uploads a page, or a copy of an inline value. A retry can reuse the name, because readers do
-// not check the ETags of these objects.
+// Put uploads a page of register entries, or the copy of an inline value that a presigned URL
+// serves. A retry can reuse the name, because readers do not check the ETags of these objects.
 func (s *Store) Put(ctx context.Context, o bucket.Object, body []byte) error {
 	return s.bucket.RetryWithTimeout(ctx, int64(len(body)), func(ctx context.Context) error {
 		return s.bucket.Overwrite(ctx, o, body)
 	})
 }
 
-// newObject gives en a name that was never used, and returns its object.
+// newObject sets en.Data to a new, unique object name, and returns the object to upload. It
+// remembers the name so that Close can delete the object.
 func (u *Staging) newObject(key string, en *register.Entry) bucket.Object {
 	en.Data = register.DataName(u.f.ID, u.seq+1)
 	u.mu.Lock()
@@ -48,7 +50,8 @@ func (u *Staging) newObject(key string, en *register.Entry) bucket.Object {
 func (u *Staging) putWhole(key string, en *register.Entry, buf []byte) error {
 	var tried []string
 	err := u.sendBuffer(u.background, buf, func(ctx context.Context, p bucket.Payload) (err error) {
-		// Hash concurrently with the request. A request that signs the checksum waits for it.
+		// Compute the entry's checksum during the upload. If the request's signature needs the
+		// checksum too, the request waits for this result.
 		var hashing sync.WaitGroup
 		defer hashing.Wait()
 		hashing.Go(func() { en.SHA256 = p.SHA256() })
@@ -62,7 +65,8 @@ func (u *Staging) putWhole(key string, en *register.Entry, buf []byte) error {
 	return err
 }
 
-// putInParts uploads first and the rest of src as the value of en, in parts as large as first.
+// putInParts stores the value of en with a multipart upload: firstPart, and then the rest of src in
+// parts of the same size.
 func (u *Staging) putInParts(ctx context.Context, key string, en *register.Entry, firstPart []byte, src *source) error {
 	upload, err := u.store.bucket.CreateUpload(ctx, u.newObject(key, en))
 	if err != nil {
@@ -83,7 +87,7 @@ func (u *Staging) putInParts(ctx context.Context, key string, en *register.Entry
 
 // PutParts sends body as the parts of an upload, and returns their ETags and their size in all.
 func (s *Store) PutParts(ctx context.Context, upload bucket.Upload, body io.Reader, sizeHint int64) (etags []string, size int64, err error) {
-	u := s.Stage(ctx, fencedstore.Fence{}, 0) // no fence is needed, because u names no objects
+	u := s.Stage(ctx, fencedstore.Fence{}, 0) // the fence only serves to name new objects, and upload already has a key
 	defer u.Close(true)
 	src := &source{r: body}
 	firstPart, _, err := u.readFirstPart(Value{Body: body, SizeHint: sizeHint}, nil, src)
@@ -106,7 +110,8 @@ func (s *Store) PutParts(ctx context.Context, upload bucket.Upload, body io.Read
 	return etags, 0, err
 }
 
-// sendParts sends first and the rest of src in parts as large as first, and returns their ETags.
+// sendParts uploads firstPart, and then the rest of src in parts of the same size. It returns the
+// parts' ETags.
 func (u *Staging) sendParts(ctx context.Context, upload bucket.Upload, firstPart []byte, src *source, sum io.Writer) ([]string, error) {
 	var etags [bucket.MaxParts]string
 	n, err := u.startParts(ctx, firstPart, src, sum, func(ctx context.Context, i int, p bucket.Payload) (err error) {
