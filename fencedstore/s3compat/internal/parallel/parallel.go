@@ -19,7 +19,7 @@ type Group struct {
 	err error
 }
 
-// New returns a Group whose running tasks weigh at most limit in all.
+// New returns a Group that limits the total weight of its running tasks to limit.
 func New(limit int) *Group { return &Group{permits: make(chan struct{}, limit)} }
 
 // Go waits until weight fits within the limit, and runs task in a goroutine. If ctx ends first or
