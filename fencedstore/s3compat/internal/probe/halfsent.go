@@ -19,9 +19,9 @@ const (
 	// slowSize is the body size of the half-sent write. It exceeds what is buffered on the way to
 	// the store's front end.
 	slowSize = 256 << 10
-	// minHold is the minimum time for which the half-sent write stalls while the competing write
-	// awaits its response. The stall must end eventually: a store that locks the key, as MinIO
-	// does, responds only afterwards.
+	// minHold is the minimum time that the half-sent write waits for the competing write's response
+	// before it sends its second half. It cannot wait forever: a store that locks the key, as MinIO
+	// does, answers the competing write only after the half-sent write has finished.
 	minHold = 500 * time.Millisecond
 )
 
@@ -106,7 +106,9 @@ func (p *prober) judge(r overtakeResult) (string, error) {
 		return "", p.diagnose(r.fastErr)
 	}
 	detail := "others wait for a write that is half-sent: " + formatAnswer(cmp.Or(r.conflict, r.fastErr))
-	_, info, err := p.get() // the slow write has won, even if it got an error
+	// The fast write's condition failed, so the slow write took effect, even if it got an error.
+	// Read its ETag.
+	_, info, err := p.get()
 	if err == nil {
 		p.etag, err = bucket.StrongETag(info.ETag)
 	}

@@ -17,7 +17,7 @@ import (
 // scratchFolder holds the probe's objects. No resource has this folder.
 const scratchFolder = "~probe/"
 
-// Check is one question to a store, with its answer.
+// Check is the result of one test of the store.
 type Check struct {
 	Name   string
 	OK     bool
@@ -33,13 +33,14 @@ func newCheck(name, detail string, err error) Check {
 
 // Findings are what the probe has seen.
 type Findings struct {
-	Key                   string // of the scratch object
+	Key                   string // the scratch object's key
 	Checks, Features      []Check
 	UniqueETag, Versioned bool
 	Requests              int
 }
 
-// Run tests the store, and sets the traits of b. It fails closed. With readOnly it sends one read.
+// Run tests whether the store can fence, and sets b.Traits. It returns an error unless every
+// required check passes. If readOnly is true, it only checks that the bucket answers a read.
 func Run(ctx context.Context, b *bucket.Bucket, layout register.Layout, readOnly bool) (Findings, error) {
 	folder := layout.Root() + scratchFolder
 	name := rand.Text()
@@ -75,15 +76,14 @@ func (p *prober) sibling(suffix string) *prober {
 	return &prober{bucket: p.bucket, ctx: p.ctx, key: p.key + suffix, found: p.found}
 }
 
-// remove deletes the scratch object. One that is left is harmless: no name is
-// used twice.
+// remove deletes the scratch object. A failure is harmless, because no scratch key is used twice.
 func (p *prober) remove() {
 	ctx, cancel := bucket.CleanUpContext(p.ctx)
 	defer cancel()
 	_ = p.bucket.Delete(ctx, p.key)
 }
 
-// step is one question to the store.
+// step is one named test of the store.
 type step struct {
 	name string
 	ask  func() (detail string, err error)

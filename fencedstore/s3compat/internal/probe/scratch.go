@@ -16,7 +16,8 @@ import (
 type scratchWrite struct {
 	etag string // for If-Match; empty means that the object must not exist
 	body []byte
-	// rival is the body of a write that races this one. Once it is stored, this one has lost.
+	// rival is the body of a competing write, or nil. If the object turns out to hold rival, this
+	// write has lost and is not retried.
 	rival []byte
 	// onSend, if not nil, is called before each request. The callback that it returns gets the
 	// request's result.

@@ -26,8 +26,9 @@ func Uploads(ctx context.Context, b *bucket.Bucket, layout register.Layout) (con
 	if err != nil {
 		return false, err
 	}
-	// Complete the older upload again, with a condition that holds. An object can get an earlier
-	// ETag back, so the newer object must survive without the condition's help.
+	// Complete the older upload again; the newer object must survive. Use an If-Match that holds,
+	// because fencing cannot rely on that condition: an object that is rewritten with earlier bytes
+	// can get its earlier ETag back.
 	older.Over = p.etag
 	err = b.Retry(ctx, func() error {
 		answer := b.Complete(ctx, p.key, older)
