@@ -28,11 +28,11 @@ type completer struct {
 	target
 
 	record  *register.Record
-	maxWait time.Duration // unless 0, limits the wait for the object of an upload that has ended
+	maxWait time.Duration // how long to wait for the object to appear once the upload is no longer open; 0 means until record.Until
 
 	facts          completion.Facts
-	answer         error // the result of the last completion request
-	unconditional  bool  // omit the condition: it failed although the key has no object
+	answer         error // the result of the last CompleteMultipartUpload request
+	unconditional  bool  // omit If-None-Match, because the store failed it although the key has no object
 	internalErrors int
 	refusal        error // set if the upload was withdrawn because the store refused every completion
 }
@@ -73,11 +73,12 @@ func (c *completer) run(ctx context.Context) error {
 	}
 }
 
-// giveUp runs after the writer's ctx has ended, and withdraws the upload if the store keeps
-// refusing to complete it. A later claim could not: it does not know whether a request of the
-// writer is still in flight.
+// giveUp runs after the writer's ctx has ended. If the store keeps refusing to complete the upload,
+// giveUp marks the upload as withdrawn, so that it can be aborted. Only the writer can do this
+// safely: a later claim cannot know whether a request of the writer is still in flight.
 func (c *completer) giveUp(ctx context.Context) {
-	// After only a few internal errors, the next claim will probably complete the upload.
+	// Do not withdraw the upload after just a few InternalErrors: the next claim will probably
+	// manage to complete it.
 	c.facts.OutOfRetries = c.internalErrors == 0 || c.internalErrors >= bucket.MaxTries
 	if completion.Next(c.facts) != completion.Withdraw {
 		return
@@ -96,8 +97,8 @@ func (c *completer) giveUp(ctx context.Context) {
 	}
 }
 
-// onlyRefused reports whether no completion can have taken effect: the caller is the upload's
-// original writer, and the store has refused all its completions.
+// onlyRefused reports whether the caller is the upload's original writer, and the store has refused
+// each of its requests to complete the upload.
 func (c *completer) onlyRefused() bool {
 	return c.facts.Alone && c.internalErrors == 0
 }
@@ -108,7 +109,7 @@ func (c *completer) upload() bucket.Upload {
 
 // attempt sends completions until the next action is not Retry.
 func (c *completer) attempt(ctx context.Context) error {
-	var tryErr error // hidden from Retry, because try has already retried the failed request
+	var tryErr error // not returned to Retry, because c.try has already retried the request that failed
 	err := c.Bucket.Retry(ctx, func() error {
 		tryErr = c.try(ctx)
 		if tryErr == nil && completion.Next(c.facts) == completion.Retry {
@@ -171,8 +172,8 @@ func (c *completer) isWaitOver(current *register.Record) bool {
 	return c.refusal != nil || (!current.Until.IsZero() && c.Now().After(current.Until))
 }
 
-// complete sends one completion request, and clears c.facts.Alone if the store may still be
-// executing a completion.
+// complete sends one CompleteMultipartUpload request. If the store may still be joining the parts
+// afterwards, an abort is unsafe, and complete records that by clearing c.facts.Alone.
 func (c *completer) complete(ctx context.Context) error {
 	sent := *c.record
 	if c.unconditional {
@@ -185,7 +186,9 @@ func (c *completer) complete(ctx context.Context) error {
 	case c.answer == nil, code == "NoSuchUpload", bucket.Classify(c.answer) == bucket.Ambiguous:
 		c.facts.Alone = false
 	case bucket.IsTransient(c.answer), bucket.Classify(c.answer) == bucket.Refused:
-		c.facts.Answer = completion.Denied // giveUp needs this if ctx ends before try classifies the answer
+		// Record the refusal now, so that giveUp sees it even if ctx ends before c.try has updated
+		// the facts.
+		c.facts.Answer = completion.Denied
 	}
 	return c.answer
 }
@@ -228,9 +231,11 @@ func explainRefusal(answer error, replaced bool) error {
 	return fmt.Errorf("%w: a condition fails although the object has not changed: %w", s3err.ErrConditionsUnsupported, answer)
 }
 
-// startWaiting sets the deadline until which claims wait for an ended upload's object. They must
-// wait because a running completion looks the same as a crashed one or an abort. The deadline is
-// stored in the register, so that a claim that times out does not restart the wait.
+// startWaiting handles an upload that is no longer open, but whose object has not appeared. The
+// store may still be joining the parts, which looks the same as a crash or an abort. So
+// startWaiting sets a deadline until which claims wait for the object.
+//
+// The deadline is stored in the register, so that a claim that times out does not restart the wait.
 func (c *completer) startWaiting(ctx context.Context) error {
 	if !c.record.Until.IsZero() {
 		return nil

@@ -24,7 +24,7 @@ func (p *Publisher) FinishAll(ctx context.Context, f fencedstore.Fence, records 
 		switch {
 		case r.Committed():
 			return p.finish(ctx, t, r)
-		case r.Fence == f.ID: // f has claimed again while its own write is still uploading
+		case r.Fence == f.ID: // a repeated claim has found its own holder's upload, which may still be running
 			return nil
 		}
 		p.abortStrayUploads(ctx, t, r)
@@ -43,7 +43,7 @@ func (p *Publisher) abortStrayUploads(ctx context.Context, t target, r *register
 	if r.Upload != "" && !slices.Contains(ids, r.Upload) {
 		return // the store may list the upload of r under another ID
 	}
-	// Check that the register still has r. Otherwise ids may include the upload of a later write.
+	// If r is gone from the register, a later write may have begun, and ids may include its upload.
 	if current, _ := p.rereadRecord(ctx, t, r); current == nil {
 		return
 	}
@@ -54,7 +54,8 @@ func (p *Publisher) abortStrayUploads(ctx context.Context, t target, r *register
 	}
 }
 
-// finish ends the committed write of another call, and removes its record.
+// finish drives an upload that another call has committed until its object is visible, or never
+// will be. It then removes the upload's record from the register.
 func (p *Publisher) finish(ctx context.Context, t target, r *register.Record) error {
 	shown, err := p.Bucket.Published(ctx, t.key)
 	if err == nil && shown.Write != r.Write {

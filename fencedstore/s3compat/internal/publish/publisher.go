@@ -25,7 +25,8 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
 )
 
-// Publisher writes the ordinary objects of one bucket. It is safe for concurrent use.
+// Publisher makes fenced writes of objects that other programs read directly from the bucket. It is
+// safe for concurrent use.
 type Publisher struct {
 	Bucket    *bucket.Bucket
 	Objects   *object.Store
@@ -38,15 +39,17 @@ type Publisher struct {
 	conditional atomic.Pointer[bool] // whether the store accepts conditional completions; nil until the probe succeeds
 }
 
-// target is a key under one fence. Local writes to one target run one at a time. It includes the
-// fence so that a successor never waits for an older holder.
+// target is an object key and the fence under which it is written. A Publisher runs one write per
+// target at a time. The fence is included so that a successor never waits for an older holder's
+// write.
 type target struct {
 	f   fencedstore.Fence
 	key string
 }
 
-// maxWrites is how many writes of one fence run at once. Their records fit a register even with the
-// longest keys, unless they have very many parts.
+// maxWrites limits the concurrent writes under one fence, because each adds a record to the
+// register. That many records fit even with the longest keys, unless the uploads have very many
+// parts.
 const maxWrites = 128
 
 // permit identifies one of the maxWrites permits that limit a fence's concurrent writes.
@@ -66,7 +69,8 @@ func (p *Publisher) acquirePermit(ctx context.Context, f fencedstore.Fence) (rel
 	return p.lockLocal(ctx, permit{f, rand.N(maxWrites)})
 }
 
-// lockLocal waits for and takes the in-process lock on id, which is a target or a permit.
+// lockLocal locks an in-process mutex that is keyed by id, unless ctx ends first. id is of type
+// target or permit.
 func (p *Publisher) lockLocal(ctx context.Context, id any) (release func(), err error) {
 	for {
 		release, freed := p.tryLockLocal(id)
@@ -113,14 +117,13 @@ func (p *Publisher) probe(ctx context.Context) (conditional bool, err error) {
 	return conditional, err
 }
 
-// commit changes the records of t's resource under its fence.
+// commit applies change to the register of t's resource, guarded by t's fence.
 func (p *Publisher) commit(ctx context.Context, t target, change func(*register.Draft) error) error {
 	return p.Registers.Commit(ctx, op, t.f, commit.Write{Changes: []commit.Change{func(_ context.Context, d *register.Draft) error {
 		return change(d)
 	}}})
 }
 
-// removeRecord takes the record r out of the register.
 func (p *Publisher) removeRecord(ctx context.Context, t target, r *register.Record) error {
 	return p.commit(ctx, t, func(d *register.Draft) error {
 		d.RemoveRecord(t.key, r)

@@ -26,11 +26,12 @@ type write struct {
 	*Publisher
 	target
 
-	record        register.Record // modified in place, so commit only copies of it
+	record        register.Record // changes during the write, so the register must get a copy, not a pointer to this field
 	mayHaveStrays bool            // the key may have abandoned uploads
 }
 
-// Write uploads body as o, commits the upload, and completes it. It adds to the metadata of o.
+// Write sends body as a multipart upload of o, commits the upload in the register, and completes
+// it. It modifies o.Metadata.
 func (p *Publisher) Write(ctx context.Context, f fencedstore.Fence, o bucket.Object, body io.Reader, sizeHint int64) error {
 	conditional, err := p.probe(ctx)
 	if err != nil {
@@ -60,8 +61,8 @@ func (p *Publisher) Write(ctx context.Context, f fencedstore.Fence, o bucket.Obj
 	if err := w.upload(ctx, o, body, sizeHint); err != nil {
 		return w.explainUploadError(ctx, err)
 	}
-	// Disarm the cleanup first: if a hook of the S3 client panics, the commit may still have taken
-	// effect.
+	// Disarm the deferred cleanup before the commit. If a hook of the S3 client panics, the commit
+	// may still have taken effect, and the upload must then not be aborted.
 	abandoned = false
 	if err := w.commitUpload(ctx); err != nil {
 		abandoned = !errors.Is(err, fencedstore.ErrUnknownOutcome)
