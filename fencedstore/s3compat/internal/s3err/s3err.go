@@ -22,7 +22,7 @@ var (
 // [register.ErrCorrupt], but is harmless if a later version of the register no longer refers to the
 // object.
 type MissingError struct {
-	Name string // below the resource's folder
+	Name string // the object's key, relative to the resource's folder
 	Err  error
 }
 
