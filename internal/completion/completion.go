@@ -11,8 +11,8 @@ const (
 	Ended   Answer = iota // the request succeeded, or the upload is no longer open
 	Busy                  // no response, or a retryable error such as a rate limit
 	Broken                // InternalError, or a refusal that may be temporary, such as a full disk
-	Denied                // a refusal of this request
-	Invalid               // a refusal that every completion of the upload gets
+	Denied                // a non-retryable refusal, such as AccessDenied; another caller may still succeed
+	Invalid               // no request can complete this upload, for example because a part is missing
 )
 
 // Facts are what the caller knows after a request to complete an upload.
@@ -21,8 +21,8 @@ type Facts struct {
 	Shown         bool // readers see the upload's object
 	RecordRemoved bool // the register no longer has the record
 	Replaced      bool // an unfenced program has changed or deleted the previous object
-	DeleteMarker  bool // If-None-Match failed although the key has no object, as versitygw does for a delete marker
-	Alone         bool // the caller is the original writer, and no answer so far suggests that a completion is running
+	DeleteMarker  bool // If-None-Match failed although the key has no object; versitygw counts a delete marker as one
+	Alone         bool // the caller began the upload, and no response suggests that the store is still completing it
 	OutOfRetries  bool
 	WaitIsOver    bool // the caller need no longer wait for the object to appear
 }
