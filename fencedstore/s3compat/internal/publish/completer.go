@@ -27,8 +27,10 @@ type completer struct {
 	*Publisher
 	target
 
-	record  *register.Record
-	maxWait time.Duration // how long to wait for the object to appear once the upload is no longer open; 0 means until record.Until
+	record *register.Record
+	// maxWait limits the wait for the object to appear once the upload is no longer open. If it is
+	// 0, only record.Until limits the wait.
+	maxWait time.Duration
 
 	facts          completion.Facts
 	answer         error // the result of the last CompleteMultipartUpload request
