@@ -141,7 +141,8 @@ func (r *report) checkPostgres(ctx context.Context, s *servers) error {
 	return errors.Join(r.checkPublicRights(ctx, s.pool), r.checkDurability(ctx, store), r.checkPausedHolders(ctx, store, s.pool), r.checkTables(ctx, store, s.pool))
 }
 
-// checkSetUp warns of Citus, of foreign tables, and of commits that wait for no standby.
+// checkSetUp warns of Postgres setups that weaken fencing: Citus, foreign tables, and unsafe
+// settings of synchronous replication.
 func (r *report) checkSetUp(ctx context.Context, pool *pgxpool.Pool) {
 	queryRow := func(query string, found *bool) error { return pool.QueryRow(ctx, query).Scan(found) }
 	for _, w := range pgwarn.Find(queryRow, pgwarn.All...) {
@@ -198,8 +199,9 @@ func (r *report) checkOptionalFunctions(ctx context.Context, store *postgres.Sto
 	}
 }
 
-// checkPausedHolders warns if a frozen holder can keep its locks in Postgres. If claims cannot evict,
-// the library limits its own idle transactions, but it cannot limit those of psql and other clients.
+// checkPausedHolders warns if a frozen holder's open transaction can block others in Postgres: if
+// the role may not evict, or if the server has no idle timeout below 8 hours. Without eviction the
+// library sets its own idle timeout, but that does not cover clients such as psql.
 func (r *report) checkPausedHolders(ctx context.Context, store *postgres.Store, pool *pgxpool.Pool) error {
 	idleText := noIdleLimit
 	alternative := "; or set IdleTimeout in the program, which this check cannot see"

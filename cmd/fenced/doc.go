@@ -124,7 +124,8 @@
 //
 //   - TERM, INT and QUIT ask the job to end. fenced forwards each signal once. When the command has
 //     exited, fenced ends the job's remaining processes. fenced records the run as failed, even if
-//     the job exits with 0. That also holds if the job sends TERM to its own parent.
+//     the job exits with 0. Without a terminal, that also holds if the job sends TERM to its own
+//     parent.
 //   - HUP, USR1 and USR2 are only forwarded. They do not make the run fail. There is one exception:
 //     if the command has already exited, HUP ends the job's remaining processes, and the run fails.
 //

@@ -9,10 +9,11 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// grantSet is what one kind of role needs in the schema fencedstore, beside USAGE.
+// grantSet lists the privileges that one kind of role needs in the schema fencedstore, besides
+// USAGE.
 type grantSet struct {
 	functions []string
-	tables    []string // what stands between GRANT and TO
+	tables    []string // table privileges, such as "SELECT ON fencedstore.warnings"
 }
 
 var serviceFunctions = []string{
@@ -20,7 +21,7 @@ var serviceFunctions = []string{
 	"guard", "guard_many", "enter", "row_guard", "holders", "marks", "once",
 }
 
-// grantSets has the values of --for.
+// grantSets maps each value of --for to its privileges.
 var grantSets = map[string]grantSet{
 	"service":  {functions: serviceFunctions},
 	"operator": {functions: slices.Concat(serviceFunctions, []string{"evict", "raise", "forget", "forget_once"})},

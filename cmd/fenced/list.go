@@ -134,7 +134,8 @@ func (l *lister) eachPage(ctx context.Context, show func([]lockView) error) erro
 	return flush()
 }
 
-// completeName offers the held locks that it finds within two seconds.
+// completeName provides shell completion of lock names. It offers the held locks that it finds
+// within two seconds.
 func (s *servers) completeName(cmd *cobra.Command, args []string, prefix string) (names []string, _ cobra.ShellCompDirective) {
 	ctx, cancel := context.WithTimeout(cmd.Context(), 2*time.Second)
 	defer cancel()
@@ -149,5 +150,6 @@ func (s *servers) completeName(cmd *cobra.Command, args []string, prefix string)
 	return names, cobra.ShellCompDirectiveNoFileComp
 }
 
-// plainName matches names that no shell's completion script can take for code.
+// plainName matches lock names without shell metacharacters, which are safe to give to a completion
+// script.
 var plainName = regexp.MustCompile(`^[\pL\pN_./:@-]+$`)

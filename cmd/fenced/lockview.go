@@ -21,17 +21,18 @@ const (
 	stateKept lockState = "kept" // released, but within its KeepFor
 )
 
-// lockView is one resource in Redis and in the store. It is the JSON of list and status.
+// lockView is the state of one resource in Redis and in the store, as "fenced list" and "fenced
+// status" print it.
 type lockView struct {
 	Name    string       `json:"name"`
 	State   lockState    `json:"state"`
 	Fence   int64        `json:"fence,omitempty"`
-	Holder  string       `json:"holder,omitempty"` // the label
+	Holder  string       `json:"holder,omitempty"` // the holder's label
 	Age     milliseconds `json:"age_ms"`
 	TTL     milliseconds `json:"ttl_ms"`
 	Waiters int          `json:"waiters"`
 	Mark    *markView    `json:"mark,omitempty"`
-	LastRun *runlog.Run  `json:"last_run,omitempty"` // only in status
+	LastRun *runlog.Run  `json:"last_run,omitempty"` // set only by "fenced status"
 	Notes   []string     `json:"notes,omitempty"`
 }
 
@@ -45,7 +46,8 @@ func (ms milliseconds) String() string {
 	return (time.Duration(ms) * time.Millisecond).Round(100 * time.Millisecond).String()
 }
 
-// withDetails adds the mark and the last run to status. After an error, the view lacks only the mark.
+// withDetails returns the view of status with its mark and last run. An error means that the mark
+// could not be read. The rest of the view is still valid.
 func (s *servers) withDetails(ctx context.Context, status fencedlock.Status) (lockView, error) {
 	views, markErr := s.withMarks(ctx, []fencedlock.Status{status})
 	view := views[0]
@@ -61,7 +63,8 @@ func (s *servers) withDetails(ctx context.Context, status fencedlock.Status) (lo
 	return view, markErr
 }
 
-// withMarks returns a view for each status, even if the marks cannot be read.
+// withMarks returns a view of each lock with its mark. If the marks cannot be read, it returns the
+// views without marks, and the error.
 func (s *servers) withMarks(ctx context.Context, statuses []fencedlock.Status) ([]lockView, error) {
 	views := make([]lockView, len(statuses))
 	names := make([]string, len(statuses))
@@ -82,8 +85,8 @@ func (s *servers) withMarks(ctx context.Context, statuses []fencedlock.Status) (
 		if note := explainMismatch(statuses[i], mark); note != "" {
 			v.Notes = append(v.Notes, note)
 		}
-		// v.Age comes from the fence ID, which is ahead of the clock after "fenced raise". The time
-		// of the claim corrects that.
+		// v.Age was computed from the timestamp in the fence ID. After "fenced raise" that
+		// timestamp is in the future, so use the claim's time if it is earlier.
 		if mark.ID == v.Fence && !mark.ClaimedAt.IsZero() {
 			v.Age = max(v.Age, age(mark.ClaimedAt))
 		}
@@ -115,8 +118,8 @@ func newLockView(s fencedlock.Status) lockView {
 	return v
 }
 
-// isTicket reports whether the lock is being handed over to another process. Until the receiver
-// accepts it, the lock's fence is not claimed at any store.
+// isTicket reports whether the lock is being handed over to another process. The fence that the
+// lock has in transit is never claimed at a store.
 func isTicket(s fencedlock.Status) bool { return strings.HasPrefix(s.Label, "ticket of ") }
 
 // hasActiveHolder reports whether the lock has a holder that may write.
@@ -138,7 +141,8 @@ func explainMismatch(s fencedlock.Status, m markView) string {
 	case s.Held && !isTicket(s) && m.ID < s.FenceID:
 		return "The holder has not claimed here: it is just starting, or this database is not among its Stores." +
 			" Run fenced raise only if the database was restored or has failed over."
-	// A process may reserve higher fence IDs for its own waiters. s.Newest includes those IDs.
+	// A mark above s.FenceID is normal up to s.Newest: the holder's process may have reserved those
+	// IDs for its own waiters.
 	case working && m.ID > max(s.FenceID, s.Newest):
 		return "The database refuses this holder: the lock has just changed hands, marks were raised, or another Redis or prefix locks this name." +
 			" Or this database is not among its Stores."
@@ -150,10 +154,10 @@ func explainMismatch(s fencedlock.Status, m markView) string {
 	return ""
 }
 
-// table lays out the rows of list.
+// table lays out the rows of "fenced list".
 type table struct {
 	nameWidth int
-	width     int // of the terminal, or 0 for no limit
+	width     int // the terminal's width, or 0 for no limit
 }
 
 // streamTable has fixed column widths, so that rows can be printed before all names are known.
@@ -260,7 +264,7 @@ func markDetails(m markView) []string {
 			text = fmt.Sprintf("prepared transaction %q", s.Prepared)
 		}
 		since := ", open for "
-		if s.User != "" { // MySQL tells only when the state began
+		if s.User != "" { // a MySQL session: Since is the start of its state, not of its transaction
 			text = fmt.Sprintf("connection %d, user %q at %s, %s", s.PID, s.User, s.Host, s.State)
 			since = " for "
 		}

@@ -108,8 +108,8 @@ func variableOf(f *pflag.Flag) string {
 	return "FENCED_" + strings.ToUpper(strings.ReplaceAll(f.Name, "-", "_"))
 }
 
-// checkNotEmpty refuses the flags that an unset shell variable has emptied, where that would
-// silently turn off a protection or override the environment.
+// checkNotEmpty rejects an empty flag, as in --postgres "$UNSET", if the empty value would silently
+// turn off a protection or override the flag's environment variable.
 func checkNotEmpty(flags *pflag.FlagSet) (err error) {
 	flags.Visit(func(f *pflag.Flag) {
 		values := []string{f.Value.String()}
@@ -148,6 +148,6 @@ func version() string {
 	if !ok {
 		return "(devel)"
 	}
-	module := cmp.Or(info.Main.Replace, &info.Main) // a replaced module's own version says nothing
+	module := cmp.Or(info.Main.Replace, &info.Main) // after a replace directive, the replacement is what was built
 	return cmp.Or(module.Version, "(devel)")
 }

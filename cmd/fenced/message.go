@@ -18,8 +18,8 @@ import (
 )
 
 // replaceOptionNames turns the library's option names and advice into their command-line
-// equivalents. So that rewording a message cannot break it, it matches only exported names and the
-// constants of package phrase.
+// equivalents. It matches only exported names and shared constants, so it keeps working when the
+// library's messages are reworded.
 var replaceOptionNames = strings.NewReplacer(
 	"AcquireOptions.KeepFor", "--keep-for",
 	"AcquireOptions.Label", "--label",
@@ -37,8 +37,8 @@ var replaceOptionNames = strings.NewReplacer(
 	context.DeadlineExceeded.Error(), "no answer in time",
 ).Replace
 
-// goErrorPrefixes matches the package and type prefixes in an error message, such as "fencedlock:
-// ".
+// goErrorPrefixes matches prefixes like "fencedlock:" that name a Go package or type in an error
+// message.
 var goErrorPrefixes = regexp.MustCompile(`(^|[:;] |\(|but )(?:(?:fencedlock|fencedstore|postgres|mysql|migrate|redis|strconv\.\w+|` +
 	patternOf(phrase.Store) + "|" + patternOf(phrase.Once) + `): )+`)
 

@@ -88,7 +88,6 @@ func newMigrationView(version int64, file string, applied bool) migrationView {
 	return migrationView{version, file, "pending"}
 }
 
-// newMigrationSteps returns a command that calls do and prints its steps.
 func newMigrationSteps(s *servers, use, short string, do func(context.Context, database) ([]migrationView, error)) *cobra.Command {
 	cmd := &cobra.Command{Use: use, Short: short, Args: cobra.NoArgs}
 	asJSON := cmd.Flags().Bool("json", false, "print one JSON object for each migration")

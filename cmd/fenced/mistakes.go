@@ -25,8 +25,8 @@ var (
 	// timeValue matches a year or a Unix time. An argument that contains one was probably expanded
 	// already, so any $ left in it is literal.
 	timeValue = regexp.MustCompile(`20\d\d|\d{10}`)
-	// unitSpecifiers is what systemd makes of a date format: %Y is the unit's folder, %m the machine's
-	// ID, and %d the folder of the unit's credentials.
+	// unitSpecifiers matches a date format such as %Y-%m-%d that systemd has expanded as its own
+	// specifiers: %Y to the unit's folder, %m to the machine ID, and %d to the credentials folder.
 	unitSpecifiers = regexp.MustCompile(strings.Join([]string{
 		`/run/(user/\d+/)?credentials/[^/]+\.service`,
 		`/systemd/(system|user).?[0-9a-f]{32}`,
@@ -34,7 +34,8 @@ var (
 	}, "|"))
 )
 
-// isUnexpanded reports whether text plainly has an expression of a shell or a template.
+// isUnexpanded reports whether text clearly contains an unexpanded shell or template expression,
+// such as $(date).
 func isUnexpanded(text string) bool {
 	return shellExpression.MatchString(text) || (timeVariable.MatchString(text) && !timeValue.MatchString(text))
 }
@@ -73,7 +74,8 @@ func warnOfStrayCharacters(name, value string) {
 
 var (
 	databaseVariable = regexp.MustCompile(`^FENCED_(POSTGRES|PG|MYSQL|MARIADB|DATABASE|DB|DSN)`)
-	// serviceVariable is one that Kubernetes adds for a Service, such as fenced-postgres.
+	// serviceVariable matches the variables that Kubernetes sets for a Service, such as
+	// FENCED_POSTGRES_SERVICE_HOST. They are not a user's mistake.
 	serviceVariable = regexp.MustCompile(`_SERVICE_(HOST|PORT)|_PORT($|_\d)`)
 )
 

@@ -142,7 +142,7 @@ func (d mysqlDatabase) check(ctx context.Context, r *report) error {
 	return errors.Join(err, d.checkIdleLimit(ctx, r))
 }
 
-// checkIdleLimit warns unless the server ends an idle transaction sooner than after its default of 8 hours.
+// checkIdleLimit warns if a transaction can stay idle for 8 hours, the server's default, or longer.
 func (d mysqlDatabase) checkIdleLimit(ctx context.Context, r *report) error {
 	err := d.db.QueryRowContext(ctx, "SHOW SESSION VARIABLES WHERE variable_name IN ('wait_timeout', 'idle_transaction_timeout', 'idle_write_transaction_timeout')"+
 		" AND value + 0 BETWEEN 1 AND 8 * 3600 - 1").Scan(new(string), new(string))
@@ -154,7 +154,8 @@ func (d mysqlDatabase) checkIdleLimit(ctx context.Context, r *report) error {
 	return err
 }
 
-// checkTables lists the protected tables, and asks whether a replica would run their triggers.
+// checkTables adds a finding for each protected table. It also reports binlog_format=STATEMENT,
+// under which a replica runs the fence triggers and fails.
 func (d mysqlDatabase) checkTables(ctx context.Context, r *report) error {
 	tables, err := triggers.List(ctx, d.db)
 	if err != nil {
@@ -221,7 +222,6 @@ func (d mysqlDatabase) lacksColumn(ctx context.Context, table, column string) bo
 
 var postgresScheme = regexp.MustCompile(`(?i)^["'\s]*(?:jdbc:)?postgres(?:ql)?(?:\+\w+)?://`)
 
-// mysqlConfig returns the driver's configuration for an address.
 func mysqlConfig(address string) (*mysqldriver.Config, error) {
 	if postgresScheme.MatchString(address) {
 		return nil, errors.New("this is a Postgres address: pass it to --postgres or FENCED_POSTGRES")

@@ -11,7 +11,8 @@ import (
 )
 
 const (
-	// balancingSessions is how many sessions are tried. pgpool picks a server for each at random.
+	// balancingSessions is how many connections we open to see whether pgpool sends reads to a
+	// standby. pgpool picks a server for each connection at random.
 	balancingSessions = 40
 	balancingTimeout  = 10 * time.Second
 )

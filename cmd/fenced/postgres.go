@@ -91,8 +91,8 @@ func closePool(pool *pgxpool.Pool) {
 	}
 }
 
-// addRoleToRemedy adds the Postgres role's name to the remedy of a permission error, because claims
-// and guards do not know the role. It returns other errors unchanged.
+// addRoleToRemedy adds our Postgres role's name to the advice in a permission error. The errors of
+// claims and guards lack that name. Other errors are returned unchanged.
 func (s *servers) addRoleToRemedy(ctx context.Context, err error) error {
 	refusal, isRefusal := errors.AsType[*pgconn.PgError](err)
 	_, hasRole := errors.AsType[*postgres.RightsError](err)

@@ -10,7 +10,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 )
 
-// libpqSettings has libpq's name for settings of JDBC, Prisma and asyncpg.
+// libpqSettings maps connection settings of JDBC, Prisma and asyncpg to their libpq equivalents.
 var libpqSettings = map[string]string{
 	"currentSchema":    "search_path",
 	"schema":           "search_path",

@@ -21,7 +21,8 @@ import (
 	"github.com/fenced-go/fenced/internal/userinput"
 )
 
-// addConfirmation gives cmd the flag --yes. confirm shows a plan, and returns nil if it may go ahead.
+// addConfirmation adds the flag --yes to cmd. The returned function prints a plan and, without
+// --yes, asks the user to confirm. It returns nil if the command may proceed.
 func addConfirmation(cmd *cobra.Command) (confirm func(plan ...string) error) {
 	yes := cmd.Flags().BoolP("yes", "y", false, "do not ask for confirmation")
 	return func(plan ...string) error {

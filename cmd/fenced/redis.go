@@ -28,7 +28,8 @@ type redisFlags struct {
 
 var commaBeforeURL = regexp.MustCompile(`(?i),((?:redis|valkey)s?://| )`)
 
-// splitAddresses splits flags at white space, and at commas that cannot be part of a password.
+// splitAddresses splits flag values into single Redis addresses. It splits at white space, and at
+// commas that cannot be part of a password.
 func splitAddresses(flags []string) []string {
 	all := commaBeforeURL.ReplaceAllString(strings.Join(flags, " "), " $1")
 	if !strings.ContainsAny(all, "@?") {
@@ -60,7 +61,7 @@ func (f *redisFlags) open(ctx context.Context, flagName string) (clients []redis
 		d, err := userinput.Redis(addr, f.parseDeployment)
 		mayHavePartOfPassword := strings.Contains(strings.Join(addrs[i+1:], ""), "@") && !strings.Contains(addr, "@")
 		switch {
-		case err != nil && mayHavePartOfPassword: // err may quote that part
+		case err != nil && mayHavePartOfPassword: // we may have split inside a password, which err could quote
 			err = errors.New("an address is not valid; " + escapeSpace)
 		case len(addrs) > 1 && !f.quorum:
 			return nil, errors.New("several --redis addresses need --quorum; for more nodes of a Cluster or Sentinel, add addr=HOST:PORT to one URL's query; " + escapeSpace)
@@ -169,7 +170,7 @@ func (f *redisFlags) configureTLS(config *tls.Config) error {
 		config.RootCAs = pool
 	}
 	if f.cert+f.key != "" {
-		pair, err := loadKeyPair(cmp.Or(f.cert, f.key), cmp.Or(f.key, f.cert)) // one file may have both
+		pair, err := loadKeyPair(cmp.Or(f.cert, f.key), cmp.Or(f.key, f.cert)) // one file may hold both certificate and key
 		if err != nil {
 			return fmt.Errorf("--redis-cert or --redis-key: %w", err)
 		}

@@ -20,7 +20,6 @@ import (
 	"github.com/fenced-go/fenced/internal/userinput"
 )
 
-// runFlags are the flags of fenced run.
 type runFlags struct {
 	runner.Config
 	legacyKey string
@@ -158,8 +157,10 @@ func (f *runFlags) config(s *servers, name string) runner.Config {
 	return c
 }
 
-// helpFlag is a --help that is ignored if it belongs to the user's command. In "fenced run NAME
-// pg_dump -h db", where the -- is missing, cobra would otherwise print the help and exit with 0.
+// helpFlag is a --help flag that ignores a -h meant for the user's command. Without it, cobra would
+// print the help and exit with 0 when the user forgets the --, as in:
+//
+//	fenced run NAME pg_dump -h db
 type helpFlag struct {
 	flags *pflag.FlagSet
 	given bool
@@ -183,5 +184,5 @@ func (h *helpFlag) String() string {
 // Type implements pflag.Value.
 func (*helpFlag) Type() string { return "bool" }
 
-// IsBoolFlag tells pflag that the default needs no mention.
+// IsBoolFlag makes pflag omit "(default false)" from the help.
 func (*helpFlag) IsBoolFlag() bool { return true }

@@ -26,7 +26,8 @@ import (
 
 const (
 	connectTimeout = 5 * time.Second
-	// readTimeout lets a command that only reads end within a minute if the database falls silent.
+	// readTimeout limits the database queries of read-only commands such as "fenced status", so
+	// that they end within a minute if the database hangs.
 	readTimeout  = 45 * time.Second
 	closeTimeout = 2 * time.Second
 )
@@ -61,7 +62,8 @@ type servers struct {
 
 func (s *servers) addFlags(flags *pflag.FlagSet) {
 	s.lockOptions.TTL = fencedlock.DefaultTTL
-	s.lockOptions.Logger = slog.New(slog.DiscardHandler) // or a rehearsal's deliberate faults would be logged
+	// Log nothing by default, because "fenced rehearse" provokes the Locker's warnings on purpose.
+	s.lockOptions.Logger = slog.New(slog.DiscardHandler)
 	flags.StringArrayVar(&s.redis.addrs, "redis", nil, "Redis `address`: host:port, or a redis:// or rediss:// URL; for Sentinel add ?master_name=NAME")
 	flags.StringVar(&s.redis.ca, "redis-ca", "", "PEM `file` of the CA that signed Redis's certificate")
 	flags.StringVar(&s.redis.cert, "redis-cert", "", "PEM `file` of the client certificate")
@@ -183,7 +185,7 @@ type database interface {
 	// evict returns the IDs of the sessions that it has ended.
 	evict(ctx context.Context, name string) ([]int64, error)
 	raise(ctx context.Context, id int64) (raised int64, err error)
-	// forget deletes one page of marks. more says that another may follow.
+	// forget deletes one batch of old marks. more is true if further old marks may remain.
 	forget(ctx context.Context, age time.Duration, oneCounter bool) (deleted int64, more bool, err error)
 	migrateUp(ctx context.Context) ([]migrationView, error)
 	migrationStatus(ctx context.Context) ([]migrationView, error)
@@ -222,7 +224,6 @@ var errTwoDatabases = errors.New("both --postgres and --mysql are set, perhaps b
 
 func (s *servers) hasDatabase() bool { return s.postgresURL != "" || s.mysqlURL != "" }
 
-// connectDatabase sets s.db.
 func (s *servers) connectDatabase(ctx context.Context) error {
 	switch {
 	case !s.hasDatabase():

@@ -14,8 +14,8 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/postgres"
 )
 
-// checkTables adds a finding for each protected Postgres table. The finding's remedy ends with the
-// SQL statement that recreates the table's current protection.
+// checkTables adds a finding for each protected Postgres table. Except for a partition, the
+// finding's remedy ends with the SQL statement that recreates the current protection.
 func (r *report) checkTables(ctx context.Context, store *postgres.Store, pool *pgxpool.Pool) error {
 	tables, err := store.ProtectedTables(ctx)
 	if err != nil {
@@ -71,9 +71,9 @@ const replaceColumn = "restore the column and its values, or protect the table a
 
 // protection has the arguments with which a table was protected.
 type protection struct {
-	table          string // with its schema
+	table          string // schema-qualified name
 	resource       string // the lock's name, or its prefix for protect_by
-	column         string // empty for protect
+	column         string // the column argument of protect_by, or ""
 	always         bool
 	columnUnusable bool // the column is gone, or has a type that the triggers refuse
 }
@@ -93,7 +93,7 @@ select tgrelid::regclass::text, format('%s.%I', relnamespace::regnamespace, reln
    and proname::text in ('rows_by_' || attname, 'rows_byh_' || left(encode(sha256(convert_to(attname, 'UTF8')), 'hex'), 40))
  where not exists (select from pg_inherits join fence parent on parent.tgrelid = inhparent where inhrelid = fence.tgrelid)`
 
-// readProtections returns the protections by the names that ProtectedTables gives their tables.
+// readProtections returns how each table is protected, keyed by ProtectedTable.Name.
 func readProtections(ctx context.Context, pool *pgxpool.Pool) (map[string]protection, error) {
 	byName := make(map[string]protection)
 	var name string
@@ -106,7 +106,7 @@ func readProtections(ctx context.Context, pool *pgxpool.Pool) (map[string]protec
 	return byName, err
 }
 
-// statement returns the statement that gives t this protection.
+// statement returns the SQL statement that protects t with p's arguments.
 func (p protection) statement(t postgres.ProtectedTable) string {
 	if p.columnUnusable {
 		p.column = "COLUMN"
@@ -130,8 +130,8 @@ func (p protection) statement(t postgres.ProtectedTable) string {
 	return fmt.Sprintf("SELECT fencedstore.%s(%s);", function, strings.Join(args, ", "))
 }
 
-// sqlLiteral quotes text for Postgres. It also escapes unprintable characters and spaces, which the
-// command's output would otherwise change or break the line at.
+// sqlLiteral quotes text as a Postgres string. It escapes unprintable characters and spaces too, so
+// that printing and line wrapping cannot alter the literal.
 func sqlLiteral(text string) string {
 	var b strings.Builder
 	for _, r := range text {

@@ -18,7 +18,7 @@ type scriptFormat struct {
 	down string
 }
 
-// scriptFormats has the values of --for.
+// scriptFormats maps each value of --for to its format.
 var scriptFormats = map[string]scriptFormat{
 	"mysql":          {head: "DELIMITER ;;\n", statement: "%s;;\n", tail: "DELIMITER ;\n"},
 	"goose":          {head: "-- +goose Up\n", statement: "-- +goose StatementBegin\n%s;\n-- +goose StatementEnd\n", down: "\n-- +goose Down\n"},

@@ -8,7 +8,7 @@ import (
 	"unsafe"
 )
 
-// terminalWidth returns the columns of f. It returns 0 if f is no terminal, or has no size.
+// terminalWidth returns the width of f in columns, or 0 if f is not a terminal or has no size.
 func terminalWidth(f *os.File) int {
 	var size struct{ rows, columns, xPixels, yPixels uint16 }
 	_, _, errno := syscall.Syscall(syscall.SYS_IOCTL, f.Fd(), syscall.TIOCGWINSZ, uintptr(unsafe.Pointer(&size)))

@@ -32,9 +32,9 @@ func wrap(head string, words []string, width int) []string {
 	return lines
 }
 
-// wrapForTerminal escapes text, and breaks it between words, but not inside a command to copy.
-// A word or command that is too long for its line gets less indentation. If it is wider than the
-// terminal, the terminal continues it on the next row, which adds no line break to a copy.
+// wrapForTerminal escapes text and wraps it to width, but does not break a command that the user
+// may copy. An overlong line loses its indentation as needed. If the line is still too wide, the
+// terminal soft-wraps it, which adds no newline to a copy.
 func wrapForTerminal(head, text string, width int) []string {
 	lines := wrap(head, splitKeepingCommands(escape(text), width), width)
 	for i, line := range lines {
