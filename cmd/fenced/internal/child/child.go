@@ -42,7 +42,8 @@ type Control struct {
 	Signals <-chan os.Signal
 	// Stop ends the job when it is closed.
 	Stop <-chan struct{}
-	// Remaining returns the rest of the lease. It is called first, and after each value on Renewed.
+	// Remaining returns the time left in the lease. Run calls it at the start, and after each
+	// receive from Renewed.
 	Remaining func() time.Duration
 	Renewed   <-chan struct{}
 	// Waiting is called once, with the processes that are left, if the job outlasts its command.
@@ -63,7 +64,8 @@ const (
 
 // Result is how a job ended.
 type Result struct {
-	// Code is the command's exit status, or 128 plus a signal that ended the command or its leftovers.
+	// Code is the command's exit status. If a signal ended the command, or cut short the processes
+	// that outlived it, Code is 128 plus the signal's number.
 	Code int
 	// EndedBy is NotEnded if the job was left to finish.
 	EndedBy Cause

@@ -62,9 +62,11 @@ func Run(c Command, control Control) (Result, error) {
 // holder is the state of [Run] in the process that holds the lock.
 type holder struct {
 	Control
-	tty               terminal
-	ctrlZ             <-chan os.Signal // receives SIGTSTP; nil without a terminal, or if the job started in the foreground
-	inheritedChildren tree             // started before exec and not part of the job, like gzip in "fenced ... > >(gzip)"
+	tty   terminal
+	ctrlZ <-chan os.Signal // receives SIGTSTP; nil without a terminal, or if the job started in the foreground
+	// inheritedChildren are the descendants that this process had before it started the job, like
+	// gzip in "fenced ... > >(gzip)". They must not be killed with the job.
+	inheritedChildren tree
 	supervisorPID     int
 	job               group
 	send              func(request)
@@ -95,7 +97,8 @@ func (h *holder) startSupervisor(env []string) (*os.File, error) {
 	return os.NewFile(uintptr(ends[0]), supervisorName), nil
 }
 
-// watch returns the supervisor's last event, when the supervisor has ended.
+// watch relays signals, renewals and stop requests to the supervisor, and handles its events. When
+// the supervisor has exited, watch returns the last event.
 func (h *holder) watch(events <-chan event, children <-chan os.Signal) (last event) {
 	for stop := h.Stop; ; {
 		select {
@@ -153,8 +156,8 @@ func (h *holder) handle(e event) {
 	case e.Suspended != 0:
 		h.relaySuspension(e.Suspended)
 	case e.Exited:
-		// Take the terminal back so that Ctrl-C reaches us. The command's background processes
-		// ignore it.
+		// Take the terminal back, so that Ctrl-C reaches us and we can end the job. A script's
+		// background processes ignore Ctrl-C.
 		h.tty.takeFrom(h.job)
 	case e.Waiting != "":
 		go h.Waiting(e.Waiting) // printing may block, and must not delay lease updates
@@ -211,8 +214,8 @@ func (h *holder) relaySuspension(sig syscall.Signal) {
 	h.job.signal(syscall.SIGCONT)
 }
 
-// suspend lets this process stop after it was sent SIGTSTP. It returns when the shell has resumed
-// the process.
+// suspend stops this process in response to a SIGTSTP that was already sent. It returns after the
+// shell's fg or bg.
 func (h *holder) suspend() {
 	// Once we catch SIGTSTP, Go cannot restore its default action. SIGTTIN stops the process
 	// instead.

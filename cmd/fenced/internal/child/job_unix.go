@@ -81,8 +81,8 @@ func (m *livenessPipe) isOpen() bool {
 }
 
 // leftovers names the job's processes that still run after the command has exited, or returns "".
-// Daemons such as gpg-agent, which leave the Unix session and close the inherited pipe, count only
-// while we are ending them.
+// It ignores daemons such as gpg-agent, unless we are terminating them too. A daemon is a process
+// that has left our Unix session and closed the inherited [livenessPipe].
 func (s *supervisor) leftovers(hasChildren bool) string {
 	if !canListProcesses() {
 		remains := s.job.signal(0)
@@ -116,7 +116,7 @@ func (s *supervisor) signal(sig syscall.Signal) {
 	if !s.exited() || !canListProcesses() { // after the command has exited, its group ID may be reused
 		s.job.signal(sig)
 	}
-	if sig == syscall.SIGUSR1 || sig == syscall.SIGUSR2 { // these are for the command
+	if sig == syscall.SIGUSR1 || sig == syscall.SIGUSR2 { // meant only for the command's process group
 		return
 	}
 	targets := descendants()

@@ -63,7 +63,7 @@ func flushSignals() {
 	}
 }
 
-// canListProcesses is false if /proc is missing, or has the numbers of another PID namespace.
+// canListProcesses reports whether /proc is mounted and belongs to our own PID namespace.
 var canListProcesses = sync.OnceValue(func() bool {
 	self, _ := os.Readlink("/proc/self")
 	return self == strconv.Itoa(os.Getpid())

@@ -34,7 +34,8 @@ type event struct {
 	Done        *Result
 }
 
-// receive decodes messages until the other process has ended.
+// receive returns a channel of the messages decoded from r. The channel is closed when reading
+// fails, as it does once the sending process has exited.
 func receive[T any](r io.Reader) <-chan T {
 	messages := make(chan T)
 	go func() {

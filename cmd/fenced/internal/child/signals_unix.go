@@ -39,7 +39,7 @@ func watchEndSignals() func() syscall.Signal {
 	}
 }
 
-// asksToEnd reports whether sig is how people and service managers end a job.
+// asksToEnd reports whether sig is one of the usual termination signals.
 func asksToEnd(sig syscall.Signal) bool {
 	return slices.Contains([]syscall.Signal{syscall.SIGHUP, syscall.SIGINT, syscall.SIGQUIT, syscall.SIGTERM, syscall.SIGKILL}, sig)
 }

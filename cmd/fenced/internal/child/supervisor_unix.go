@@ -87,8 +87,9 @@ func (s *supervisor) run(start startRequest, lease time.Duration) {
 			s.handle(r)
 		}
 	}
-	// A system shutdown signals every process, and the job may exit before the holder gets its
-	// signal. So report our own signal too, unless it may have come from the job's "kill 0".
+	// A system shutdown signals every process, and the job may exit before the holder is signaled.
+	// So report a signal that the supervisor received too. Skip that if we were in the job's
+	// process group, where a script's "kill 0" also reaches us.
 	if !inJobsGroup {
 		s.result.AskedToEnd = cmp.Or(s.result.AskedToEnd, endSignal())
 	}
@@ -136,7 +137,7 @@ func (s *supervisor) handle(r request) {
 			s.sentTerm = true
 		}
 		if s.exited() && !s.ending() {
-			s.result.Code = ExitCode(r.Signal) // the job is cut short
+			s.result.Code = ExitCode(r.Signal) // the signal ends the rest of the job, so override the command's status
 			s.endLeftovers()
 		}
 	}
