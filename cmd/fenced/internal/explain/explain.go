@@ -32,10 +32,11 @@ var (
 // noSentinel begins go-redis's error when no sentinel has named a primary.
 const noSentinel = "redis: all sentinels"
 
-// Text returns the text of err, in which a bad argument has the name that the command gives it.
+// Text returns the message of err for an operator. An invalid argument is named by its flag, such
+// as --redis.
 //
-// pgx tries several ways to connect, such as with and without TLS. If Postgres has refused a
-// connection, Text leaves out the other tries that reached a server.
+// pgx reports each attempt to connect, such as with and without TLS. If Postgres has refused one
+// attempt, Text keeps only Postgres' own errors and network errors.
 func Text(err error) string {
 	text := err.Error()
 	if bad, ok := errors.AsType[*fencedstore.ArgumentError](err); ok {
@@ -103,7 +104,6 @@ func Remedy(err error, fallback string) string {
 	return fallback
 }
 
-// trustRedis is the remedy if [isUntrustedRedis] is true.
 const trustRedis = "pass the server's CA certificate with --redis-ca, and use a host name that the certificate has; " +
 	"if the provider offers no CA, add ?skip_verify=true to the address, which checks no certificate"
 
