@@ -88,7 +88,7 @@ func (a *actor) wantRefused(ctx context.Context, older fencedstore.Fence) error 
 	return err
 }
 
-// close releases the actor's locks.
+// close releases the actor's locks and closes its connections.
 func (a *actor) close() {
 	if a.locker != nil {
 		_ = a.locker.Close() // the clean-up deletes what is left
@@ -186,7 +186,7 @@ func (s *store) reconnect(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout+s.r.fallbackHostsTimeout())
 	defer cancel()
 	s.pool.Reset()
-	_ = s.ping(ctx) // the next call reports a failure
+	_ = s.ping(ctx) // only a warm-up; the next query reports any failure
 }
 
 // identify pings Postgres, and returns the server's start time and address. These identify the

@@ -21,7 +21,7 @@ type canary struct {
 	acquired  time.Time
 	lock      *fencedlock.Lock
 	losses    int
-	// pauseLosses counts the losses for which a pause of this process is to blame.
+	// pauseLosses counts how often the lock was lost because this process was suspended.
 	pauseLosses int
 }
 
@@ -71,7 +71,7 @@ func (c *canary) hold(ctx context.Context) {
 // finish renews the lock one last time, to detect a loss since the previous renewal. It returns an
 // error if Redis cannot tell. Call it after run has returned.
 func (c *canary) finish(ctx context.Context) error {
-	if c.lock == nil { // the loss was noted
+	if c.lock == nil { // the lock was lost earlier, and not acquired again
 		return nil
 	}
 	err := c.lock.Renew(ctx)
@@ -121,8 +121,8 @@ func (w *watch) verify(ctx context.Context, f fencedstore.Fence) error {
 const (
 	probeEvery   = 100 * time.Millisecond
 	probeTimeout = 2 * time.Second
-	// probeTTL is the TTL of the probe's lock, and is long enough to outlast an outage. If even
-	// that lock disappears, Redis has lost data, and no TTL would have helped.
+	// probeTTL is the TTL of the lock that [redisProbe] renews. It outlasts an outage, so if that
+	// lock disappears, Redis has lost data and no TTL would have helped.
 	probeTTL = 10 * time.Minute
 )
 
@@ -167,7 +167,7 @@ type jobLoop struct {
 	w        *watch
 	names    []string
 	outages  *outageTracker
-	previous fencedstore.Fence // zero if there is nothing to verify
+	previous fencedstore.Fence // the previous job's fence; zero if there is no claim to verify
 	nextName int
 	done     int
 }

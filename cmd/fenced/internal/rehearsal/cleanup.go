@@ -20,7 +20,8 @@ const (
 	retryPause     = 250 * time.Millisecond
 )
 
-// cleanUp deletes the keys and marks. All actors but the director have been closed.
+// cleanUp deletes the rehearsal's Redis keys and marks. Every actor except r.director must already
+// be closed.
 func (r *rehearsal) cleanUp(ctx context.Context) {
 	_ = r.director.locker.Close()
 	var left []Event
@@ -125,7 +126,8 @@ func (r *rehearsal) deleteKeys(ctx context.Context, enough int, groups ...[]stri
 	return deleted, err
 }
 
-// deleteAt deletes the groups concurrently, so that a shard that is down keeps only its own keys.
+// deleteAt deletes each group of keys through client, with retries. The groups run concurrently, so
+// that a Cluster shard that is down does not hold up the other shards.
 func deleteAt(ctx context.Context, client redis.UniversalClient, groups [][]string, refusal *atomic.Pointer[redis.Error]) (int64, error) {
 	var deleted atomic.Int64
 	var wg sync.WaitGroup
@@ -164,7 +166,7 @@ func (r *rehearsal) deleteMarks(ctx context.Context, names []string) error {
 	defer cancel()
 	for giveUp := time.Now().Add(cleanUpTimeout); ; {
 		_, err := r.director.store.pool.Exec(ctx, "select fencedstore.forget_scratch($1::text[])", names)
-		if hasCode(err, "42883") { // undefined_function: the schema is older than version 9
+		if hasCode(err, "42883") { // undefined_function: migration 9 has not been applied
 			_, err = r.director.store.pool.Exec(ctx, "delete from fencedstore.fence where resource = any($1::text[])", names)
 		}
 		if err == nil || isForbidden(err) || time.Now().After(giveUp) || !sleep(ctx, retryPause) {

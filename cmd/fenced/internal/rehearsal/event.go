@@ -15,7 +15,7 @@ const (
 	Info    Outcome = "info" // a line of the timeline, without a verdict
 	Passed  Outcome = "passed"
 	Skipped Outcome = "skipped"
-	Warning Outcome = "warning" // costs work, but breaks no guarantee
+	Warning Outcome = "warning" // a problem that does not fail the rehearsal
 	Failed  Outcome = "failed"
 	Unknown Outcome = "unknown" // an error prevented the verdict
 )
@@ -48,7 +48,7 @@ func eventOf(name string, err error) Event {
 	return Event{Name: name, Outcome: Unknown, Text: explain.Text(err), Remedy: explain.Remedy(err, runCheck)}
 }
 
-// Unreachable is the verdict of a rehearsal for which Config.OpenRedis could not reach Redis.
+// Unreachable returns the event to report when Config.OpenRedis could not reach Redis.
 func Unreachable(err error) Event {
 	err = explain.AsUnknownMaster(err)
 	return Event{

@@ -10,7 +10,8 @@ import (
 	"time"
 )
 
-// link injects faults into the connections of one actor. The zero value has none.
+// link injects network faults into the connections that it wraps: it can stall requests and drop
+// replies. The zero value injects no faults.
 type link struct {
 	mu          sync.Mutex
 	resumed     chan struct{}   // nil unless paused
@@ -52,7 +53,8 @@ func (l *link) heal() {
 	l.hit = nil
 }
 
-// faultsFor returns what a request must wait for, if anything, and whether its reply is to be lost.
+// faultsFor returns the faults to inject into a request. If resumed is not nil, the request must
+// wait until it is closed. If lose is true, the reply must be dropped.
 func (l *link) faultsFor(server net.Addr, request []byte) (resumed <-chan struct{}, lose bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -72,7 +74,7 @@ type linkConn struct {
 	closeOnce     sync.Once
 }
 
-// Write implements net.Conn.
+// Write sends p. While the link is paused, it blocks up to the write deadline.
 func (c *linkConn) Write(p []byte) (int, error) {
 	resumed, lose := c.link.faultsFor(c.RemoteAddr(), p)
 	if resumed != nil {
@@ -105,19 +107,19 @@ func (c *linkConn) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// SetDeadline implements net.Conn.
+// SetDeadline sets a deadline that also applies to a paused Write.
 func (c *linkConn) SetDeadline(t time.Time) error {
 	c.writeDeadline.Store(&t)
 	return c.Conn.SetDeadline(t)
 }
 
-// SetWriteDeadline implements net.Conn.
+// SetWriteDeadline sets a deadline that also applies to a paused Write.
 func (c *linkConn) SetWriteDeadline(t time.Time) error {
 	c.writeDeadline.Store(&t)
 	return c.Conn.SetWriteDeadline(t)
 }
 
-// Close implements net.Conn.
+// Close closes the connection, and unblocks a paused Write.
 func (c *linkConn) Close() error {
 	err := c.Conn.Close()
 	c.closeOnce.Do(func() { close(c.closed) })

@@ -13,8 +13,9 @@ import (
 
 var errSilent = errors.New("no answer")
 
-// outageTracker detects and measures the outages of one subject: a server, or the jobs. An outage
-// lasts from one successful attempt to the next. The tracker is safe for concurrent use.
+// outageTracker detects and measures the outages of a server, or of the test jobs. An outage is
+// measured from the last success before it to the first success after it. The tracker is safe for
+// concurrent use.
 type outageTracker struct {
 	subject string
 	report  func(Event)
@@ -25,13 +26,13 @@ type outageTracker struct {
 	paused           time.Duration // this process's total pause time that was already added to lastOK
 	down             bool
 	cause            error           // the last error reported in this outage
-	reportedRemedies map[string]bool // the remedies already printed in this outage
+	reportedRemedies map[string]bool // reset for each outage
 	count            int
 	longest          time.Duration // the longest gap between two successes, even if it was not an outage
 }
 
-// observe records the result of an attempt. If the attempt ends an outage, observe returns when the
-// outage began.
+// observe records the result of an attempt. If the attempt ends an outage, recovered is true and
+// since is the outage's start.
 func (o *outageTracker) observe(began time.Time, err error) (since time.Time, recovered bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -59,7 +60,7 @@ func (o *outageTracker) observe(began time.Time, err error) (since time.Time, re
 }
 
 // skipPauses advances lastOK by the time for which this process was paused, so that a pause does
-// not count as an outage. It returns when the last pause ended.
+// not count as an outage. It returns the end time of the last pause.
 func (o *outageTracker) skipPauses() (resumed time.Time) {
 	resumed, total := o.pauses.check()
 	o.lastOK = o.lastOK.Add(total - o.paused)
@@ -118,14 +119,15 @@ func (o *outageTracker) totals() (count int, longest time.Duration, down bool) {
 	return o.count, o.longest, false
 }
 
-// enoughTTL returns a TTL that outlasts an outage. At worst the outage begins when a renewal is
-// due, with two thirds of the lease left, which needs a factor of 1.5. The factor 1.6 also covers
-// the lease's safety margin and the delay between retries.
+// enoughTTL returns a TTL with which a lock survives an outage of the given length. At worst the
+// outage begins when a renewal is due, with two thirds of the lease left. So the TTL must be 1.5
+// times the outage. We use 1.6, to cover the lease's safety margin and the retry delay.
 func enoughTTL(outage time.Duration) time.Duration {
 	return (outage * 8 / 5).Truncate(time.Second) + time.Second
 }
 
-// enoughTTLForRun is a TTL with which a job of fenced run outlasts an outage.
+// enoughTTLForRun returns a TTL with which a job of "fenced run" survives an outage. Such a job
+// needs extra time, because it is stopped before its lease ends.
 func enoughTTLForRun(outage time.Duration) time.Duration {
 	ttl := enoughTTL(outage)
 	for enoughTTL(outage+runner.StopMargin(ttl)) > ttl {

@@ -9,7 +9,8 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
-// scenarios are played in this order. The last leaves the mark ahead of the clock.
+// scenarios run in this order, on one resource. counter-behind is last, because it leaves the
+// resource's mark ahead of the clock.
 var scenarios = []struct {
 	name string
 	play func(*scene, context.Context) (Event, error)
@@ -117,9 +118,11 @@ func (s *scene) loseKeys(ctx context.Context, keys ...string) error {
 	return err
 }
 
-// claimAhead claims a fence ID that is stepTimeout ahead, and so exceeds every clock-based ID of
-// the scenario. The lead must stay well below an hour: before schema 9, fencedstore.forget fails on
-// an hour-old mark that is still ahead of the clock.
+// claimAhead moves the mark ahead of the clock, by claiming the given fence's ID plus stepTimeout.
+// IDs are timestamps, so the clock cannot catch up during the scenario.
+//
+// Keep the lead well below an hour. Without migration 9, fencedstore.forget fails on an hour-old
+// mark whose ID is still in the future.
 func (s *scene) claimAhead(ctx context.Context, of fencedstore.Fence) (fencedstore.Fence, error) {
 	ahead := fencedstore.Fence{Resource: s.resource, Holder: fencedstore.NewHolder(), ID: of.ID + stepTimeout.Microseconds()}
 	return ahead, s.first.store.Claim(ctx, ahead)

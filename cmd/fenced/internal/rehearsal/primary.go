@@ -68,7 +68,7 @@ func (r *routeTracker) last(key string) string {
 
 func (r *routeTracker) wrap(conn net.Conn) net.Conn {
 	routed := &routedConn{conn, r}
-	if raw, ok := conn.(syscall.Conn); ok { // go-redis uses it to find closed connections
+	if raw, ok := conn.(syscall.Conn); ok { // preserve syscall.Conn, which go-redis uses to detect closed connections
 		return struct {
 			*routedConn
 			syscall.Conn
@@ -82,7 +82,7 @@ type routedConn struct {
 	routes *routeTracker
 }
 
-// Write implements net.Conn.
+// Write sends p, and records the server's address for each tracked key that p contains.
 func (c *routedConn) Write(p []byte) (int, error) {
 	for key := range c.routes.addrs.Range {
 		if text, _ := key.(string); bytes.Contains(p, []byte(text)) {

@@ -50,7 +50,7 @@ type Config struct {
 	// even after an error. A non-nil wrap is applied to each connection, above TLS.
 	OpenRedis func(ctx context.Context, wrap func(net.Conn) net.Conn) ([]redis.UniversalClient, error)
 	Quorum    bool
-	// Lock has the options of the user's services.
+	// Lock holds the Locker options that the user's real services run with.
 	Lock fencedlock.Options
 	// Postgres may be nil. A store in memory then checks the fences.
 	Postgres *pgxpool.Config
@@ -70,10 +70,10 @@ type rehearsal struct {
 	// director is the actor that runs the set-up, the watch and the clean-up. Its connections get
 	// no injected faults, and have followed any failover by the time of the clean-up.
 	director  *actor
-	routes    routeTracker // where the director's Redis requests go
+	routes    routeTracker // tracks which server receives director's Redis requests
 	names     []string     // every resource name in use, for the clean-up
 	claimed   sync.Map     // the set of names that may have a mark
-	lockedOut bool         // Redis refused the first acquire, so no keys were created
+	lockedOut bool         // Redis refused the first acquire, so a failure to delete keys is not reported
 	stop      context.CancelFunc
 
 	mu        sync.Mutex
@@ -148,7 +148,8 @@ func (r *rehearsal) explainAddress(ctx context.Context, err error) error {
 	return explain.AsUnknownMaster(err)
 }
 
-// isLockedOut reports whether Redis has refused an acquire for good.
+// isLockedOut reports whether an acquire failed for a reason that retries cannot fix, such as
+// missing permissions or the address of a replica.
 func isLockedOut(err error) bool {
 	refusal, ok := errors.AsType[*fencedlock.ConfigError](err)
 	outage, isOutage := errors.AsType[*fencedlock.UnavailableError](err)
@@ -157,8 +158,9 @@ func isLockedOut(err error) bool {
 	return refused || atReplica || errors.Is(err, explain.ErrSentinel) || errors.Is(err, explain.ErrUnknownMaster)
 }
 
-// mainSuffix names the rehearsal's main resource. That resource is reused wherever possible to
-// leave few marks behind, because before schema 9 a service's role cannot delete marks.
+// mainSuffix is the name suffix of the rehearsal's main resource. We reuse that resource wherever
+// possible, because without migration 9 a service's role cannot delete marks, and each resource
+// leaves one behind.
 const mainSuffix = ""
 
 // scratchName returns the name of a temporary resource, and records it for the clean-up. The
@@ -169,7 +171,8 @@ func (r *rehearsal) scratchName(suffix string) string {
 	return r.id + suffix
 }
 
-// key returns one of the Redis keys of a scratch resource, which has nothing to escape.
+// key returns the Redis key of the given kind, such as "lock", that fencedlock uses for name. A
+// rehearsal's names need no escaping.
 func (r *rehearsal) key(name, kind string) string { return r.Lock.Prefix + "{" + name + "}:" + kind }
 
 func (r *rehearsal) report(e Event) {

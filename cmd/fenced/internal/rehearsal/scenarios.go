@@ -106,7 +106,8 @@ func isSessionTimeout(err error) bool {
 	return pgErr.Code == "25P03" || pgErr.Code == "25P04" || strings.Contains(pgErr.Message, "timeout")
 }
 
-// hang opens a guarded transaction. wake lets it continue, and returns the result of its commit.
+// hang opens a guarded transaction and leaves it idle. Calling wake resumes the transaction, and
+// returns the result of its commit.
 func (s *scene) hang(ctx context.Context, f fencedstore.Fence) (wake func() error, _ error) {
 	open := make(chan struct{})
 	woken := make(chan struct{})
@@ -209,7 +210,7 @@ const lostReplyLabel = "fenced rehearse: lost reply"
 var errNoReplyLost = errors.New("no reply was lost")
 
 func (s *scene) lostReply(ctx context.Context) (Event, error) {
-	if err := s.first.runJob(ctx, s.resource); err != nil { // connects, and loads the scripts
+	if err := s.first.runJob(ctx, s.resource); err != nil { // warm-up: open the connections and load the Lua scripts
 		return Event{}, err
 	}
 	var once sync.Once
@@ -242,8 +243,8 @@ func (s *scene) lostReply(ctx context.Context) (Event, error) {
 }
 
 // wantUnknownCommit checks that a commit whose reply is lost returns ErrUnknownOutcome. It uses a
-// new pool and link. On the old link, the fault could hit the cancel request that pgx may still be
-// sending for the claim.
+// new pool, because pgx may still be canceling the earlier claim on the old pool. The injected
+// fault could hit that cancel request instead of the commit.
 func (s *scene) wantUnknownCommit(ctx context.Context, f fencedstore.Fence) error {
 	var faults link
 	store, err := s.newStore(ctx, &faults)

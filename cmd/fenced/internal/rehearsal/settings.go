@@ -115,7 +115,8 @@ var (
 	evictingPolicy = regexp.MustCompile(`(?m)^maxmemory_policy:((?:allkeys|volatile)-\w+)`)
 )
 
-// evictionPolicy returns the policy of a server that evicts keys, or "" if none is known to.
+// evictionPolicy returns the maxmemory-policy of a Redis server that may evict keys. It returns ""
+// if it finds no such server.
 func (r *rehearsal) evictionPolicy(ctx context.Context) string {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
@@ -148,7 +149,8 @@ func (r *rehearsal) evictionPolicy(ctx context.Context) string {
 	}
 }
 
-// eachClient calls fn concurrently. It stops waiting when ctx ends, which go-redis does not.
+// eachClient calls fn for all clients concurrently. It returns as soon as ctx ends, because a
+// go-redis call in flight ignores cancellation.
 func eachClient(ctx context.Context, clients []redis.UniversalClient, fn func(redis.UniversalClient)) {
 	var wg sync.WaitGroup
 	for _, client := range clients {

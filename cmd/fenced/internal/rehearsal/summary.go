@@ -17,7 +17,8 @@ func (w *watch) summarize(ctx context.Context) {
 		w.store.reconnect(ctx)
 	}
 	lastLook := ctx
-	if ttl.Outcome == Unknown { // Redis is still down, and the watch fails anyway
+	// If Redis is still down, the rehearsal fails anyway, so do not wait long for the final checks.
+	if ttl.Outcome == Unknown {
 		var cancel context.CancelFunc
 		lastLook, cancel = context.WithTimeout(ctx, w.silenceLimit)
 		defer cancel()
@@ -73,7 +74,8 @@ func (w *watch) losses() (all, pauseLosses int) {
 	return all, pauseLosses
 }
 
-// allowForLosses turns a passed verdict on the TTL into a warning if the canary was lost.
+// allowForLosses downgrades the verdict on the TTL from passed to a warning if a canary lock was
+// lost.
 func (w *watch) allowForLosses(ttl Event) Event {
 	losses, pauseLosses := w.losses()
 	if losses == 0 || ttl.Outcome != Passed {

@@ -39,7 +39,7 @@ type watch struct {
 	jobs     *jobLoop
 	monitors []*monitor
 	pauses   *pauseDetector
-	// database and its primary are nil without Postgres.
+	// database and primary track Postgres' outages and failovers. Both are nil without Postgres.
 	database *outageTracker
 	primary  *primaryTracker
 	// silenceLimit is how long a server may fail to answer before that counts as an outage. It is
@@ -50,7 +50,7 @@ type watch struct {
 	asyncReplication *postgres.Finding
 
 	lostClaims  atomic.Int64
-	lostData    atomic.Bool // in Redis
+	lostData    atomic.Bool // Redis lost a lock before its lease ended
 	marksRaised atomic.Bool // somebody else raised the marks, as "fenced raise" does
 }
 
@@ -98,7 +98,7 @@ func (w *watch) addShard(ctx context.Context, s shard) error {
 		w.lostData.Store(true)
 		c.report("data-lost", Warning, "a lock is gone although its lease had not ended")
 	}}
-	if w.Quorum { // a quorum refuses a TTL above the Locker's own
+	if w.Quorum { // a quorum Locker rejects a TTL above its Options.TTL
 		p.ttl = w.Lock.TTL
 	}
 	w.canaries = append(w.canaries, c)
