@@ -13,7 +13,8 @@ import (
 	"github.com/fenced-go/fenced/cmd/fenced/internal/exitcode"
 )
 
-// Run is one run of a command. Its JSON is stored, and printed by status and runs.
+// Run is one run of a command. Its JSON is stored in Redis, and printed by "fenced status" and
+// "fenced runs".
 type Run struct {
 	// Fence is 0 for a run that failed before it had the lock.
 	Fence     int64     `json:"fence,omitempty"`
@@ -22,7 +23,8 @@ type Run struct {
 	StartedAt time.Time `json:"started_at"`
 	// KillAfterMS is how long the job may take to end after a request to stop.
 	KillAfterMS int64 `json:"kill_after_ms,omitempty"`
-	// EndedAt and ExitCode are missing if fenced was killed or cut off.
+	// EndedAt and ExitCode are missing while the job runs, and if fenced was killed or could not
+	// reach Redis.
 	EndedAt  time.Time `json:"ended_at,omitzero"`
 	ExitCode *int      `json:"exit_code,omitempty"`
 	// Error explains an ExitCode that is not the command's.
@@ -49,7 +51,8 @@ func (r Run) isRunning(holderFence int64) bool {
 // isPending reports whether r is still running and is not yet recorded as a success.
 func (r Run) isPending(holderFence int64) bool { return r.isRunning(holderFence) && !r.Done }
 
-// withoutCommand replaces the errors that quote the command line, which may have a secret.
+// withoutCommand returns r with a generic Error in place of one that quotes the command line, which
+// may contain a secret.
 func (r Run) withoutCommand() Run {
 	switch {
 	case r.Error == "" || r.ExitCode == nil:
@@ -77,7 +80,9 @@ func decode(kind, value string) (run Run, err error) {
 		run.Done = true
 		run.ExitCode = new(0)
 		run.KillAfterMS = 0
-	case exitedWell: // assume Postgres: without it, 0.3.0 also wrote a kindOnce record, which takes precedence
+	// Release 0.3.0 did not record whether the run used Postgres, so assume that it did. A run
+	// without Postgres also left a kindOnce record, which takes precedence.
+	case exitedWell:
 		run.Done = true
 		run.InPostgres = run.Once != ""
 	}
@@ -192,7 +197,9 @@ func (rs Records) summarize(name string, holderFence int64) Job {
 		if run := pickResult(runs); run.Done {
 			successes = append(successes, run)
 		} else if !run.isPending(holderFence) {
-			job.Failures = append(job.Failures, *latest(runs)) // unlike run, this may be an attempt that never got the lock
+			// Use latest, because pickResult orders by fence ID and would miss a newer attempt that
+			// failed before it got the lock.
+			job.Failures = append(job.Failures, *latest(runs))
 		}
 	}
 	job.LastSuccess = latest(successes)

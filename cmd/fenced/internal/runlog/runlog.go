@@ -22,9 +22,9 @@ import (
 	"github.com/fenced-go/fenced/internal/redisscript"
 )
 
-// The kinds of records, which are part of their Redis keys. A --once key is stored under kindTried
-// until it succeeds, and then under kindOnce: release 0.3.0 treats any kindOnce record as a
-// success. Runs without --once use the empty key.
+// The kinds of records, which are part of their Redis keys. For each --once key, kindTried holds an
+// attempt and kindOnce a success. They are separate because release 0.3.0 treats any kindOnce
+// record as a success. Runs without --once use the empty --once key.
 const (
 	kindTried = "tried/"
 	kindOnce  = "once/"
@@ -36,7 +36,7 @@ const (
 	kindFailed  = "failed"
 )
 
-// Log is the records of one name.
+// Log reads and writes the run history of one lock name.
 type Log struct {
 	servers []redis.UniversalClient
 	prefix  string
@@ -50,8 +50,8 @@ func New(servers []redis.UniversalClient, prefix, name string) Log { return Log{
 // be confused.
 func (l Log) key(kind string) string { return l.prefix + "run/" + url.PathEscape(l.name) + "/" + kind }
 
-// OnceKey returns "run/NAME/once/KEY", under which Redis and Postgres record the success of a
-// --once key.
+// OnceKey returns "run/NAME/once/KEY", under which Postgres records the success of a --once key.
+// The Redis key is the same text after the Log's prefix.
 func OnceKey(name, key string) string { return Log{name: name}.key(kindOnce + url.PathEscape(key)) }
 
 // putScript stores a record of the form "FENCE:JSON", unless the existing record is newer. A higher
@@ -128,8 +128,8 @@ func (l Log) Started(ctx context.Context) (Run, error) {
 	return records[kindStarted], err
 }
 
-// readOnceKey returns the records of a --once key. It adds the latest ended and failed runs, which
-// may belong to other keys.
+// readOnceKey returns the records of a --once key. The result also includes the lock's "ended" and
+// "failed" records, which may belong to another --once key.
 func (l Log) readOnceKey(ctx context.Context, key string) (Records, error) {
 	escaped := url.PathEscape(key)
 	return l.read(ctx, kindOnce+escaped, kindTried+escaped, kindEnded, kindFailed)
@@ -176,8 +176,9 @@ func (l Log) Last(ctx context.Context, holderFence int64) (*Run, error) {
 // Job summarizes the records that Scan has found. holderFence is the holder's fence ID, read after
 // the scan, or 0 if the lock was free.
 //
-// A run that ended after the scan would look as if it was killed. So Job rereads the records of
-// such runs into scanned. A run records its end before it releases the lock.
+// A run that finished just after the scan has neither an end in scanned nor the lock, and so looks
+// killed. Job therefore rereads such runs, and updates scanned. One reread is enough, because a run
+// records its end before it releases the lock.
 func (l Log) Job(ctx context.Context, scanned Records, holderFence int64) (Job, error) {
 	next := int64(1) // a run that began after the scan has at least this fence
 	for run := range maps.Values(scanned) {
@@ -320,7 +321,8 @@ const (
 	lateReplyWait = 100 * time.Millisecond
 )
 
-// askMajority returns the replies of at least a majority of servers.
+// askMajority calls ask for all servers concurrently, and returns the successful replies. It fails
+// unless a majority succeeds within limit.
 func askMajority(ctx context.Context, servers []redis.UniversalClient, limit time.Duration, ask func(context.Context, redis.UniversalClient) (rawRecords, error)) ([]rawRecords, error) {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
