@@ -95,7 +95,8 @@ func (e *environment) withFence(f fencedstore.Fence) ([]string, error) {
 	return env, nil
 }
 
-// libpqVariable has the variable of each keyword that both libpq and pgx know.
+// libpqVariable maps each connection keyword that both libpq and pgx know to its environment
+// variable.
 var libpqVariable = map[string]string{
 	"host": "PGHOST", "port": "PGPORT", "dbname": "PGDATABASE", "user": "PGUSER", "password": "PGPASSWORD",
 	"passfile": "PGPASSFILE", "service": "PGSERVICE", "servicefile": "PGSERVICEFILE", "options": "PGOPTIONS",
@@ -112,7 +113,7 @@ var pgxKeywords = []string{"default_query_exec_mode", "statement_cache_capacity"
 
 var optionEscaper = strings.NewReplacer(`\`, `\\`, " ", `\ `, "\t", "\\\t", "\n", "\\\n")
 
-// libpqVariables returns the variables that lead a libpq client to the database of address.
+// libpqVariables converts a Postgres address into libpq's environment variables, such as PGHOST.
 func libpqVariables(address string) (map[string]string, error) {
 	settings, err := userinput.PostgresSettings(address)
 	if err != nil {

@@ -16,7 +16,7 @@ import (
 // guardTimeout bounds one guarded transaction after the job.
 const guardTimeout = 10 * time.Second
 
-// finish records how the job ended, gives the lock back, and returns the exit of this process.
+// finish records how the job ended, releases the lock, and returns the exit code for this process.
 func (r *runner) finish(ctx context.Context, result child.Result, stopCause *exitcode.Error) *exitcode.Error {
 	r.record.EndedAt = now()
 	if result.Interrupted {
@@ -41,13 +41,13 @@ func (r *runner) finish(ctx context.Context, result child.Result, stopCause *exi
 			exit.Code = child.ExitCode(result.AskedToEnd)
 		}
 	}
-	recorded := r.recordEnd(ctx, exit) // first, so that the next holder sees it
+	recorded := r.recordEnd(ctx, exit) // before the release, so that the next holder sees the result
 	err := r.release(ctx, o, exit)
 	lost, isLost := errors.AsType[*fencedlock.LostError](err)
 	switch {
 	case err == nil || o.lostErr != nil || o.EndedBy == child.LeaseEnding: // released, or exit already reports the loss
-	// The release found the lock lost, perhaps while the job ran. RenewFailed does not count,
-	// because that lease ran out only after the job had ended.
+	// The release found that the lock was lost, perhaps while the job ran, so change the exit code.
+	// RenewFailed is exempt: it means that the lease ran out only after the job had ended.
 	case isLost && lost.Reason != fencedlock.RenewFailed:
 		o.lostErr = r.explainLoss(err)
 		exit = o.exit()
@@ -88,8 +88,9 @@ func (r *runner) release(ctx context.Context, o outcome, exit *exitcode.Error) e
 	return err
 }
 
-// endTenure force-releases our own lock, which claims a newer fence. Otherwise the database could
-// finish a killed client's statement, and commit it after the lock is free.
+// endTenure force-releases our own lock after a failed job, so that a newer fence is claimed. The
+// database keeps running a killed client's statement, and could otherwise commit it after the lock
+// is free.
 //
 // forced is false only if the lock was already lost. It is true after other errors, because a
 // failed ForceRelease may still have taken effect.

@@ -105,8 +105,8 @@ func (r *runner) recordEarlyFailure(ctx context.Context, err error) {
 }
 
 // With --once, skipIfDone checks the key twice: before acquiring the lock, and again under the
-// lock. With --postgres, a success is recorded in Postgres before Redis, either by addKeyToPostgres
-// or by the job itself.
+// lock. With --postgres, a success is recorded in Postgres before Redis, either by the job itself
+// or in the guarded transaction of addKeyToPostgres.
 
 // skipIfDone returns an *exitcode.Error with code 0 if the --once key has already succeeded. It
 // returns nil if the job should run.

@@ -22,20 +22,22 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/postgres"
 )
 
-// StopInterval is how often a run looks whether fenced release has asked it to stop.
+// StopInterval is how often a run polls for a stop request from "fenced release".
 const StopInterval = time.Second
 
 // DefaultKillAfter is the default of --kill-after.
 const DefaultKillAfter = 5 * time.Second
 
-// StopMargin is how long before expiry the job is stopped, with [DefaultKillAfter].
+// StopMargin returns how long before an unrenewed lease expires the job gets SIGTERM, assuming
+// [DefaultKillAfter].
 func StopMargin(ttl time.Duration) time.Duration { return grace(DefaultKillAfter, ttl) + killTime(ttl) }
 
 // grace returns the time between SIGTERM and SIGKILL when the lease is about to end. It is at most
 // a quarter of the TTL, so that a failed renewal can be retried before SIGTERM.
 func grace(killAfter, ttl time.Duration) time.Duration { return min(killAfter, ttl/4) }
 
-// killTime is the time for SIGKILL to work.
+// killTime returns how long before the lease expires SIGKILL is sent, so that the job is dead in
+// time.
 func killTime(ttl time.Duration) time.Duration { return min(ttl/20, 500*time.Millisecond) }
 
 // Config describes one run. The fields without a comment are the flags of the same name.
@@ -44,13 +46,14 @@ type Config struct {
 	TTL, Wait, KillAfter, MaxHold, Remember time.Duration
 	NoWait, Quiet, NoPGOptions, PGEnv       bool
 	KeepFailed, KillLeftovers               bool
-	HeldCode                                uint8                     // --held-exit-code
-	Acquire                                 fencedlock.AcquireOptions // --keep-for and --label
+	HeldCode                                uint8                     // the flag --held-exit-code
+	Acquire                                 fencedlock.AcquireOptions // the flags --keep-for and --label
 
 	// Connect connects to the servers, and is called at most once. The returned Locker must use the
 	// given hooks, and have the database among its Stores.
 	Connect func(context.Context, *fencedlock.Hooks) (Servers, error)
-	// OpenRuns returns the records of Name, even if Connect was not called or the database is down.
+	// OpenRuns returns the lock's run history, even if Connect was not called or the database is
+	// down. ok is false if connecting to Redis failed.
 	OpenRuns func(context.Context) (_ runlog.Log, ok bool)
 	// Warnf prints a line. It must be safe for concurrent use.
 	Warnf func(format string, args ...any)
@@ -71,7 +74,6 @@ type Servers struct {
 	Postgres *postgres.Store
 }
 
-// runner is the state of one run.
 type runner struct {
 	Config
 	Servers
@@ -134,7 +136,8 @@ func (r *runner) run(ctx context.Context, argv []string) error {
 	return exit
 }
 
-// lookPath finds a command as execvp does, also through "." in PATH and without a PATH.
+// lookPath finds a command as execvp does. Unlike exec.LookPath, it accepts "." in PATH, and
+// searches /bin and /usr/bin if PATH is unset.
 func lookPath(name string) (string, error) {
 	if _, hasPath := os.LookupEnv("PATH"); !hasPath && !strings.Contains(name, "/") {
 		for _, dir := range []string{"/bin/", "/usr/bin/"} {
@@ -175,7 +178,7 @@ func cannotStart(name string, err error) *exitcode.Error {
 	if errors.Is(err, exec.ErrNotFound) || errors.Is(err, fs.ErrNotExist) {
 		return &exitcode.Error{Code: exitcode.NotFound, Err: fmt.Errorf("the command %q was not found; %s", name, remedy)}
 	}
-	for errors.Unwrap(err) != nil { // the wrappers repeat the name
+	for errors.Unwrap(err) != nil { // keep only the root cause; the outer errors repeat the command's name
 		err = errors.Unwrap(err)
 	}
 	return &exitcode.Error{Code: exitcode.CannotRun, Err: fmt.Errorf("the command %q cannot be started: %w; it must be an executable file", name, err)}
