@@ -16,7 +16,7 @@ type MySQLAddress struct {
 	Net, Addr string
 	Database  string
 	TLS       MySQLTLS
-	// Params are the other settings, by the names of github.com/go-sql-driver/mysql.
+	// Params are the remaining settings, as DSN parameters of github.com/go-sql-driver/mysql.
 	Params url.Values
 }
 
@@ -63,7 +63,7 @@ func MySQL(text string) (MySQLAddress, error) {
 	if a.Database == "" {
 		return MySQLAddress{}, errors.New("the address names no database: write mysql://user:password@host/database")
 	}
-	if isURL && a.Net != "unix" { // as the mysql client does
+	if isURL && a.Net != "unix" { // prefer TLS by default, as the mysql client does
 		a.TLS.Mode = cmp.Or(a.TLS.Mode, TLSPreferred)
 	}
 	return a, nil

@@ -22,7 +22,7 @@ const (
 	TLSVerifyIdentity
 )
 
-// MySQLTLS is how an address wants TLS. CA, Cert and Key are paths of PEM files, or empty.
+// MySQLTLS holds the TLS settings of an address. CA, Cert and Key are paths of PEM files, or empty.
 type MySQLTLS struct {
 	Mode          TLSMode
 	CA, Cert, Key string
@@ -111,7 +111,7 @@ func (a *MySQLAddress) set(key, value string) error {
 		a.TLS.Cert = value
 	case "sslkey":
 		a.TLS.Key = value
-	case "tls": // the name under which a program has registered its configuration
+	case "tls": // the value names a custom configuration, as from the driver's RegisterTLSConfig
 		a.Params.Set(name, value)
 	case "timeout":
 		// Rails writes milliseconds without a unit. A number below 100 may mean seconds, so it gets

@@ -8,7 +8,8 @@ import (
 	"strings"
 )
 
-// PostgresSettings returns what a Postgres address says, by libpq's keywords.
+// PostgresSettings parses a Postgres address into a map keyed by libpq's keywords, such as "host"
+// and "dbname".
 func PostgresSettings(text string) (map[string]string, error) {
 	a, err := readPostgres(text)
 	return a.settings, err
@@ -113,7 +114,7 @@ func readPostgresURL(text string) (a postgresAddress, _ error) {
 	return a, nil
 }
 
-// splitHosts turns a:1,[::1]:2 into libpq's two lists.
+// splitHosts splits "a:1,[::1]:2" into libpq's host list "a,::1" and port list "1,2".
 func splitHosts(list string) (hosts, ports string) {
 	var allHosts, allPorts []string
 	for host := range strings.SplitSeq(list, ",") {

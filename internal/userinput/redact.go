@@ -47,9 +47,9 @@ func (r *Redactor) findPasswords(text string) {
 	}
 }
 
-// addPassword masks password wherever it appears between before and after. A password that is not
-// an ordinary word is masked everywhere else too. Masking a word like "postgres" everywhere would
-// garble messages, and so reveal the password.
+// addPassword masks password wherever it appears between before and after. It masks the bare
+// password too, unless that could be an ordinary word or occurs again in address. Masking a word
+// like "postgres" everywhere would garble messages, and so reveal the password.
 func (r *Redactor) addPassword(address, before, password, after string) {
 	decoded, err := url.PathUnescape(password)
 	if err != nil {

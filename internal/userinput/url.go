@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// Schemes as people write them, and as the clients want them.
+// These map each accepted URL scheme to the scheme that go-redis or pgx expects.
 var (
 	redisSchemes    = map[string]string{"redis": "redis", "rediss": "rediss", "valkey": "redis", "valkeys": "rediss", "unix": "unix"}
 	postgresSchemes = map[string]string{"postgres": "postgres", "postgresql": "postgresql"}
@@ -105,7 +105,7 @@ func cutAt(text, chars string) (before, rest string) {
 	return text, ""
 }
 
-// escape escapes what is not escaped yet.
+// escape percent-encodes a user name or password, and leaves existing %XX escapes alone.
 func escape(text string) string {
 	return escapeOrUnsafe.ReplaceAllStringFunc(text, func(found string) string {
 		if len(found) == 3 && found[0] == '%' {

@@ -13,7 +13,8 @@ import (
 	"syscall"
 )
 
-// Redis completes a URL, a host with optional port, or a socket's path, and passes it to parse.
+// Redis normalizes a Redis address to a URL and passes it to parse. text may be a URL, a host with
+// an optional port, or a socket's path.
 func Redis[T any](text string, parse func(url string) (T, error)) (none T, _ error) {
 	if text = unquote(text); strings.HasPrefix(text, "/") {
 		text = "unix://" + text
@@ -25,7 +26,8 @@ func Redis[T any](text string, parse func(url string) (T, error)) (none T, _ err
 	return parseRedacted(u.String(), u.masked(), parse)
 }
 
-// Postgres completes a URL, host:port/database or a key=value string, and passes it to parse.
+// Postgres normalizes a Postgres address and passes it to parse. text may be a URL,
+// host:port/database, or key=value pairs.
 func Postgres[T any](text string, parse func(connString string) (T, error)) (none T, _ error) {
 	a, err := readPostgres(text)
 	if err != nil {
