@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// Permission bits of one class of users.
+// The r and x bits of one rwx triplet in a file mode.
 const (
 	mayRead   fs.FileMode = 4
 	maySearch fs.FileMode = 1
@@ -179,8 +179,8 @@ func (a access) writableLike(dir access) access {
 	return access{uid: a.uid, gid: dir.gid, mode: 0o600 | dir.mode&0o022, acl: dir.acl}
 }
 
-// accessAt reads the access of a directory in .fenced by path. Its two lookups cannot hit different
-// directories, because these paths are random and never reused.
+// accessAt returns the ownership and permissions of a directory in .fenced. It looks up path twice,
+// which is safe because these paths are random and never reused for another directory.
 func accessAt(path string) (access, error) {
 	info, err := os.Lstat(path)
 	if err != nil {

@@ -27,7 +27,7 @@ type aclEntry struct {
 // acl is a POSIX access ACL. It is empty for a file that has only mode bits. Methods return copies.
 type acl []aclEntry
 
-// parseACL reads the value of the extended attribute.
+// parseACL decodes the extended attribute system.posix_acl_access.
 func parseACL(value []byte) (acl, error) {
 	if len(value)%8 != 4 || binary.LittleEndian.Uint32(value) != aclVersion {
 		return nil, errors.New("the ACL has an unknown format")

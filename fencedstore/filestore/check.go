@@ -15,11 +15,13 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 )
 
-// Check returns an error unless the caller can claim here. The error matches
-// [errors.ErrUnsupported] for an unsupported file system, [fs.ErrPermission] or syscall.EROFS if
-// the records cannot be written, and [ErrCorrupt] for a damaged floor. It does not read the records
-// of each resource. Check changes nothing; call it at start-up. It logs the findings of
-// [Store.CheckDurability] to Options.Logger, and does not fail on them.
+// Check returns an error unless the caller can claim at this store. The error matches:
+//   - [errors.ErrUnsupported] for an unsupported file system
+//   - [fs.ErrPermission] or syscall.EROFS if the directory .fenced cannot be written
+//   - [ErrCorrupt] if the record of the highest fence that [Store.Forget] has deleted is damaged
+//
+// Call Check at start-up. It changes nothing, and does not read the marks of individual resources.
+// It logs the findings of [Store.CheckDurability] to Options.Logger, and does not fail on them.
 func (s *Store) Check(ctx context.Context) error {
 	if err := pkg.CheckContext(ctx); err != nil {
 		return err
@@ -48,12 +50,15 @@ type Finding struct {
 	Text, Advice string
 }
 
-// CheckDurability returns the settings with which the store can lose or miss a claim, and so let
-// an older holder in again: a file system that keeps nothing or does not flush, records that every
-// user can delete, and a root inside that of another store. It cannot see a disk that ignores
-// flushes. An error means that a setting could not be read; the other findings come with it.
+// CheckDurability returns a finding for each setting with which the store can lose or miss a claim,
+// and so let a stale holder write again:
+//   - The file system is tmpfs or overlayfs, or has a mount option that disables flushes, such as
+//     nobarrier.
+//   - Every user can delete the marks.
+//   - The root directory is inside the root directory of another store.
 //
-// The unsafe file systems are tmpfs, overlayfs, and any with a mount option such as nobarrier.
+// It cannot detect a disk that ignores flushes. If a setting cannot be read, it returns an error
+// along with the other findings.
 func (s *Store) CheckDurability(ctx context.Context) ([]Finding, error) {
 	if err := pkg.CheckContext(ctx); err != nil {
 		return nil, err

@@ -29,8 +29,8 @@ type ForgetOptions struct {
 	// Max is how many resources a call forgets at most. Zero means DefaultForgetMax, which is also
 	// the limit.
 	Max int
-	// OneCounter says that fence IDs do not come from a clock but from one counter that numbers
-	// the tenures of all resources.
+	// OneCounter says that fence IDs are not timestamps, but come from one counter that all
+	// resources share.
 	OneCounter bool
 }
 
@@ -192,7 +192,7 @@ func removeLeftover(ctx context.Context, r records, before time.Time) error {
 	return err
 }
 
-// raiseFloor makes sure that the floor on disk is at least id.
+// raiseFloor durably raises the floor (the highest forgotten ID) to at least id.
 func (s *Store) raiseFloor(ctx context.Context, floor records, id int64) error {
 	for id > 0 {
 		old, err := floor.read()
@@ -217,11 +217,12 @@ func (s *Store) raiseFloor(ctx context.Context, floor records, id int64) error {
 	return nil
 }
 
-// removeRecords deletes r, or returns fs.ErrNotExist if old is no longer its mark.
+// removeRecords deletes the resource's directory r, or returns fs.ErrNotExist if old is no longer
+// its mark.
 //
-// A paused Forget must not delete a newer claim. So removeRecords records a new trash directory in
-// the mark, and then renames r into that directory. A claim in between removes the trash directory,
-// which makes the rename fail.
+// The deletion is fenced like a write, so that a paused Forget cannot delete a newer claim. We
+// create a trash directory, put its name into the mark, and then move r into the trash directory. A
+// claim in between removes the trash directory, so the move fails.
 func (s *Store) removeRecords(ctx context.Context, r records, old mark) error {
 	next := mark{id: old.id, nonce: rand.Text(), forgotten: true}
 	trash := r.trash(next)

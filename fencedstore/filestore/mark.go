@@ -37,7 +37,7 @@ const (
 // mark is a resource's newest claim. It is stored as the name of a file.
 type mark struct {
 	id        int64  // 0 before the first claim
-	holder    string // storekit.HolderHash
+	holder    string // a hash of the holder's secret, from storekit.HolderHash
 	nonce     string // random, so that a delayed duplicate claim cannot recreate a removed staging directory
 	forgotten bool   // Forget is removing the records
 }
@@ -140,8 +140,10 @@ func (r records) check(f fencedstore.Fence) (mark, error) {
 }
 
 // swap renames the mark file from old to next. Mark names are never reused, so this is a
-// compare-and-swap: it returns fs.ErrNotExist if old is no longer the mark. If Forget wrote old,
-// swap first removes Forget's trash directory, so that Forget can no longer move r there.
+// compare-and-swap: it returns fs.ErrNotExist if old is no longer the mark.
+//
+// If a Forget is deleting r, swap first aborts that deletion by removing the trash directory that r
+// would move to.
 func (r records) swap(ctx context.Context, old, next mark) error {
 	if err := r.removeLower(ctx, old); err != nil {
 		return err
@@ -155,9 +157,11 @@ func (r records) swap(ctx context.Context, old, next mark) error {
 	return os.Rename(r.markFile(old), r.markFile(next))
 }
 
-// removeLower deletes the marks below m, or returns fs.ErrNotExist if m is no longer the mark. Call
-// it before renaming m: a concurrent listing can miss m, and would take a lower mark for the
-// newest.
+// removeLower deletes the mark files below m, which a restored backup can leave. It returns
+// fs.ErrNotExist if m is no longer the mark.
+//
+// Call it before renaming m. A directory listing during the rename can miss m, and would then
+// mistake a lower mark for the newest.
 func (r records) removeLower(ctx context.Context, m mark) error {
 	highest, lower, err := r.readAll()
 	if err != nil {

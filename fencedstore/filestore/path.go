@@ -10,7 +10,7 @@ import (
 	"syscall"
 )
 
-// The limits of Linux, in bytes.
+// The longest file name and the longest path that Linux accepts, in bytes.
 const (
 	maxElement = 255
 	maxPath    = 4095

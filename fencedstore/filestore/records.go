@@ -49,10 +49,12 @@ func (r records) staging(m mark) string {
 // trash returns the directory into which Forget moves r after it has set the mark m.
 func (r records) trash(m mark) string { return r.parent() + "/" + trashPrefix + m.nonce }
 
-// createRecords creates r with a mark of ID 0, unless r exists. It builds a draft and renames it to
-// r. Only one concurrent caller wins, because rename cannot replace a non-empty directory. If a
-// clean-up job deletes the draft, createRecords returns nil without creating r, and the caller
-// retries.
+// createRecords creates the directory r with a mark of ID 0, unless r exists. It fills a temporary
+// directory and renames that to r. Only one concurrent caller wins, because rename cannot replace a
+// non-empty directory.
+//
+// If a clean-up job deletes the temporary directory, createRecords returns nil without creating r,
+// and the caller retries.
 func (s *Store) createRecords(r records) error {
 	if err := s.createRecordsDir(); err != nil {
 		return err
@@ -126,9 +128,10 @@ func createMarkFile(path string) error {
 	return f.Sync()
 }
 
-// protectFromCleanup protects a mark file from clean-up jobs that delete empty or old files. It gives the file
-// one sparse byte, and timestamps in the future. Only the file's owner can set future timestamps, so
-// other users set the current time. The mark is valid either way, so errors are ignored.
+// protectFromCleanup hides a mark file from clean-up jobs that delete empty or old files. It gives
+// the file one sparse byte, and timestamps in the future. Only the file's owner can set future
+// timestamps, so other users set the current time. The mark is valid either way, so errors are
+// ignored.
 func protectFromCleanup(markFile string) {
 	info, err := os.Lstat(markFile)
 	if err != nil || !info.Mode().IsRegular() {

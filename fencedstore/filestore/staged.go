@@ -140,11 +140,12 @@ func (f *stagedFile) fill(ctx context.Context, fn func(io.Writer) error) error {
 	return cmp.Or(err, storekit.ContextErr(ctx))
 }
 
-// seal gives the file its final permissions and syncs it. path describes the directories between
-// the root and t.
+// seal gives the file its final permissions and syncs it. path has the permissions of the
+// directories between the root and t.
 //
-// A readable file may rely on a private directory in path for protection, and would be exposed in a
-// more open staging directory. Such a file stays private until applyDeferredAccess.
+// A file of mode 0644 that belongs in a directory of mode 0700, for example, would be exposed in a
+// shared staging directory. Such a file stays private until after the rename; see
+// applyDeferredAccess.
 func (f *stagedFile) seal(t *target, path []access) (err error) {
 	if t.file != nil {
 		if f.finalAccess, err = t.access(); err != nil {
@@ -155,7 +156,9 @@ func (f *stagedFile) seal(t *target, path []access) (err error) {
 		return !dir.admits(f.staging, maySearch) && !dir.admits(f.finalAccess, mayRead)
 	})
 	if f.gid != f.staging.gid && f.finalAccess.gid != f.staging.gid {
-		_ = f.file.Chown(-1, f.gid) // the file keeps this group if its final group cannot be set
+		// prepare may have given the file the staging directory's group. Restore the original
+		// group, as the fallback if the final group cannot be set.
+		_ = f.file.Chown(-1, f.gid)
 	}
 	a := f.finalAccess
 	if f.keepPrivate {

@@ -21,9 +21,9 @@ const (
 
 // findStaging returns f's staging directory if f is the newest claim.
 //
-// A clean-up job may have deleted the directory while it was empty. But so may a newer claim, and
-// recreating the same path would then let f write again. So f gets a new directory by swapping the
-// mark, which fails if f is stale.
+// If the directory is missing, either a clean-up job deleted it while it was empty, or a newer
+// claim has just removed it. Recreating the same path could let a stale f write again. So f gets a
+// new directory through a compare-and-swap of the mark, which fails if f is stale.
 func (s *Store) findStaging(ctx context.Context, f fencedstore.Fence) (string, error) {
 	r := s.records(f.Resource)
 	m, lower, err := r.readAll()
@@ -41,7 +41,9 @@ func (s *Store) findStaging(ctx context.Context, f fencedstore.Fence) (string, e
 		return r.staging(m), err
 	}
 	if err := s.startTenure(ctx, r, m, f); errors.Is(err, errUncertain) {
-		return "", syscall.EIO // not an unknown outcome: the caller's file is untouched
+		// Drop errUncertain: only the mark may have changed, not the user's file, so the write's
+		// outcome is known.
+		return "", syscall.EIO
 	} else if err != nil {
 		return "", err
 	}

@@ -106,8 +106,8 @@ func linkUnnamed(f *os.File, path string) error {
 
 func procPath(f *os.File) string { return "/proc/self/fd/" + strconv.Itoa(int(f.Fd())) }
 
-// setTimes sets the access and modification times, to the present if t is zero. Unlike os.Chtimes
-// it follows no symbolic link, and sets the present for anyone who can write the file.
+// setTimes sets a file's atime and mtime to t, without following a symbolic link. A zero t means
+// now, and needs only write permission on the file. os.Chtimes would require ownership.
 func setTimes(path string, t time.Time) error {
 	var times *[2]syscall.Timespec
 	if !t.IsZero() {
@@ -162,7 +162,7 @@ func inodeOf(info fs.FileInfo) inode {
 	}
 }
 
-// checkWritable returns why the caller cannot list dir and create files there.
+// checkWritable returns an error unless this process can list dir and create files there.
 func checkWritable(dir string) error {
 	if err := syscall.Faccessat(atFDCWD, dir+"/.", 0o7, atEaccess); err != nil {
 		return &fs.PathError{Op: "access", Path: dir, Err: err}
@@ -184,7 +184,7 @@ func mkdirAt(dir *os.File, name string, perm fs.FileMode) error {
 	return retryEINTR(func() error { return syscall.Mkdirat(int(dir.Fd()), name, uint32(perm)) })
 }
 
-// renameAt resolves relative names in dir.
+// renameAt renames a file. Relative paths are relative to dir.
 func renameAt(dir *os.File, from, to string) error {
 	return retryEINTR(func() error { return syscall.Renameat(int(dir.Fd()), from, int(dir.Fd()), to) })
 }

@@ -80,7 +80,8 @@ func (s *Store) publish(ctx context.Context, f fencedstore.Fence, name string, f
 	if err := errors.Join(file.seal(t, path), storekit.ContextErr(ctx)); err != nil {
 		return err
 	}
-	closeQuietly(t.file) // lets the rename free the old file at once
+	// Close the old file first, or our descriptor would keep its inode alive after the rename.
+	closeQuietly(t.file)
 	s.step("staged")
 	if err := renameAt(t.dir, file.path, t.base); err != nil {
 		return wrapRenameError(err)
