@@ -15,9 +15,9 @@ import (
 // transactions have no session to end: see [BusyError].Prepared.
 //
 // A lock holder's claim evicts by itself: see [Options].EvictAfter. Evict is for operators,
-// and for claims without a lease: on a [BusyError], evict and claim again. It evicts any
-// holder, so never call it while the current one is healthy. A session that ends its
-// transaction between the last check and the signal loses its next transaction instead.
+// and for claims without a lease: on a [BusyError], evict and claim again. It evicts even the
+// current holder, so never call it while that holder is healthy. If a session starts another
+// transaction just before Evict signals it, that transaction is rolled back instead.
 //
 // It needs more rights than the other methods: the role needs EXECUTE on
 // fencedstore.evict, and the owner of the schema must be a member of pg_signal_backend,
@@ -29,7 +29,7 @@ func (s *Store) Evict(ctx context.Context, resource string) ([]int32, error) {
 	return admin.Evict(ctx, admin.Pgx(s.db), resource)
 }
 
-// Evict is [Store.Evict].
+// Evict ends the sessions that have a guarded transaction open on resource. See [Store.Evict].
 func (s *SQLStore) Evict(ctx context.Context, resource string) ([]int32, error) {
 	return admin.Evict(ctx, admin.SQL(s.pool), resource)
 }
@@ -37,8 +37,9 @@ func (s *SQLStore) Evict(ctx context.Context, resource string) ([]int32, error) 
 // DefaultForgetMax is the default of [ForgetOptions].Max.
 const DefaultForgetMax = admin.MaxForget // 1000
 
-// ErrNumbering says that [Store.Forget] or [Store.Raise] found a fence ID that is not a timestamp,
-// as the IDs of package fencedlock are. The fence's mark is kept. See [ForgetOptions].OneCounter.
+// ErrNumbering says that [Store.Forget] or [Store.Raise] expected fence IDs to be timestamps, like
+// those of package fencedlock, but found a mark that is not. That mark is kept. See
+// [ForgetOptions].OneCounter.
 var ErrNumbering = pgerr.ErrNumbering
 
 // ForgetOptions change [Store.Forget]. A nil *ForgetOptions and the zero value
@@ -81,7 +82,7 @@ func (s *Store) Forget(ctx context.Context, age time.Duration, opts *ForgetOptio
 	return forget(ctx, admin.Pgx(s.db), age, opts)
 }
 
-// Forget is [Store.Forget].
+// Forget deletes marks that are older than age. See [Store.Forget].
 func (s *SQLStore) Forget(ctx context.Context, age time.Duration, opts *ForgetOptions) (int64, error) {
 	return forget(ctx, admin.SQL(s.pool), age, opts)
 }
@@ -104,7 +105,8 @@ func (s *Store) Raise(ctx context.Context, id int64) (int64, error) {
 	return admin.Raise(ctx, admin.Pgx(s.db), id)
 }
 
-// Raise is [Store.Raise]. A driver's own timeout can end its wait sooner: pgdriver's is 10 s by default.
+// Raise makes every fence below id stale, as [Store.Raise] does. The driver's own timeout may end
+// the call early: pgdriver's default is 10 s.
 func (s *SQLStore) Raise(ctx context.Context, id int64) (int64, error) {
 	return admin.Raise(ctx, admin.SQL(s.pool), id)
 }

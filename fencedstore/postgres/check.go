@@ -76,8 +76,9 @@ func (s *Store) CheckDurability(ctx context.Context) ([]Finding, error) {
 	return s.opts.checkDurability(ctx, admin.Pgx(s.claimDB()), admin.Pgx(s.db))
 }
 
-// Check is [Store.Check]. It also logs a warning if the DB is not wrapped, which is harmless if the
-// DB serves only claims or [GuardSQL].
+// Check returns an error unless the database is ready, as [Store.Check] does. It also logs a
+// warning if the DB is not from [OpenSQL] or [NewConnector]. Ignore that warning if the DB serves
+// only claims or [GuardSQL].
 func (s *SQLStore) Check(ctx context.Context) error {
 	if err := admin.Check(ctx, admin.SQL(s.pool)); err != nil {
 		return err
@@ -91,17 +92,19 @@ func (s *SQLStore) Check(ctx context.Context) error {
 	return nil
 }
 
-// CheckEviction is [Store.CheckEviction].
+// CheckEviction returns an error if claims cannot evict paused holders. See [Store.CheckEviction].
 func (s *SQLStore) CheckEviction(ctx context.Context) error {
 	return admin.CheckEviction(ctx, admin.SQL(s.pool))
 }
 
-// CheckDurability is [Store.CheckDurability].
+// CheckDurability returns the settings with which the server can lose a committed claim. See
+// [Store.CheckDurability].
 func (s *SQLStore) CheckDurability(ctx context.Context) ([]Finding, error) {
 	return s.opts.checkDurability(ctx, admin.SQL(s.pool), admin.SQL(s.pool))
 }
 
-// checkDurability returns the findings about claims, and logs the warnings about jobs.
+// checkDurability returns the findings for claims, the DB that makes the claims. It also logs
+// replication warnings for jobs, the DB that runs the application's work.
 func (opts *Options) checkDurability(ctx context.Context, claims, jobs admin.Client) ([]Finding, error) {
 	findings, err := admin.CheckDurability[Finding](ctx, claims)
 	if err != nil {

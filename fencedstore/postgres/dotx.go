@@ -51,7 +51,8 @@ func (d pgxDriver) Begin(ctx context.Context) (onetx.Run[pgx.Tx], error) {
 	return d.store.runner.Begin(ctx, d.store.database.Fences(ctx), d.opts)
 }
 
-// CanClaim implements [onetx.Driver]. With a ClaimDB, the working role may have no right to claim.
+// CanClaim implements [onetx.Driver]. It returns false if ClaimDB is set, because the role that
+// runs the transaction may then lack the right to claim.
 func (d pgxDriver) CanClaim() bool {
 	return d.store.opts.ClaimDB == nil && d.store.claimer.PrefersUnflushed()
 }

@@ -31,7 +31,7 @@ func init() {
 // [errors.As] with *[BusyError].
 var ErrBusy = pgerr.ErrBusy
 
-// BusyError is an [ErrBusy].
+// BusyError is an [ErrBusy] that names the transactions that blocked the claim.
 type BusyError struct {
 	// Fence is the one that was not claimed.
 	Fence fencedstore.Fence
@@ -113,7 +113,7 @@ var (
 	ErrReadOnly = pgerr.ErrReadOnly
 )
 
-// SchemaError is an [ErrSchema].
+// SchemaError gives the schema versions behind an [ErrSchema].
 type SchemaError struct {
 	// Have is the schema's version, or 0 if it is missing or unknown. Want is the oldest version
 	// that the call accepts.
@@ -136,7 +136,7 @@ func (e *SchemaError) Error() string {
 // Is makes errors.Is(e, ErrSchema) true.
 func (e *SchemaError) Is(target error) bool { return target == ErrSchema }
 
-// RightsError is an [ErrRights].
+// RightsError is an [ErrRights] that names the role and its missing grants.
 type RightsError struct {
 	// Role is the role that needs the rights, quoted for SQL.
 	Role string
@@ -151,7 +151,7 @@ func (e *RightsError) Error() string {
 		return prefix + "as an administrator, run GRANT " + strings.Join(e.Missing, " TO "+e.Role+"; GRANT ") + " TO " + e.Role + ";"
 	}
 	args := e.Role
-	if name, isQuoted := strings.CutPrefix(args, `"`); isQuoted { // from SQL's quotes to the shell's
+	if name, isQuoted := strings.CutPrefix(args, `"`); isQuoted { // requote the role's name for the shell
 		args = "'" + strings.NewReplacer(`""`, `"`, "'", `'\''`).Replace(strings.TrimSuffix(name, `"`)) + "'"
 	}
 	if slices.ContainsFunc(e.Missing, operatorRight.MatchString) {
@@ -168,8 +168,9 @@ func (e *RightsError) Is(target error) bool { return target == ErrRights }
 // UnfencedError is a [fencedstore.ErrNoFence] from the server: a statement would have changed a
 // protected table, but no fence of the resource guarded its transaction. See [Protect].
 type UnfencedError struct {
-	// Resource is the resource whose fence was missing, escaped as [Store.Claim] says under "Names".
-	// For a TRUNCATE of a table of [ProtectBy], it is the prefix followed by a *.
+	// Resource is the resource whose fence was missing, escaped as [Store.Claim] describes under
+	// "Names". If a table protected with [ProtectBy] refused a TRUNCATE, Resource is the table's
+	// prefix followed by "*".
 	Resource string
 	// Err is the server's error. It names the table.
 	Err error

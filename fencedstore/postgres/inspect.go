@@ -9,8 +9,8 @@ import (
 
 // Mark is what the database knows about one resource.
 type Mark struct {
-	// ID is the newest fence that was claimed. For a resource without a mark of its own, it is
-	// the floor that [Store.Forget] or [Store.Raise] has left, or 0.
+	// ID is the newest fence that was claimed. Resources without a mark of their own share one
+	// mark, the floor, which is 0 until [Store.Forget] or [Store.Raise] raises it.
 	ID int64 `json:"id"`
 	// ClaimedAt is when ID was claimed. It is zero for the floor.
 	ClaimedAt time.Time `json:"claimed_at,omitzero"`
@@ -39,7 +39,7 @@ func (s *Store) Inspect(ctx context.Context, resources ...string) ([]Mark, error
 	return admin.Inspect[Mark](ctx, admin.Pgx(s.db), resources)
 }
 
-// Inspect is [Store.Inspect].
+// Inspect returns the marks of resources. See [Store.Inspect].
 func (s *SQLStore) Inspect(ctx context.Context, resources ...string) ([]Mark, error) {
 	return admin.Inspect[Mark](ctx, admin.SQL(s.pool), resources)
 }
@@ -65,7 +65,7 @@ func (s *Store) ProtectedTables(ctx context.Context) ([]ProtectedTable, error) {
 	return admin.ProtectedTables[ProtectedTable](ctx, admin.Pgx(s.db))
 }
 
-// ProtectedTables is [Store.ProtectedTables].
+// ProtectedTables lists the protected tables and partitions. See [Store.ProtectedTables].
 func (s *SQLStore) ProtectedTables(ctx context.Context) ([]ProtectedTable, error) {
 	return admin.ProtectedTables[ProtectedTable](ctx, admin.SQL(s.pool))
 }

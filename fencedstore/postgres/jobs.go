@@ -101,7 +101,7 @@ type QueueOptions struct {
 
 // Job is one attempt at a row of a [Queue], as [Queue.Take] returns it.
 type Job struct {
-	// ID is the row's id.
+	// ID is the value of the row's id column.
 	ID int64
 	// Attempt counts from 1, and is the job's fence.
 	Attempt int64

@@ -40,10 +40,13 @@ type ProtectOptions struct {
 	// again. Under ProtectBy, it can also MERGE rows into another partition. ALTER TABLE … DISABLE
 	// TRIGGER followed by ENABLE TRIGGER turns Always off, so call Protect again afterwards.
 	Always bool
-	// LockTimeout is how long the call waits for the transactions that use the table; new
-	// ones wait behind it. ProtectBy also waits this long for other open transactions that have
-	// called ProtectBy. The session's lock_timeout, and three quarters of its statement_timeout,
-	// shorten it. Zero means DefaultProtectTimeout; the least is a millisecond.
+	// LockTimeout is how long the call waits for the transactions that use the table. New
+	// transactions queue behind the call. ProtectBy also waits this long for other open
+	// transactions that have called ProtectBy. Zero means DefaultProtectTimeout; the minimum is a
+	// millisecond.
+	//
+	// The wait also ends after the session's lock_timeout, or after three quarters of the session's
+	// statement_timeout.
 	LockTimeout time.Duration
 	// ExemptInserts lets new rows into a table of ProtectBy without a fence, for resources that nobody
 	// has locked yet. That covers INSERT, COPY, ON CONFLICT DO NOTHING, and the rows that an upsert or
@@ -222,10 +225,10 @@ func (opts *ProtectOptions) lockTimeoutOnly(db Execer, table string) (time.Durat
 // start-up message, so the client's other options and its user and database names count too.
 const MaxPGOptions = 10000
 
-// PGOptions returns text for the environment variable PGOPTIONS. With it, an unmodified client
-// such as psql shows the fences to every protected table that it changes. Other tables and DDL are
-// not fenced, and poolers refuse or drop the option. The text contains the holder's secret for
-// each fence.
+// PGOptions returns text for the environment variable PGOPTIONS. It lets an unmodified client such
+// as psql write to protected tables, whose triggers then check fs. Other tables and DDL are not
+// fenced, and poolers refuse or drop the option. The text contains the holder's secret for each
+// fence.
 //
 // If the text would exceed [MaxPGOptions], as with about 100 fences with short names, the error is
 // a *[fencedstore.InvalidFenceError]. An empty list and a repeated resource are a *[FencesError].

@@ -84,7 +84,8 @@ func (s *Store) RepoWith(opts *RepoOptions) *Repo {
 	return &Repo{&pgxtx.Repo{Runner: s.runner, AllowUnfenced: opts != nil && opts.AllowUnfenced}}
 }
 
-// isHere reports whether c is s, or another Store on the same pool.
+// isHere reports whether c is known to claim in s's database: c is s, or another Store on the same
+// pool.
 func (s *Store) isHere(c fencedstore.Claimer) bool {
 	other, ok := c.(*Store)
 	if !ok {

@@ -87,10 +87,11 @@ func (s *Store) Rows(table pgx.Identifier, key ...string) (*RowTable, error) {
 	return &RowTable{t}, nil
 }
 
-// Claim raises the row's mark to f and changes nothing else. A holder whose writes depend
-// on what it reads claims first: from then on no older holder changes the row. The mark
-// of a deleted row is raised, too, before it is reported as ErrNotFound. Like
-// [Store.Claim] it is durable even where the session has synchronous_commit off.
+// Claim raises the row's mark to f and changes nothing else. If your writes depend on what you
+// read, call Claim before reading: no older holder can change the row afterwards.
+//
+// If the row is marked as deleted, Claim still raises its mark, and returns ErrNotFound. Like
+// [Store.Claim], it is durable even if the session has synchronous_commit off.
 func (t *RowTable) Claim(ctx context.Context, f fencedstore.Fence, key ...any) error {
 	return t.table.Claim(ctx, f, key)
 }

@@ -266,8 +266,9 @@ func NewSQL(db *sql.DB, opts *Options) (*SQLStore, error) {
 
 func (s *SQLStore) evicts() bool { return s.claimer.Evicts() }
 
-// Claim is [Store.Claim]. It takes one round trip, or two on lib/pq without binary_parameters=yes.
-// Where default_transaction_isolation is not read committed, these become four and six.
+// Claim makes f the newest fence of its resource, as [Store.Claim] does. It takes one round trip,
+// or two on lib/pq without binary_parameters=yes. If default_transaction_isolation is not read
+// committed, it takes four and six respectively.
 func (s *SQLStore) Claim(ctx context.Context, f fencedstore.Fence) error {
 	return s.claimer.Claim(ctx, f)
 }

@@ -69,7 +69,8 @@ type Options struct {
 	// it ends their sessions. A claim with a short deadline evicts sooner, but only holders that
 	// claimed at least EvictAfter ago. Zero means DefaultEvictAfter; the least is a millisecond.
 	EvictAfter time.Duration
-	// DisableEviction makes claims end no session.
+	// DisableEviction stops claims from ending the sessions of older holders. Claims then only
+	// wait.
 	DisableEviction bool
 	// ClaimDB is a pool for claims, on the same database; it stays the caller's. By default
 	// claims use the Store's DB. If that is a *pgxpool.Pool and stays exhausted for 100 ms,
@@ -87,7 +88,8 @@ type Options struct {
 
 // Hooks observe a store, for metrics and traces. Every field may be nil.
 type Hooks struct {
-	// Evicted is called by Claim, with its context, after it has ended sessions.
+	// Evicted is called after a claim has ended the sessions of an older holder. ctx is the claim's
+	// context.
 	Evicted func(ctx context.Context, e Eviction)
 }
 
@@ -145,15 +147,17 @@ func idleTimeout(option time.Duration, evicts func(fencedstore.Lease) bool) pggu
 	}
 }
 
-// storesEvict reports whether the lock behind lease claims at Postgres stores, and all of them evict.
+// storesEvict reports whether lease's lock has at least one Postgres store, and all such stores can
+// evict.
 func storesEvict(lease fencedstore.Lease) bool { return takeover.StoresEvict(lease, evicter.evicts) }
 
-// evicter is a Store or an SQLStore.
+// evicter is implemented by Store and SQLStore, which report whether their claims can evict.
 type evicter interface{ evicts() bool }
 
 func (s *Store) evicts() bool { return s.claimer.Evicts() }
 
-// guardReporter lets a Locker warn of a lock under which no guard has run.
+// guardReporter is embedded by stores that report their guards, so that a Locker can warn if a lock
+// has guarded nothing.
 type guardReporter = bridge.GuardReporter //nolint:unused // it is only embedded
 
 // Store guards work in one Postgres database. There is nothing to close.
@@ -230,8 +234,8 @@ func (s *Store) claimDB() DB {
 // ErrUnknownOutcome when the answer did not arrive. Repeating a claim is safe, and waits for no
 // transaction.
 //
-// A claim waits only for transactions that were already guarded when it began to wait. A claim that
-// will be refused does not wait at all.
+// A claim waits only for transactions that were already guarded when it began to wait. If the
+// resource's own mark already refuses the fence, the claim does not wait for them.
 //
 // A claim evicts only while its lease is valid, and only transactions that guard its resource with
 // an older fence. But Postgres can signal only whole sessions: if a session starts other work

@@ -152,8 +152,10 @@ func (s *Store) SendBatch(ctx context.Context, f fencedstore.Fence, b *pgx.Batch
 
 // Exec runs one statement under the guard of f: one transaction, one round trip. The tag is that of
 // the statement; a statement that changes no row succeeds. Errors are those of [Store.SendBatch].
-// Exec takes three round trips if there are no args, if sql has several statements, or if args has
-// a pgx option other than named arguments.
+//
+// Exec takes three round trips if sql has several statements, or if args has a pgx option other
+// than named arguments. It also takes three without args, unless the pool has the mode exec or
+// simple_protocol.
 //
 // Advanced use: most code needs only [Store.RepoWith] or [Store.InTx].
 func (s *Store) Exec(ctx context.Context, f fencedstore.Fence, sql string, args ...any) (pgconn.CommandTag, error) {
