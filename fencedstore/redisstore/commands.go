@@ -103,8 +103,8 @@ func isKeyword(keywords ...string) func(word any) bool {
 	}
 }
 
-// checkCommand rejects a command that is unsupported, has the wrong number of arguments, or cannot
-// run in a script. The caller adds the command's name to the error.
+// checkCommand rejects a command that is unsupported or cannot run in a script. Like MULTI, it also
+// rejects a wrong number of arguments up front. The caller adds the command's name to the error.
 func checkCommand(name string, words []any) (commandSpec, error) {
 	if name == "xgroup" && len(words) > 1 {
 		subcommand, _ := wordText(words[1])
@@ -132,7 +132,8 @@ func checkCommand(name string, words []any) (commandSpec, error) {
 	return spec, nil
 }
 
-// isWideField reports whether word is a type of BITFIELD, such as u63, that exceeds Lua's numbers.
+// isWideField reports whether word is a BITFIELD integer type, such as u63, that is too wide for
+// the 53 bits of a Lua number.
 func isWideField(word any) bool {
 	text, _ := wordText(word)
 	digits := strings.TrimLeft(text, "iuIU")

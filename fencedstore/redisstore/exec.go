@@ -52,9 +52,9 @@ func (s *Store) exec(ctx context.Context, fences txguard.Fences, b *batch) ([]an
 	return nil, d.fail(ctx, unexpectedReply(reply))
 }
 
-// fitToSlot checks that b's keys and the fences share one hash tag, as a script on a Cluster
-// requires. It drops optional fences with another tag if they were never claimed here, and returns
-// the rest.
+// fitToSlot returns the fences that one script on a Cluster can check: those with the first fence's
+// hash tag. It fails if one of b's keys has another tag. A fence with another tag is dropped if it
+// is optional and passes checkUnclaimed, and is otherwise an error.
 func (s *Store) fitToSlot(ctx context.Context, fences txguard.Fences, b *batch) (txguard.Fences, error) {
 	f := fences.First()
 	if err := b.checkTag(hashTag(s.markKey(f.Resource))); err != nil {

@@ -17,7 +17,8 @@ func (s *Store) fences(ctx context.Context, f fencedstore.Fence) txguard.Fences 
 	return txguard.Database{Package: pkg, IsHere: s.isHere}.Given(ctx, f)
 }
 
-// isHere reports whether c is known to have the same marks as s.
+// isHere reports whether a claim at c is also a claim at s: c is s, or a Store with the same client
+// and prefix.
 func (s *Store) isHere(c fencedstore.Claimer) bool {
 	other, ok := c.(*Store)
 	return ok && (other == s || (other.prefix == s.prefix && reflect.ValueOf(s.client).Comparable() && other.client == s.client))
@@ -49,8 +50,8 @@ func cannotGuard(f, other fencedstore.Fence) error {
 		"give both resources one hash tag, or pass fencedstore.WithoutFences(ctx)", other, f))
 }
 
-// checkUnclaimed returns nil if a write with f may ignore the other fences: neither they nor newer
-// fences for their resources were claimed at this store.
+// checkUnclaimed returns an error if any of others, or a newer fence for the same resource, was
+// claimed at this store. If none was, a write with f can safely skip those fences.
 func (s *Store) checkUnclaimed(ctx context.Context, f fencedstore.Fence, others []fencedstore.Fence) error {
 	if len(others) == 0 {
 		return nil
@@ -82,8 +83,8 @@ func (s *Store) explainRefusal(ctx context.Context, f fencedstore.Fence, stored 
 	if stored != "" {
 		return markRefusal(f, key, stored)
 	}
-	// There is no mark, so read the floor to see whether Forget has deleted it. A failed read is
-	// ignored: the floor only decides between ErrStale and ErrNotClaimed.
+	// There is no mark, but Forget may have deleted one, so read the floor (the highest forgotten
+	// ID). Ignore a failed read: the floor only decides between ErrStale and ErrNotClaimed.
 	var floorKey, floor string
 	_ = s.withSlots(func(slotted bool) (err error) {
 		floorKey = s.floorKey(key, slotted)

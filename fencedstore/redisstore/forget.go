@@ -28,8 +28,8 @@ type ForgetOptions struct {
 	// Max is how many resources a call forgets at most. Zero means DefaultForgetMax, which is also
 	// the limit.
 	Max int
-	// OneCounter says that fence IDs do not come from a clock but from one counter that numbers
-	// the tenures of all resources.
+	// OneCounter says that fence IDs are not timestamps, but come from one counter that all
+	// resources share.
 	OneCounter bool
 }
 
@@ -92,7 +92,7 @@ func (s *Store) deleteMarks(ctx context.Context, marks map[string]string) (delet
 			}
 			reply, err := forgetScript.run(ctx, s.client, d, append([]string{floorKey}, keys...), args)
 			if isMigrating(err) {
-				continue // left for a later call
+				continue // a later Forget deletes these marks
 			} else if err != nil {
 				return err
 			}

@@ -22,7 +22,7 @@ type laneStack struct {
 	lanes []lane
 }
 
-// take returns a lane with its next sequence number.
+// take pops an idle lane and increments its sequence number, or creates a new lane.
 func (s *laneStack) take() lane {
 	s.mu.Lock()
 	defer s.mu.Unlock()

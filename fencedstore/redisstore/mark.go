@@ -17,8 +17,8 @@ func (s *Store) markKey(resource string) string {
 	return s.prefix + "{" + strings.ReplaceAll(hashTag(resource), "}", "_") + "}:" + resource
 }
 
-// repliesKey returns the key that saves the replies of l's latest call, if they are too long for
-// the mark's hash. It is in markKey's hash slot.
+// repliesKey returns the key in which exec.lua saves long replies, to answer a retry of l's latest
+// call. The key is in markKey's hash slot.
 func (s *Store) repliesKey(markKey string, l lane) string {
 	return s.prefix + "{" + hashTag(markKey) + "}replies:" + l.id
 }
@@ -26,9 +26,11 @@ func (s *Store) repliesKey(markKey string, l lane) string {
 // firstSlotTag is a hash tag for hash slot 0. It equals slotTags()[0].
 const firstSlotTag = 3560
 
-// floorKey returns the key that holds the highest forgotten ID in markKey's hash slot. Outside a
-// Cluster, all marks use the key of hash slot 0. So a store that has not yet detected a Cluster
-// gets either the right floor or CROSSSLOT, never a wrong floor.
+// floorKey returns the key of the floor (the highest forgotten ID) that applies to markKey. If
+// slotted, as on a Cluster, each hash slot has its own floor.
+//
+// Otherwise all marks share the floor of hash slot 0. That is safe even on a Cluster that we have
+// not detected yet: either markKey is in hash slot 0 too, or the script fails with CROSSSLOT.
 func (s *Store) floorKey(markKey string, slotted bool) string {
 	tag := firstSlotTag
 	if slotted {
@@ -67,7 +69,8 @@ func markRefusal(f fencedstore.Fence, key, stored string) error {
 	return refusals.New(f, newest)
 }
 
-// floorRefusal returns the error for a fence whose resource has no mark. floor may be empty.
+// floorRefusal returns the error for a fence whose resource has no mark. The fence is stale if it
+// does not exceed floor (the highest forgotten ID, or empty), and otherwise unclaimed.
 func floorRefusal(f fencedstore.Fence, key, floor string) error {
 	newest, ok := parseID(floorPattern, floor)
 	switch {

@@ -42,7 +42,7 @@ func resultSetter(cmd redis.Cmder) func(reply any) error {
 		return setter(c.SetVal, (*decoder).integer)
 	case *redis.FloatCmd:
 		return setter(c.SetVal, (*decoder).float)
-	case *redis.BoolCmd: // nil is false
+	case *redis.BoolCmd: // a nil reply means false, not redis.Nil
 		return func(reply any) error { return setter(c.SetVal, (*decoder).boolean)(cmp.Or[any](reply, "")) }
 	case *redis.DurationCmd:
 		return setter(c.SetVal, func(d *decoder, reply any) time.Duration { return d.duration(reply, cmd.Name()) })

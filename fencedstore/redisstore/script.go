@@ -20,15 +20,18 @@ var (
 	//go:embed forget.lua
 	forgetSource string
 
-	// claimScript raises the mark, unless the mark or the floor is at least the new ID.
+	// claimScript sets the mark if the new ID is higher. On a resource without a mark, the ID must
+	// exceed the floor (the highest forgotten ID).
 	claimScript = newScript(claimSource)
 	// execScript runs a batch in these steps:
 	//  1. If the call is a retry of one that already ran, return the saved replies (see lane).
 	//  2. Check each fence against its mark.
 	//  3. Check that the server knows and allows every command, because Redis cannot roll back.
+	//     Redis 6.2 cannot check ACLs in advance.
 	//  4. Run the commands, and save their replies.
 	execScript = newScript(execSource)
-	// forgetScript deletes the given marks if they are unchanged, and raises the floor to their highest ID.
+	// forgetScript deletes the given marks if they are unchanged, and raises the floor (the highest
+	// forgotten ID) to cover them.
 	forgetScript = newScript(forgetSource)
 )
 

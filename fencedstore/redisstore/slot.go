@@ -45,11 +45,11 @@ var slotTags = sync.OnceValue(func() *[slotCount]int32 {
 	return &tags
 })
 
-// withSlots calls fn, and tells it whether a script's keys must share a hash slot. The store
-// assumes not until the first CROSSSLOT error, and then calls fn again.
+// withSlots calls fn, and tells it whether a script's keys must share a hash slot, as on a Cluster.
+// slotted is false until the server's first CROSSSLOT error, after which fn is retried with true.
 //
-// The client's type is no guide, because a ClusterClient can also connect through Sentinel. All
-// clients of a server must agree, or they would use different floor keys.
+// We cannot go by the client's type, because a Sentinel deployment can have both Clients and
+// ClusterClients. They would then use different keys for the highest forgotten ID; see floorKey.
 func (s *Store) withSlots(fn func(slotted bool) error) error {
 	slotted := s.slotted.Load()
 	err := fn(slotted)

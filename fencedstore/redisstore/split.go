@@ -16,8 +16,8 @@ const MaxArgs = 7900
 
 // splitSpec describes a command that ends in a list of items, and can run in parts.
 type splitSpec struct {
-	head  int                // words before the list, without options
-	width int                // words in an item
+	head  int                // words before the list, not counting options: 2 for "HSET key"
+	width int                // words per item: 2 for HSET's "field value"
 	merge func(a, b any) any // combines the replies of two parts
 	// valid, if not nil, checks an item before splitting. ZADD, for example, applies nothing if any
 	// item is invalid, so no part may run either.
