@@ -16,12 +16,12 @@ import (
 
 const checkCall pgerr.Call = "check"
 
-// baseFunctions are what Check, claims and guards call. Other functions, such as evict, are not
-// for every role.
+// baseFunctions are the SQL functions that Check, claims and guards need. Functions for operators,
+// such as evict, are left out, because not every role needs them.
 var baseFunctions = []string{"version", "claim", "guard", "guard_many", "holders"}
 
-// takeoverFunctions are what eviction and group claims call. Their migration grants them to the
-// roles that may claim.
+// takeoverFunctions are the SQL functions that eviction and grouped claims need. The migration that
+// adds them grants them to every role that may claim.
 var takeoverFunctions = []string{"claim_many", "take_over", "evict_older", "terminate"}
 
 // Check reports whether the schema, the rights and the session allow claims and guards.

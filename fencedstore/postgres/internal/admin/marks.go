@@ -22,8 +22,9 @@ func Forget(ctx context.Context, db Client, age time.Duration, limit int, oneCou
 	case limit < 1 || limit > MaxForget:
 		return 0, pgerr.Package.Invalid("Max", fmt.Sprintf("is %d, not between 1 and %d", limit, MaxForget))
 	}
-	// The SQL function silently skips locked marks, so a batch may delete nothing although old
-	// marks remain. Keep going while enough resources are locked to explain the empty batches.
+	// fencedstore.forget silently skips locked marks, so a batch may delete nothing although old
+	// marks remain. Keep sending batches as long as all marks that the empty batches visited could
+	// have been locked.
 	cutoff := time.Now().Add(-age) // fixed, so that marks that reach the age meanwhile do not prolong the call
 	var total int64
 	lastDeletion := time.Now()
@@ -80,8 +81,8 @@ func Raise(ctx context.Context, db Client, id int64) (int64, error) {
 	return changeMarks(ctx, db, "raise", pgsql.Raise(id))
 }
 
-// changeMarks commits st, which returns how many marks it changed. call is the name of st's SQL
-// function.
+// changeMarks runs and commits st, and returns how many marks st changed. call must be the name of
+// the SQL function that st calls, so that errors can name a missing grant.
 func changeMarks(ctx context.Context, db Client, call pgerr.Call, st pgsql.Statement) (changed int64, err error) {
 	conn, err := acquire(ctx, db)
 	if err != nil {

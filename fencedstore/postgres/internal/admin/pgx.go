@@ -10,7 +10,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgxconn"
 )
 
-// Pgx returns the Client of db.
+// Pgx returns a Client that runs its statements through pgx.
 func Pgx(db pgxconn.DB) Client { return pgxClient{db} }
 
 type pgxClient struct{ db pgxconn.DB }

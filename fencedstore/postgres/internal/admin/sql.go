@@ -18,7 +18,7 @@ import (
 	"github.com/fenced-go/fenced/internal/panics"
 )
 
-// SQL returns the Client of pool.
+// SQL returns a Client that runs its statements through database/sql.
 func SQL(pool *claimpool.SQLPool) Client { return sqlClient{pool} }
 
 type sqlClient struct{ pool *claimpool.SQLPool }
@@ -35,7 +35,8 @@ func (c sqlClient) acquire(ctx context.Context) (conn, error) {
 	return &sqlConn{c.pool, acquired}, nil
 }
 
-// sqlConn is an sql.Conn, on which database/sql never repeats a statement.
+// sqlConn implements conn for database/sql. It uses an sql.Conn because, unlike an sql.DB, that
+// never retries a statement by itself.
 type sqlConn struct {
 	pool *claimpool.SQLPool
 	conn *sql.Conn
@@ -86,7 +87,8 @@ func (c *sqlConn) beginWritable(ctx context.Context) (*sql.Tx, error) {
 	}
 }
 
-// begin sets the transaction's modes by a statement, because sql.TxOptions cannot say READ WRITE.
+// begin begins a READ COMMITTED, READ WRITE transaction. It uses SET TRANSACTION, because
+// sql.TxOptions cannot request READ WRITE.
 func (c *sqlConn) begin(ctx context.Context) (*sql.Tx, error) {
 	_ = c.withPgxConn(func(conn *pgx.Conn) error { pgxconn.ResetReplicated(conn); return nil })
 	tx, err := c.conn.BeginTx(ctx, nil)
