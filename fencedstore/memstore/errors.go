@@ -54,7 +54,7 @@ const pkg storekit.Package = "memstore"
 
 func nilArgumentError(name string) error { return pkg.Invalid(name, "is nil") }
 
-// checkContext returns nil until ctx ends.
+// checkContext returns an error if ctx is nil or done.
 func checkContext(ctx context.Context, op string) error {
 	if ctx == nil {
 		return nilArgumentError("ctx")

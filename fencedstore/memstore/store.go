@@ -14,13 +14,13 @@ import (
 // MaxKey is the length of the longest key, in bytes.
 const MaxKey = 1024
 
-// Store is a handle on values in memory. Handles on one state behave like
-// connections of several processes to one server.
+// Store keeps marks and values in memory. Stores that share their data through [Store.Handle]
+// behave like the connections of several processes to one server.
 type Store struct{ st *state }
 
 var _ fencedstore.Store = (*Store)(nil)
 
-// state is what the handles share.
+// state holds the data, which a Store shares with the Stores that its Handle method returns.
 type state struct {
 	mu     sync.RWMutex
 	marks  map[string]mark
@@ -38,12 +38,12 @@ type mark struct {
 // was read.
 type value struct{ bytes []byte }
 
-// New returns a handle on a new, empty state.
+// New returns an empty Store.
 func New() *Store {
 	return &Store{&state{marks: map[string]mark{}, values: map[string]*value{}}}
 }
 
-// Handle returns another handle on the same state.
+// Handle returns another Store that shares the marks and values of s.
 func (s *Store) Handle() *Store { return &Store{s.st} }
 
 func markOf(f fencedstore.Fence) mark {
