@@ -22,8 +22,8 @@ type evictionState struct {
 	at       time.Time
 }
 
-// Evicts reports whether the claims of lock holders are known to end the transactions of paused
-// holders. It is false until such a claim has been made.
+// Evicts reports whether claims are known to be able to evict paused holders. It is false until a
+// lock holder's first claim has checked the schema and the rights.
 func (c *Claimer) Evicts() bool {
 	state := c.eviction.Load()
 	return state != nil && state.possible

@@ -12,9 +12,9 @@ const (
 	probeWait = time.Millisecond
 	// maxProbePause is the longest pause between two attempts of a blocked claim that has to poll.
 	maxProbePause = time.Second
-	// probeExitWait is how long a probe waits for evicted sessions to exit. take_over first gives
-	// short transactions a quarter of this time to end, up to 50 ms, so a lower value would cut
-	// that grace period.
+	// probeExitWait is how long a polling claim waits for the sessions that it evicts to exit. Do
+	// not lower it: before evicting, fencedstore.take_over gives short transactions a grace period
+	// of 50 ms, or a quarter of this value if that is less.
 	probeExitWait = 200 * time.Millisecond
 )
 
@@ -55,7 +55,7 @@ func (l *limiter) forSize(poolSize int) *semaphores {
 // acquire waits for a permit for t's next attempt. It returns false if ctx ends, or if a retry
 // reaches t.GiveUpAt. A poolSize of 0 means unknown, and sets no limit.
 func (l *limiter) acquire(ctx context.Context, poolSize int, t *pendingClaim) (s permit, ok bool) {
-	if poolSize == 0 || t.Lease == nil { // without a lease there is only one attempt
+	if poolSize == 0 || t.Lease == nil { // a claim without a lease never retries, so it cannot poll
 		return permit{}, true
 	}
 	sem := l.forSize(poolSize)
@@ -64,7 +64,9 @@ func (l *limiter) acquire(ctx context.Context, poolSize int, t *pendingClaim) (s
 		return permit{semaphore: sem.wait}, true
 	default:
 	}
-	if !t.skippedByGroup && t.busyErr == nil { // a first attempt is unlikely to block, so probe without queuing
+	// No wait permit is free, but nothing suggests yet that the claim will block. So try at once,
+	// with a minimal lock_timeout.
+	if !t.skippedByGroup && t.busyErr == nil {
 		return permit{probe: true}, true
 	}
 	var probe chan struct{}

@@ -92,7 +92,8 @@ type sqlConn struct {
 
 func (sqlConn) sent() bool { return true }
 
-// maxSessions is the most sessions that the pool may have now.
+// maxSessions returns an upper bound on the pool's open sessions, including those of an underlying
+// pgx pool.
 func (c sqlConn) maxSessions() int { return max(c.PoolConns(), c.pgxPoolSize) }
 
 func (c sqlConn) query(ctx context.Context, st pgsql.Statement, explicit bool) (string, error) {
@@ -109,9 +110,9 @@ func (c sqlConn) query(ctx context.Context, st pgsql.Statement, explicit bool) (
 		if !c.isReadOnly(ctx, err) {
 			return value, err
 		}
-		// The session is read-only, so replace it. A DB that keeps no idle connections may be on
-		// top of a pool of unknown size, full of sessions to a former primary. Skip the rate limit
-		// on replacements to drain that pool.
+		// The session is read-only, so replace it. Replacements are normally limited to the pool's
+		// size. But a DB that keeps no idle connections may sit on another pool of unknown size,
+		// full of sessions to a former primary. In that case, discard every read-only session.
 		mayHidePool := c.pgxPoolSize == 0 && c.KeepsNoIdle()
 		retry := others > 0 && (mayHidePool || c.AllowReplacement(c.maxSessions()))
 		if retry || mayHidePool {
@@ -186,7 +187,7 @@ func queryInTx(ctx context.Context, conn sqldriver.Conn, st pgsql.Statement) (va
 		return value, tx.Commit()
 	}
 	if rollbackErr := tx.Rollback(); rollbackErr != nil {
-		return "", pgerr.AsBadConn(err) // so that the pool drops the open transaction
+		return "", pgerr.AsBadConn(err) // the transaction may still be open, so discard the connection
 	}
 	return "", err
 }

@@ -26,22 +26,25 @@ type pendingClaim struct {
 	fence  fencedstore.Fence
 	config *Config
 
-	skippedByGroup bool  // a group failed to claim the fence, so the resource is probably busy
+	skippedByGroup bool  // a grouped claim did not claim this fence, so an older holder probably blocks it
 	busyErr        error // the BusyError of the last attempt, or nil
 
 	evictErr error
-	eviction Eviction // the eviction that is still to be reported; without PIDs if there is none
+	eviction Eviction // an eviction that is not yet reported; there is none if PIDs is empty
 }
 
 // isEvictionDue reports whether it is time to evict. It allows a millisecond of slack, because
-// lock_timeout is rounded down. Once an eviction has been denied, it is false for probes.
+// lock_timeout is rounded down. An attempt that only polls (probe) does not retry an eviction that
+// was denied.
 func (t *pendingClaim) isEvictionDue(probe bool) bool {
 	return t.Evicts() && time.Until(t.EvictAt) < time.Millisecond && (!probe || t.evictErr == nil)
 }
 
-// nextLockTimeout returns the lock_timeout for the claim's next attempt. lastConn says that the
-// attempt has the pool's last connection. A claim that can evict then waits only briefly, to let
-// other claims use the connection: it does not need its place in the server's lock queue.
+// nextLockTimeout returns the lock_timeout for the claim's next attempt.
+//
+// If the attempt has taken the pool's last connection (lastConn), a claim that can evict waits only
+// briefly, so that other claims can use the connection. Losing its place in the server's lock queue
+// does no harm, since it will evict.
 func (t *pendingClaim) nextLockTimeout(lastConn bool) time.Duration {
 	wait := t.config.LockTimeout
 	if !t.GiveUpAt.IsZero() {
