@@ -51,8 +51,8 @@ var ErrDeposed = errors.New("leader: no longer the leader")
 // DefaultClaimTimeout is the default of [Options.ClaimTimeout].
 const DefaultClaimTimeout = time.Minute
 
-// maxTries limits how many fences a leader tries when stores refuse them. A few are enough, because
-// each deposed leader can make only one late claim.
+// maxTries limits how many fences a leader tries when stores refuse them. A few are enough: a
+// deposed leader can outbid its successor only once, with a claim that was already under way.
 const maxTries = 4
 
 // ConfirmFunc reports whether this term of leadership has lasted until now without a gap. It
@@ -184,7 +184,8 @@ func (l *Fencer) claim(ctx context.Context, confirm ConfirmFunc, f fencedstore.F
 	return confirm.check(ctx)
 }
 
-// lostClaim reports whether some store no longer accepts f, after a refusal of f.
+// lostClaim reports whether one of l.stores has lost the claim of f. Do calls it after a write has
+// failed with ErrNotClaimed; reportedMark is the mark in that error.
 func (l *Fencer) lostClaim(ctx context.Context, confirm ConfirmFunc, f fencedstore.Fence, reportedMark int64) (lost bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, l.timeout)
 	defer cancel()
