@@ -111,15 +111,16 @@ func isEnumArray(t *pgtype.Type) bool {
 	return ok
 }
 
-// typeMap returns the types of the connection, or nil if pgx cannot be reached. A default map would
-// not do, because a program may have registered other codecs.
+// typeMap returns the pgx connection's type map, or nil if there is no access to a pgx connection.
+// A default map would lack the codecs that the application has registered.
 func (s *session) typeMap(ctx context.Context) *pgtype.Map {
 	if conn := pgxconn.FromDriver(s.conn.Driver()); conn != nil {
 		return conn.TypeMap()
 	}
 	if s.hiddenTypes == nil {
 		// A tracing driver hides the pgx connection, but forwards arguments. So send an empty
-		// statement with an argument that pgx calls back with its connection.
+		// statement with a callback as its argument, which pgx calls with the connection. The
+		// statement's result does not matter.
 		callback := connCallback(func(conn *pgx.Conn) { s.hiddenTypes = conn.TypeMap() })
 		_, _ = s.conn.ExecContext(ctx, "-- fenced: find the types of pgx", []driver.NamedValue{{Ordinal: 1, Value: callback}})
 	}

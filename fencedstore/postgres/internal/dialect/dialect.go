@@ -24,7 +24,7 @@ type Postgres struct {
 func New(idle pgguard.IdleFunc) *Postgres { return &Postgres{idle: idle} }
 
 // CanClaim reports whether h can send a claim in the same round trip as BEGIN. That needs a guarded
-// handle directly on pgx's driver.
+// handle directly on pgx's driver. The result is false until h has opened a connection.
 func CanClaim(h *sqlwrap.Handle) bool {
 	c := h.Connector()
 	if c == nil {

@@ -10,12 +10,12 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgerr"
 )
 
-// statementCache keeps the guards of a lib/pq connection prepared. Otherwise each would take two
-// round trips.
+// statementCache caches the prepared guard statements of one lib/pq connection. Without the cache,
+// each guard would take two round trips.
 type statementCache struct {
 	conn          *sqlwrap.Conn
 	prepared      map[string]driver.Stmt
-	poolerChecked bool // checkDirect has run; it leaves prepared nil behind a pooler
+	poolerChecked bool // checkDirect has run; if it found a pooler, the cache stays nil
 }
 
 // run executes sql, through a cached prepared statement where possible.

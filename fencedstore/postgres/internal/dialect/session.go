@@ -30,13 +30,14 @@ type session struct {
 	hiddenTypes *pgtype.Map // caches pgx's type map if a tracing driver hides the connection
 }
 
-// openFunc begins a transaction and runs opening. After an error no transaction is open.
+// openFunc begins a transaction, and runs the guard's statements (opening) in it. After an error no
+// transaction is open.
 type openFunc func(ctx context.Context, opts sqlwrap.TxOptions, opening []pgsql.Statement) (driver.Tx, error)
 
 // PreparesArgs implements [sqlwrap.Session].
 func (*session) PreparesArgs() bool { return false }
 
-// abandonTimeout bounds Abandon, which delays the caller who gives the connection back.
+// abandonTimeout limits Abandon, which blocks the caller that is releasing the connection.
 const abandonTimeout = 250 * time.Millisecond
 
 // Abandon implements [sqlwrap.Session]. With stdlib.GetPoolConnector, a discarded connection goes
@@ -125,7 +126,7 @@ func (s *session) wrapBeginError(ctx context.Context, fs txguard.Fences, err err
 	return pgerr.WrapBegin(ctx, fs.First(), err)
 }
 
-// openWith returns an openFunc that calls the driver's BeginTx, and then sends the opening
+// openWith returns an openFunc that calls the driver's BeginTx, and then sends the guard's
 // statements through run.
 func (s *session) openWith(run pgguard.RunFunc) openFunc {
 	return func(ctx context.Context, opts sqlwrap.TxOptions, opening []pgsql.Statement) (driver.Tx, error) {
@@ -136,7 +137,7 @@ func (s *session) openWith(run pgguard.RunFunc) openFunc {
 		if err != nil {
 			return nil, err
 		}
-		if opts.Implicit && s.conn.Package() == sqldriver.Pgdriver { // its Commit ignores the context
+		if opts.Implicit && s.conn.Package() == sqldriver.Pgdriver { // pgdriver's Commit ignores the context, so send COMMIT as SQL
 			inner = sqlwrap.TextTx{Ctx: ctx, Conn: s.conn}
 		}
 		if err = run.All(ctx, opening...); err != nil && inner.Rollback() != nil {

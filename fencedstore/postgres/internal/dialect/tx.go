@@ -26,7 +26,7 @@ type tx struct {
 	session      *session
 	inner        driver.Tx
 	ctx          context.Context // the context of Begin, which the driver also uses for the commit
-	implicitText sqltext.Text    // the statement of an implicit transaction
+	implicitText sqltext.Text    // set if the transaction was begun only to guard this statement
 
 	lease       fencedstore.Lease // the lease of the most recently guarded fences
 	lastSent    time.Time         // when the last statement was sent; zero while the transaction has no fence
@@ -53,7 +53,8 @@ func (t *tx) Guard(ctx context.Context, fs txguard.Fences, at txguard.Position) 
 	return err
 }
 
-// isRefusedBySession reports whether err shows that the session is read-only.
+// isRefusedBySession reports whether err is a read-only error that the session caused, and not the
+// caller's own READ ONLY.
 func (t *tx) isRefusedBySession(err error) bool {
 	return pgerr.HasCode(err, pgerr.CodeReadOnly) && !t.CallerSetReadOnly()
 }
