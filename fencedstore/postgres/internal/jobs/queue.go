@@ -54,7 +54,8 @@ func NewQueue(db pgxconn.DB, table pgx.Identifier, maxAttempts int) (*Queue, err
 	return &Queue{db: db, table: table.Sanitize(), maxAttempts: maxAttempts}, nil
 }
 
-// fence returns an attempt as a fence, for errors.
+// fence describes j as a fence, for use in errors. The resource is "table/id", and the ID is the
+// attempt.
 func (q *Queue) fence(j Job) fencedstore.Fence {
 	return fencedstore.Fence{Resource: fmt.Sprintf("%s/%d", strings.ReplaceAll(q.table, `"`, ""), j.ID), ID: j.Attempt}
 }
