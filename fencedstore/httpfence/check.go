@@ -37,8 +37,8 @@ func (c *Claimer) Check(ctx context.Context) error {
 	return nil
 }
 
-// transportKey is the context key of findTransport's **Transport. RoundTrip stores its receiver
-// there instead of sending the request.
+// transportKey is the context key with which findTransport locates a Transport behind middleware.
+// The value is a **Transport, which RoundTrip sets to its receiver instead of sending the request.
 type transportKey struct{}
 
 // findTransport returns the client's Transport, even if middleware wraps it, or nil. It searches

@@ -9,10 +9,13 @@ import (
 
 // ClientOptions configure a [Transport].
 type ClientOptions struct {
-	// RequireAck makes it an error if a write with fences succeeds, and its response does not
-	// acknowledge them: the route lacks [Require], or the service runs 0.2.0. The error matches
-	// [remote.ErrNotAcknowledged] and [fencedstore.ErrUnknownOutcome], and wraps a *[StatusError].
-	// A write is not repeated at an unlisted origin to which it is redirected.
+	// RequireAck makes a successful fenced write fail unless the response acknowledges the fences.
+	// The acknowledgment is missing if the route lacks [Require], or if the service runs release
+	// 0.2.0. The error matches [remote.ErrNotAcknowledged] and [fencedstore.ErrUnknownOutcome], and
+	// wraps a *[StatusError].
+	//
+	// With RequireAck, a write also fails rather than follow a 307 or 308 to an origin that the
+	// Transport does not list.
 	RequireAck bool
 }
 

@@ -122,7 +122,8 @@ func bodyLimit(status int, header http.Header) int64 {
 	return math.MaxInt64
 }
 
-// Write buffers p while a late WriteError is still possible.
+// Write holds back the end of the body until the handler returns, so that WriteError can still
+// replace or abort the response.
 func (r *response) Write(p []byte) (int, error) {
 	r.start(implicitStatus)
 	r.room -= int64(len(p))
@@ -158,7 +159,7 @@ func (r *response) ReadFrom(src io.Reader) (int64, error) {
 	return io.Copy(struct{ io.Writer }{r}, src)
 }
 
-// FlushError is what http.ResponseController calls.
+// FlushError sends all buffered output to the client. http.ResponseController prefers it to Flush.
 func (r *response) FlushError() error {
 	r.start(implicitStatus)
 	if err := r.sendAll(); err != nil {
@@ -207,8 +208,8 @@ func (r *response) handleLateError() {
 	}
 	if r.state == sent {
 		r.state = broken
-		// serve aborts the response with a panic, but that may not happen, or middleware may
-		// recover. An expired write deadline breaks the response in any case.
+		// Abort the response with an expired write deadline. The ErrAbortHandler panic in serve is
+		// not enough: serve may already have returned, or middleware may recover.
 		_ = http.NewResponseController(r.ResponseWriter).SetWriteDeadline(time.Unix(1, 0))
 		return
 	}
@@ -219,8 +220,8 @@ func (r *response) handleLateError() {
 	r.ResponseWriter.WriteHeader(cmp.Or(statusOf[remote.Reason(facts.Get("reason"))], http.StatusServiceUnavailable))
 }
 
-// sendAll writes all buffered output to the underlying writer. After an error, nothing more may be
-// written.
+// sendAll writes all buffered output to the underlying writer. If sendAll fails, the caller must
+// not write anything more.
 func (r *response) sendAll() error { return r.send(len(r.body)) }
 
 // send writes the buffered status and the first n buffered bytes to the underlying writer.
@@ -259,8 +260,8 @@ func (r *response) rewindHeader() http.Header {
 // serve calls next, and ends its response.
 func (r *response) serve(next http.Handler, req *http.Request) {
 	defer func() {
-		// If next has panicked, recovery middleware may end the response normally. Send the
-		// buffered end, or the body would be silently truncated.
+		// If next has panicked, recovery middleware may complete the response as a success. Send
+		// the bytes that we held back, or the body would be silently truncated.
 		if r.state == sent {
 			_ = r.sendAll()
 		}
