@@ -24,11 +24,12 @@ type refusal struct{ verdict, cause error }
 func (e *refusal) Error() string   { return e.verdict.Error() }
 func (e *refusal) Unwrap() []error { return []error{e.verdict, e.cause} }
 
-// AsFenceError converts err of a statement that compares f with the newest fence: a claim, a
-// guard, or a write in row mode. A refusal of f becomes the error of package fencedstore.
+// AsFenceError turns the server's refusal of f into a StaleError, FenceReusedError or
+// NotClaimedError. Use it only for a statement that checks f: a claim, a guard, or a write in row
+// mode.
 //
-// Statements after a guard can only be refused for another fence. Their errors must stay the
-// server's, because a caller that stops on ErrStale would give up a healthy lock.
+// If a statement after a successful guard is refused, the cause is another fence. Reporting that as
+// ErrStale would make the caller give up a healthy lock.
 func AsFenceError(f fencedstore.Fence, err error) error {
 	code, detail := SQLState(err)
 	mark, _ := fencedstore.ParseID(detail) // if detail is not a fence ID, mark is 0, which means unknown

@@ -9,7 +9,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 )
 
-// Package begins the text of every error.
+// Package is the prefix of every error message.
 const Package storekit.Package = "postgres"
 
 // Package postgres exports and documents these errors.
@@ -29,24 +29,25 @@ var (
 )
 
 var (
-	// ErrLateCommit is the cause of an unknown outcome whose commit succeeded after its context had ended.
+	// ErrLateCommit says that a commit succeeded only after its context had ended. It is reported
+	// as an unknown outcome.
 	ErrLateCommit = errors.New("the commit outlasted its context, so a synchronous standby may lack it")
-	// ErrNilTx is the cause of a call with a nil transaction.
+	// ErrNilTx says that the caller passed a nil transaction.
 	ErrNilTx = errors.New("the transaction is nil")
-	// ErrSuppressed is the cause of a write that a trigger or a rule of the table prevented.
+	// ErrSuppressed says that a trigger or a rule of the table suppressed a write.
 	ErrSuppressed = errors.New("the database left the row as it was")
 )
 
 // The minimum schema version for each feature. A version is a migration's number, and newer schemas
 // stay compatible.
 const (
-	// BaseSchema has claims and guards.
+	// BaseSchema is needed for claims and guards.
 	BaseSchema = 4
-	// TakeoverSchema has eviction and group claims.
+	// TakeoverSchema is needed for eviction and grouped claims.
 	TakeoverSchema = 5
-	// InspectSchema has the function marks.
+	// InspectSchema adds fencedstore.marks, which Inspect calls.
 	InspectSchema = 6
-	// ExemptInsertsSchema has the function protect_by_except_inserts.
+	// ExemptInsertsSchema adds fencedstore.protect_by_except_inserts.
 	ExemptInsertsSchema = 7
 )
 

@@ -39,12 +39,13 @@ const (
 	CodePrivilege         = "42501"
 	CodeOutOfMemory       = "53200"
 	CodeLockTimeout       = "55P03"
-	CodeCancelled         = "57014" // also by statement_timeout
+	CodeCancelled         = "57014" // a cancel request, or statement_timeout
 	CodeNoFunction        = "42883"
 	CodeNoSchema          = "3F000"
 )
 
-// How drivers other than pgx show an error of the server.
+// These interfaces match the server errors of drivers other than pgx, without importing those
+// drivers.
 type (
 	sqlStateError interface {
 		error
@@ -60,7 +61,8 @@ type (
 	}
 )
 
-// SQLState reads code and detail from the error of any driver; "" if err is not the server's.
+// SQLState returns the SQLSTATE and the detail of a server error from any driver. Both are empty
+// for other errors.
 func SQLState(err error) (code, detail string) {
 	if pg, ok := errors.AsType[*pgconn.PgError](err); ok {
 		return pg.Code, pg.Detail
@@ -180,7 +182,8 @@ func onlyFailedToConnect(err error) bool {
 	return false
 }
 
-// CommitRolledBack reports whether an error of any driver's Commit rules a commit out.
+// CommitRolledBack reports whether err, from any driver's Commit, proves that the transaction did
+// not commit.
 func CommitRolledBack(err error) bool {
 	return errors.Is(err, txguard.ErrRolledBack) || errors.Is(err, sql.ErrTxDone) || NotCommitted(err, true) || libpqRolledBack(err)
 }

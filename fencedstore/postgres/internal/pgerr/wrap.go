@@ -77,7 +77,8 @@ func WrapCommit(ctx context.Context, op string, f fencedstore.Fence, err error, 
 	return WrapStatement(ctx, op, f, err, true)
 }
 
-// observe reports err to the observers, unless op is a claim, and returns err.
+// observe reports a refused write or an unknown outcome to the fencedstore observers, and returns
+// err. Claims are not reported.
 func observe(ctx context.Context, op string, err error) error {
 	if op == "claim" {
 		return err
