@@ -136,8 +136,8 @@ func (c Call) DecodeError(header string) error {
 	if err != nil || newest < 0 || i < 0 {
 		return c.Unknown(fmt.Errorf("the answer %.200q is not about a fence that was sent", header))
 	}
-	// Do not trust a huge mark: the lock would take a fence above it, and claim that at all its
-	// other stores.
+	// Do not trust a huge mark. The Locker would retry with an even higher fence, and so raise the
+	// marks of all its other stores too.
 	if newest > c.maxID {
 		return c.Unknown(fmt.Errorf("the service reports mark %d, which is above Options.MaxID", newest))
 	}

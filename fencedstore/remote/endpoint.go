@@ -49,10 +49,11 @@ func NewEndpoint(stores []fencedstore.Claimer, opts *Options) (*Endpoint, error)
 	return &Endpoint{stores: slices.Clone(stores), opts: *cmp.Or(opts, &Options{})}, nil
 }
 
-// Claim claims a request's fence if authorize returns nil. values are all values of the request's
-// [FenceHeader]. It returns the ID that the response must repeat, or an error that [EncodeError]
-// knows. ctx must end when the caller gives up. A nil ctx or authorize is a
-// [fencedstore.ErrInvalidArgument].
+// Claim claims a request's fence at the endpoint's stores, if authorize returns nil. values are all
+// values of the request's [FenceHeader]. ctx must end when the client gives up.
+//
+// Claim returns the claimed ID, which the transport must send back to the client, or an error to
+// send with [EncodeError]. A nil ctx or authorize is a [fencedstore.ErrInvalidArgument].
 func (e *Endpoint) Claim(ctx context.Context, values []string, authorize func(resource string) error) (int64, error) {
 	if ctx == nil {
 		return 0, errNilContext()
