@@ -1,5 +1,5 @@
-// Package pgguard guards a Postgres transaction of any client, and refuses statements that would
-// end the guard.
+// Package pgguard guards a Postgres transaction of pgx or database/sql, and refuses statements,
+// such as COMMIT, that would end the guard.
 package pgguard
 
 import (
@@ -25,7 +25,7 @@ type Client interface {
 	QueryText(ctx context.Context, sql string, args ...any) (string, error)
 }
 
-// PgxClient is the Client of a pgx.Tx.
+// PgxClient adapts a pgx.Tx to [Client].
 type PgxClient struct{ Tx pgx.Tx }
 
 // Run implements [Client].
@@ -40,7 +40,7 @@ func (c PgxClient) QueryText(ctx context.Context, sql string, args ...any) (text
 	return text, err
 }
 
-// RunFunc is the method Run of a [Client].
+// RunFunc runs one statement in a transaction, like the Run method of a [Client].
 type RunFunc func(ctx context.Context, sql string, args ...any) error
 
 // All runs statements in order, until one fails.
@@ -129,7 +129,7 @@ func (g *Guarder) Guard(ctx context.Context, fs txguard.Fences, at txguard.Posit
 		return txguard.ErrTxFailed
 	case errors.Is(err, fencedstore.ErrInvalidArgument):
 		return err
-	case err != nil && at != txguard.AtTopLevel: // only a top-level guard tests for savepoints, so never report ErrSavepoint here
+	case err != nil && at != txguard.AtTopLevel: // only an AtTopLevel guard detects savepoints, so SQLSTATE 25001 is no ErrSavepoint here
 		return pgerr.Wrap(ctx, "guard", fs.First(), AsGuardError(fs, err))
 	}
 	return wrapError(ctx, fs, err)
@@ -219,15 +219,16 @@ func wrapError(ctx context.Context, fs txguard.Fences, err error) error {
 	return pgerr.Wrap(ctx, "guard", fs.First(), AsGuardError(fs, err))
 }
 
-// IsCallerPrepareError reports whether err says that pgx failed to prepare or encode a statement of a batch,
-// other than the guard. pgx does that before anything runs, so the error arrives in place of the
-// guard's result.
+// IsCallerPrepareError reports whether err says that pgx failed to prepare or encode a statement of
+// a batch, other than the guard. pgx does that before anything runs, so the error arrives in place
+// of the guard's result.
 func IsCallerPrepareError(err error) bool {
 	early, ok := errors.AsType[pgx.ErrPreprocessingBatch](err)
 	return ok && !pgsql.CallsGuard(early.SQL())
 }
 
-// AsGuardError converts err of the guard of fs. A refusal names the fence that the server refused.
+// AsGuardError converts an error from guarding fs. If the server refused one of the fences, the
+// result names that fence.
 func AsGuardError(fs txguard.Fences, err error) error {
 	resource := pgerr.Constraint(err)
 	err = pgerr.AsSetupError(err)

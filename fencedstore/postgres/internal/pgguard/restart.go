@@ -49,9 +49,9 @@ func (g *Guarder) needsRestart(ctx context.Context, next sqltext.Prologue, inSav
 	if err != nil || !inSavepoint || !locksLate {
 		return !inSavepoint && (next.SetsMode || locksLate), err
 	}
-	// This is a LOCK TABLE inside a savepoint, where the transaction's modes cannot change. So a
-	// restart is useless if next sets a mode, or if the transaction is read-only: the new guard
-	// would need READ WRITE.
+	// next has a LOCK TABLE inside a savepoint, and the transaction's modes cannot change there. So
+	// do not restart if next also sets a mode. Nor restart a read-only transaction, which could not
+	// switch to READ WRITE for its new guard.
 	readOnly, err := g.Client.QueryText(ctx, showReadOnly)
 	return readOnly == "off" && !next.SetsMode, err
 }
@@ -85,8 +85,9 @@ func (g *Guarder) makeWritable(ctx context.Context) error {
 
 const showRole = "show role"
 
-// asFirstRole makes the guard's statements run as the role that began the transaction. A restart
-// replays the caller's SET ROLE before the guard, and that role may lack the right to guard.
+// asFirstRole makes the guard's statements run as the role that began the transaction. This matters
+// after [Guarder.Restart], which replays the caller's SET ROLE before the guard: the new role may
+// lack the right to guard.
 func (g *Guarder) asFirstRole(ctx context.Context, statements []pgsql.Statement) ([]pgsql.Statement, error) {
 	if g.restart == nil {
 		return statements, nil
