@@ -21,8 +21,8 @@ func (a *attempts) count() grpc.CallOption {
 	return grpc.OnFinish(func(error) { a.finished.Add(1) })
 }
 
-// translateError converts the gRPC error of a sent call. The refusal of a retry becomes an unknown
-// outcome.
+// translateError converts the gRPC error of a sent call with fromStatus. If the call was retried, a
+// refusal becomes an unknown outcome, because an earlier attempt may have written.
 func (a *attempts) translateError(call remote.Call, err error, trailer metadata.MD) error {
 	err = fromStatus(call, err, trailer)
 	if reason, _ := remote.EncodeError(err); call.HasFences() && a.finished.Load() > 1 && isRefusal(reason) {
@@ -42,8 +42,11 @@ func (u *unaryCall) watch(opts []grpc.CallOption) []grpc.CallOption {
 	return append(slices.Clip(opts), grpc.Trailer(&u.trailer), grpc.Peer(&u.peer), u.count())
 }
 
-// result translates err, unless the call was certainly not sent: it finished without a peer. If no
-// attempt was counted, an interceptor has dropped our call options, so the call may have been sent.
+// result returns the call's error for the user. A call that finished without a peer was never sent,
+// so its error is returned unchanged.
+//
+// If no attempt was counted, an interceptor has dropped our call options. A missing peer then
+// proves nothing, so we assume that the call was sent.
 func (u *unaryCall) result(call remote.Call, err error) error {
 	if err == nil || (u.finished.Load() > 0 && u.peer.Addr == nil) {
 		return err

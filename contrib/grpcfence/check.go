@@ -22,8 +22,9 @@ func (c *Claimer) Check(ctx context.Context) error {
 	return err
 }
 
-// CheckDurability returns a warning if fences go beyond loopback without transport security. It
-// makes the call of [Claimer.Check], and returns its error. The service checks its own stores.
+// CheckDurability returns a finding if fences are sent without transport security to a host other
+// than loopback. It sends the same request as [Claimer.Check], and fails if that request does. The
+// service must check its own stores.
 func (c *Claimer) CheckDurability(ctx context.Context) ([]remote.Finding, error) {
 	p, err := c.probe(ctx)
 	if err != nil {

@@ -18,11 +18,14 @@ import (
 
 // ClientOptions configure [DialOptionsWith].
 type ClientOptions struct {
-	// RequireAck selects methods, by names such as /ledger.v1.Ledger/Close. If a call to a selected
-	// method has fences and succeeds, the service must have acknowledged the fences. A service does
-	// not if its [ServerOptions] leave the method out, or if it runs 0.2.0. The error then matches
-	// [remote.ErrNotAcknowledged] and [fencedstore.ErrUnknownOutcome]. A stream fails at its first
-	// reply. nil selects no method; claims, health checks and reflection are never selected.
+	// RequireAck selects the methods whose fences the service must acknowledge, by names such as
+	// /ledger.v1.Ledger/Close. nil selects no method; claims, health checks and reflection are
+	// never selected.
+	//
+	// The acknowledgment is missing if the service's [ServerOptions] leave the method out, or if
+	// the service runs release 0.2.0. A successful call with fences then fails with an error that
+	// matches [remote.ErrNotAcknowledged] and [fencedstore.ErrUnknownOutcome]. A stream fails at
+	// its first reply.
 	RequireAck func(fullMethod string) bool
 }
 

@@ -108,5 +108,5 @@ type statusError struct {
 
 func (e *statusError) Unwrap() error { return e.error }
 
-// GRPCStatus is what package status looks for.
+// GRPCStatus makes status.Code and status.FromError work on e.
 func (e *statusError) GRPCStatus() *status.Status { return e.status }

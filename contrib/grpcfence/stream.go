@@ -17,12 +17,12 @@ const ackInHeader = "header"
 
 type clientStream struct {
 	grpc.ClientStream
-	ctx         context.Context // the caller's
+	ctx         context.Context // the caller's context, for reporting errors to observers
 	call        remote.Call
 	attempts    attempts
 	manyReplies bool
 	awaitsAck   bool
-	cancel      context.CancelFunc // ends a stream that was opened with awaitsAck
+	cancel      context.CancelFunc // aborts the stream if its fences are not acknowledged; a no-op without RequireAck
 	err         error              // RecvMsg's first error, cached so that observers see it only once
 }
 
