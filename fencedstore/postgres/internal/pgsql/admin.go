@@ -16,8 +16,9 @@ select format('%I', current_user),
        array_to_string(array(select proname from pg_proc where pronamespace = n.oid and has_function_privilege(oid, 'execute')), chr(10))
   from (select to_regnamespace('fencedstore')::oid) n(oid)`
 
-// UnreachableRoles finds the login roles that may guard, and whose sessions neither this role nor
-// the owner of evict_older may end. Of superusers it considers only the connected role.
+// UnreachableRoles finds the login roles that may guard but cannot be evicted: neither the current
+// role nor the owner of fencedstore.evict_older may end their sessions. It ignores superusers other
+// than the connected role.
 const UnreachableRoles = `
 with owner as (select proowner from pg_proc where oid = 'fencedstore.evict_older'::regproc),
      actor as (select oid, rolsuper from pg_roles
@@ -32,7 +33,8 @@ select (table owner)::regrole::text, (table owner) in (select oid from actor), c
 // Durability returns whether fsync is off, and whether there are standbys but none is synchronous.
 const Durability = `select current_setting('fsync') = 'off', current_setting('synchronous_standby_names') = '' and exists (select from pg_stat_replication)`
 
-// OwnModes are the modes of a transaction that changes marks, whatever the session's defaults are.
+// OwnModes sets the isolation level and access mode that changing marks requires, whatever the
+// session's defaults are.
 const OwnModes = "set transaction isolation level read committed, read write"
 
 // Evict ends the sessions that guard resource, and returns their process IDs as JSON.

@@ -11,8 +11,9 @@ func Claim(f fencedstore.Fence, wait time.Duration) Statement {
 	return Statement{"select fencedstore.claim($1::text, $2::int8, $3::bytea, $4::int8)", fenceArgs(f, wait)}
 }
 
-// ClaimMany claims fs without waiting for holders. It skips fences that are busy or not newer than
-// their mark, and returns their 1-based positions as JSON.
+// ClaimMany claims fs without waiting for holders, and returns the 1-based positions of the fences
+// that it skipped, as JSON. It skips a fence if its resource is locked, or if the fence does not
+// exceed both its own mark and fencedstore.floor.
 func ClaimMany(fs []fencedstore.Fence) Statement {
 	return Statement{"select to_json(fencedstore.claim_many($1::text[], $2::int8[], $3::bytea[]))::text", arrayArgs(fs)}
 }
@@ -56,7 +57,8 @@ const CanEvict = `select (unreachable = '' and (select bool_and(has_function_pri
   where pronamespace = to_regnamespace('fencedstore') and proname in ('take_over', 'evict_older', 'terminate')))::text
   from (` + UnreachableRoles + `) r(owner, may_execute, unreachable)`
 
-// Holders returns, in JSON, the fields of a BusyError that say who guards resource.
+// Holders lists the sessions and prepared transactions that guard resource, as JSON that decodes
+// into a BusyError.
 func Holders(resource string) Statement {
 	return statement("select json_build_object('PIDs', array_remove(array_agg(pid), null), 'Prepared', array_remove(array_agg(prepared), null))::text"+
 		" from fencedstore.holders($1::text)", EncodeResource(resource))

@@ -44,12 +44,12 @@ func hexByte(c byte) string {
 	return s
 }
 
-// fenceArgs are the resource, ID and holder of f, and a timeout, as four parameters.
+// fenceArgs returns four query parameters: the resource, ID and holder of f, and timeout.
 func fenceArgs(f fencedstore.Fence, timeout time.Duration) []any {
 	return []any{EncodeResource(f.Resource), f.ID, secret{[]byte(f.Holder)}, milliseconds(timeout)}
 }
 
-// arrayArgs are the resources, IDs and holders of fs as three parameters.
+// arrayArgs returns three array parameters: the resources, IDs and holders of fs.
 func arrayArgs(fs []fencedstore.Fence) []any {
 	resources := make([]string, len(fs))
 	ids := make([]string, len(fs))
@@ -64,7 +64,8 @@ func arrayArgs(fs []fencedstore.Fence) []any {
 
 var arrayEscaper = strings.NewReplacer(`\`, `\\`, `"`, `\"`)
 
-// arrayLiteral is an array as text, which every driver can send.
+// arrayLiteral formats elements as a Postgres array literal. Unlike a slice, a string works with
+// every driver.
 func arrayLiteral(elements []string) string {
 	var b strings.Builder
 	for i, e := range elements {
@@ -88,7 +89,7 @@ func (s secret) Value() (driver.Value, error) { return s.value, nil }
 // Format implements fmt.Formatter.
 func (secret) Format(s fmt.State, _ rune) { _, _ = io.WriteString(s, redacted) }
 
-// MarshalText implements encoding.TextMarshaler, for what writes JSON.
+// MarshalText implements encoding.TextMarshaler, so that JSON output is redacted too.
 func (secret) MarshalText() ([]byte, error) { return []byte(redacted), nil }
 
 // optionEscaper escapes backslashes and white space, at which the server splits start-up options.

@@ -9,7 +9,8 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/internal/txguard"
 )
 
-// maxSmallSet is the most fences for which guard_many takes two locks each. For more it takes one.
+// maxSmallSet is the largest set for which fencedstore.guard_many takes two advisory locks per
+// fence. For larger sets it takes only one per fence.
 const maxSmallSet = 32
 
 // Guard returns the statements that guard a transaction by fs, and set its idle timeout. The
@@ -29,7 +30,8 @@ func Guard(fs txguard.Fences, idle time.Duration) []Statement {
 	return []Statement{{guardOptionalArgsSQL, append(args, int64(fs.Required()))}, {SQL: block}}
 }
 
-// GuardOutsideSavepoints is [Guard], but the server refuses it inside a savepoint (SQLSTATE 25001).
+// GuardOutsideSavepoints returns the statements of [Guard], changed to fail inside a savepoint. It
+// adds a call of pg_export_snapshot, which the server refuses there (SQLSTATE 25001).
 func GuardOutsideSavepoints(fs txguard.Fences, idle time.Duration) []Statement {
 	statements := Guard(fs, idle)
 	statements[0].SQL = "select pg_catalog.pg_export_snapshot()," + strings.TrimPrefix(statements[0].SQL, "select")
@@ -55,14 +57,16 @@ func ThenSetIdle(st Statement, idle time.Duration) Statement {
 	return st
 }
 
-// CallsGuard reports whether sql is a statement of [Guard] that cannot be prepared without the schema.
+// CallsGuard reports whether sql is a SELECT from [Guard] that calls fencedstore.guard or
+// guard_many. Preparing such a statement fails if the schema is missing.
 func CallsGuard(sql string) bool {
 	return strings.HasPrefix(sql, guardSQL) || strings.HasPrefix(sql, guardManySQL)
 }
 
 const (
 	guardSQL = "select fencedstore.guard($1::text, $2::int8, $3::bytea, $4::int8)"
-	// The arrays are text, which drivers of database/sql can send.
+	// guardManySQL gets its arrays as string literals, because not every database/sql driver can
+	// send a slice.
 	guardManySQL = "select fencedstore.guard_many($1::text[], $2::int8[], $3::bytea[], $4::int8)"
 
 	// guardOptionalSQL guards a list of required fences followed by optional ones. It skips an

@@ -2,7 +2,8 @@ package pgsql
 
 import "time"
 
-// Protection is how a table refuses unguarded writes.
+// Protection holds the options of [Protect] and [ProtectBy]. postgres.ProtectOptions documents
+// them.
 type Protection struct{ WarnOnly, Always, ExemptInserts bool }
 
 // Protect makes table belong to resource.
@@ -11,7 +12,8 @@ func Protect(table, resource string, p Protection, wait time.Duration) Statement
 		table, EncodeResource(resource), p.WarnOnly, p.Always, milliseconds(wait))
 }
 
-// ProtectBy makes each row of table belong to the resource that prefix and column name.
+// ProtectBy assigns each row of table to a resource, whose name is prefix followed by the row's
+// value of column.
 func ProtectBy(table, column, prefix string, p Protection, wait time.Duration) Statement {
 	function := "protect_by"
 	if p.ExemptInserts {

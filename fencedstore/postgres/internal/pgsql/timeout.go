@@ -16,8 +16,8 @@ const DefaultIdle = 30 * time.Second
 // It frees the transaction's locks if the client pauses before COMMIT.
 const OwnIdle = 5 * time.Second
 
-// Timeout is the lesser of limit and the time until ctx ends. The rest of a lease is no bound,
-// because a healthy holder renews the lease.
+// Timeout returns the lesser of limit and the time until ctx's deadline. It ignores any lease in
+// ctx, because a healthy holder keeps renewing its lease.
 func Timeout(ctx context.Context, limit time.Duration) time.Duration {
 	if deadline, ok := ctx.Deadline(); ok {
 		return Shorten(limit, time.Until(deadline))
@@ -44,7 +44,8 @@ func Shorten(timeout, d time.Duration) time.Duration {
 	return min(timeout, d)
 }
 
-// milliseconds is a timeout as a parameter: NULL for none.
+// milliseconds converts timeout to a query parameter. A timeout of 0, which means none, becomes
+// NULL.
 func milliseconds(timeout time.Duration) any {
 	if timeout == 0 {
 		return nil
