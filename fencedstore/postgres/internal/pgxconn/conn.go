@@ -93,7 +93,7 @@ func (c *Conn) Retry(ctx context.Context, try func() error) error {
 }
 
 // Autocommit runs try, which sends statements outside a transaction, through [Conn.Retry]. If try
-// succeeds, it checks the commit with [Conn.Replicated].
+// succeeds, it checks the commit with [Conn.CheckReplicated].
 func (c *Conn) Autocommit(ctx context.Context, try func() error) error {
 	if err := c.Retry(ctx, try); err != nil {
 		return err

@@ -16,7 +16,8 @@ func Queue(b *pgx.Batch, statements ...pgsql.Statement) {
 	}
 }
 
-// QueryRow scans the one row of st. It reads to the end of the reply, which follows the commit.
+// QueryRow runs st and scans its single row. It reads the whole reply, so in autocommit it also
+// returns any error of the commit.
 func QueryRow(ctx context.Context, db Sender, st pgsql.Statement, dest ...any) error {
 	b := &pgx.Batch{}
 	b.Queue(st.SQL, st.Args...).QueryRow(func(row pgx.Row) error { return row.Scan(dest...) })

@@ -16,8 +16,8 @@ import (
 // After a failover a pool may hold sessions of the former primary, which is now read-only,
 // while new connections reach the new primary. pgx does not discard those sessions.
 
-// RetryIfReadOnly runs try, which has no effect if it fails. If the session is read-only, it runs
-// try once more on a new connection.
+// RetryIfReadOnly runs try, which must have no effect if it fails. If the session is read-only and
+// c is from a pool, it runs try once more on another connection.
 func (c *Conn) RetryIfReadOnly(ctx context.Context, try func() error) error {
 	err := c.DropIfReadOnly(ctx, try())
 	if c.pool == nil || !errors.Is(err, pgerr.ErrReadOnly) {
@@ -51,7 +51,8 @@ func (c *Conn) DropIfReadOnly(ctx context.Context, err error) error {
 	return pgerr.AsReadOnly(err)
 }
 
-// resetEvery bounds how often a pool reconnects, so that a database that stays read-only stays usable.
+// resetEvery is the minimum time between two resets of a pool. Without it, every refused write to a
+// database that stays read-only would close all connections.
 const resetEvery = time.Second
 
 // recentResets has a *sync.Once for each *pgxpool.Pool that was reset within the last resetEvery.

@@ -11,7 +11,8 @@ import (
 )
 
 const (
-	// waitRoutine is the server's routine that waits for standbys, in every version.
+	// waitRoutine is the name of the server's C function that waits for synchronous standbys. It is
+	// the same in every Postgres version.
 	waitRoutine     = "SyncRepWaitForLSN"
 	unreplicatedKey = "github.com/fenced-go/fenced/fencedstore/postgres: not replicated"
 )
@@ -47,8 +48,8 @@ func CheckReplicated(ctx context.Context, conn *pgx.Conn) error {
 	return CheckLate(ctx, conn)
 }
 
-// CheckReplicated returns an error if a synchronous standby may lack a commit made since Acquire. See
-// the function [Replicated].
+// CheckReplicated returns an error if a synchronous standby may lack a commit made since Acquire.
+// See the function [CheckReplicated].
 func (c *Conn) CheckReplicated(ctx context.Context) error {
 	if c.conn == nil {
 		return CheckLate(ctx, c.resultConn)
@@ -57,7 +58,7 @@ func (c *Conn) CheckReplicated(ctx context.Context) error {
 }
 
 // SkipResult reads and discards the next result of a batch. If DB is a wrapper, it also saves the
-// result's connection, whose configuration [Conn.Replicated] needs.
+// result's connection, so that [Conn.CheckReplicated] can tell whether it sends cancel requests.
 func (c *Conn) SkipResult(results pgx.BatchResults) error {
 	if c.conn != nil {
 		_, err := results.Exec()
@@ -74,7 +75,10 @@ func (c *Conn) SkipResult(results pgx.BatchResults) error {
 
 // CheckLate returns an ErrLateCommit if ctx has ended by the time that a commit succeeds. The
 // driver may then have sent a cancel request, which makes the server report success without waiting
-// for the standby. conn is nil unless the driver is known to be pgx.
+// for the standby.
+//
+// A pgx connection with the default context watcher is exempt. conn is nil unless the driver is
+// known to be pgx.
 func CheckLate(ctx context.Context, conn *pgx.Conn) error {
 	if ctx.Err() == nil || (conn != nil && hasDefaultContextWatcher(conn)) {
 		return nil

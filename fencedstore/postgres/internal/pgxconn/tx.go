@@ -67,7 +67,7 @@ func (c *Conn) Commit(ctx context.Context, tx pgx.Tx) (sent bool, err error) {
 	return true, c.CheckReplicated(ctx)
 }
 
-// rollbackTimeout bounds a rollback, which runs after its context has ended.
+// rollbackTimeout limits Rollback, which ignores its context's cancellation and deadline.
 const rollbackTimeout = 5 * time.Second
 
 // Rollback rolls tx back even if ctx has ended, so that the connection stays usable. Call it even
@@ -76,7 +76,7 @@ const rollbackTimeout = 5 * time.Second
 func Rollback(ctx context.Context, tx pgx.Tx) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), rollbackTimeout)
 	defer cancel()
-	_ = tx.Rollback(ctx) // pgx closes the connection when it fails
+	_ = tx.Rollback(ctx) // if the rollback fails, pgx closes the connection
 }
 
 // DefaultAccess begins a transaction in the session's default access mode. An explicit READ WRITE
