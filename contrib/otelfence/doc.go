@@ -129,7 +129,7 @@
 //   - You acquire a lock with AcquireOptions.MaxHold only to let it expire, for example to limit
 //     how often something happens. That lock is held for a long time, or expires at MaxHold. This
 //     case applies only if you use neither Do nor Lock.Context with the lock.
-//   - An acquire is cancelled, or reaches its caller's deadline while the servers answer normally.
+//   - An acquire is canceled, or reaches its caller's deadline while the servers answer normally.
 //   - A ticket is gone, or nobody accepts a ticket.
 //
 // While a ticket waits to be accepted, its resource stays locked, but no process is the holder. So

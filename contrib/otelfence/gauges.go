@@ -27,7 +27,7 @@ func (t *Telemetry) phaseOf(w fencedlock.Wait) phaseKey {
 // and age.
 type phases struct {
 	mu   sync.Mutex
-	open map[phaseKey]*list.List // of time.Time
+	open map[phaseKey]*list.List // the elements are start times (time.Time)
 }
 
 func (p *phases) begin(key phaseKey, began time.Time) (end func()) {
@@ -112,7 +112,7 @@ func (l *lastEvents) collect() map[eventKey]time.Time {
 	return maps.Clone(l.times)
 }
 
-// gauges are read at each collection.
+// gauges holds the state that the observable instruments report at each metrics collection.
 type gauges struct {
 	waits, holds phases
 	// blockers feeds fenced.lock.wait.age. Unlike waits, it tracks a multi-lock acquire only under

@@ -69,8 +69,9 @@ func (t *Telemetry) beginWork(k *lockState) {
 	}
 }
 
-// meantToExpire reports whether the lock has a MaxHold and was never used with Do or Lock.Context.
-// The expiry of such a lock is not a loss. k may be nil.
+// meantToExpire reports whether the lock has a MaxHold, and the Working hook (from Do or
+// Lock.Context) never ran for it. Such a lock does not count as lost when it reaches MaxHold. k may
+// be nil.
 func (k *lockState) meantToExpire() bool {
 	if k == nil {
 		return false
@@ -80,7 +81,8 @@ func (k *lockState) meantToExpire() bool {
 	return k.wait.Expiring && k.untrack == nil
 }
 
-// endHold returns the hold's open span, or nil if the hold has not begun. k may be nil.
+// endHold records that the lock is no longer held. It returns the fenced.hold span for the caller
+// to end, or nil if the Acquired hook has not run yet. k may be nil.
 func (k *lockState) endHold() (_ trace.Span, held time.Duration) {
 	if k == nil {
 		return nil, 0

@@ -122,7 +122,8 @@ func (t *Telemetry) groupOf(resource string) string {
 
 func prefixOf(group string) string { return strings.TrimSuffix(group, "*") }
 
-// allGroups returns each result of groupOf once.
+// allGroups returns every possible value of the attribute fenced.group, or just "" if there are no
+// groups.
 func (t *Telemetry) allGroups() []string {
 	return slices.Compact(slices.Sorted(slices.Values(append([]string{t.groupOf("")}, t.groups...))))
 }

@@ -17,8 +17,8 @@ import (
 
 const holdSpan = "fenced.hold"
 
-// maxTracedLocks is how many locks of a set have spans. More could fill the queue of the SDK's
-// batcher, which then drops the application's spans too.
+// maxTracedLocks is how many locks of a multi-lock acquire get spans. More spans could fill the
+// queue of the SDK's BatchSpanProcessor, which would then drop the application's spans too.
 const maxTracedLocks = 16
 
 // errorTypes are the values of error.type. An error may match several classes, and gets the first.
@@ -94,8 +94,9 @@ func spanAttributes(f fencedstore.Fence, more ...attribute.KeyValue) trace.SpanS
 // addEvent falls back to that context's span.
 type outerKey struct{}
 
-// onWorking makes the hold's span the current span of parent, unless the caller has started another
-// span since the acquire. ctx is the context that the lock's hooks get.
+// onWorking adds the fenced.hold span to parent, so that the spans of the user's work become its
+// children. If the user has started another span since the acquire, that span stays current. ctx is
+// the context of the lock's hooks.
 func (t *Telemetry) onWorking(ctx, parent context.Context) context.Context {
 	k := t.lockOf(ctx)
 	t.beginWork(k)
@@ -105,9 +106,13 @@ func (t *Telemetry) onWorking(ctx, parent context.Context) context.Context {
 	switch {
 	case hold == nil, current.IsValid() && !current.Equal(caller):
 		return parent
-	case k.wait.Election: // a leader's whole term would be a single trace, sampled or dropped as a whole
+	// As children of hold, all spans of a leader's term would form one trace, which is sampled or
+	// dropped as a whole.
+	case k.wait.Election:
 		return parent
-	case hold.SpanContext().Equal(caller): // a no-op provider made hold, which would only hide the caller's real span
+	// A no-op TracerProvider returns a span with its parent's IDs. That span records nothing, and
+	// would hide the caller's real span.
+	case hold.SpanContext().Equal(caller):
 		return parent
 	}
 	return trace.ContextWithSpan(context.WithValue(parent, outerKey{}, parent), hold)
