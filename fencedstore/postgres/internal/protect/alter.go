@@ -22,7 +22,7 @@ type Execer interface {
 	Exec(ctx context.Context, sql string, args ...any) (pgconn.CommandTag, error)
 }
 
-// beginner is a connection or a pool, and no transaction.
+// beginner is implemented by connections and pools, but not by transactions.
 type beginner interface {
 	BeginTx(ctx context.Context, opts pgx.TxOptions) (pgx.Tx, error)
 }
