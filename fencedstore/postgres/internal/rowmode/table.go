@@ -51,8 +51,9 @@ func (t *Table) Claim(ctx context.Context, f fencedstore.Fence, key []any) error
 	r, err := t.run(ctx, "claim", f, row.Claim())
 	switch {
 	case err != nil:
-		// Refused claims are normally not reported, because the Locker retries them with a higher
-		// fence. It cannot do so for a row, so record the refusal for the Locker's warning.
+		// Record a refusal, so that the lock logs a warning when it is next renewed. Other refused
+		// claims need no warning, because the Locker retries them with a higher fence. But the
+		// Locker never sees the claim of a row.
 		bridge.ReportRefusal(err)
 		return err
 	case r.deleted:
@@ -149,7 +150,7 @@ func (t *Table) run(ctx context.Context, op string, f fencedstore.Fence, st pgsq
 	return r, nil
 }
 
-// row checks the key and the columns of a call.
+// row validates key and set, and returns the pgsql.Row that builds the call's statement.
 func (t *Table) row(f fencedstore.Fence, set map[string]any, key []any) (*pgsql.Row, error) {
 	if len(key) != len(t.key) {
 		return nil, pgerr.Package.Invalid("key", fmt.Sprintf("has %d values, and the table's %d columns", len(key), len(t.key)))
