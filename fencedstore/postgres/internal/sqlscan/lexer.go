@@ -14,8 +14,8 @@ type lexer struct {
 	unterminated bool
 }
 
-// next is the next token: a word, or the first character of anything else, and ""
-// at the end.
+// next returns the next token: a whole word, a run of digits, or the first character of anything
+// else. It returns "" at the end.
 func (s *lexer) next() string {
 	s.skipBlanks()
 	if s.rest == "" {
@@ -133,8 +133,8 @@ func (s *lexer) skipPast(n int, end string) {
 	s.unterminated = !found
 }
 
-// countDigits returns the number of leading digits in text. Like the server, the lexer does not
-// treat a word directly after a number as part of the number.
+// countDigits returns the number of leading digits in text. The lexer ends a number there. So does
+// the server, unless the number goes on, as in 1.5 or 1e5.
 func countDigits(text string) int {
 	return len(text) - len(strings.TrimLeft(text, "0123456789"))
 }

@@ -1,5 +1,5 @@
-// Package sqlscan finds out what a text of Postgres SQL does to its transaction. It splits
-// statements as the server does, and classifies each by its keywords.
+// Package sqlscan determines how a Postgres SQL string affects its transaction. It splits the
+// string into statements as the server does, and classifies each by its keywords.
 package sqlscan
 
 import (
@@ -34,8 +34,8 @@ func Classify(sql string) sqltext.Text {
 	return Scan(sql)
 }
 
-// IsPlainQuery reports whether text reads from tables and locks no row, as far as its words show.
-// A query without FROM, or from a function, is likely to be the call of a function that writes.
+// IsPlainQuery reports whether text only reads from tables and locks no row, judging by its
+// keywords. SELECT f() and SELECT * FROM f() do not count, because f may well write.
 func IsPlainQuery(text sqltext.Text) (plain bool) {
 	if !text.Reads {
 		return false
@@ -153,7 +153,7 @@ func readStatement(l *lexer) statement {
 		if i < len(s.head) {
 			s.head[i] = strings.ToLower(token)
 		}
-		// In a WITH, a statement follows a parenthesis.
+		// In WITH x AS (DELETE …) INSERT …, a statement can begin after either parenthesis.
 		beginsStatement := i == 0 || (s.head[0] == "with" && (prev == "(" || prev == ")"))
 		if beginsStatement && isWrite(token) {
 			s.writes = true
@@ -196,7 +196,8 @@ func (s *statement) note(prev, token string) {
 // trueValue matches the start of a setting's value that the server reads as true, with any quotes.
 var trueValue = regexp.MustCompile(`(?i)^(e?'|"|\$\w*\$)?(on|t|y|1)`)
 
-// peekAccess returns the mode that the next token of l sets, as the value of transaction_read_only.
+// peekAccess returns the access mode for the value that follows "transaction_read_only =", without
+// consuming that value.
 func peekAccess(l lexer) sqltext.Access {
 	l.skipBlanks()
 	if trueValue.MatchString(l.rest) {
@@ -245,8 +246,8 @@ func skipRoutineBody(l *lexer) {
 }
 
 // kinds classifies statements by their first two words or, failing that, their first. If only some
-// forms of a command cannot run in a transaction, as with REINDEX, it is MayCommit. It then runs in
-// an explicit transaction, where the server refuses those forms.
+// forms of a command cannot run in a transaction, as with REINDEX, it is MayCommit. Such a command
+// is allowed only in an explicit transaction, where the server refuses those forms.
 var kinds = map[[2]string]sqltext.Kind{
 	{"begin"}: sqltext.Begin, {"start"}: sqltext.Begin,
 	{"commit"}: sqltext.End, {"end"}: sqltext.End, {"rollback"}: sqltext.End, {"abort"}: sqltext.End, {"prepare", "transaction"}: sqltext.End,
