@@ -67,8 +67,9 @@ func (leaseFunc) Released() bool { return false }
 // Stores implements Lease.
 func (leaseFunc) Stores() []Claimer { return nil }
 
-// WithTenures is [NewContext] for a set of locks that were acquired together. [Tenures] then
-// returns all of them as inner. With no tenure it returns ctx.
+// WithTenures returns a child of ctx that carries the fences of several locks that were acquired
+// together, as [NewContext] does for one fence. [Tenures] returns all of them in its inner result.
+// If added is empty, WithTenures returns ctx.
 func WithTenures(ctx context.Context, added ...Tenure) context.Context {
 	if len(added) == 0 {
 		return ctx
@@ -132,8 +133,8 @@ func LeaseOf(ctx context.Context, f Fence) Lease {
 // stands for no fences.
 type Revision struct {
 	tenures *tenures
-	// innerReleased is part of the revision because, once the inner lock is released, Tenures stops
-	// leaving out the released outer locks.
+	// innerReleased is part of the revision because it changes the result of Tenures, which omits
+	// released outer locks only until the inner lock is released.
 	innerReleased bool
 }
 
@@ -177,7 +178,7 @@ func Cause(ctx context.Context) error {
 	return cause
 }
 
-// hearsay is the text of an error that is about another call.
+// hearsay has the message of another call's error, but does not match that error in errors.Is.
 type hearsay string
 
 func (e hearsay) Error() string { return string(e) }

@@ -39,8 +39,8 @@ type Fence struct {
 }
 
 // NewHolder returns a fresh secret for Fence.Holder: 128 bits from the operating system's
-// generator, in lower-case hexadecimal. Take a new one for every tenure; names
-// made of a host, a process ID or a start time repeat.
+// generator, in lower-case hexadecimal. Call it for every acquisition of a lock. A value built from
+// a host name, a process ID or a start time is no substitute, because it can repeat.
 func NewHolder() string {
 	var b [16]byte
 	_, _ = rand.Read(b[:]) // never fails: crypto/rand ends the program instead

@@ -23,9 +23,9 @@ type Claimer interface {
 	Claim(ctx context.Context, f Fence) error
 }
 
-// Store is a Claimer with keyed values: the smallest thing that a conformance
-// test can drive. Adapters have richer methods of their own and implement
-// Store for package storetest; applications rarely use it.
+// Store is the minimal key-value interface through which package storetest runs its conformance
+// tests on an adapter. Applications rarely use it, because adapters have richer methods of their
+// own.
 type Store interface {
 	Claimer
 	// Write sets key to value under the guard of f, or deletes key when value

@@ -8,8 +8,8 @@ import (
 // maxLinearSearch is the most tenures that are searched without an index.
 const maxLinearSearch = 16
 
-// tenures is the value of contextKey. It links to the enclosing tenures, so that adding a fence
-// to a large set copies nothing. It is safe for concurrent use.
+// tenures holds the fences of a context, as a linked list with one node per nested lock or set.
+// Adding a fence therefore never copies the enclosing fences. It is safe for concurrent use.
 type tenures struct {
 	inner  []Tenure // the innermost lock or set; never empty
 	parent *tenures // nil for the outermost
@@ -21,8 +21,8 @@ type tenures struct {
 	byResource map[string][]Tenure // index of inner; built on first use
 }
 
-// outer returns the enclosing tenures that no later one has replaced, outermost first. The
-// caller must not modify the slice.
+// outer returns the tenures of the enclosing locks, outermost first. It omits a tenure if a more
+// deeply nested lock has the same resource. The caller must not modify the slice.
 func (ts *tenures) outer() []Tenure {
 	if ts.parent == nil {
 		return nil
@@ -34,7 +34,8 @@ func (ts *tenures) outer() []Tenure {
 				replaced[t.Fence.Resource] = true
 			}
 			for _, t := range slices.Backward(level.parent.inner) {
-				if !replaced[t.Fence.Resource] && t.Fence.Validate() == nil { // no store has claimed a malformed fence
+				// Skip a malformed fence, because no store can have claimed it.
+				if !replaced[t.Fence.Resource] && t.Fence.Validate() == nil {
 					ts.flattened = append(ts.flattened, t)
 				}
 			}
@@ -44,8 +45,8 @@ func (ts *tenures) outer() []Tenure {
 	return ts.flattened
 }
 
-// find returns the lease of f and whether f is an outer fence. The lease is nil if f is missing
-// or was replaced. ts may be nil.
+// find returns the lease of f, and whether f belongs to an enclosing lock. The lease is nil if ts
+// lacks f, or if a more deeply nested fence for the same resource shadows f. ts may be nil.
 func (ts *tenures) find(f Fence) (lease Lease, isOuter bool) {
 	for level := ts; level != nil; level = level.parent {
 		replaced := false
