@@ -54,7 +54,8 @@ const (
 	spareRetryInterval = time.Second
 )
 
-// Acquire takes a connection of pool or, if the pool stays exhausted, the spare of lane.
+// Acquire takes a connection from pool. If the pool stays exhausted, Acquire takes a spare
+// connection outside the pool instead. lane selects the spare.
 func Acquire[C any](ctx context.Context, pool Pool[C], lane Lane) (conn C, release func(), err error) {
 	source := pool.SpareSource()
 	if source == nil {

@@ -104,7 +104,7 @@ func (p *SQLPool) check(ctx context.Context, conn *sql.Conn) error {
 		if p.probe == nil || p.Handle.Connector() != nil {
 			return sqlwrap.CheckIdle(ctx, raw)
 		}
-		inner, _ := raw.(driver.Conn) // as sql.Conn.Raw promises
+		inner, _ := raw.(driver.Conn) // Raw always passes a driver.Conn
 		open, err := p.probe(ctx, sqldriver.Conn{Conn: inner})
 		if open {
 			return errLeftOpen
@@ -118,7 +118,7 @@ func (p *SQLPool) check(ctx context.Context, conn *sql.Conn) error {
 func closeIfStuck(ctx context.Context, conn *sql.Conn) (stop func()) {
 	stop = func() {}
 	_ = conn.Raw(func(raw any) error {
-		inner, _ := raw.(driver.Conn) // as sql.Conn.Raw promises
+		inner, _ := raw.(driver.Conn) // Raw always passes a driver.Conn
 		stop = sqldriver.Conn{Conn: inner}.CloseIfStuck(ctx.Done())
 		return nil
 	})
@@ -157,7 +157,9 @@ type connectorSource struct{ wrapper *sqlwrap.Connector }
 
 // OpenSpare implements [SpareSource].
 func (s connectorSource) OpenSpare() (Pool[*SQLConn], func(), error) {
-	db := sql.OpenDB(struct{ driver.Connector }{s.wrapper.Connector}) // without Close: the connector stays in use
+	// The struct hides the connector's Close method from db.Close, because the main pool still uses
+	// the connector.
+	db := sql.OpenDB(struct{ driver.Connector }{s.wrapper.Connector})
 	db.SetMaxOpenConns(1)
 	return NewSQLPool(sqlwrap.NewHandle(db), nil), func() { _ = db.Close() }, nil
 }
@@ -172,13 +174,14 @@ type SQLConn struct {
 // without a guard.
 func (c *SQLConn) Unguarded(ctx context.Context) context.Context { return c.pool.Handle.Unguarded(ctx) }
 
-// Limit makes the calls on the connection end at most [sqldriver.Grace] after ctx, until stop is called.
+// Limit keeps calls on c from blocking for more than [sqldriver.Grace] after ctx has ended. The
+// limit applies until stop is called.
 func (c *SQLConn) Limit(ctx context.Context) (stop func()) { return closeIfStuck(ctx, c.Conn) }
 
 // WithDriver calls fn inside [sql.Conn.Raw], which discards the connection if fn panics.
 func (c *SQLConn) WithDriver(fn func(conn sqldriver.Conn) error) error {
 	return c.Raw(func(raw any) error {
-		inner, _ := raw.(driver.Conn) // as sql.Conn.Raw promises
+		inner, _ := raw.(driver.Conn) // Raw always passes a driver.Conn
 		return fn(sqldriver.Conn{Conn: inner})
 	})
 }
@@ -215,7 +218,8 @@ func (c *SQLConn) AllowReplacement(poolConns int) bool {
 	return true
 }
 
-// NoteLostReply makes the pool test its connections for a while.
+// NoteLostReply records that the server's reply was lost. For the next pingWindow, the pool pings
+// each connection before use.
 func (c *SQLConn) NoteLostReply() { c.pool.lostReplyAt.Store(new(time.Now())) }
 
 // Discard closes the connection for good.
