@@ -34,7 +34,7 @@ type Queue[T, R any] struct {
 }
 
 type flight struct {
-	blocksUntil time.Time // the next request waits for this request until then, at most
+	blocksUntil time.Time // when the next request may start, even if this request is still in flight
 	done        chan struct{}
 }
 
@@ -81,11 +81,12 @@ func (q *Queue[T, R]) Waiting() int {
 	return q.open.waiting
 }
 
-// Do adds item to a group and returns its result, or the error of ctx. sealed says that Send
-// has received the item.
+// Do adds item to a group, and waits for the group's result or the end of ctx. sealed reports
+// whether Send has received the item.
 //
-// A panic of Send continues in the first caller that still waits, because the values of that
-// caller's context may be the cause. If all callers have left, the panic is dropped.
+// If Send panics, Do re-raises the panic in the first caller that still waits. Send runs with the
+// first caller's context values, which may have caused the panic. If all callers have left, the
+// panic is dropped.
 func (q *Queue[T, R]) Do(ctx context.Context, item T) (result R, sealed bool, err error) {
 	g, i := q.join(ctx, item)
 	select {
