@@ -1,6 +1,6 @@
-// Package sqldriver has what a wrapper of a database/sql driver needs: connections and
-// statements with the optional interfaces filled in, and rows that can be read ahead. It
-// knows nothing of fences.
+// Package sqldriver has building blocks for wrapping a database/sql driver: connections and
+// statements that implement the optional driver interfaces, and rows that can be buffered. It knows
+// nothing of fences.
 package sqldriver
 
 import (
@@ -14,7 +14,7 @@ import (
 
 // OpenConnector returns the connector that sql.Open(driverName, dsn) would use.
 func OpenConnector(driverName, dsn string) (driver.Connector, error) {
-	db, err := sql.Open(driverName, dsn) // the only way to a registered driver
+	db, err := sql.Open(driverName, dsn) // there is no other way to look up a driver by name
 	if err != nil {
 		return nil, err
 	}
@@ -124,8 +124,8 @@ func (c Conn) Package() string {
 	return ""
 }
 
-// NoRetry returns an error that matches all that err does, except driver.ErrBadConn, on
-// which database/sql would repeat the call.
+// NoRetry hides driver.ErrBadConn in err, so that database/sql does not retry the call. The result
+// still matches everything else that err matches.
 func NoRetry(err error) error {
 	if errors.Is(err, driver.ErrBadConn) {
 		return noRetryError{err}

@@ -15,7 +15,7 @@ type rowQueue struct {
 // push copies row to the end of the queue.
 func (q *rowQueue) push(row []driver.Value) {
 	if len(q.chunks) == 0 {
-		q.chunks = append(q.chunks, nil) // most results are small
+		q.chunks = append(q.chunks, nil) // not preallocated, because most results are small
 	} else if last := q.chunks[len(q.chunks)-1]; len(last) >= chunkValues {
 		q.chunks = append(q.chunks, make([]driver.Value, 0, len(last)))
 	}

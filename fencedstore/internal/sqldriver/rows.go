@@ -33,7 +33,8 @@ func NewRows(source driver.Rows, onEnd func(error) error) *Rows {
 	return &Rows{resultSet: &resultSet{columnInfo: readColumnInfo(source)}, source: source, onEnd: onEnd}
 }
 
-// valueOverhead is about what the server sends for a value or a row, beside the bytes of a string.
+// valueOverhead is the approximate size in bytes of a row header or a value on the wire, not
+// counting the contents of strings.
 const valueOverhead = 12
 
 func rowSize(row []driver.Value) int {
@@ -49,9 +50,9 @@ func rowSize(row []driver.Value) int {
 	return size
 }
 
-// ReadAhead buffers rows until they end or take limit bytes. If they end, err is what onEnd
-// returned. Otherwise Next keeps the buffer full, because a server may give up on a client that
-// stops reading.
+// ReadAhead buffers about limit bytes of rows. If all rows fit, ended is true, and err is the
+// result of the onEnd callback. Otherwise each call of Next refills the buffer, because a server
+// may drop a client that stops reading.
 func (r *Rows) ReadAhead(limit int) (ended bool, err error) {
 	r.freeBytes = limit
 	r.fill()
@@ -128,7 +129,7 @@ func (r *Rows) Next(dest []driver.Value) error {
 		row := r.buffered.pop(len(r.names))
 		copy(dest, row)
 		r.freeBytes += rowSize(row)
-		clear(row) // frees the values before the rest of their chunk
+		clear(row) // so that the queue does not keep the values alive
 		r.fill()
 		return nil
 	}
