@@ -4,7 +4,8 @@ package sqltext
 
 import "strings"
 
-// Kind is a set of statement classes. Ordinary statements are in none.
+// Kind is a bit set that says how a statement affects its transaction. It is zero for an ordinary
+// statement, such as an UPDATE.
 type Kind uint8
 
 const (
@@ -66,14 +67,14 @@ type Prologue struct {
 	// These flags say what the prologue contains:
 	//   - Locks: a LOCK TABLE
 	//   - SetsMode: a statement that may set a transaction mode, such as the isolation level
-	//   - Savepoints: a statement that sets or releases a savepoint
+	//   - Savepoints: a SAVEPOINT or RELEASE; on MySQL also a ROLLBACK TO
 	Locks, SetsMode, Savepoints bool
 }
 
 // Early reports whether p may have to run before the transaction's first query.
 func (p Prologue) Early() bool { return p.Locks || p.SetsMode }
 
-// Join describes texts that are sent together.
+// Join merges the descriptions of SQL strings that are sent as one batch.
 func Join(texts []Text) Text {
 	var joined Text
 	var prologues []string
