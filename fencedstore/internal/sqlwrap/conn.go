@@ -125,8 +125,9 @@ func (c *guardedConn) BeginTx(ctx context.Context, opts driver.TxOptions) (drive
 	return observedTx{c.tx, one}, nil
 }
 
-// beginExplicit opens c.tx for BeginTx. If ctx needs a time limit, beginExplicit also starts a
-// CloseIfStuck watchdog, which runs until the transaction ends.
+// beginExplicit opens c.tx for BeginTx. For a call with a fence, or one of the library's own, it
+// also starts the watchdog that closes a stuck connection. The watchdog runs until the transaction
+// ends.
 func (c *guardedConn) beginExplicit(ctx context.Context, fs txguard.Fences, opts TxOptions) error {
 	if !needsLimit(ctx) {
 		return c.begin(ctx, fs, opts)

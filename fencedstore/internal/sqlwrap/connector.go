@@ -26,7 +26,8 @@ type Config struct {
 	// StrictExcept is a query that Strict allows without a fence because it touches no data, such
 	// as GORM's SELECT VERSION().
 	StrictExcept string
-	// HandleOf returns the Handle through which a store claims, or nil for other stores.
+	// HandleOf returns the Handle through which a store sends its claims. It returns nil unless the
+	// store is a database/sql store of this dialect.
 	HandleOf func(fencedstore.Claimer) *Handle
 	// DSN is the data source name of the wrapped connector, if that is known.
 	DSN *string
@@ -81,14 +82,18 @@ func (c *Connector) Close() error {
 	return nil
 }
 
-// isHere reports whether store claims through c.
+// isHere reports whether store sends its claims through c, and so is known to use the same
+// database.
 func (c *Connector) isHere(store fencedstore.Claimer) bool {
 	h := c.config.HandleOf(store)
 	return h != nil && h.Connector() == c
 }
 
 // fencesFor returns the fences that must guard a new transaction with ctx, or none if it runs
-// unguarded. If ctx comes from [Handle.Unguarded], fencesFor also records c in that Handle.
+// unguarded.
+//
+// If ctx comes from [Handle.Unguarded], fencesFor also records c in that Handle. This is how a
+// Handle finds a Connector that a tracer hides.
 func (c *Connector) fencesFor(ctx context.Context) (txguard.Fences, error) {
 	if unguarded.Marked(ctx) {
 		if h, ok := ctx.Value(handleKey{}).(*Handle); ok {

@@ -22,8 +22,8 @@ type Dialect interface {
 	// with or without a fence, so it must be fast for ordinary statements.
 	Scan(query string) sqltext.Text
 
-	// CheckAutocommit returns an ErrInvalidArgument if text cannot run in a guarded transaction
-	// that is begun for it alone. Nothing has been sent.
+	// CheckAutocommit is called before the wrapper begins a transaction just to guard text. It
+	// returns an ErrInvalidArgument if text cannot run in such a transaction, as with VACUUM.
 	CheckAutocommit(text sqltext.Text) error
 
 	// ClassifyUnguarded converts the error of a statement that ran without a fence. It returns err

@@ -29,8 +29,9 @@ func (h *Handle) Unguarded(ctx context.Context) context.Context {
 	return context.WithValue(unguarded.NewContext(ctx), handleKey{}, h)
 }
 
-// Connector returns the Connector below the DB, or nil. If another wrapper hides the Connector, it
-// is known only after a call with an Unguarded context.
+// Connector returns the Connector that opens the connections of h.DB, or nil if none is known. If a
+// tracer or other driver wraps the Connector, the result is nil until a statement has run with a
+// context from [Handle.Unguarded].
 func (h *Handle) Connector() *Connector {
 	if c := h.connector.Load(); c != nil {
 		return c

@@ -12,8 +12,8 @@ import (
 // keeps its lock. So the wrapper ends a call at most sqldriver.Grace after the call's context, or
 // its transaction's context, has ended.
 //
-// The limit applies to calls with a fence and to the library's own calls. Once a transaction has
-// run such a call, the limit applies to the rest of the transaction.
+// The limit applies to calls with a fence and to the library's own calls. If such a call begins a
+// transaction or runs a statement in it, the limit applies to the rest of that transaction.
 
 func needsLimit(ctx context.Context) bool {
 	return fencedstore.RevisionOf(ctx) != fencedstore.Revision{} || unguarded.Marked(ctx)
@@ -30,7 +30,9 @@ func (c *guardedConn) limitCall(ctx context.Context) (_ context.Context, stop fu
 	case !txCanEnd || c.IgnoresContext():
 		return ctx, c.CloseIfStuck(ctx.Done())
 	}
-	return sqldriver.CancelAfter(ctx, c.tx.ctx, sqldriver.Grace) // the driver knows only the call's context
+	// The driver watches only the call's context, so cancel that context after the transaction's
+	// context has ended.
+	return sqldriver.CancelAfter(ctx, c.tx.ctx, sqldriver.Grace)
 }
 
 // limitStatement starts a statement's time limit, like limitCall. If the statement is the first in
@@ -74,7 +76,9 @@ func (c *guardedConn) preparedContext(ctx context.Context) context.Context {
 // nil for no bound. Stmt.Close waits for the server, but has no context of its own.
 func (c *guardedConn) closeLimit() <-chan struct{} {
 	switch {
-	case c.inLimitedTx(): // database/sql closes the statement after the commit
+	// database/sql closes a transaction's statements after the commit, when the transaction's own
+	// watchdog has already stopped.
+	case c.inLimitedTx():
 		return c.tx.ctx.Done()
 	// Only a connection that was taken under the lock gets a bound. Any other connection may
 	// outlive the lock, and must not be closed when the lock's context ends.

@@ -80,9 +80,9 @@ func (c *guardedConn) query(ctx context.Context, st statement, send func(context
 
 // stream returns rows that the caller reads directly from the server.
 //
-// In a transaction with a time limit, stream closes a result without columns at once, because
-// callers may leave such a result open. MySQL's driver would then keep watching the context from
-// limitCall, and close the connection at the next statement.
+// Callers may never close a result without columns, such as that of an UPDATE. In a transaction
+// with a time limit, stream closes such a result at once. Otherwise MySQL's driver would still be
+// watching this call's context when the next statement begins, and would close the connection.
 func (c *guardedConn) stream(rows *sqldriver.Rows) driver.Rows {
 	if c.inLimitedTx() && !rows.HasColumns() {
 		_, _ = rows.ReadAhead(1) // Next and Close return the error
@@ -91,7 +91,8 @@ func (c *guardedConn) stream(rows *sqldriver.Rows) driver.Rows {
 	return rows.WithDriverScan()
 }
 
-// sendIn calls send. If that panics, as a driver.Valuer can, an implicit tx is rolled back. tx may be nil.
+// sendIn calls send, which may panic, for example in a driver.Valuer. After a panic, sendIn rolls
+// tx back if the wrapper began tx for this statement alone. tx may be nil.
 func sendIn[T any](ctx context.Context, tx *guardedTx, send func(context.Context) (T, error)) (T, error) {
 	returned := false
 	defer func() {
@@ -116,8 +117,8 @@ const (
 	maxWriteBuffer = 256 << 20
 )
 
-// bufferAndCommit reads rows into a buffer. If they all fit, reaching their end commits the
-// implicit transaction.
+// bufferAndCommit buffers the rows of a guarded query outside an explicit transaction. If all rows
+// fit, their onEnd callback commits before bufferAndCommit returns.
 func (c *guardedConn) bufferAndCommit(ctx context.Context, text sqltext.Text, rows *sqldriver.Rows) (driver.Rows, error) {
 	var result driver.Rows = rows
 	if decoder, ok := c.session.(Decoder); ok {
@@ -220,7 +221,7 @@ func (c *guardedConn) endUnguarded(text sqltext.Text, err error) error {
 		if text.Has(sqltext.End) {
 			c.tx.endedBySQL = true
 		}
-	case err != nil: // a transaction may be open, and after the error nobody may end it
+	case err != nil: // a transaction may be open, and the failed caller may never end it
 		c.Discard()
 	default:
 		c.strayTxAbandoned = false

@@ -30,7 +30,8 @@ type guardedTx struct {
 	err        error // the error that made abortOn roll back early, or nil
 }
 
-// admit returns nil if a statement may be sent. After a refusal the transaction is rolled back.
+// admit sends the guards that a statement needs, and returns nil if the statement may be sent. If a
+// guard fails or the statement is not allowed, admit rolls the transaction back.
 func (t *guardedTx) admit(ctx context.Context, text sqltext.Text, args ...any) error {
 	if t.err != nil {
 		return t.err
@@ -132,10 +133,11 @@ func (t *guardedTx) verify() error {
 func (t *guardedTx) Rollback() error {
 	defer t.endLimit()
 	t.conn.tx = nil
-	// If the transaction's context has ended, database/sql may have refused a statement that was
-	// meant to undo a setting, so discard the connection. The exception is a single statement that
-	// timed out while its lease was valid: it keeps its connection, as it would without the
-	// wrapper.
+	// Once a transaction's context has ended, database/sql refuses its statements, even one that
+	// would restore a setting such as search_path. So do not reuse the connection.
+	//
+	// The exception is an autocommit statement that merely timed out under a valid lease. It keeps
+	// its connection, as it would without the wrapper.
 	if t.tracker.Active() && (!t.opts.Implicit || txguard.LeaseOver(t.ctx)) {
 		_ = t.conn.discardIfUsed(t.ctx.Err())
 	}
