@@ -5,7 +5,7 @@ import (
 	"log/slog"
 )
 
-// finding has the fields of each adapter's own Finding.
+// finding is the underlying type of each adapter's Finding, so that LogFindings accepts them all.
 type finding = struct{ Name, Text, Advice string }
 
 // LogFindings logs the results of a CheckDurability as warnings.

@@ -6,7 +6,7 @@ import (
 )
 
 // MaxFloor is the highest ID whose mark Forget may delete. New fences must exceed every deleted ID,
-// so it is just below the limit of the IDs that package fencedlock issues.
+// so MaxFloor leaves room for one more ID below the limit of package fencedlock, 1<<62.
 const MaxFloor = 1<<62 - 2
 
 // IsClockID reports whether id is a time from July 2017 until now, in microseconds since 1970.
@@ -26,7 +26,8 @@ func CheckForget(age time.Duration, limit, maxLimit int, invalid func(name, reas
 }
 
 // ForgetBatch finds up to limit old marks, and deletes those that are not in use. It resumes where
-// the last batch stopped, and wraps around. found has a unique name for each mark.
+// the previous batch stopped, and starts over after the last mark. found has a unique name for each
+// mark that was found, whether deleted or not.
 type ForgetBatch func(limit int) (found []string, deleted int64, err error)
 
 // ForgetUpTo repeats batch until it has deleted limit marks, or finds no further marks. One batch

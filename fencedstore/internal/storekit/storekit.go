@@ -42,8 +42,9 @@ func HolderHash(f fencedstore.Fence) string {
 	return hex.EncodeToString(sum[:16])
 }
 
-// ClaimAll claims f at one store after another. It goes on after a refusal and reports the highest
-// mark, so that one new fence satisfies all stores.
+// ClaimAll claims f at one store after another. If stores refuse f, it still tries the rest, and
+// returns a refusal with the highest mark. The caller can then retry once, with an ID above all
+// marks.
 func ClaimAll(ctx context.Context, stores []fencedstore.Claimer, f fencedstore.Fence) error {
 	var highest int64
 	for i, s := range stores {
