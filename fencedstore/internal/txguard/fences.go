@@ -20,11 +20,11 @@ type Fences struct {
 	// All has the required fences, followed by the optional ones. It is empty for a call without a
 	// fence.
 	All []fencedstore.Fence
-	// Optional counts the last fences of All, which apply only if they were claimed in this
-	// database.
+	// Optional is the number of optional fences, at the end of All. An optional fence is checked
+	// only if it was claimed in this database.
 	Optional int
-	// Lease is the lease of the first fence, or nil. For fences that join an open transaction, it
-	// may belong to any of them.
+	// Lease is the lease of the first fence, or nil. If a statement adds fences to an open
+	// transaction, Lease may belong to any lock in that statement's context.
 	Lease fencedstore.Lease
 
 	revision fencedstore.Revision // identifies the context's fences, so that a Tracker can skip an unchanged context
@@ -33,7 +33,7 @@ type Fences struct {
 // None reports whether there is no fence.
 func (fs Fences) None() bool { return len(fs.All) == 0 }
 
-// First returns the fence that names the call in errors.
+// First returns the first fence, which error messages use to identify the call.
 func (fs Fences) First() fencedstore.Fence { return fs.All[0] }
 
 // Required counts the fences that must have been claimed.
@@ -51,7 +51,7 @@ type Database struct {
 	IsHere func(fencedstore.Claimer) bool
 	// MayBeHere reports whether a store is for this kind of database. Only TakenInside needs it.
 	MayBeHere func(fencedstore.Claimer) bool
-	// ErrSavepoint is the store's error for a guard that a rollback would drop.
+	// ErrSavepoint is the error to return if a rollback to a savepoint would drop a guard.
 	ErrSavepoint error
 }
 
@@ -59,12 +59,11 @@ func (db Database) claimedHere(t fencedstore.Tenure) bool {
 	return t.Lease != nil && db.IsHere != nil && slices.ContainsFunc(t.Lease.Stores(), db.IsHere)
 }
 
-// Fences returns the fences of ctx, without validating them. These fences are required, and the
-// rest are optional:
-//   - A fence that its lock claimed in this database. If it were optional, a lost claim would go
-//     unnoticed.
-//   - A fence of the innermost lock, unless that lock is known not to have claimed here and an
-//     enclosing lock has.
+// Fences returns the fences of ctx, without validating them. A fence is optional (checked only if
+// it was claimed here), except in two cases:
+//   - Its lock claimed it in this database. Otherwise a lost claim would go unnoticed.
+//   - It belongs to the innermost lock. This case does not apply if that lock is known to use other
+//     stores, and an enclosing lock claimed here.
 func (db Database) Fences(ctx context.Context) Fences {
 	revision := fencedstore.RevisionOf(ctx)
 	inner, outer := fencedstore.Tenures(ctx)
@@ -88,13 +87,16 @@ func (db Database) Fences(ctx context.Context) Fences {
 	return fs
 }
 
-// TakenInside returns the [Source] for a transaction that begins now with ctx and gets its fences
-// as arguments. A lock joins the transaction only if the lock is acquired later and may claim in this
-// database. Earlier locks stay out, because the caller has already chosen among them.
+// TakenInside returns a [Source] that yields the fences of locks acquired inside a transaction, if
+// those locks may have claimed in this database. Call it with the transaction's context, just
+// before BEGIN.
+//
+// It serves calls such as InTx, which take their fences as arguments. Locks acquired earlier are
+// left out, because the caller has already chosen among them.
 func (db Database) TakenInside(ctx context.Context) Source {
 	began := bridge.Now()
 	return func(statement context.Context) Fences {
-		if statement.Err() != nil { // the statement will not be sent
+		if statement.Err() != nil { // a canceled statement is never sent, so it needs no guard
 			return Fences{}
 		}
 		fs := Fences{revision: fencedstore.RevisionOf(statement)}
@@ -131,9 +133,9 @@ func (db Database) Given(ctx context.Context, given ...fencedstore.Fence) Fences
 	return fs
 }
 
-// Others returns the additional fences that ctx contributes to a call with the given fences: those
-// for other resources. A fence is required if its lock claimed it in this database. If ctx carries
-// none of the given fences, Others returns nothing.
+// Others returns the fences that ctx has for resources other than those in given. It returns
+// nothing unless ctx also carries one of the given fences. required has the fences that their locks
+// claimed in this database, and optional has the rest.
 func (db Database) Others(ctx context.Context, given ...fencedstore.Fence) (required, optional []fencedstore.Fence) {
 	inner, outer := fencedstore.Tenures(ctx)
 	if len(inner)+len(outer) < 2 {

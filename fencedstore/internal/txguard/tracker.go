@@ -21,11 +21,11 @@ type Tracker struct {
 	source Source // finds the fences that a statement adds; nil if statements cannot add any
 
 	guards    []guardState
-	index     map[fencedstore.Fence]int // into guards; built when it is needed
-	postponed bool                      // the pending guards must wait until the latest statement has run
+	index     map[fencedstore.Fence]int // each fence's position in guards; built on first use
+	postponed bool                      // Before held the guards back, to let a statement such as SET TRANSACTION run first
 	pending   bool                      // some guard may be pending
 	lease     fencedstore.Lease         // the lease of the most recently added fences
-	revision  fencedstore.Revision      // a context with this revision has no fence that guards lacks
+	revision  fencedstore.Revision      // the last revision seen; a context with the same revision adds no fence
 
 	pastPrologue bool        // a statement has run that may touch data, which rules out a restart
 	prologue     []Statement // the SET, LOCK TABLE and similar statements to replay after a restart
@@ -68,7 +68,7 @@ func (t *Tracker) Holds() bool {
 	return slices.ContainsFunc(t.guards, func(g guardState) bool { return g.status == held })
 }
 
-// First returns the fence that names an active transaction in errors.
+// First returns the transaction's first fence, for error messages. The Tracker must be Active.
 func (t *Tracker) First() fencedstore.Fence { return t.guards[0].fence }
 
 // MarkUsed records that the caller may run statements that bypass the Tracker. From then on the
@@ -150,7 +150,8 @@ func (t *Tracker) BeforeCommit(ctx context.Context) error {
 }
 
 // dropSavepointGuards marks every guard that was taken inside a savepoint as pending, since a
-// rollback may have dropped it. Repeating a guard that is still held is harmless: it passes again.
+// rollback may have dropped it. Repeating a guard that is still held is harmless: it succeeds
+// again.
 func (t *Tracker) dropSavepointGuards() {
 	if !t.hasSavepoint {
 		return
@@ -163,8 +164,8 @@ func (t *Tracker) dropSavepointGuards() {
 	}
 }
 
-// retireReleased retires each guard that a ROLLBACK TO has dropped, if its lock was released. Such
-// a guard need not be repeated, because the rollback also undid the writes that it protected.
+// retireReleased keeps the guard of a released lock from being repeated after a ROLLBACK TO has
+// dropped it. That is safe, because the rollback also undid the writes that the guard protected.
 func (t *Tracker) retireReleased() {
 	if !t.pending {
 		return
@@ -208,9 +209,12 @@ func (t *Tracker) join(ctx context.Context) error {
 	return nil
 }
 
-// hasSecretCopy reports whether the transaction is already guarded by DoTx's copy of f. DoTx claims
-// copies of its fences that have a different Holder, while ctx keeps the originals. All copies
-// share one Holder, and t.First is one of them.
+// hasSecretCopy reports whether t is the transaction of a DoTx, and already has a guard for the
+// lock of f.
+//
+// Comparing fences would miss that guard: DoTx replaces the Holder of all its fences with one
+// secret value, while ctx keeps the originals. The transaction's first fence has that secret
+// Holder.
 func (t *Tracker) hasSecretCopy(ctx context.Context, f fencedstore.Fence) bool {
 	if !t.Active() || !bridge.IsForOneTx(fencedstore.LeaseOf(ctx, f)) {
 		return false

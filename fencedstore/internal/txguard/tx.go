@@ -8,7 +8,8 @@ import (
 )
 
 var (
-	// ErrRolledBack is the cause of a Commit that sent no COMMIT.
+	// ErrRolledBack says that a guarded transaction was rolled back instead of committed, for
+	// example because a guard failed.
 	ErrRolledBack = errors.New("the transaction was rolled back")
 	// ErrTxFailed is returned by [Tx.Guard] if an earlier error has aborted the transaction. The
 	// [Tracker] handles it, so users never see it.
@@ -35,9 +36,8 @@ type Position int
 const (
 	// AtStart means that no query has run yet, at most statements such as SET or LOCK TABLE.
 	AtStart Position = iota
-	// AtTopLevel means that queries have run, but the [Tracker] has seen no savepoint. If the
-	// transaction is inside a savepoint all the same, the guard must fail, because a rollback could
-	// drop it unnoticed.
+	// AtTopLevel means that queries have run, but the [Tracker] has seen no savepoint, and so will
+	// not repeat the guard. The guard must fail if a rollback to an unseen savepoint could drop it.
 	AtTopLevel
 	// InSavepoint means that a savepoint was set. The [Tracker] repeats the guard after each
 	// ROLLBACK TO.
@@ -63,7 +63,7 @@ type Tx interface {
 	// called before any other method for that string, even if the transaction has no fence yet.
 	NoteAccess(modes sqltext.Access)
 
-	// Run executes sql without a guard. After a restart, the [Tracker] uses it for statements that
-	// must precede the guards.
+	// Run executes sql without a guard. The [Tracker] calls it after Restart, for a statement such
+	// as LOCK TABLE that must precede the guards.
 	Run(ctx context.Context, sql string) error
 }
