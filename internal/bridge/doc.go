@@ -1,6 +1,6 @@
-// Package bridge has what the lock and the stores of one process tell each other beside the public
-// contract of fencedstore. A store learns more about a lock from its [Lease]. A lock learns from
-// [ReportGuard] and [ReportRefusal] what has become of its fence.
+// Package bridge lets the locks and stores of one process share information outside the public API
+// of fencedstore. A store learns more about a lock from its [Lease]. Through [ReportGuard] and
+// [ReportRefusal], a lock learns whether its fence was used or refused.
 //
-// ARCHITECTURE.md gives the reason for each channel, and the test that notices its loss.
+// ARCHITECTURE.md gives the reason for each mechanism, and the test that covers it.
 package bridge

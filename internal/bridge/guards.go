@@ -32,8 +32,8 @@ type GuardWatch struct {
 	guarded atomic.Bool
 }
 
-// watches finds a lock by its fence, because a call such as InTx takes the fence as an argument, and
-// may have any context.
+// watches maps each watched fence to its GuardWatch. The GuardWatch cannot travel in the lock's
+// context, because a call such as InTx takes the fence as an argument, and may use any context.
 var (
 	watchesMu sync.RWMutex
 	watches   = make(map[fencedstore.Fence]*GuardWatch)
@@ -62,7 +62,8 @@ func (w *GuardWatch) Stop() {
 	}
 }
 
-// ReportGuard notes that fences guard a call, whatever the call's result will be.
+// ReportGuard records that fences were used to guard a call, even if the call then fails. Their
+// locks will not warn that they guarded no write.
 func ReportGuard(fences ...fencedstore.Fence) {
 	if len(fences) == 0 {
 		return

@@ -6,7 +6,8 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
-// Lease is the lease of a Locker's lock. The leases of other locks have only the public methods.
+// Lease extends fencedstore.Lease with methods for this module's stores. Only the leases of a
+// fencedlock.Locker implement it.
 type Lease interface {
 	fencedstore.Lease
 	// AcquiredAt returns when the lock was acquired, after all its claims.

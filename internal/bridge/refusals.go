@@ -8,7 +8,8 @@ import (
 )
 
 // recentRefusals has the fences that the stores of this process have recently refused. At each
-// renewal, a lock looks up its fence here, to warn of a refused write.
+// renewal, a lock looks up its fence here, to warn of a refused write. So locks need not register
+// for refusals.
 var recentRefusals refusalCache
 
 // ReportRefusal notes err if it is a refusal.
