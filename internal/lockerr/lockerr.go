@@ -1,4 +1,5 @@
-// Package lockerr has the errors of fencedlock that the command recognizes, but that are no API.
+// Package lockerr has errors of fencedlock that cmd/fenced must recognize, but that are not part of
+// the public API.
 package lockerr
 
 import "errors"
