@@ -1,7 +1,7 @@
 // Package onetx connects fencedlock.DoTx with the stores that can run its transaction.
 //
 // The package is internal because it can claim without a flush to disk. A crash can undo such a
-// claim, which is safe only if nothing uses the fence after that one transaction.
+// claim, so the claim is safe only if nothing but that one transaction can use the fence.
 package onetx
 
 import "context"
