@@ -1,5 +1,6 @@
-// Package panics carries a panic from a goroutine to the caller for whom it works. That caller may
-// recover, as net/http does, whereas a panic on our own goroutine would end the process.
+// Package panics re-raises a background goroutine's panic in the caller that waits for the
+// goroutine. That caller may recover, as net/http does, whereas a panic on our own goroutine would
+// end the process.
 package panics
 
 import (
@@ -44,7 +45,7 @@ func CleanUp(end func()) {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		defer func() { _ = recover() }() // the caller gets the first panic
+		defer func() { _ = recover() }() // drop a panic in end, so that the caller gets the original panic
 		end()
 	}()
 	select {
