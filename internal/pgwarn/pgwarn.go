@@ -50,7 +50,7 @@ var (
 // Replication are the checks for commits that a synchronous standby may lack.
 var Replication = []Check{localCommits, anyStandby}
 
-// All are all checks.
+// All has the Replication checks, plus the checks for tables on other servers.
 var All = append([]Check{citus, foreignTables}, Replication...)
 
 // Find returns the warnings of checks. queryRow runs a query, and scans its one value. A query that
