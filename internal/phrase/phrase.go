@@ -1,5 +1,5 @@
-// Package phrase has the parts of the library's messages that the command rewords for operators.
-// Both use these constants, so a new wording reaches both.
+// Package phrase has the parts of the library's error messages that cmd/fenced finds and rewords
+// for operators. Sharing the constants keeps the command in sync when a message changes.
 package phrase
 
 const (
@@ -7,7 +7,8 @@ const (
 	NotClaimedCauses = "the store is missing from the lock's Options.Stores or AcquireOptions.Stores, or has lost data in a restore or failover"
 	// Empty is the Reason of the error for an empty resource.
 	Empty = "is empty"
-	// MigrateUpOr precedes the command that installs a schema.
+	// MigrateUpOr is part of the advice "run migrate.Up or `fenced migrate up`". The command
+	// removes it.
 	MigrateUpOr = "migrate.Up or "
 	// CheckEviction is the method that an error message recommends if the database role may not
 	// evict.
