@@ -29,8 +29,8 @@ func Is(err error) bool {
 	return refused
 }
 
-// As returns the fence that err refuses, and the ID of the store's mark. An unknown outcome is no
-// refusal, whatever it wraps.
+// As finds a store's refusal in err, and returns the refused fence and the ID of the store's mark.
+// ok is false for an ErrUnknownOutcome, even if it wraps a refusal.
 func As(err error) (f fencedstore.Fence, newest int64, ok bool) {
 	if errors.Is(err, fencedstore.ErrUnknownOutcome) {
 		return f, 0, false
