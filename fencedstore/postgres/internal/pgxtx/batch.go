@@ -58,7 +58,8 @@ func (r *Runner) exec(ctx context.Context, fs txguard.Fences, text sqltext.Text,
 
 func (r *Runner) execOnce(ctx context.Context, fs txguard.Fences, text sqltext.Text, sql string, args []any) (pgconn.CommandTag, error) {
 	// pgx's Exec never prepares a statement without parameters, but a batch may prepare and cache
-	// it. To behave like pgx, use a batch only where that makes no difference.
+	// it. To behave like Exec, batch such a statement with its guard only if the pool never
+	// prepares.
 	preparedAlike := hasParameters(ctx, sql, args) || r.NeverPrepares()
 	runner := r
 	switch {
@@ -133,7 +134,7 @@ func (r *Runner) send(ctx context.Context, op string, fs txguard.Fences, queries
 		return &results{closed: true, err: pgerr.Wrap(ctx, op, fs.First(), err)}
 	}
 	defer func() {
-		if sent == nil { // code of the caller's panicked: a query rewriter, a tracer
+		if sent == nil { // a query rewriter or a tracer panicked
 			conn.Release()
 		}
 	}()

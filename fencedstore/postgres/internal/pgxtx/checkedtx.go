@@ -25,7 +25,8 @@ var ordinaryStatement = sqltext.Text{Statements: 1}
 // Begin implements pgx.Tx.
 func (c *checkedTx) Begin(ctx context.Context) (pgx.Tx, error) {
 	c.state.savepoints++
-	// Use the same savepoint name as pgx, because a restart of the transaction replays this SQL.
+	// Use the name that pgx will give the savepoint. If the transaction has to be restarted, this
+	// SQL is replayed, and pgx must still find its savepoint.
 	name := "sp_" + strconv.Itoa(c.state.savepoints)
 	if err := c.state.admit(ctx, sqlscan.Scan("savepoint "+name)); err != nil {
 		return nil, err
@@ -74,7 +75,9 @@ func (c *checkedTx) SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResult
 	for i, q := range b.QueuedQueries {
 		texts[i] = c.state.describe(q.SQL, q.Arguments)
 		if len(q.Arguments) > 0 {
-			texts[i].Prologue = sqltext.Prologue{} // a restart replays the batch as one SQL string, which cannot carry arguments
+			// Mark the query as not replayable. If the transaction has to be restarted, the batch
+			// is replayed as one SQL string, which cannot carry arguments.
+			texts[i].Prologue = sqltext.Prologue{}
 		}
 	}
 	if err := c.state.admit(ctx, sqltext.Join(texts)); err != nil {
@@ -95,7 +98,7 @@ func (c *checkedTx) CopyFrom(ctx context.Context, table pgx.Identifier, columns 
 func (c *checkedTx) Prepare(ctx context.Context, name, sql string) (*pgconn.StatementDescription, error) {
 	text := c.state.describe(sql, nil)
 	if text.Prologue.Whole {
-		text = sqltext.Text{} // merely preparing a SET, LOCK or the like does not affect the transaction
+		text = sqltext.Text{} // preparing a SET, LOCK or the like neither runs it nor takes the snapshot
 	}
 	if err := c.state.admit(ctx, text); err != nil {
 		return nil, err

@@ -16,7 +16,8 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/sqlscan"
 )
 
-// DBTX is what a DB needs for calls without a fence.
+// DBTX has the methods that a DB must implement so that a Repo can forward calls without a fence to
+// it.
 type DBTX interface {
 	Exec(ctx context.Context, sql string, args ...any) (pgconn.CommandTag, error)
 	Query(ctx context.Context, sql string, args ...any) (pgx.Rows, error)

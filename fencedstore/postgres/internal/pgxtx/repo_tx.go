@@ -50,8 +50,8 @@ func (r *Repo) begin(ctx context.Context, fs txguard.Fences, opts txOptions) (*t
 	return r.Runner.track(conn, tx, fs, g, follow), nil
 }
 
-// start begins a transaction and calls send. The transaction stays open until the rows or results
-// that send creates are closed. If send panics, in a tracer or a query rewriter, start rolls back.
+// start begins a transaction, calls send, and leaves the transaction open: send must arrange for
+// its end. If send panics, in a tracer or a query rewriter, start rolls back.
 func (r *Repo) start(ctx context.Context, fs txguard.Fences, opts txOptions, send func(t *transaction)) error {
 	t, err := r.begin(ctx, fs, opts)
 	if err != nil {

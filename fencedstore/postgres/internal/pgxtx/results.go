@@ -15,9 +15,8 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/sqlscan"
 )
 
-// results are the results of the caller's queries after a guard has passed. They keep
-// apart errors that pgx mixes: those of the server, which undo the batch, and those of a
-// callback or of reading a value, which do not.
+// results implements pgx.BatchResults for the caller's queries in a guarded batch. Unlike pgx, it
+// separates server errors, which roll the batch back, from callback and Scan errors, which do not.
 type results struct {
 	ctx        context.Context
 	op         string

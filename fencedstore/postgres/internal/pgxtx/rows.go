@@ -77,7 +77,7 @@ func (r *rows) scan(dest []any) error {
 		}
 	}
 	conn := r.Conn()
-	if conn == nil { // rows of a DB that is not pgx
+	if conn == nil { // the rows are not pgx's own, so there is no type map to scan with
 		return r.Rows.Scan(dest...)
 	}
 	return pgx.ScanRow(conn.TypeMap(), r.FieldDescriptions(), r.RawValues(), dest...)

@@ -1,5 +1,5 @@
 // Package pgxtx runs the caller's pgx statements under a guard: in a transaction, in a batch, or
-// through a Repo. No statement outlives its guard.
+// through a Repo. Once the guard has ended, it refuses further statements.
 package pgxtx
 
 import (
@@ -111,7 +111,8 @@ func Run(ctx context.Context, conn *pgxconn.Conn, tx pgx.Tx, wrap WrapCommitFunc
 	return t.committed(), err
 }
 
-// resultInTx returns the result of one call in a guarded transaction of its own.
+// resultInTx runs call in a new transaction guarded by fs, and returns call's result if the
+// transaction commits.
 func resultInTx[T any](ctx context.Context, r *Runner, fs txguard.Fences, call func(tx pgx.Tx) (T, error)) (T, error) {
 	var result, zero T
 	err := r.InTx(ctx, fs, pgx.TxOptions{}, func(tx pgx.Tx) (err error) {

@@ -32,11 +32,11 @@ type transaction struct {
 	wrapCommit  WrapCommitFunc
 	ownsConn    bool             // release conn when the transaction ends
 	tracker     *txguard.Tracker // nil if RunOnce or Queue.Finish runs without a Repo
-	isJob       bool             // run by RunOnce or Queue.Finish: SQL that would end it is refused even without a fence
+	isJob       bool             // RunOnce or Queue.Finish runs the transaction, so COMMIT as SQL is refused even without a fence
 	singleQuery sqltext.Text     // set if the transaction was begun only to guard this query
 
 	savepoints    int   // counts the nested transactions
-	uncheckedSQL  bool  // SQL may have bypassed the check for COMMIT, as through Conn or a query rewriter
+	uncheckedSQL  bool  // a COMMIT may have been sent unnoticed, as through Conn or a query rewriter
 	rawAccess     bool  // the caller has used Conn or LargeObjects, whose calls bypass checkedTx
 	execErr       error // the first error that Exec returned
 	ended         bool
@@ -48,14 +48,15 @@ type transaction struct {
 // may have committed despite err.
 type WrapCommitFunc func(ctx context.Context, err error, sent bool) error
 
-// WrapCommitAs returns the WrapCommitFunc of a call with a fence.
+// WrapCommitAs returns a WrapCommitFunc that calls [pgerr.WrapCommit] with op and f.
 func WrapCommitAs(op string, f fencedstore.Fence) WrapCommitFunc {
 	return func(ctx context.Context, err error, sent bool) error { return pgerr.WrapCommit(ctx, op, f, err, sent) }
 }
 
-// run calls fn, ends the transaction unless fn has, and reports what happened to it.
+// run calls fn, and then commits or rolls back unless fn has already ended the transaction. It
+// returns nil only if fn succeeded and the transaction committed.
 func (t *transaction) run(ctx context.Context, fn func(tx pgx.Tx) error) error {
-	defer t.end(ctx, pgx.ErrTxClosed) // when fn panics
+	defer t.end(ctx, pgx.ErrTxClosed) // rolls back if fn panics
 	err := pgerr.AsUnfencedError(fn(t.handle()))
 	if err == nil {
 		return t.commit(ctx)
@@ -88,7 +89,8 @@ func (t *transaction) unguarded() bool { return !t.isJob && !t.tracker.Active() 
 // status is 'T' in a transaction, 'E' in a failed one, and 'I' outside any.
 func (t *transaction) status() byte { return t.tx.Conn().PgConn().TxStatus() }
 
-// describe returns what a statement of the caller's does, as far as its text shows that.
+// describe classifies sql. If pgx may send other SQL in its place, as for the name of a prepared
+// statement, describe sets uncheckedSQL.
 func (t *transaction) describe(sql string, args []any) sqltext.Text {
 	text := sqlscan.Classify(sql)
 	if hidesText(sql, args) && len(text.Commands) == 0 {
@@ -234,7 +236,8 @@ func (t *transaction) dropIfReadOnly(ctx context.Context) {
 	}
 }
 
-// finish ends the transaction of a single statement or batch, whose error is err.
+// finish ends a transaction that was begun for a single query or batch. It commits if err is nil,
+// and otherwise rolls back.
 func (t *transaction) finish(ctx context.Context, err error) error {
 	if err != nil {
 		t.abort(ctx, storekit.WithCause(ctx, pgerr.AsUnfencedError(err)))

@@ -9,8 +9,8 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgerr"
 )
 
-// unfencedDB and its results forward to pgx. They only turn the refusal of a protected table into
-// an ErrNoFence.
+// unfencedDB forwards calls to db without adding a guard. If a protected table refuses a write for
+// lack of a fence, it turns the server's error into an ErrNoFence.
 type unfencedDB struct{ db DBTX }
 
 // Exec implements DBTX.
