@@ -129,7 +129,9 @@ func (g *Guarder) Guard(ctx context.Context, fs txguard.Fences, at txguard.Posit
 		return txguard.ErrTxFailed
 	case errors.Is(err, fencedstore.ErrInvalidArgument):
 		return err
-	case err != nil && at != txguard.AtTopLevel: // only an AtTopLevel guard detects savepoints, so SQLSTATE 25001 is no ErrSavepoint here
+	// Only an AtTopLevel guard tests for savepoints. From any other guard, SQLSTATE 25001 has
+	// another cause, and must not become an ErrSavepoint.
+	case err != nil && at != txguard.AtTopLevel:
 		return pgerr.Wrap(ctx, "guard", fs.First(), AsGuardError(fs, err))
 	}
 	return wrapError(ctx, fs, err)
