@@ -127,7 +127,7 @@ type Finding struct {
 //
 //   - persistence: innodb_flush_log_at_trx_commit is 0 or 2, so a crash can lose claims.
 //   - binlog: the binary log is on and sync_binlog is not 1, with the same risk.
-//   - replicas: a failover can lose claims, also with semi-synchronous replicas. Call
+//   - replicas: a failover can lose claims, even with semi-synchronous replicas. Call
 //     [SQLStore.Raise] after each. Replicas are visible only with the PROCESS privilege.
 //   - engine: the database has tables that cannot roll back, as in MyISAM, Aria or MEMORY. An
 //     eviction leaves half a transaction in them.
@@ -150,7 +150,8 @@ func (c *conn) durabilityFindings(ctx context.Context) (findings []Finding, err 
 	if err != nil {
 		return nil, err
 	}
-	// Semi-synchronous replicas count too: after a timeout, the primary commits without them.
+	// Warn even if replication is semi-synchronous: after a timeout, the primary commits without
+	// its replicas.
 	if slices.ContainsFunc(processes, func(p process) bool { return strings.HasPrefix(p.State, "Binlog Dump") }) {
 		findings = append(findings, Finding{"replicas", "replicas are connected, and a promoted one may lack claims", "call Raise, or run `fenced raise`, after every failover"})
 	}

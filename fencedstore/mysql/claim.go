@@ -118,8 +118,8 @@ func (c *claim) attempt(ctx context.Context) (err error) {
 	}
 	statement := fmt.Sprintf("UPDATE %s SET holder = X'%s', fence_id = %d, claimed_at = UTC_TIMESTAMP(6) WHERE resource = %s AND fence_id < %[3]d",
 		conn.marks, holderHash(f), f.ID, literal(f.Resource))
-	// If the resource has no mark yet, insert one. The shared lock keeps Forget and Raise from
-	// raising the floor past f before the INSERT commits.
+	// If the resource has no mark yet, insert one, provided that f is above the floor that Forget
+	// and Raise set. The shared lock keeps them from raising the floor before the INSERT commits.
 	if current.holder == "" {
 		statement = fmt.Sprintf("INSERT INTO %s (holder, fence_id, claimed_at, resource) SELECT X'%s', %d, UTC_TIMESTAMP(6), %s"+
 			" FROM %s WHERE name = 'floor' AND n < %[3]d LOCK IN SHARE MODE", conn.marks, holderHash(f), f.ID, literal(f.Resource), conn.state)
@@ -145,8 +145,9 @@ func (c *claim) connect(ctx context.Context) (*conn, error) {
 }
 
 // confirmExisting handles a repeated claim, whose fence is already the mark. It reads the mark
-// again, because the first read may have seen uncommitted data. It then makes a dummy write, whose
-// commit waits until a semi-synchronous replica has the earlier claim too.
+// again, because the first read may have seen uncommitted data. A mark can also be visible before a
+// semi-synchronous replica has it, so it then makes a dummy write, whose commit waits for the
+// replica.
 func (c *claim) confirmExisting(ctx context.Context, conn *conn) error {
 	committed, err := conn.readCommittedMark(ctx, c.fence.Resource)
 	if err != nil {
@@ -190,8 +191,8 @@ func (c *claim) write(ctx context.Context, conn *conn, connID int64, statement s
 var errWithdrawn = errors.New("it was withdrawn during its commit, so a semi-synchronous replica may lack it")
 
 // handleLateKill handles a claim that committed despite our KILL QUERY. The kill may have cut short
-// the commit's wait for a semi-synchronous replica, so the outcome is unknown. If time remains,
-// errRaced causes another attempt, which waits for the replica again.
+// the commit's wait for a semi-synchronous replica, so the outcome is unknown. If time remains, it
+// returns errRaced, so that the claim is retried and waits for the replica again.
 func (c *claim) handleLateKill(ctx context.Context) error {
 	c.unknownOutcome = asWriteError(ctx, "claim", c.fence, errWithdrawn)
 	if ctx.Err() == nil && time.Now().Before(c.GiveUpAt) {

@@ -15,10 +15,11 @@ import (
 // ConnectorOptions change [NewConnector] and [OpenSQL]. A nil *ConnectorOptions and the
 // zero value mean the defaults.
 type ConnectorOptions struct {
-	// Strict refuses statements and transactions whose context has no fence, with an
-	// ErrNoFence. Statements in a guarded transaction, Ping, Prepare, SELECT VERSION(), package
-	// migrate and the calls of an [SQLStore] still pass. By default all calls without a fence pass
-	// through unchanged.
+	// Strict refuses statements and transactions whose context has no fence, with an ErrNoFence. By
+	// default they run unguarded. Even with Strict, these need no fence:
+	//   - statements in a guarded transaction
+	//   - Ping, Prepare and SELECT VERSION()
+	//   - the calls of package migrate and of an [SQLStore]
 	Strict bool
 	// IdleTimeout is how long a guarded transaction may wait for its holder's next statement
 	// before the server closes the connection. It is the backstop for a paused holder that nobody

@@ -135,8 +135,8 @@ func (*session) Abandon(context.Context) {}
 // InTransaction implements [sqlwrap.Session]. It also reports true under LOCK TABLES, because
 // beginning a transaction would release those locks.
 func (s *session) InTransaction(ctx context.Context) (bool, error) {
-	// After an unguarded SET TRANSACTION, the wrapper always calls InTransaction before a guarded
-	// Begin. So assume that one was sent.
+	// The wrapper calls InTransaction after unguarded SQL that may affect the next transaction.
+	// That SQL may have been SET TRANSACTION, whose setting Begin must preserve.
 	s.mayHaveMode = true
 	if open, err := isLeftOpen(ctx, s.conn.Conn); open || err != nil || s.tables == nil {
 		return open, err
@@ -157,8 +157,9 @@ func (s *session) InTransaction(ctx context.Context) (bool, error) {
 	return false, err
 }
 
-// isLeftOpen reports whether an earlier user of conn has left a transaction open. If the cause may
-// be a setting such as autocommit=0, it returns an ErrUnsafe that names the setting instead.
+// isLeftOpen reports whether an earlier user of conn has left a transaction open. With a setting
+// such as autocommit=0, every session looks that way, so it returns an ErrUnsafe that names the
+// setting instead.
 func isLeftOpen(ctx context.Context, conn sqldriver.Conn) (bool, error) {
 	if open, err := inTransaction(ctx, conn); !open {
 		return false, err
@@ -265,9 +266,9 @@ func (s *session) beginGuarded(ctx context.Context, fs txguard.Fences, opts sqlw
 // begin opens t.inner, and returns the optional fences that must guard it. t.inner may be open even
 // after an error.
 //
-// The marks are read before BEGIN, so that the read does not take the transaction's snapshot. If
-// that read could consume a pending SET TRANSACTION, begin reads after BEGIN instead, and then
-// restarts the transaction.
+// It normally reads their marks before BEGIN, so that the read does not take the transaction's
+// snapshot. But if the caller has sent SET TRANSACTION, that read would use up the setting. In that
+// case begin reads after BEGIN, and restarts the transaction to drop the snapshot.
 func (t *tx) begin(ctx context.Context, optional []fencedstore.Fence, opts driver.TxOptions) (outer []fencedstore.Fence, err error) {
 	mustKeepMode := t.mayHaveMode && len(optional) > 0
 	t.mayHaveMode = false
@@ -287,5 +288,7 @@ func (t *tx) begin(ctx context.Context, optional []fencedstore.Fence, opts drive
 	if outer, err = t.readApplicable(ctx, optional); err != nil {
 		return nil, err
 	}
-	return outer, t.conn.Run(ctx, "COMMIT AND CHAIN NO RELEASE") // restart without the snapshot, in the same mode
+	// Restart the transaction to drop the read's snapshot. CHAIN keeps the isolation level and
+	// access mode.
+	return outer, t.conn.Run(ctx, "COMMIT AND CHAIN NO RELEASE")
 }

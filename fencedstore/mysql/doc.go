@@ -47,7 +47,7 @@
 //     with [ErrRolledBack].
 //   - If you send a statement outside a transaction, the wrapper begins and commits a transaction
 //     for that statement. So several statements in one string succeed or fail together, and a
-//     cancelled statement is not committed. At the isolation level serializable, a SELECT locks its
+//     canceled statement is not committed. At the isolation level serializable, a SELECT locks its
 //     rows.
 //   - If you send a query outside a transaction, the wrapper buffers the rows, and returns them
 //     after the commit. So Query may return an error that the driver would report in Rows.Err. If

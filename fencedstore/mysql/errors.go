@@ -29,8 +29,8 @@ var (
 	// ErrRolledBack says that a guarded transaction has ended without a commit, as after a
 	// deadlock. The error also wraps the cause. Repeat the whole transaction, not the statement.
 	ErrRolledBack = txguard.ErrRolledBack
-	// ErrSavepoint says that ROLLBACK TO was sent together with other statements, and would have
-	// dropped a guard that they need.
+	// ErrSavepoint says that one SQL string has both ROLLBACK TO and other statements, which would
+	// run unguarded because the rollback drops a guard. Send ROLLBACK TO by itself.
 	ErrSavepoint = errors.New("mysql: a guard inside a savepoint would be lost with it")
 	// ErrSchema says that the tables of package migrations/mysql are missing, or that the
 	// connection selects no database.
@@ -43,9 +43,9 @@ var (
 	// ErrUnsafe says that a setting of the server or the session defeats the guard. Nothing was
 	// done. The text names the setting and its remedy.
 	ErrUnsafe = errors.New("unsafe setting")
-	// ErrNumbering says that a fence ID is not a timestamp, as [SQLStore.Forget] and
-	// [SQLStore.Raise] assume by default. The count that the call returns says how many marks it
-	// had already changed.
+	// ErrNumbering says that [SQLStore.Forget] or [SQLStore.Raise] found a fence ID that is not a
+	// timestamp. By default, both require timestamps. The count that the call returns says how many
+	// marks it had already changed.
 	ErrNumbering = errors.New("fences are not numbered by a clock")
 )
 

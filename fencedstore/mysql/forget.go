@@ -63,8 +63,8 @@ func (s *SQLStore) Forget(ctx context.Context, age time.Duration, opts *ForgetOp
 	})
 }
 
-// forgetMarks raises the floor to the highest fence ID in old, and then deletes the marks in old
-// that are not in use.
+// forgetMarks deletes the marks in old that are not in use. It first raises the floor, the lower
+// bound for resources without a mark, to the highest fence ID in old.
 func (s *SQLStore) forgetMarks(ctx context.Context, c *conn, old []oldMark, oneCounter bool) (int64, error) {
 	floor, err := floorAbove(old, oneCounter)
 	if err != nil {

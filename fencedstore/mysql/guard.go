@@ -21,8 +21,8 @@ func (t *tx) readApplicable(ctx context.Context, optional []fencedstore.Fence) (
 	return filterApplicable(optional, marks), err
 }
 
-// filterApplicable returns the fences that were claimed or superseded in this database. marks[i] is
-// the mark for optional[i].
+// filterApplicable returns the optional fences that must guard the transaction, because they or
+// newer fences were claimed in this database. marks[i] is the mark for optional[i].
 func filterApplicable(optional []fencedstore.Fence, marks []mark) (fences []fencedstore.Fence) {
 	for i, m := range marks {
 		if m.id >= optional[i].ID {
@@ -61,8 +61,9 @@ func (t *tx) firstRefusal(ctx context.Context, fences []fencedstore.Fence, marks
 			if err != nil {
 				return err
 			}
-			// Leave the holder empty, so that f is refused even if it was claimed just now: that
-			// new mark would not be locked.
+			// The resource had no mark, so f must be refused, and the ID only selects the error. Do
+			// not copy the holder: a claim of f that committed just now would be accepted with its
+			// mark unlocked.
 			marks[i].id = floor.id
 		}
 		if err := marks[i].refusal(f); err != nil {
@@ -108,12 +109,12 @@ func (t *tx) readMarks(ctx context.Context, fences []fencedstore.Fence, lock boo
 	return marks, nil
 }
 
-// noSnapshotIsolation keeps a locking read on MariaDB from taking the transaction's snapshot, and
-// from failing on a mark that is newer than it.
+// noSnapshotIsolation is a statement prefix that only MariaDB executes. Without it, a locking read
+// would take the transaction's snapshot, and fail on a mark that is newer than the snapshot.
 const noSnapshotIsolation = "/*M!110602 SET STATEMENT innodb_snapshot_isolation = OFF FOR */ "
 
-// wrapGuardError converts a guard's error for the caller, and reports a refusal to observers. Other
-// failures are labeled with the fence first. err may be nil.
+// wrapGuardError converts a guard's error for the caller, and reports a refusal to observers. first
+// is the fence to name in the message of other failures. err may be nil.
 func wrapGuardError(ctx context.Context, first fencedstore.Fence, err error) error {
 	if f, _, refused := refusals.As(err); refused {
 		return storekit.ExplainReleased(ctx, f, fencedstore.ReportWrite(ctx, err))

@@ -12,8 +12,8 @@ import (
 
 // Mark is what the database knows about one resource.
 type Mark struct {
-	// ID is the newest fence that was claimed. For a resource without a mark of its own, it is
-	// the floor that [SQLStore.Forget] or [SQLStore.Raise] has left, or 0.
+	// ID is the newest fence that was claimed. For a resource without a mark, it is the ID that a
+	// claim must exceed: 0, unless [SQLStore.Forget] or [SQLStore.Raise] has raised that floor.
 	ID int64 `json:"id"`
 	// ClaimedAt is when the fence was claimed. It is zero if the resource has no mark.
 	ClaimedAt time.Time `json:"claimed_at,omitzero"`

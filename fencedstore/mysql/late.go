@@ -69,8 +69,9 @@ func (t *tx) completeGuards(ctx context.Context) error {
 }
 
 // noteAcquiredAfterBegin records the optional fences whose locks may have been acquired after
-// BEGIN, because the snapshot may not show their claims. It also sets t.store, for hiddenClaims. It
-// compares acquisition times, because an outer lock in ctx is not always the older one.
+// BEGIN. The snapshot may not show their claims, so hiddenClaims later looks them up through
+// t.store. The order of the fences in ctx is no help here: an outer lock is not always the older
+// one.
 func (t *tx) noteAcquiredAfterBegin(ctx context.Context, optional []fencedstore.Fence) {
 	if len(optional) == 0 || t.isolation == sql.LevelReadCommitted {
 		return
@@ -156,11 +157,12 @@ func (t *tx) readMarksOnSecondConn(ctx context.Context, fences []fencedstore.Fen
 	return marks, nil
 }
 
-// secondConn returns another connection to the transaction's database. It uses a spare connection
-// outside the pool if no store gives access to the pool, or if the pool is exhausted. Waiting for
-// an exhausted pool could deadlock with this transaction.
+// secondConn returns another connection to the transaction's database, from the pool of t.store. It
+// uses a spare connection outside the pool if t.store is nil, or if the pool is exhausted: the
+// pool's users may all be waiting for this transaction.
 func (t *tx) secondConn(ctx context.Context) (*claimpool.SQLConn, func(), error) {
-	// SingleLane's spare connection may be in use by a claim that this transaction blocks.
+	// Each lane has one spare connection. Avoid SingleLane's, which may be in use by a claim that
+	// waits for this transaction.
 	const lane = claimpool.GroupLane
 	if t.store == nil || t.store.pool.Exhausted() {
 		return claimpool.AcquireSQLSpare(ctx, t.conn.Connector(), lane)

@@ -5,8 +5,8 @@ import (
 	"sync/atomic"
 )
 
-// limiter keeps the claims of a store to half of its pool: a large set of locks would otherwise
-// take every connection that the server allows.
+// limiter is a semaphore that limits a store's claims to half of its pool's connections. Claiming
+// many locks at once would otherwise take every connection that the server allows.
 type limiter struct {
 	permits atomic.Pointer[chan struct{}]
 	// waiting counts the claims that have no connection yet.

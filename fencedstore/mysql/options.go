@@ -18,9 +18,9 @@ const (
 
 // Options change an [SQLStore]. A nil *Options and the zero value mean the defaults.
 type Options struct {
-	// LockTimeout is how long a claim waits for the guarded transactions of older holders before
-	// it fails with a *[BusyError]. The claim of a Locker waits until its deadline instead. Zero
-	// means DefaultLockTimeout; the least is a millisecond.
+	// LockTimeout is how long a claim waits for the guarded transactions of older holders before it
+	// fails with a *[BusyError]. A Locker's claim waits until its context's deadline instead. Zero
+	// means DefaultLockTimeout; the minimum is a millisecond.
 	LockTimeout time.Duration
 	// EvictAfter is how long a lock holder's claim waits for the guarded transactions of older
 	// holders before it kills their connections. A claim with a short deadline evicts sooner, but
@@ -37,7 +37,8 @@ type Options struct {
 
 // Hooks observe a store, for metrics and traces. Every field may be nil.
 type Hooks struct {
-	// Evicted is called by Claim, with its context, after it has ended connections.
+	// Evicted is called after Claim has killed the connections of an older holder. ctx is the
+	// claim's context.
 	Evicted func(ctx context.Context, e Eviction)
 }
 

@@ -31,8 +31,8 @@ func (s *SQLStore) Raise(ctx context.Context, id int64) (int64, error) {
 			id, err = c.aboveAllFences(ctx, floor)
 		}
 		if err == nil {
-			// Raise the floor first. Otherwise a claim could insert a mark below id into a page
-			// that is already done.
+			// First raise the floor, the lower bound for new marks. Otherwise a claim could insert
+			// a mark below id into a part of the table that the loop has already done.
 			err = c.raiseFloor(ctx, "raise", id)
 		}
 		var after string

@@ -15,7 +15,7 @@ type Session struct {
 	PID int64 `json:"pid"`
 	// State is Sleep between statements, and otherwise the command, such as Query.
 	State string `json:"state"`
-	// Since is when it entered that state, to the second.
+	// Since is when the connection entered State, to the second.
 	Since time.Time `json:"since"`
 	// User is the account's name.
 	User string `json:"user"`

@@ -16,8 +16,8 @@ import (
 	"github.com/fenced-go/fenced/internal/bridge"
 )
 
-// guardReporter marks the store as reporting its guards, so that a Locker can warn if a lock
-// guarded no write.
+// guardReporter is embedded to tell a Locker that this store reports each guard. The Locker can
+// then warn about a lock under which no guard ran.
 type guardReporter = bridge.GuardReporter //nolint:unused // it is only embedded
 
 // SQLStore claims fences in one database. There is nothing to close. It is safe for concurrent use.
@@ -40,14 +40,17 @@ var (
 	_ bridge.ReportingStore = (*SQLStore)(nil)
 )
 
-// NewSQL returns an SQLStore on db, which stays the caller's and is usually that of [OpenSQL].
-// It sends nothing; see [SQLStore.Check]. A bad argument is an [fencedstore.ErrInvalidArgument].
+// NewSQL returns an SQLStore on db, which usually comes from [OpenSQL]. The caller still owns db.
+// NewSQL does not contact the server; see [SQLStore.Check]. A bad argument is an
+// [fencedstore.ErrInvalidArgument].
 //
-// Claims use at most half of db's connections, or 16 if it has no limit, and one more to evict. If
-// a wrapped db stays exhausted for 100 ms, they open up to two spare connections, and close them
-// after a second without use. For a pool of their own, pass another db with at least two connections.
-// Leave room for the spares below max_connections and max_user_connections.
-// If db is not wrapped, each claim takes two more round trips to rule out an open transaction.
+// Claims use at most half of db's connections, or 16 if db has no limit, and one more to evict. If
+// a wrapped db stays exhausted for 100 ms, claims open up to two spare connections, which close
+// after a second without use. Leave room for the spares below max_connections and
+// max_user_connections.
+//
+// To give claims their own pool, pass another db with at least two connections. If db is not
+// wrapped, each claim takes two more round trips to rule out an open transaction.
 func NewSQL(db *sql.DB, opts *Options) (*SQLStore, error) {
 	if db == nil {
 		return nil, pkg.Invalid("db", "is nil")
@@ -67,8 +70,8 @@ type conn struct {
 	release func()
 }
 
-// connect takes a connection from the pool. If the pool stays exhausted, it uses the spare
-// connection that lane selects.
+// connect takes a connection from the pool. If the pool of a wrapped DB stays exhausted, it uses
+// one of two spare connections outside the pool, and lane selects which.
 func (s *SQLStore) connect(ctx context.Context, lane claimpool.Lane) (*conn, error) {
 	return s.connectWithPermit(ctx, lane, func() {})
 }

@@ -80,8 +80,10 @@ func union(selects []string) string {
 
 // mark is the newest claim of a resource.
 type mark struct {
-	id     int64
-	holder string // empty if the resource has no mark, and id is the floor
+	id int64
+	// holder is the hash of Fence.Holder. It is empty if the resource has no mark, and id is then
+	// zero or the floor: the ID that a first claim must exceed.
+	holder string
 }
 
 // refusal returns the error with which m refuses f, or nil if f is the newest claim.
@@ -121,12 +123,14 @@ func (t *tables) readMark(ctx context.Context, q querier, resource string) (mark
 // again, because they can change at any time.
 const sessionColumns = "@@read_only, @@innodb_read_only, @@autocommit, @@completion_type"
 
-// checkSession checks the values of sessionColumns.
+// checkSession refuses settings that defeat a guard. values is a row of sessionColumns.
 func checkSession(values []string) error {
 	switch {
 	case isOn(values[0]) || isOn(values[1]): // a lagging replica would accept a stale fence
 		return ErrReadOnly
-	case !isOn(values[2]): // after a deadlock, a new transaction would begin unnoticed
+	// With autocommit off, the statement after a deadlock would silently begin a new, unguarded
+	// transaction.
+	case !isOn(values[2]):
 		return fmt.Errorf("%w: autocommit is off; add autocommit=1 to the DSN, and use BeginTx", ErrUnsafe)
 	case values[3] != "NO_CHAIN":
 		return fmt.Errorf("%w: completion_type is %s; add completion_type=0 to the DSN", ErrUnsafe, values[3])

@@ -42,15 +42,17 @@ type tx struct {
 	mayHaveEnded bool  // the server may have ended the transaction; checkOpen finds out
 	statementErr error // the first error that may have ended the transaction, or nil
 
-	// lateRequired has the required fences that were added after the first query. runDelayedChecks
-	// must verify that the snapshot shows their claims.
+	// lateRequired has the fences that were added after the first query, and must have been claimed
+	// in this database. runDelayedChecks verifies that the snapshot shows their claims.
 	lateRequired []fencedstore.Fence
-	// lateOptional has the optional fences that were added after BEGIN, until their marks are read.
+	// lateOptional has the fences that were added after BEGIN, and need not have been claimed in
+	// this database. runDelayedChecks reads their marks to decide which of them guard.
 	lateOptional []fencedstore.Fence
 	// maybeAfterBegin has the fences of lateOptional whose locks may have been acquired after
-	// BEGIN.
+	// BEGIN. The snapshot may be too old to show their claims.
 	maybeAfterBegin []fencedstore.Tenure
-	// store provides the pool for secondConn. It is nil if no lock has a store on this connector.
+	// store provides a second connection, to read marks outside the snapshot. It is nil if no lock
+	// has a store on this connector.
 	store *SQLStore
 }
 
@@ -62,9 +64,9 @@ func (t *tx) Admit(ctx context.Context, text sqltext.Text) error {
 	if err := checkKeepsGuard(text); err != nil {
 		return err
 	}
-	// checkOpen's probe would overwrite what ROW_COUNT() or SHOW WARNINGS reports. So delay the
-	// probe past such a query, unless a statement has failed. Without a failure, the probe is only
-	// a precaution.
+	// checkOpen sends statements, which would overwrite what ROW_COUNT() or SHOW WARNINGS reports.
+	// So postpone the check if the caller asks for those after a successful statement. After a
+	// success, the check is only a precaution.
 	skipProbe := t.mayHaveEnded && t.statementErr == nil && diagnostics.MatchString(text.SQL)
 	if !skipProbe {
 		if err := t.checkOpen(ctx); err != nil {
@@ -112,7 +114,8 @@ func (t *tx) checkOpen(ctx context.Context) error {
 		t.statementErr = nil
 		return nil
 	case err != nil:
-		// The connection is lost. An earlier error that the server sent is not the cause of the loss.
+		// The connection is lost. Report the earlier statement's error as the cause, unless the
+		// server sent that error: the connection still worked at that time.
 		if _, answered := errors.AsType[*mysqldriver.MySQLError](t.statementErr); answered {
 			return endedError{err}
 		}

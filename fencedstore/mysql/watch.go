@@ -51,8 +51,9 @@ func (w *watch) exec(ctx context.Context, conn *conn, statement string) (changed
 	return conn.exec(sendCtx, w.sqlComment()+statement)
 }
 
-// start polls in the background until stop is called. It calls abandon if the statement cannot be
-// interrupted in time, or if a poll panics. stop re-raises that panic.
+// start runs poll periodically in the background until stop is called. If the claim's statement
+// cannot be interrupted in time, or if poll panics, it calls abandon to close the statement's
+// connection. stop re-raises the panic.
 func (w *watch) start(ctx context.Context, abandon func()) (stop func()) {
 	pending, finish := context.WithCancel(context.WithoutCancel(ctx))
 	overdue := time.AfterFunc(max(time.Until(w.GiveUpAt), 0)+giveUpGrace, abandon)
@@ -124,8 +125,8 @@ func (w *watch) poll(ctx, pending context.Context) {
 	if evict && blocked && w.evict(ctx, conn) {
 		return
 	}
-	// A blocked claim also withdraws to give its connection to waiting claims. It retries after
-	// them.
+	// If other claims are waiting for a connection (crowded), interrupt this blocked claim to free
+	// its connection. It retries after them.
 	if over || w.fatal != nil || (crowded && blocked) {
 		w.withdraw(ctx, conn, processes)
 	}
