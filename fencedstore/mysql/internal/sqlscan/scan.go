@@ -11,9 +11,9 @@ import (
 // Scan classifies the statements in sql. multi is true if the connection accepts several statements
 // in one string.
 //
-// A statement that is not known to leave the transaction open is Standalone, Begin or End.
-// Statements such as SHOW and SET are documented to leave it open, but are MayCommit as a
-// precaution.
+// A statement that may end the transaction gets the [sqltext.Kind] Standalone, Begin or End.
+// Statements such as SHOW and SET get MayCommit: the manuals say that they leave the transaction
+// open, but they run too much server code to rely on that.
 func Scan(sql string, multi bool) sqltext.Text {
 	if !multi || !strings.Contains(strings.TrimRight(sql, "; \t\r\n"), ";") {
 		l := lexer{rest: sql, escapesIn: `'"`}
@@ -49,7 +49,7 @@ func scanAll(sql, escapesIn string) (t sqltext.Text) {
 	return t
 }
 
-// add appends s, a statement of sql, to t.
+// add classifies s, one statement of sql, and records the result in t.
 func add(t *sqltext.Text, sql string, s statement) {
 	if s.head[0] == "" {
 		return
@@ -77,7 +77,7 @@ func isOrdinary(verb string) bool { return verb == "select" || verb == "with" ||
 
 // statement holds the words of a statement that decide its class.
 type statement struct {
-	head       [3]string // the first tokens after opening parentheses, in lower case
+	head       [3]string // the first three tokens in lower case, skipping any leading "("
 	executable bool      // it has an executable comment
 	hasBegin   bool      // it has the word BEGIN
 	setting    string    // a word that makes a SET unsafe under a guard, such as "autocommit"
