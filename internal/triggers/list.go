@@ -5,7 +5,7 @@ import (
 	"database/sql"
 )
 
-// Table has at least one of our triggers.
+// Table describes a protected table: one with at least one of our triggers.
 type Table struct {
 	Name string
 	// Unfinished says that the table lacks a trigger for some event, or has one too many.

@@ -2,7 +2,8 @@ package triggers
 
 import "strings"
 
-// ourBody is a regular expression for the body of our triggers. It begins and ends with guardCheck.
+// ourBody is a regular expression that recognizes the body of our triggers by the first and last
+// lines of guardCheck.
 const ourBody = "^BEGIN[[:space:]]+IF NOT .IS_USED_LOCK.CONCAT..fenced:(?s:.*)= message.[[:space:]]+END.[[:space:]]+END IF.[[:space:]]+END$"
 
 // Strays returns a query for the names of a table's triggers that a tool has renamed, as gh-ost does

@@ -31,8 +31,9 @@ type Script struct {
 	// DependsOnRole, unless it is empty, is an SQL condition. If it is true, run the statements
 	// without the session's role. Otherwise they may create triggers that refuse every write.
 	DependsOnRole string
-	// Probe, unless it is empty, is a query without rows that runs before the statements. It fails if
-	// the account may not read what the triggers read. The server would notice that only at each write.
+	// Probe, unless it is empty, is a query to run before the statements. It fails if the account
+	// may not read the column that the triggers read. Without it, the triggers would be created,
+	// and every write would fail.
 	Probe string
 	// Statements have no trailing semicolon, but a trigger's body contains semicolons.
 	Statements []string
@@ -112,9 +113,10 @@ func Prefix(table string) string {
 
 const standIn = "_next"
 
-// replace returns the statements that create or replace the table's triggers. MySQL cannot replace
-// a trigger atomically, so temporary copies (stand-ins) protect the table between DROP and CREATE,
-// and after a failure. The copies are dropped last, so that List can detect an unfinished script.
+// replace returns the statements that create or replace the table's triggers. MySQL can neither
+// replace a trigger atomically nor roll DDL back, so temporary copies (stand-ins) protect the table
+// between DROP and CREATE, and after a failure. The copies are dropped last, so that List can
+// detect an unfinished script.
 func replace(table, timing string, checks map[string]string) []string {
 	var addStandIns, swap, dropStandIns []string
 	for _, event := range events {
