@@ -44,7 +44,8 @@
 // with which "fenced rehearse" deletes its own test marks. You need not revoke that grant, because
 // the function checks that its caller has the right to claim.
 //
-// So pg_dump fails for a backup role that relies on default privileges. A superuser cures that with:
+// Because default privileges are revoked, pg_dump fails for a backup role that relies on them. A
+// superuser fixes that with:
 //
 //	GRANT pg_read_all_data TO backup_role;
 //

@@ -29,7 +29,8 @@ func UpSQL() string {
 	return script.String()
 }
 
-// upTemplate takes a name, an Up statement and a version. The lock is migrate.LockID.
+// upTemplate wraps a migration so that it takes the advisory lock migrate.LockID and records its
+// version. The format arguments are the migration's name, Up statement and version.
 const upTemplate = `-- fenced: %[1]s
 DO $step$ BEGIN
 PERFORM pg_advisory_xact_lock(x'66656e636564'::bigint);
