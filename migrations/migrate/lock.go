@@ -15,7 +15,7 @@ import (
 	"github.com/fenced-go/fenced/migrations"
 )
 
-// The SQLSTATEs of a step that must not run now. Class ZF belongs to no standard.
+// The custom SQLSTATEs with which lockSQL aborts a migration. No standard uses class ZF.
 const (
 	codeBusy    = "ZFM01" // another process holds the migration lock
 	codeApplied = "ZFM02" // another process has already applied this migration
@@ -83,8 +83,8 @@ func withLock(name string, data []byte) ([]byte, error) {
 	return []byte(strings.Replace(text, up, up+lock, 1)), nil
 }
 
-// retryWhileBusy calls up until no migration is pending, and waits for other processes that
-// migrate. It gives up at until.
+// retryWhileBusy calls up, and retries if another process holds the migration lock or has just
+// applied the same migration. until is the deadline for retries.
 func retryWhileBusy(ctx context.Context, until time.Time, up func() ([]*goose.MigrationResult, error)) ([]*goose.MigrationResult, error) {
 	poll := time.NewTicker(lockPoll)
 	defer poll.Stop()
@@ -100,7 +100,7 @@ func retryWhileBusy(ctx context.Context, until time.Time, up func() ([]*goose.Mi
 		if !retryable || time.Now().After(until) {
 			return all, err
 		}
-		if applied { // ask again what is pending
+		if applied { // another process applied this migration, so go on to the next at once
 			continue
 		}
 		select {

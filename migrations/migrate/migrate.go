@@ -54,7 +54,7 @@ type Step struct {
 //
 // db may be limited to one connection. Its driver may be pgx's (import _
 // "github.com/jackc/pgx/v5/stdlib"), lib/pq or bun's pgdriver. It may be a handle of
-// postgres.OpenSQL, also a Strict one. The fences of ctx are ignored.
+// postgres.OpenSQL, even a Strict one. The fences of ctx are ignored.
 func Up(ctx context.Context, db *sql.DB) ([]Step, error) {
 	return up(ctx, db, migrations.FS)
 }
@@ -144,7 +144,7 @@ func step(s *goose.Source, at time.Time) Step {
 }
 
 // newProvider returns a goose provider that ignores the application's Go migrations and version
-// table. It needs no goose locker, because each migration runs lockSQL.
+// table. It needs no goose locker, because lockingFS makes each migration take the lock itself.
 func newProvider(db *sql.DB, files fs.FS) (*goose.Provider, error) {
 	versions, err := database.NewStore(database.DialectPostgres, migrations.TableName)
 	if err != nil {

@@ -11,7 +11,7 @@ import (
 	"github.com/fenced-go/fenced/migrations"
 )
 
-// The queries in this file read the catalogue's tables. Functions such as to_regnamespace use the
+// The queries in this file read the catalog's tables. Functions such as to_regnamespace use the
 // session's cache, which can miss an object that another process has just committed.
 const (
 	schemaExistsSQL = "SELECT EXISTS (SELECT FROM pg_catalog.pg_namespace WHERE nspname = $1)"
@@ -40,9 +40,8 @@ func ensureSchema(ctx context.Context, db *sql.DB) error {
 	return err
 }
 
-// checkOwner refuses a schema of another role. Whoever may create schemas in the database
-// could have prepared it, with functions of its own and a version table that says that there
-// is nothing to do.
+// checkOwner refuses a schema that another role owns. Any role that may create schemas could have
+// planted it, with malicious functions and a version table that shows every migration as applied.
 func checkOwner(ctx context.Context, db *sql.DB) error {
 	var owner, identifier string
 	var ours bool
@@ -62,12 +61,14 @@ SELECT owner, pg_catalog.quote_ident(owner), owner = current_user
 // checkTable refuses a version table that could run somebody's code when it is read or
 // written.
 func checkTable(ctx context.Context, db *sql.DB) error {
-	// Read the table's flags first, because a hardened database may hide pg_trigger and pg_rewrite.
+	// Check the flags in pg_class first. They usually suffice, and a hardened database may deny
+	// access to pg_trigger and pg_rewrite.
 	suspect, err := exists(ctx, db, fmt.Sprintf(unsafeTableSQL, flagsSQL), migrations.TableName)
 	if err != nil || !suspect {
 		return err
 	}
-	// A flag stays set after its trigger or rule was dropped, as by pg_repack.
+	// relhastriggers and relhasrules stay set after a trigger or rule was dropped, as by pg_repack.
+	// So check whether one still exists.
 	isUnsafe, err := exists(ctx, db, fmt.Sprintf(unsafeTableSQL, triggersAndRulesSQL), migrations.TableName)
 	if err != nil || !isUnsafe {
 		return err
