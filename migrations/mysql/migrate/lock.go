@@ -13,14 +13,15 @@ import (
 const LockTimeout = 5 * time.Minute
 
 const (
-	// lockName has the database in it, because named locks are global to a server. They have at
-	// most 64 characters.
+	// lockName includes a hash of the database's name, because named locks are server-wide and
+	// their names are limited to 64 characters.
 	lockName      = "CONCAT('fenced:migrate:', LEFT(SHA2(DATABASE(), 256), 32))"
 	lockPoll      = 50 * time.Millisecond
 	unlockTimeout = 5 * time.Second
 )
 
-// locker is goose's session lock, on the connection that migrates.
+// locker serializes goose's migrations with a named lock (GET_LOCK) on the connection that
+// migrates.
 type locker struct{}
 
 // SessionLock implements lock.SessionLocker. It polls, because a wait in the server could outlast
@@ -31,7 +32,7 @@ func (locker) SessionLock(ctx context.Context, conn *sql.Conn) error {
 	for {
 		var locked sql.NullBool
 		if err := conn.QueryRowContext(ctx, "SELECT GET_LOCK("+lockName+", 0)").Scan(&locked); err != nil {
-			discard(conn) // it may have the lock
+			discard(conn) // the server may have granted the lock despite the error
 			return fmt.Errorf("take the migration lock: %w", err)
 		}
 		if locked.Bool {

@@ -37,7 +37,7 @@ func (versions) Insert(ctx context.Context, db database.DBTxConn, _ database.Ins
 	return commit(ctx, db)
 }
 
-// Delete implements database.Store. No migration goes down.
+// Delete implements database.Store. It is unsupported, because the migrations have no Down parts.
 func (versions) Delete(context.Context, database.DBTxConn, int64) error { return errors.ErrUnsupported }
 
 // GetMigration implements database.Store. goose asks for version 0 to see whether it must create
