@@ -28,7 +28,7 @@ const (
 	exitInterrupted = 130
 )
 
-// Main runs the story, or one of its worker processes, and exits.
+// Main runs the demo, and exits. In a child process of the demo, it runs one worker instead.
 func Main() {
 	redis.SetLogger(silent{})                      // go-redis also returns the errors that it logs
 	slog.SetDefault(slog.New(slog.DiscardHandler)) // the timeline replaces the service's log

@@ -15,7 +15,7 @@ import (
 	fencedpg "github.com/fenced-go/fenced/fencedstore/postgres"
 )
 
-// runLockless is a worker of -mode once or queue.
+// runLockless bills the night without a Redis lock, for -mode once and -mode queue.
 func (w *worker) runLockless(ctx context.Context) error {
 	cfg, err := poolConfig(w.Postgres)
 	if err != nil {
@@ -66,7 +66,8 @@ func (w *worker) billOnce(ctx context.Context, pool *pgxpool.Pool, night time.Ti
 // pollEvery is how often an idle worker checks for jobs whose lease has expired.
 const pollEvery = 20 * time.Millisecond
 
-// billQueued takes accounts from a queue until none is left, or an attempt is overtaken.
+// billQueued bills accounts from a job queue until none is left. It fails if another worker takes
+// over its current job.
 func (w *worker) billQueued(ctx context.Context, pool *pgxpool.Pool, night time.Time) error {
 	w.report(takes)
 	queue, err := fencedpg.NewQueue(pool, pgx.Identifier{schema, "jobs"}, nil)
@@ -99,14 +100,15 @@ func (w *worker) billQueued(ctx context.Context, pool *pgxpool.Pool, night time.
 	}
 }
 
-// queuedLedger is the ledger of one attempt at a job.
+// queuedLedger is the service.Ledger for one job that a worker took from the queue.
 type queuedLedger struct {
 	service.Repository
 	queue *fencedpg.Queue
 	job   fencedpg.Job
 }
 
-// Bill writes in the transaction that finishes the job, so an overtaken attempt writes nothing.
+// Bill writes the invoice in the transaction that finishes the job. So it writes nothing if another
+// worker has taken the job over.
 func (l queuedLedger) Bill(ctx context.Context, inv service.Invoice, e service.Email) error {
 	return l.queue.Finish(ctx, l.job, func(tx pgx.Tx) error { return service.Repository{DB: tx}.Bill(ctx, inv, e) })
 }

@@ -18,7 +18,7 @@ import (
 type memoryLedger struct {
 	store  *memstore.Store
 	admin  fencedstore.Fence // never stale, because no worker locks its resource
-	unsafe bool              // all workers use admin, and may bill a night twice
+	unsafe bool              // all workers write with the admin fence, and may bill twice
 	mu     sync.Mutex        // one transaction at a time, so that none conflicts
 }
 
@@ -63,7 +63,7 @@ func (m *memoryLedger) inTx(ctx context.Context, fn func(*memstore.Tx) error) (e
 	return m.store.InTx(ctx, f, fn)
 }
 
-// Unbilled implements service.Ledger. All accounts were opened on the story's night.
+// Unbilled implements service.Ledger. Every account's first night is the demo's fixed date.
 func (m *memoryLedger) Unbilled(ctx context.Context, last time.Time) (due []service.Due, err error) {
 	err = each(ctx, m, accountPrefix, func(c customer) {
 		for n := night; !n.After(last); n = n.AddDate(0, 0, 1) {

@@ -37,7 +37,7 @@ type story struct {
 	refusedStatements int
 }
 
-// playAndAudit plays the story and reports whether the books are right afterwards.
+// playAndAudit runs the demo, and reports whether every account was billed correctly.
 func playAndAudit(ctx context.Context, cfg config, w io.Writer) (right bool, err error) {
 	mail, err := newProvider(ctx)
 	if err != nil {
@@ -77,8 +77,8 @@ func newStage(ctx context.Context, cfg config, mailURL string) (stage, error) {
 	return newEmbedded(ctx, cfg, mailURL)
 }
 
-// play has the first worker stall, the others take over, and the first wake up
-// when one of them has finished.
+// play pauses the first worker midway, lets the other workers take over, and resumes the first
+// worker once the billing is finished.
 func (s *story) play(ctx context.Context) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, storyTimeout(s.cfg.ttl))
 	defer cancel()
@@ -114,9 +114,9 @@ func (s *story) play(ctx context.Context) (err error) {
 	return s.await(ctx, "the workers to end", func(event) bool { return s.running == 0 })
 }
 
-// overtaken reports whether another worker has finished worker 1's billing, or all others have
-// exited. A worker that billed nothing does not count, because its event can arrive before that of
-// the worker that did the billing.
+// overtaken reports whether worker 1 can be resumed: another worker has billed the remaining
+// accounts, or all others have exited. A worker that found nothing to bill does not count, because
+// it may report before the worker that did the billing.
 func (s *story) overtaken(e event) bool {
 	onlyFirst := s.running == 1
 	billedRest := e.Kind == finished && e.Billed > 0

@@ -9,7 +9,7 @@ import (
 
 const (
 	lineWidth  = 80
-	fenceWidth = 16 // an ID is a time in microseconds
+	fenceWidth = 16 // digits of a fence ID, which is a Unix time in microseconds
 )
 
 // timeline prints what happens: elapsed time, worker, event, fence ID.
@@ -104,8 +104,8 @@ func describe(e step) string {
 	return ""
 }
 
-// reason returns a short explanation of a refusal. It can call the mark "claimed", because only
-// claims raise marks in the demo.
+// reason returns a short explanation of why a write was refused. In the demo, a newer mark always
+// comes from another worker's claim.
 func reason(s step) string {
 	if s.Newest == 0 {
 		return s.Err

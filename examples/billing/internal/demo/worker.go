@@ -16,7 +16,7 @@ import (
 )
 
 const (
-	prefix  = "billing-example:" // of every key in Redis
+	prefix  = "billing-example:" // starts every Redis key of the demo
 	maxRuns = 5
 	// namespace prefixes the demo's resource names, so that they cannot collide with those of a
 	// real billing service in the same database.
@@ -24,8 +24,8 @@ const (
 	ledgerResource = namespace + service.Resource
 )
 
-// workerConfig configures a worker. A child process gets it through the environment, which other
-// users cannot read, because the URLs may contain passwords.
+// workerConfig configures a worker. The URLs may contain passwords, so a child process gets the
+// config through its environment, which other users cannot read.
 type workerConfig struct {
 	N                            int
 	StallAt                      int64 // the account at which to stall, or 0
@@ -101,8 +101,8 @@ func (w *worker) runJob(ctx context.Context, job *service.Job) error {
 	return w.serve(ctx, w.watch(job).Run)
 }
 
-// serve runs the service's loop on the story's night, and reports how each run ends. It stops
-// the loop when the night is billed, the worker is stale, or maxRuns have failed.
+// serve calls run through service.Nightly, always with the demo's fixed date, and reports each
+// result. It stops when a run succeeds, the worker is stale, or maxRuns runs have failed.
 func (w *worker) serve(ctx context.Context, run func(context.Context, time.Time) error) (err error) {
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
@@ -162,15 +162,15 @@ type watchedLedger struct {
 	w *worker
 }
 
-// Account stalls after it has read StallAt. The stall ignores ctx, since a paused worker does
-// not notice that it lost its lock.
+// Account reads an account, and then stalls if id is the worker's StallAt. The stall ignores ctx,
+// since a paused worker does not notice that it lost its lock.
 func (l watchedLedger) Account(ctx context.Context, id int64) (service.Account, error) {
 	l.w.current.Account = id
 	a, err := l.Ledger.Account(ctx, id)
 	if err != nil || id != l.w.StallAt {
 		return a, err
 	}
-	f, _ := fencedstore.FromContext(ctx) // zero with -unsafe and in the lockless modes
+	f, _ := fencedstore.FromContext(ctx) // ctx has no fence with -unsafe, -mode once or -mode queue
 	l.w.emit(step{Kind: stalled, Fence: f.ID, Account: id})
 	select {
 	case <-l.w.awake:
