@@ -11,7 +11,8 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
-// Resource names the ledger's lock. Emails have their own, so a slow provider blocks no writer.
+// Resource names the ledger's lock. The outbox has a separate lock, so that a slow email provider
+// does not block writes to the ledger.
 const (
 	Resource       = "billing/ledger"
 	outboxResource = "billing/outbox"
@@ -127,13 +128,13 @@ func (j *Job) SendEmails(ctx context.Context) error {
 		} else if err != nil {
 			return withProgress(marked, fmt.Errorf("sending %s: %w", e.Key, err))
 		}
-		send = j.sendWithRetry // the provider is up, so retry later failures: probably rate limits
+		send = j.sendWithRetry // the provider is up, so later failures are probably rate limits
 		switch err := j.Ledger.MarkSent(ctx, e.Key, rejection); {
 		case err == nil:
 			marked++
 		case errors.Is(err, ErrRejected):
 			slog.ErrorContext(ctx, "email sent, but not marked", "key", e.Key, "error", err)
-		default: // MarkSent also fails once ctx has ended
+		default: // this also stops the loop when ctx ends, because MarkSent then fails
 			return withProgress(marked, fmt.Errorf("marking %s: %w", e.Key, err))
 		}
 	}

@@ -63,7 +63,7 @@ func (r Repository) Bill(ctx context.Context, inv Invoice, e Email) error {
 	b.Queue("INSERT INTO outbox (key, recipient, body) VALUES ($1, $2, $3)", e.Key, e.To, e.Body)
 	err := r.commit(ctx, b)
 	if pg, ok := errors.AsType[*pgconn.PgError](err); ok && slices.Contains([]string{"22", "23", "P0"}, pg.Code[:2]) {
-		return fmt.Errorf("%w: %w", ErrRejected, err) // by a type, a constraint or a trigger
+		return fmt.Errorf("%w: %w", ErrRejected, err) // invalid data, a constraint violation or a trigger's error
 	}
 	return err
 }
@@ -81,7 +81,8 @@ func (r Repository) MarkSent(ctx context.Context, key, rejection string) error {
 	return r.commit(ctx, b)
 }
 
-// newBatch returns a batch that gives up on a locked row, so that one row cannot hold up the others.
+// newBatch returns a batch that waits at most a second for a row lock, so that one locked row
+// cannot hold up the whole job.
 func newBatch() *pgx.Batch {
 	b := new(pgx.Batch)
 	b.Queue("SET LOCAL lock_timeout = '1s'")
@@ -92,7 +93,7 @@ func newBatch() *pgx.Batch {
 func (r Repository) commit(ctx context.Context, b *pgx.Batch) error {
 	err := pgx.BeginFunc(ctx, r.DB, func(tx pgx.Tx) error { return tx.SendBatch(ctx, b).Close() })
 	if pg, ok := errors.AsType[*pgconn.PgError](err); ok && (pg.Code == "55P03" || pg.Code == "40P01") {
-		return fmt.Errorf("%w: %w", ErrRejected, err) // by lock_timeout, or a deadlock
+		return fmt.Errorf("%w: %w", ErrRejected, err) // lock_timeout expired, or a deadlock
 	}
 	return err
 }

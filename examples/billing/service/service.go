@@ -45,7 +45,7 @@ func New(ctx context.Context, rdb *redis.Client, pool *pgxpool.Pool, mailer Mail
 	if err != nil {
 		return nil, nil, errors.Join(err, locker.Close())
 	}
-	ledger := Repository{DB: store.RepoWith(nil)} // the wrapper; without fenced, Repository{DB: pool}
+	ledger := Repository{DB: store.RepoWith(nil)} // guards each query; without fenced, DB would be pool
 	return &Job{Locker: locker, Ledger: ledger, Mailer: mailer}, locker, nil
 }
 
