@@ -17,8 +17,8 @@ var (
 // tables lists every table with data of a tenant. A table comes after those that it references.
 var tables = []string{"account", "payment", "invoice"}
 
-// copyTenant replaces the tenant's rows on target. It needs no transaction, because no job uses
-// the copy until the directory has its version.
+// copyTenant copies the tenant's rows to target, replacing any old rows there. It needs no
+// transaction, because no job uses the copy until the directory points to this version.
 func copyTenant(ctx context.Context, home location, target *shard, version int64) error {
 	if err := home.shard.checkSchema(ctx); err != nil {
 		return err
@@ -31,7 +31,9 @@ func copyTenant(ctx context.Context, home location, target *shard, version int64
 			return fmt.Errorf("copy %s: %w", table, err)
 		}
 	}
-	for _, table := range tables { // only now, because a trigger of a later table can change an earlier one
+	// Compare only after all tables are copied, because a later table's trigger can change an
+	// earlier table.
+	for _, table := range tables {
 		if err := compareRows(ctx, table, home, target); err != nil {
 			return fmt.Errorf("compare %s: %w", table, err)
 		}
@@ -45,8 +47,8 @@ const writableColumns = `
 	SELECT string_agg(quote_ident(attname), ', ' ORDER BY attnum) FROM pg_attribute
 	WHERE attrelid = $1::text::regclass AND attnum > 0 AND NOT attisdropped AND attgenerated = ''`
 
-// copyRows sends the tenant's rows as one text, which Postgres limits to 1 GB.
-// The table must have the same columns in the same order on both shards.
+// copyRows copies the tenant's rows of one table as a single text value, which Postgres limits to 1
+// GB. The table must have the same columns in the same order on both shards.
 func copyRows(ctx context.Context, table string, home location, target *shard) error {
 	name := pgx.Identifier{table}.Sanitize()
 	read := fmt.Sprintf("SELECT ARRAY(SELECT ROW(t.*) FROM %s t WHERE tenant = $1)::text", name)
@@ -95,7 +97,8 @@ func deleteLeftovers(ctx context.Context, home location, target *shard) error {
 	if err := target.checkSchema(ctx); err != nil {
 		return err
 	}
-	// Ask the database, because two shard names may lead to the same one by mistake.
+	// Never delete live data. Comparing shard names is not enough, because two names may point to
+	// the same database by mistake.
 	row, err := target.placement(ctx, home.tenant)
 	if err != nil {
 		return err
@@ -116,7 +119,7 @@ func deleteLeftovers(ctx context.Context, home location, target *shard) error {
 // role's settings are. A batch is one transaction, and these settings end with it.
 func newStrictBatch() *pgx.Batch {
 	batch := new(pgx.Batch)
-	// If a policy appears after checkSchema, Postgres fails the statement instead of hiding rows.
+	// If a row security policy is added after checkSchema ran, fail instead of hiding rows.
 	batch.Queue("SELECT set_config('row_security', 'off', true)")
 	batch.Queue("SELECT set_config('extra_float_digits', '3', true)")
 	return batch

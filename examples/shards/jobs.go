@@ -23,8 +23,8 @@ func (s *service) deposit(ctx context.Context, tenant, key string, amount int64)
 	})
 }
 
-// transfer pays from one tenant to another, in two commits. After an error, only the debit may have
-// committed, so the caller must repeat the transfer with the same key.
+// transfer pays from one tenant to another, in two commits. After an error, the debit may have
+// committed without the credit, so the caller must repeat the transfer with the same key.
 func (s *service) transfer(ctx context.Context, payer, payee, key string, amount int64) error {
 	if payer == payee {
 		return errSameTenant

@@ -26,7 +26,8 @@ func (s *service) move(ctx context.Context, tenant, shardName string) error {
 		if err := copyTenant(ctx, home, target, version); err != nil {
 			return err
 		}
-		// This commits the move. The old shard refuses it if any job has claimed there since the mover did.
+		// This UPDATE commits the move. If we lost a lock during the copy and a job has claimed it
+		// on the old shard, the UPDATE is refused as stale.
 		err := home.shard.execStrict(ctx, "UPDATE placement SET moved_to = $2, version = $3 WHERE tenant = $1", tenant, target.name, version)
 		if err != nil {
 			return err
@@ -64,8 +65,9 @@ func (s *service) lockTenant(ctx context.Context, tenant string, other *shard, f
 			if err := s.confirm(ctx, home); err != nil {
 				return err
 			}
-			// Use the fence ID as the version, so that a failed move's version is not reused. max
-			// keeps versions rising if lockNames has changed, and the first lock now has lower IDs.
+			// Use the fence ID as the version, so that a failed move's version is not reused. If
+			// lockNames was edited, fences[0] may be another lock with lower IDs, so make sure that
+			// the version still rises.
 			version := max(fences[0].ID, home.version+1)
 			return fn(ctx, home, version)
 		})

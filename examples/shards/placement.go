@@ -15,7 +15,8 @@ var (
 	errMissing       = errors.New("the directory names a shard that lacks the tenant")
 )
 
-// location is a tenant's entry in the directory. It may be outdated until confirm has accepted it.
+// location says on which shard a tenant lives, according to the directory database. It may be
+// outdated, so jobs check it against the shard with [service.confirm].
 type location struct {
 	tenant  string
 	shard   *shard
@@ -88,7 +89,7 @@ func (s *service) confirm(ctx context.Context, home location) error {
 	return errMoved
 }
 
-// retryIfMoved repeats attempt for as long as confirm sends it to a newer location.
+// retryIfMoved repeats attempt for as long as it fails because the tenant has moved.
 func retryIfMoved(attempt func() error) error {
 	for {
 		if err := attempt(); !errors.Is(err, errMoved) {

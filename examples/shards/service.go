@@ -17,7 +17,7 @@ var errUnknownShard = errors.New("no such shard")
 // service runs each job on the shard of its tenant.
 type service struct {
 	locker    *fencedlock.Locker // has no Options.Stores: each call names its shards' stores
-	directory *pgxpool.Pool      // not wrapped, because it has no marks
+	directory *pgxpool.Pool      // maps tenants to shards; not fenced, as no lock is claimed there
 	shards    map[string]*shard
 }
 
@@ -28,7 +28,7 @@ type shard struct {
 	db    *postgres.Repo
 }
 
-// newShard sends nothing, so the service starts even if the shard is down.
+// newShard does not contact the database, so the service starts even if the shard is down.
 func newShard(name string, pool *pgxpool.Pool) (*shard, error) {
 	store, err := postgres.New(pool, nil)
 	if err != nil {
