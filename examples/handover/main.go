@@ -37,7 +37,7 @@ const (
 	END $$`
 )
 
-// shop is the connections of one process.
+// shop holds the connections and the Locker of one process.
 type shop struct {
 	rdb    *redis.Client
 	db     *sql.DB
