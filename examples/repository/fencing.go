@@ -12,7 +12,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/postgres"
 )
 
-// setUp runs once in each process. The caller closes the Locker.
+// setUp creates the store and the Locker, once in each process. The caller closes the Locker.
 func setUp(
 	ctx context.Context, pool *pgxpool.Pool, rdb *redis.Client,
 ) (*postgres.Store, *fencedlock.Locker, error) {

@@ -82,7 +82,8 @@ func writeLate(ctx context.Context, out *log.Logger, pool *pgxpool.Pool, rdb *re
 	return printBalance(ctx, out, pool)
 }
 
-// writeWithoutFence protects the table, and then forgets the lock's context.
+// writeWithoutFence protects the table, and shows that a write without the lock's context is
+// refused.
 func writeWithoutFence(ctx context.Context, out *log.Logger, pool *pgxpool.Pool, rdb *redis.Client) error {
 	store, locker, err := setUp(ctx, pool, rdb)
 	if err != nil {
