@@ -35,7 +35,8 @@ func transfer(ctx context.Context, locker *fencedlock.Locker, store *postgres.SQ
 	})
 }
 
-// add reads a balance, and writes the next. Only the lock keeps others from writing in between.
+// add reads a balance, and writes it back with amount added. Only the lock keeps others from
+// writing in between.
 func add(ctx context.Context, tx *sql.Tx, id, amount int64) error {
 	var balance int64
 	if err := tx.QueryRowContext(ctx, "SELECT balance FROM transfer_account WHERE id = $1", id).Scan(&balance); err != nil {
