@@ -86,7 +86,7 @@ func (e *exchange) do(req *http.Request) (*http.Response, error) {
 	}
 	e.process = consume(resp).Header.Get(remote.ProcessHeader)
 	if writes && sent.conns.Load() > 1 {
-		return nil, e.call.Unknown(storekit.RefusedCopy(err))
+		return nil, e.call.Unknown(storekit.RefusedRetry(err))
 	}
 	return nil, err
 }

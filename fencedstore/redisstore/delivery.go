@@ -100,7 +100,7 @@ func (d *delivery) fail(ctx context.Context, err error) error {
 	verdict := refusals.Is(err) || errors.Is(err, fencedstore.ErrInvalidArgument) || errors.Is(err, ErrCorrupt)
 	switch {
 	case verdict && d.inDoubt > 0:
-		return d.unknown(storekit.RefusedCopy(err))
+		return d.unknown(storekit.RefusedRetry(err))
 	case verdict:
 		return err
 	case d.inDoubt > 0:

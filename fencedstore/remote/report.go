@@ -24,7 +24,7 @@ func ProcessID() string { return processID() }
 func Report(ctx context.Context, err error, process string) error {
 	if f, _, refused := refusals.As(err); refused && writeStateOf(ctx).mayBeApplied() {
 		// The earlier attempt has already reported its unknown outcome to the observers.
-		return &fencedstore.UnknownOutcomeError{Op: "request", Fence: f, Err: storekit.RefusedCopy(err)}
+		return &fencedstore.UnknownOutcomeError{Op: "request", Fence: f, Err: storekit.RefusedRetry(err)}
 	}
 	writeStateOf(ctx).observe(err)
 	if process == ProcessID() {

@@ -94,10 +94,10 @@ func IsNil(v any) bool {
 	return v == nil || (reflect.ValueOf(v).Kind() == reflect.Pointer && reflect.ValueOf(v).IsNil())
 }
 
-// RefusedCopy returns the cause for an unknown outcome: a write's first attempt may have succeeded,
+// RefusedRetry returns the cause for an unknown outcome: a write's first attempt may have succeeded,
 // and its retry was refused. The result does not wrap refusal, because a match with ErrStale, for
 // example, would tell the caller that nothing was written.
-func RefusedCopy(refusal error) error {
+func RefusedRetry(refusal error) error {
 	return errors.New("a retry was refused, but the first attempt may have succeeded: " + refusal.Error())
 }
 
