@@ -51,7 +51,7 @@ func (c *guardedConn) Unwrap() driver.Conn {
 	c.mayHaveStrayTx = true
 	c.checkout.used = true
 	if c.tx != nil {
-		c.tx.tracker.MarkUsed()
+		c.tx.tracker.DisableRestart()
 	}
 	return c.Driver()
 }

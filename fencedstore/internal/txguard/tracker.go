@@ -71,9 +71,9 @@ func (t *Tracker) Holds() bool {
 // First returns the transaction's first fence, for error messages. The Tracker must be Active.
 func (t *Tracker) First() fencedstore.Fence { return t.guards[0].fence }
 
-// MarkUsed records that the caller may run statements that bypass the Tracker. From then on the
+// DisableRestart records that the caller may run statements that bypass the Tracker. From then on the
 // Tracker never restarts the transaction, because a restart would undo their writes.
-func (t *Tracker) MarkUsed() { t.pastPrologue = true }
+func (t *Tracker) DisableRestart() { t.pastPrologue = true }
 
 // Before must be called before each SQL string that the caller sends. It guards any new fences of
 // ctx, and tracks savepoints. args are the statement's arguments, kept in case it must be replayed.

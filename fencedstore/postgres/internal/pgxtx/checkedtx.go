@@ -122,7 +122,7 @@ func (c *checkedTx) LargeObjects() pgx.LargeObjects {
 func (c *checkedTx) noteRawAccess() {
 	c.state.rawAccess = true
 	if t := c.state.tracker; t != nil {
-		t.MarkUsed()
+		t.DisableRestart()
 	}
 }
 
