@@ -84,7 +84,7 @@ func (d sqlDriver) Claimer() any { return d.store }
 
 // Begin implements [onetx.Driver].
 func (d sqlDriver) Begin(ctx context.Context) (onetx.Run[*sql.Tx], error) {
-	tx := &sqlwrap.OneTx{Package: pkg, Callback: pgerr.New.Callback}
+	tx := &sqlwrap.OneTx{Package: pkg, WrapCallbackError: pgerr.New.Callback}
 	if err := tx.Begin(ctx, d.store.pool.Handle.DB, &d.opts); err != nil {
 		return nil, err
 	}
@@ -108,7 +108,7 @@ func (d sqlDriver) ClaimAndBegin(ctx context.Context) onetx.Run[*sql.Tx] {
 	if err != nil {
 		return nil
 	}
-	tx := &sqlwrap.OneTx{Package: pkg, Callback: pgerr.New.Callback, Claim: (*txguard.Statement)(&claim), Conn: conn}
+	tx := &sqlwrap.OneTx{Package: pkg, WrapCallbackError: pgerr.New.Callback, Claim: (*txguard.Statement)(&claim), Conn: conn}
 	if tx.Begin(ctx, conn, &d.opts) != nil {
 		return nil
 	}

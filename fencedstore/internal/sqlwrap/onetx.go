@@ -17,9 +17,9 @@ import (
 // wrapper in the context, and the wrapper records the result of Commit in it.
 type OneTx struct {
 	Package storekit.Package
-	// Callback wraps the error of a user's function that committed the transaction itself, and then
+	// WrapCallbackError wraps the error of a user's function that committed the transaction itself, and then
 	// failed.
-	Callback func(err error) error
+	WrapCallbackError func(err error) error
 	// Claim, if not nil, is a claim to commit in the round trip of BEGIN. See [TxOptions].
 	Claim *txguard.Statement
 	// Conn is closed when the transaction has ended, or could not begin. It may be nil.
@@ -67,7 +67,7 @@ func (o *OneTx) Run(_ context.Context, fn func(tx *sql.Tx) error) error {
 	case err == nil:
 		return o.commitErr
 	case o.commitTried && o.commitErr == nil:
-		return o.Callback(err)
+		return o.WrapCallbackError(err)
 	case errors.Is(o.commitErr, fencedstore.ErrUnknownOutcome) && !errors.Is(err, fencedstore.ErrUnknownOutcome):
 		return fmt.Errorf("%w; %w", err, o.commitErr)
 	case errors.Is(err, sql.ErrTxDone):
