@@ -71,8 +71,8 @@ type Prologue struct {
 	Locks, SetsMode, Savepoints bool
 }
 
-// Early reports whether p may have to run before the transaction's first query.
-func (p Prologue) Early() bool { return p.Locks || p.SetsMode }
+// MayNeedToRunFirst reports whether p may have to run before the transaction's first query.
+func (p Prologue) MayNeedToRunFirst() bool { return p.Locks || p.SetsMode }
 
 // Join merges the descriptions of SQL strings that are sent as one batch.
 func Join(texts []Text) Text {

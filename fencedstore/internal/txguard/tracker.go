@@ -122,7 +122,7 @@ func (t *Tracker) prepare(ctx context.Context, next sqltext.Prologue) error {
 	if err := t.restartFor(ctx, next); err != nil {
 		return err
 	}
-	if t.postponed = next.Whole && next.Early() && !t.guardRan; t.postponed {
+	if t.postponed = next.Whole && next.MayNeedToRunFirst() && !t.guardRan; t.postponed {
 		return nil
 	}
 	return t.guardPending(ctx)
@@ -255,7 +255,7 @@ func (t *Tracker) add(f fencedstore.Fence, lease fencedstore.Lease) *guardState 
 // come between the two parts. So restartFor also runs next by itself. next runs a second time when
 // the caller sends the whole string.
 func (t *Tracker) restartFor(ctx context.Context, next sqltext.Prologue) error {
-	if t.pastPrologue || !next.Early() || !t.Active() || (next.Whole && !t.guardRan) {
+	if t.pastPrologue || !next.MayNeedToRunFirst() || !t.Active() || (next.Whole && !t.guardRan) {
 		return nil
 	}
 	if restarted, err := t.tx.Restart(ctx, next, t.prologue, t.hasSavepoint); !restarted || err != nil {
