@@ -136,7 +136,7 @@ func OpenSQL(driverName, dataSourceName string, opts *ConnectorOptions) (*sql.DB
 // has sent the last rows, it counts the time that you spend reading them as idle. So the session's
 // idle_in_transaction_session_timeout does not apply to a SELECT from tables that you send outside
 // a transaction. It still applies to queries that may lock rows: those with FOR UPDATE or FOR
-// SHARE, without FROM, or with a function as the source. The limit of
+// SHARE, without FROM, or with a function directly after FROM or JOIN. The limit of
 // [ConnectorOptions].IdleTimeout always applies, and the loop fails with SQLSTATE 25P03 if its last
 // few MiB take longer.
 //
