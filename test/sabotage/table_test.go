@@ -63,21 +63,21 @@ var protections = []sabotage{
 	{
 		name:   "a commit that outlasts its context is unknown on pgx",
 		file:   "fencedstore/postgres/internal/pgxconn/replication.go",
-		text:   "(conn != nil && failsAtOnce(conn))",
+		text:   "(conn != nil && hasDefaultContextWatcher(conn))",
 		by:     "conn != nil",
 		caught: []catch{{driversPkg, "TestCancelledWaitForTheStandbyIsUnknownOnPgx"}, {faultsPkg, "TestFaultsOnAStalledStandby"}},
 	},
 	{
 		name:   "a commit that outlasts its context is unknown on lib/pq",
 		file:   "fencedstore/postgres/internal/pgxconn/replication.go",
-		text:   "(conn != nil && failsAtOnce(conn))",
-		by:     "conn == nil || failsAtOnce(conn)",
+		text:   "(conn != nil && hasDefaultContextWatcher(conn))",
+		by:     "conn == nil || hasDefaultContextWatcher(conn)",
 		caught: []catch{{driversPkg, "TestCancelledWaitForTheStandbyIsUnknownOnLibpq"}, {faultsPkg, "TestFaultsOnAStalledStandby"}},
 	},
 	{
 		name:   "DoTx begins no job if its claim's wait for the standby was cancelled",
 		file:   "fencedstore/postgres/internal/pgxconn/tx.go",
-		text:   "if err := Replicated(ctx, conn); err != nil {",
+		text:   "if err := CheckReplicated(ctx, conn); err != nil {",
 		by:     "if false {",
 		caught: []catch{{doTxPkg, "TestStalledStandby"}},
 	},
@@ -169,7 +169,7 @@ var protections = []sabotage{
 		name:   "a pass needs a majority",
 		file:   "fencedlock/internal/quorum/pass.go",
 		text:   "case r.yes >= q.majority:\n\t\treturn r.round.decide(pending)",
-		by:     "case r.yes > 0:\n\t\tresult.Reply = backend.AcquireReply{Status: backend.Granted, Grant: backend.Grant{FenceID: r.req.FenceID}}",
+		by:     "case r.yes > 0:\n\t\tresult.Reply = backend.AcquireReply{Status: backend.Granted, Grant: backend.Grant{FenceID: r.proposal.FenceID}}",
 		caught: []catch{{lockPkg, "TestAtMostOneReceiverWinsUnderRandomFaults"}},
 	},
 	{
@@ -188,7 +188,7 @@ var protections = []sabotage{
 		name:   "a receiver that loses the first resource leaves the rest alone",
 		file:   "fencedlock/accept.go",
 		text:   "first, (*member).start); err != nil {",
-		by:     "first, (*member).start); err != nil {\n\t\ta.discard(rest)",
+		by:     "first, (*member).start); err != nil {\n\t\ta.releaseTicketLocks(rest)",
 		caught: []catch{{lockPkg, "TestLoserOfTheFirstResourceLeavesTheRestToTheWinner"}},
 	},
 	{
@@ -201,8 +201,8 @@ var protections = []sabotage{
 	{
 		name:   "a worker does not wait behind a ticket that stays",
 		file:   "fencedlock/doticket.go",
-		text:   "if isTicket && age >= ticketPatience {",
-		by:     "if isTicket && age >= ticketPatience && false {",
+		text:   "if isTicket && age >= maxBlockingTicketAge {",
+		by:     "if isTicket && age >= maxBlockingTicketAge && false {",
 		caught: []catch{{lockPkg, "TestLoneWorkerYieldsToALaterTicket"}},
 	},
 	{
@@ -496,8 +496,8 @@ var protections = []sabotage{
 	{
 		name:   "a fence that joins an open transaction guards it",
 		file:   "fencedstore/internal/txguard/tracker.go",
-		text:   "if t.follow == nil || ",
-		by:     "if t.used || t.follow == nil || ",
+		text:   "if t.source == nil || ",
+		by:     "if t.pastPrologue || t.source == nil || ",
 		caught: []catch{{postgresPkg, "TestWrappersOnPgx/FenceThatJoinsAnOpenTransactionGuardsIt"}},
 	},
 	{
@@ -510,13 +510,13 @@ var protections = []sabotage{
 	{
 		name:   "a discarded session does not return to a pool below the driver",
 		file:   "fencedstore/internal/sqlwrap/conn.go",
-		text:   "c.session.Abandon(ownContext(context.Background()))",
+		text:   "c.session.Abandon(withOuterWrapper(context.Background()))",
 		caught: []catch{{postgresPkg, "TestDiscardedSessionDoesNotReturnToPgxsPool"}},
 	},
 	{
 		name:   "a guard is repeated after a rollback to a savepoint",
 		file:   "fencedstore/internal/txguard/tracker.go",
-		text:   "if !t.savepoints {",
+		text:   "if !t.hasSavepoint {",
 		by:     "if true {",
 		caught: []catch{{postgresPkg, "TestWrappersOnPgx/RollbackToAnEarlierSavepointKeepsTheFence"}},
 	},
@@ -621,15 +621,15 @@ var protections = []sabotage{
 	{
 		name:   "a MySQL transaction is probed after an error",
 		file:   "fencedstore/mysql/tx.go",
-		text:   "t.inDoubt = true\n\tif t.cause == nil {",
-		by:     "if t.cause == nil {",
+		text:   "t.mayHaveEnded = true\n\tif t.statementErr == nil {",
+		by:     "if t.statementErr == nil {",
 		caught: []catch{{"./fencedstore/mysql", "TestNothingIsSentAfterADeadlock"}},
 	},
 	{
 		name:   "a late MySQL guard probes its transaction",
 		file:   "fencedstore/mysql/late.go",
-		text:   "if at != txguard.AtStart { // the wrapper",
-		by:     "if false { // the wrapper",
+		text:   "if at != txguard.AtStart { //",
+		by:     "if false { //",
 		caught: []catch{{"./fencedstore/mysql", "TestTransactionThatEndedBeforeItsLockCannotBeGuarded"}},
 	},
 	{
@@ -676,7 +676,7 @@ var protections = []sabotage{
 	{
 		name:   "a claim runs in no transaction that was left open",
 		file:   "fencedstore/internal/sqlwrap/statement.go",
-		text:   "c.inDoubt = true",
+		text:   "c.mayHaveStrayTx = true",
 		by:     "",
 		caught: []catch{{"./fencedstore/mysql", "TestSessions/ClaimIsCommittedBesideATransactionLeftOpen"}},
 	},
@@ -747,7 +747,7 @@ var protections = []sabotage{
 	{
 		name:   "a write whose reply was lost is sent again until the register has moved",
 		file:   "fencedstore/s3compat/internal/commit/settle.go",
-		text:   "case bucket.Ambiguous:\n\t\ta.open = true\n\t\ta.unanswered = true\n",
+		text:   "case bucket.Ambiguous:\n\t\ta.inDoubt = true\n\t\ta.unanswered = true\n",
 		by:     "case bucket.Ambiguous:\n\t\treturn State{}, true, a.err\n",
 		caught: []catch{{s3Pkg, "TestLostAndAmbiguousRepliesAreSettled"}},
 	},
@@ -796,7 +796,7 @@ var protections = []sabotage{
 	{
 		name:   "a register remembers that GC has refused",
 		file:   "fencedstore/s3compat/gc.go",
-		text:   "!g.view.Suspects(fenceID) {",
+		text:   "!g.view.PredatesOrigin(fenceID) {",
 		by:     "false {",
 		caught: []catch{{s3Pkg, "TestGCRefusesAfterTheRegisterWentBack"}},
 	},
@@ -852,7 +852,7 @@ var protections = []sabotage{
 	{
 		name:   "an upload is not aborted while Ceph joins it",
 		file:   "fencedstore/s3compat/internal/publish/completer.go",
-		text:   " && !strings.Contains(c.answer.Error(), inProgress)",
+		text:   " && !strings.Contains(c.answer.Error(), cephInProgress)",
 		by:     "",
 		caught: []catch{{s3Pkg, "TestWriterLeavesAnUploadThatACompletionMayBeJoining"}},
 	},
@@ -887,7 +887,7 @@ var protections = []sabotage{
 	{
 		name:   "a writer marks its record before it aborts",
 		file:   "fencedstore/s3compat/internal/publish/completer.go",
-		text:   "return c.amend(ctx, &withdrawn)",
+		text:   "return c.updateRecord(ctx, &withdrawn)",
 		by:     "return c.Bucket.AbortUpload(ctx, bucket.Upload{Key: c.key, ID: withdrawn.Upload})",
 		caught: []catch{{s3Pkg, "TestSuccessorCompletesNoUploadThatItsWriterIsAborting"}},
 	},
@@ -901,7 +901,7 @@ var protections = []sabotage{
 	{
 		name:   "a stale claim aborts no upload",
 		file:   "fencedstore/s3compat/internal/publish/finish.go",
-		text:   "if current, _ := p.reread(ctx, t, r); current == nil {",
+		text:   "if current, _ := p.rereadRecord(ctx, t, r); current == nil {",
 		by:     "if false {",
 		caught: []catch{{s3Pkg, "TestStaleClaimAbortsNoUploadOfItsSuccessor"}},
 	},
@@ -950,14 +950,14 @@ var protections = []sabotage{
 	{
 		name:   "a mark outlives clean-up jobs",
 		file:   "fencedstore/filestore/records.go",
-		text:   "now.Add(markLife))",
+		text:   "now.Add(markTimeOffset))",
 		by:     "now)",
 		caught: []catch{{"./fencedstore/filestore", "TestResourceSurvivesCleanUpJobs"}},
 	},
 	{
 		name:   "a file for a closed directory stays private until its rename",
 		file:   "fencedstore/filestore/staged.go",
-		text:   "if f.hidden {",
+		text:   "if f.keepPrivate {",
 		by:     "if false {",
 		caught: []catch{{"./fencedstore/filestore", "TestAccessIsThatOfOSWriteFile"}},
 	},
@@ -985,7 +985,7 @@ var protections = []sabotage{
 	{
 		name:   "a claim of files reads the floor again after it creates the records",
 		file:   "fencedstore/filestore/claim.go",
-		text:   "old, err = r.admit(f); err != nil",
+		text:   "old, err = r.checkClaimable(f); err != nil",
 		by:     "old, err = r.read(); err != nil",
 		caught: []catch{{"./fencedstore/filestore", "TestClaimThatSleptThroughForgetIsRefused"}},
 	},
@@ -1027,8 +1027,8 @@ var protections = []sabotage{
 	{
 		name:   "a Redis Cluster checks the fences of other slots",
 		file:   "fencedstore/redisstore/exec.go",
-		text:   "s.checkUnclaimed(ctx, f, far)",
-		by:     "s.checkUnclaimed(ctx, f, far[:0])",
+		text:   "s.checkUnclaimed(ctx, f, otherTag)",
+		by:     "s.checkUnclaimed(ctx, f, otherTag[:0])",
 		caught: []catch{{"./fencedstore/redisstore", "TestOtherFencesOfTheContext"}},
 	},
 	{
@@ -1109,21 +1109,21 @@ var protections = []sabotage{
 	{
 		name:   "an HTTP error aborts sent output",
 		file:   "fencedstore/httpfence/response.go",
-		text:   "r.release()\n\tif r.state == broken",
-		by:     "r.release()\n\tif false",
+		text:   "r.sendAll()\n\tif r.state == broken",
+		by:     "r.sendAll()\n\tif false",
 		caught: []catch{{"./fencedstore/httpfence", "TestErrorAfterTheResponseHasBegun"}},
 	},
 	{
 		name:   "the end of an HTTP body is held back",
 		file:   "fencedstore/httpfence/response.go",
-		text:   "minHeld = 512",
-		by:     "minHeld = 0",
+		text:   "minBuffered = 512",
+		by:     "minBuffered = 0",
 		caught: []catch{{"./fencedstore/httpfence", "TestDecoderGetsADocumentOnlyIfNoErrorFollows"}},
 	},
 	{
 		name:   "a redirected write is not refused",
 		file:   "fencedstore/httpfence/transport.go",
-		text:   "err != nil && followsWrite(req)",
+		text:   "err != nil && mayFollowAppliedWrite(req)",
 		by:     "false",
 		caught: []catch{{"./fencedstore/httpfence", "TestFailureAfterARedirect"}},
 	},
