@@ -91,3 +91,25 @@ func TestDownloadIsNotResumedFromOtherBytes(t *testing.T) {
 		s3test.WantErr(t, "close", o.Body.Close(), nil)
 	}
 }
+
+// Many callers take context.Canceled for their own shutdown, and do not report it.
+func TestDownloadThatIsNeverAnsweredTimesOut(t *testing.T) {
+	t.Parallel()
+	srv := s3test.NewFake(t)
+	writer := s3test.Open(t, srv, &s3compat.Options{Prefix: "p"})
+	s3test.Claim(t, writer, s3test.By(s3test.Alice, 5))
+	s3test.Put(t, writer, s3test.By(s3test.Alice, 5), "k", s3test.Pattern(50_000))
+	silent := s3test.Front(t, srv, func(w http.ResponseWriter, r *http.Request, next http.Handler) {
+		if strings.Contains(r.URL.Path, "/invoices/d/") {
+			<-r.Context().Done()
+			return
+		}
+		next.ServeHTTP(w, r)
+	})
+	reader := s3test.Open(t, silent, &s3compat.Options{Prefix: "p", AttemptTimeout: 300 * time.Millisecond, SettleTimeout: time.Second})
+
+	_, err := readRange(t, reader, "k", 0, 0)
+	if !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled) {
+		t.Errorf("got %v, want a timeout and no cancellation", err)
+	}
+}

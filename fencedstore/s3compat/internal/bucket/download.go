@@ -66,6 +66,11 @@ func (d *Download) request() (out *s3.GetObjectOutput, err error) {
 		if err == nil && !stop() {
 			err = errors.Join(attemptCtx.Err(), out.Body.Close())
 		}
+		timedOut := errors.Is(attemptCtx.Err(), context.DeadlineExceeded)
+		if timedOut && errors.Is(err, context.Canceled) {
+			// Our timeout has canceled the request. Wrapping err would say that the caller did.
+			err = fmt.Errorf("s3compat: the download did not start in time (%s): %w", err.Error(), context.DeadlineExceeded)
+		}
 		if err != nil {
 			cancel()
 			return err
