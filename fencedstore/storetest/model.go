@@ -71,9 +71,9 @@ func anySequence(ctx context.Context, e Env) error {
 	const seeds, steps = 12, 60
 	s := e.New()
 	handles := []fencedstore.Store{s, secondHandle(e, s)}
-	end, _ := ctx.Deadline()
+	end, hasDeadline := ctx.Deadline()
 	for seed := range uint64(seeds) {
-		if seed >= 2 && time.Until(end) < CaseTimeout/2 {
+		if hasDeadline && seed >= 2 && time.Until(end) < CaseTimeout/2 {
 			break // the store is slow, so skip the other seeds rather than time out
 		}
 		m := &model{seed, map[string]fencedstore.Fence{}, map[string]string{}}

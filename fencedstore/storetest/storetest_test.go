@@ -144,3 +144,27 @@ func TestSlowWritesDoNotHideAnEffectAfterTheContext(t *testing.T) {
 		})
 	}
 }
+
+func TestAnySequenceIsCompleteWithoutADeadline(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		countWrites := func(ctx context.Context) (writes int) {
+			counting := mutant{wrong: func(s *toy) {
+				write := s.write
+				s.write = func(ctx context.Context, f fence, key string, value []byte) error {
+					writes++
+					return write(ctx, f, key, value)
+				}
+			}}
+			if err := caseByName(t, "any-sequence").Run(ctx, env{counting}); err != nil {
+				t.Fatal(err)
+			}
+			return writes
+		}
+		ample, cancel := context.WithTimeout(t.Context(), time.Hour)
+		defer cancel()
+		if got, want := countWrites(t.Context()), countWrites(ample); got != want {
+			t.Errorf("got %d writes, want %d as with a distant deadline", got, want)
+		}
+	})
+}
