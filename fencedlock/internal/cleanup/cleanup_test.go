@@ -1,8 +1,10 @@
 package cleanup
 
 import (
+	"context"
 	"fmt"
 	"log/slog"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -74,6 +76,30 @@ func TestNewOrphanDoesNotWaitForTheSecondLookAtAnother(t *testing.T) {
 		r.tasks.Wait()
 		if n := m.Count(backendtest.Release); n < 3 {
 			t.Errorf("%d releases", n)
+		}
+	})
+}
+
+func TestShutdownWarnsOnlyOfLocksThatWereNotReleased(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		m := backendtest.NewMemory()
+		var log strings.Builder
+		r := NewReleaser(m, clock.New(), task.NewGroup(), slog.New(slog.NewTextHandler(&log, nil)))
+		orphans := []Orphan{orphanOn(t, m, "released"), orphanOn(t, m, "stuck")}
+		m.Fault(func(ctx context.Context, c *backendtest.Call) error {
+			if c.Keys == backendtest.Keys("stuck") {
+				return backendtest.Hang(ctx)
+			}
+			return nil
+		})
+
+		r.Submit(new(Receipt), orphans...)
+		r.tasks.Stop()
+		r.tasks.Wait()
+
+		if got := log.String(); strings.Count(got, "\n") != 1 || !strings.Contains(got, "resource=stuck") {
+			t.Errorf("got %q, want one warning, of the stuck lock", got)
 		}
 	})
 }

@@ -3,6 +3,7 @@ package cleanup
 import (
 	"cmp"
 	"context"
+	"slices"
 	"time"
 
 	"github.com/fenced-go/fenced/fencedlock/internal/backend"
@@ -151,7 +152,8 @@ func (w *worker) dropAll(batch []*job) []*job {
 	}
 	dropped := w.queue
 	w.setQueue(nil)
-	return dropped
+	// A failed batch can contain jobs that have finished, and so need no warning.
+	return slices.DeleteFunc(dropped, func(j *job) bool { return j.step == finished })
 }
 
 func (w *worker) setQueue(queue []*job) {
