@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -135,7 +136,7 @@ func (f *runFlags) check(s *servers, name string) error {
 func (f *runFlags) config(s *servers, name string) runner.Config {
 	c := f.Config
 	c.Name = name
-	c.TTL = s.lockOptions.TTL
+	c.TTL = cmp.Or(s.lockOptions.TTL, fencedlock.DefaultTTL)
 	c.PostgresURL = s.postgresURL
 	c.Connect = func(ctx context.Context, hooks *fencedlock.Hooks) (runner.Servers, error) {
 		s.lockOptions.Hooks = hooks

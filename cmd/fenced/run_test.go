@@ -1,0 +1,27 @@
+package main
+
+import (
+	"testing"
+	"time"
+
+	"github.com/spf13/pflag"
+
+	"github.com/fenced-go/fenced/fencedlock"
+)
+
+// The runner derives the times of SIGTERM and SIGKILL from its TTL, so it needs the TTL that the
+// lock really has.
+func TestRunnerGetsTheTTLOfTheLock(t *testing.T) {
+	t.Parallel()
+	for value, want := range map[string]time.Duration{"0": fencedlock.DefaultTTL, "3s": 3 * time.Second} {
+		var s servers
+		flags := pflag.NewFlagSet("run", pflag.ContinueOnError)
+		s.addFlags(flags)
+		if err := flags.Set("ttl", value); err != nil {
+			t.Fatal(err)
+		}
+		if got := new(runFlags).config(&s, "job").TTL; got != want {
+			t.Errorf("--ttl %s: got %v, want %v", value, got, want)
+		}
+	}
+}
