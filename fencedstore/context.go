@@ -20,11 +20,10 @@ type Lease interface {
 	Stores() []Claimer
 }
 
-// Tenure is a fence that a context carries.
+// Tenure is a fence that a context carries, together with its lease.
 type Tenure struct {
-	// Fence is the holder's fence.
 	Fence Fence
-	// Lease is the lease behind it, or nil if that is not known.
+	// Lease is nil if the fence's lease is not known.
 	Lease Lease
 }
 
@@ -67,9 +66,9 @@ func (leaseFunc) Released() bool { return false }
 // Stores implements Lease.
 func (leaseFunc) Stores() []Claimer { return nil }
 
-// WithTenures returns a child of ctx that carries the fences of several locks that were acquired
-// together, as [NewContext] does for one fence. [Tenures] returns all of them in its inner result.
-// If added is empty, WithTenures returns ctx.
+// WithTenures is like [NewContext], but adds the fences of several locks that were acquired
+// together. [Tenures] treats them all as innermost, not as nested in one another. If added is
+// empty, WithTenures returns ctx.
 func WithTenures(ctx context.Context, added ...Tenure) context.Context {
 	if len(added) == 0 {
 		return ctx
@@ -117,8 +116,8 @@ func Tenures(ctx context.Context) (inner, outer []Tenure) {
 	return inner, outer
 }
 
-// LeaseOf returns the lease that [Tenures] has for f, without copying the other fences. It
-// returns nil if ctx does not carry f, or the lease is not known.
+// LeaseOf returns the lease of f in ctx. It agrees with [Tenures], but does not copy the other
+// fences. It returns nil if ctx does not carry f, or the lease is not known.
 func LeaseOf(ctx context.Context, f Fence) Lease {
 	ts := fromContext(ctx)
 	lease, isOuter := ts.find(f)
@@ -128,13 +127,13 @@ func LeaseOf(ctx context.Context, f Fence) Lease {
 	return lease
 }
 
-// Revision lets a store avoid calling [Tenures] for every statement. If a context has the same
-// revision as an earlier context, it has no new fence. Compare revisions with ==. The zero value
-// stands for no fences.
+// Revision is an opaque version of the fences in a context. If a context has the same revision as
+// an earlier context, it has no new fence, so a store need not call [Tenures] again for each
+// statement. Compare revisions with ==. The zero value stands for no fences.
 type Revision struct {
 	tenures *tenures
-	// innerReleased is part of the revision because it changes the result of Tenures, which omits
-	// released outer locks only until the inner lock is released.
+	// Releasing the innermost lock can add fences to an unchanged context: Tenures then stops
+	// hiding the outer locks that were released. So the release must change the revision.
 	innerReleased bool
 }
 

@@ -48,7 +48,7 @@ var (
 
 // StaleError is an [ErrStale].
 type StaleError struct {
-	// Fence is the one that was refused.
+	// Fence is the fence that the store refused.
 	Fence Fence
 	// Newest is the resource's high-water mark: the newest ID claimed. After Forget has deleted the
 	// mark, it is the highest deleted ID of any resource, which can be Fence.ID.
@@ -67,8 +67,7 @@ func (e *StaleError) Is(target error) bool { return target == ErrStale }
 
 // FenceReusedError is an [ErrFenceReused].
 type FenceReusedError struct {
-	// Fence is the one that was refused; its ID is the resource's high-water
-	// mark.
+	// Fence is the fence that the store refused. Its ID equals the resource's high-water mark.
 	Fence Fence
 }
 
@@ -81,7 +80,7 @@ func (e *FenceReusedError) Is(target error) bool { return target == ErrFenceReus
 
 // NotClaimedError is an [ErrNotClaimed].
 type NotClaimedError struct {
-	// Fence is the one that was refused.
+	// Fence is the fence that the store refused.
 	Fence Fence
 	// Newest is the resource's high-water mark, below Fence.ID; 0 when nothing
 	// was ever claimed.
@@ -118,7 +117,7 @@ func (e *InvalidFenceError) Is(target error) bool {
 
 // ArgumentError is an [ErrInvalidArgument] of any package of this module.
 type ArgumentError struct {
-	// Package is the one that was called, such as postgres.
+	// Package names the package that rejected the argument, such as "postgres".
 	Package string
 	// Name is the argument, or a field of an options struct.
 	Name string

@@ -35,9 +35,8 @@ func eachObserver(yield func(*Observer) bool) {
 	})
 }
 
-// ReportWrite is for adapters, which call it once with the result of every write, but not of a
-// claim. If err is a refusal or an unknown outcome, ReportWrite tells the observers. It returns
-// err.
+// ReportWrite notifies the observers if err is a refusal or an unknown outcome, and returns err.
+// Adapters call it once with the result of every write. They do not call it for claims.
 func ReportWrite(ctx context.Context, err error) error {
 	if err == nil {
 		return nil

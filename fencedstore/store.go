@@ -39,8 +39,8 @@ type Store interface {
 	// the key. When the answer is lost Write returns an [ErrUnknownOutcome];
 	// the same call with the same fence may be repeated.
 	Write(ctx context.Context, f Fence, key string, value []byte) error
-	// Read returns the value of key, or [ErrNotFound]. It needs no fence, because no older holder
-	// can change a value after the reader's claim.
+	// Read returns the value of key, or [ErrNotFound]. Reads are not guarded: a holder calls Claim
+	// before it reads, and from then on no older holder can change the value.
 	Read(ctx context.Context, key string) ([]byte, error)
 }
 

@@ -12,9 +12,11 @@ import (
 const maxText = 19 + 1 + 3*MaxHolder + 1 + 3*MaxResource
 
 // String returns f as text for headers, queues and command lines: ID:holder:resource. The middle
-// part is the holder's secret; print f itself to leave it out. The ID is in decimal. In the secret
-// and the resource, every byte is escaped as %XX, except letters, digits and - . _ ~ /.
-// [ParseFence] is the inverse.
+// part is the holder's secret. Package fmt calls [Fence.Format] instead of String, so printing f
+// with %v or %s omits the secret.
+//
+// The ID is in decimal. In the secret and the resource, every byte is escaped as %XX, except
+// letters, digits and - . _ ~ /. [ParseFence] is the inverse.
 func (f Fence) String() string {
 	b := make([]byte, 0, len(f.Holder)+len(f.Resource)+24)
 	return string(f.appendText(b))
