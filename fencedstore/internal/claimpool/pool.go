@@ -22,7 +22,8 @@ type Pool[C any] interface {
 	Usage
 	// Acquire takes a connection. An error means that no claim was sent.
 	Acquire(ctx context.Context) (conn C, release func(), err error)
-	// SpareSource returns nil if claims must stay within the pool.
+	// SpareSource returns a way to open extra connections, or nil if claims must stay within the
+	// pool.
 	SpareSource() SpareSource[C]
 }
 
@@ -38,16 +39,17 @@ type SpareSource[C any] interface {
 type Lane int
 
 const (
-	// SingleLane selects the spare for single claims, which may block on an older holder's
-	// transaction.
+	// SingleLane selects the spare connection for claims that are sent individually, not in a
+	// batch. Such a claim may block on an older holder's transaction.
 	SingleLane Lane = iota
-	// GroupLane selects the spare for work that must not queue behind a blocked claim, such as
-	// Postgres' group claims and MySQL's evictions.
+	// GroupLane selects the spare connection for work that must not queue behind a blocked claim,
+	// such as Postgres' batched claims and MySQL's evictions.
 	GroupLane
 )
 
 const (
-	// spareDelay is how long a claim waits for an exhausted pool before it opens a spare.
+	// spareDelay is how long a claim waits for an exhausted pool before it opens an extra
+	// connection.
 	spareDelay = 100 * time.Millisecond
 	// spareRetryInterval is the pause after a spare has failed to connect, for example because the
 	// server is at max_connections.

@@ -15,7 +15,7 @@ const spareIdleTimeout = time.Second
 var spares = spareSet{open: map[spareKey]*sparePool{}}
 
 type spareKey struct {
-	source any // a SpareSource[C]
+	source any // a SpareSource of any connection type
 	lane   Lane
 }
 
@@ -25,7 +25,7 @@ type spareSet struct {
 }
 
 type sparePool struct {
-	pool  Usage // the Pool[C] that its source opened
+	pool  Usage // the one-connection Pool returned by SpareSource.OpenSpare
 	users int
 	idle  *time.Timer
 }

@@ -19,8 +19,9 @@ const (
 	// unlimitedSize is the size assumed for an sql.DB without SetMaxOpenConns, since the server
 	// still limits connections.
 	unlimitedSize = 32
-	// pingWindow is how long after a lost reply connections are tested before use. A restart of
-	// the server kills every idle connection, and some drivers notice only after sending.
+	// pingWindow is how long the pool keeps pinging connections before use, once a reply has been
+	// lost. The server may have restarted, which kills every idle connection, and some drivers
+	// notice that only after sending a statement.
 	pingWindow = time.Minute
 )
 
@@ -199,10 +200,10 @@ func (c *SQLConn) KeepsNoIdle() bool {
 // AllowReplacement reports whether the caller may replace a connection that turned out to be
 // read-only, and if so counts the replacement.
 //
-// After a failover, all poolConns connections may still lead to the former primary, so that many
-// replacements are allowed. Beyond that, reconnecting evidently does not help, and replacements
-// pause for [sqlwrap.ResetEvery]. Replacing only old connections is not possible, because a plain
-// sql.DB does not expose their age.
+// After a failover, every pooled connection may still lead to the former primary, so up to
+// poolConns replacements are allowed. If those do not help, replacements pause for
+// [sqlwrap.ResetEvery]. The limit is a count because a plain sql.DB does not reveal which
+// connections are old.
 func (c *SQLConn) AllowReplacement(poolConns int) bool {
 	p := c.pool
 	p.mu.Lock()
