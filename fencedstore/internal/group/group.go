@@ -16,16 +16,19 @@ import (
 // panic itself, and the others get this error.
 var ErrPanicked = errors.New("the client has panicked in a request that several calls shared")
 
-// Queue forms groups of items T, each with one result R. Set its fields before use. It is safe
-// for concurrent use, and has no goroutine while it is idle.
+// Queue batches the items of concurrent callers into groups, and sends each group as one request.
+// All callers in a group get the same result, of type R.
+//
+// Set the fields before use. A Queue is safe for concurrent use, and has no goroutine while it is
+// idle.
 type Queue[T, R any] struct {
 	// MaxSize is the most items in a group.
 	MaxSize int
 	// MaxDelay is how long a request in flight holds back the next one.
 	MaxDelay time.Duration
-	// Send runs one group, on a goroutine of its own. The group grows until Send calls seal,
-	// which returns the items whose callers still wait. ctx has the values of the first
-	// caller, and ends when all have left.
+	// Send sends the request for one group, on a goroutine of its own. The group grows until Send
+	// calls seal, which returns the items whose callers still wait. ctx has the context values of
+	// the group's first caller, and ends when all callers have stopped waiting.
 	Send func(ctx context.Context, seal func() []T) R
 
 	mu   sync.Mutex
@@ -84,9 +87,8 @@ func (q *Queue[T, R]) Waiting() int {
 // Do adds item to a group, and waits for the group's result or the end of ctx. sealed reports
 // whether Send has received the item.
 //
-// If Send panics, Do re-raises the panic in the first caller that still waits. Send runs with the
-// first caller's context values, which may have caused the panic. If all callers have left, the
-// panic is dropped.
+// If Send panics, the group's earliest caller that still waits gets the panic, and the others get
+// [ErrPanicked]. If no caller waits, the panic is dropped.
 func (q *Queue[T, R]) Do(ctx context.Context, item T) (result R, sealed bool, err error) {
 	g, i := q.join(ctx, item)
 	select {
@@ -99,6 +101,8 @@ func (q *Queue[T, R]) Do(ctx context.Context, item T) (result R, sealed bool, er
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if g.failed {
+		// Prefer the earliest caller for the panic: Send uses the context values of the caller that
+		// started the group, and one of those values may be the cause.
 		first := slices.IndexFunc(g.items, func(item *T) bool { return item != nil })
 		if i == first {
 			g.relay.Raise()
