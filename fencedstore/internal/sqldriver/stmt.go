@@ -9,7 +9,7 @@ import (
 // falls back as database/sql would.
 type Stmt struct {
 	driver.Stmt
-	// Conn is the statement's connection.
+	// Conn checks the arguments if the driver's statement has no CheckNamedValue.
 	Conn Conn
 }
 

@@ -42,8 +42,8 @@ func (c Conn) CloseIfStuck(done <-chan struct{}) (stop func()) {
 	return func() { stopped <- struct{}{} }
 }
 
-// CancelAfter returns a child of ctx that is also canceled when the other context ends, after a
-// delay of grace.
+// CancelAfter returns a child of ctx that is also canceled once the other context has been done for
+// the grace period.
 func CancelAfter(ctx, other context.Context, grace time.Duration) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancel(ctx)
 	stop := context.AfterFunc(other, func() { time.AfterFunc(grace, cancel) })
