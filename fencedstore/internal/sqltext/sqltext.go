@@ -20,7 +20,8 @@ const (
 	// Standalone cannot run in a transaction block, like VACUUM. On MySQL it also covers statements
 	// that may end the transaction, like CALL.
 	Standalone
-	// ClientCopy streams rows from or to the client. A driver may start it when it is prepared.
+	// ClientCopy streams rows from or to the client, like COPY FROM STDIN. lib/pq starts the COPY
+	// during Prepare, so the guard must be sent before Prepare.
 	ClientCopy
 	// SetTransaction sets a mode of the transaction, such as its isolation level.
 	SetTransaction
@@ -31,7 +32,7 @@ const (
 // Access is a set of access modes.
 type Access uint8
 
-// The access modes.
+// The modes that SET TRANSACTION READ ONLY and READ WRITE select.
 const (
 	ReadOnly Access = 1 << iota
 	ReadWrite
@@ -71,7 +72,9 @@ type Prologue struct {
 	Locks, SetsMode, Savepoints bool
 }
 
-// MayNeedToRunFirst reports whether p may have to run before the transaction's first query.
+// MayNeedToRunFirst reports whether running a query, such as a guard, before p could break p. On
+// Postgres, the first query fixes the isolation level, and may take a snapshot that misses the
+// commits that a later LOCK TABLE waits for.
 func (p Prologue) MayNeedToRunFirst() bool { return p.Locks || p.SetsMode }
 
 // Join merges the descriptions of SQL strings that are sent as one batch.
@@ -123,7 +126,8 @@ type Command struct {
 	Ambiguous bool
 }
 
-// Find returns the name of the first command of one of kinds in upper case, or "" if there is none.
+// Find returns the upper-case name of the first command that has any of the given kinds, or "" if
+// there is none.
 func (t Text) Find(kinds Kind) string {
 	for _, c := range t.Commands {
 		if c.Kind&kinds != 0 {
@@ -133,8 +137,8 @@ func (t Text) Find(kinds Kind) string {
 	return ""
 }
 
-// Has reports whether the text has a statement of one of kinds.
+// Has reports whether some statement has any of the given kinds.
 func (t Text) Has(kinds Kind) bool { return t.Find(kinds) != "" }
 
-// Only reports whether the text is a single statement of one of kinds.
+// Only reports whether the text is a single statement that has any of the given kinds.
 func (t Text) Only(kinds Kind) bool { return t.Statements == 1 && t.Has(kinds) }
