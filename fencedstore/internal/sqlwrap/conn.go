@@ -117,7 +117,8 @@ func (c *guardedConn) BeginTx(ctx context.Context, opts driver.TxOptions) (drive
 	if err := c.beginExplicit(ctx, fs, txOpts); err != nil {
 		return nil, c.discardIfUsed(err)
 	}
-	// In a DoTx, fs is empty if the DB is wrapped twice and the outer wrapper does the guarding.
+	// Only DoTx (isOne) needs the result of Commit recorded. If the DB is wrapped twice, the inner
+	// wrapper has no fences, and leaves the recording to the outer wrapper.
 	if !isOne || fs.None() {
 		return c.tx, nil
 	}
@@ -125,9 +126,9 @@ func (c *guardedConn) BeginTx(ctx context.Context, opts driver.TxOptions) (drive
 	return observedTx{c.tx, one}, nil
 }
 
-// beginExplicit opens c.tx for BeginTx. For a call with a fence, or one of the library's own, it
-// also starts the watchdog that closes a stuck connection. The watchdog runs until the transaction
-// ends.
+// beginExplicit opens c.tx for BeginTx. If ctx has a fence, or the library itself is the caller, it
+// also starts a watchdog that closes the connection if it gets stuck. The watchdog runs until the
+// transaction ends.
 func (c *guardedConn) beginExplicit(ctx context.Context, fs txguard.Fences, opts TxOptions) error {
 	if !needsLimit(ctx) {
 		return c.begin(ctx, fs, opts)
@@ -166,7 +167,7 @@ func (c *guardedConn) inTransactionError() error {
 	return c.config().Package.Invalid("connection", "is in a transaction that this call is not part of (or, on MySQL, under LOCK TABLES): begin it with BeginTx, and use its sql.Tx")
 }
 
-// begin opens c.tx, guarded by fs if there are any.
+// begin opens c.tx, and guards it with the fences in fs, if any.
 func (c *guardedConn) begin(ctx context.Context, fs txguard.Fences, opts TxOptions) error {
 	if c.tx != nil {
 		return c.inTransactionError()

@@ -74,7 +74,7 @@ func (c *Connector) Connect(ctx context.Context) (driver.Conn, error) {
 // Dialect returns what Config.NewDialect has made for c.
 func (c *Connector) Dialect() Dialect { return c.dialect }
 
-// Close is called by sql.DB.Close.
+// Close closes the wrapped connector, if that is an io.Closer. sql.DB.Close calls it.
 func (c *Connector) Close() error {
 	if closer, ok := c.Connector.(io.Closer); ok {
 		return closer.Close()
@@ -92,8 +92,8 @@ func (c *Connector) isHere(store fencedstore.Claimer) bool {
 // fencesFor returns the fences that must guard a new transaction with ctx, or none if it runs
 // unguarded.
 //
-// If ctx comes from [Handle.Unguarded], fencesFor also records c in that Handle. This is how a
-// Handle finds a Connector that a tracer hides.
+// If ctx comes from [Handle.Unguarded], fencesFor also records c in that Handle. When a tracing
+// driver wraps c, the Handle cannot find c through sql.DB.Driver.
 func (c *Connector) fencesFor(ctx context.Context) (txguard.Fences, error) {
 	if unguarded.Marked(ctx) {
 		if h, ok := ctx.Value(handleKey{}).(*Handle); ok {

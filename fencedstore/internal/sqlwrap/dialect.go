@@ -22,8 +22,9 @@ type Dialect interface {
 	// with or without a fence, so it must be fast for ordinary statements.
 	Scan(query string) sqltext.Text
 
-	// CheckAutocommit is called before the wrapper begins a transaction just to guard text. It
-	// returns an ErrInvalidArgument if text cannot run in such a transaction, as with VACUUM.
+	// CheckAutocommit is called before the wrapper begins a transaction just to guard one SQL
+	// string. It returns an ErrInvalidArgument if the SQL cannot run in such a transaction, as with
+	// VACUUM.
 	CheckAutocommit(text sqltext.Text) error
 
 	// ClassifyUnguarded converts the error of a statement that ran without a fence. It returns err
@@ -73,7 +74,7 @@ type TxOptions struct {
 	Implicit bool
 	// Text describes the single statement of an implicit transaction.
 	Text sqltext.Text
-	// Claim, if not nil, is a claim to commit just before BEGIN, in the same round trip. Begin must
+	// Claim is an optional claim to commit just before BEGIN, in the same round trip. Begin must
 	// fail if the driver cannot do that. After any error DoTx falls back to a separate claim, so
 	// Begin must not report the error to observers.
 	Claim *txguard.Statement

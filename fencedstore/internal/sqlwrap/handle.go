@@ -16,7 +16,7 @@ type Handle struct {
 	connector atomic.Pointer[Connector] // the Connector that served the latest Unguarded call
 }
 
-// NewHandle returns a Handle on db.
+// NewHandle returns a Handle for db, which may be plain or wrapped. It does not connect.
 func NewHandle(db *sql.DB) *Handle {
 	d, _ := db.Driver().(*guardedDriver)
 	return &Handle{DB: db, driver: d}

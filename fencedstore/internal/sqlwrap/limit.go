@@ -76,8 +76,8 @@ func (c *guardedConn) preparedContext(ctx context.Context) context.Context {
 // nil for no bound. Stmt.Close waits for the server, but has no context of its own.
 func (c *guardedConn) closeLimit() <-chan struct{} {
 	switch {
-	// database/sql closes a transaction's statements after the commit, when the transaction's own
-	// watchdog has already stopped.
+	// Close needs its own bound even for a statement of a transaction: database/sql closes such
+	// statements after the commit, when the transaction's time limit no longer applies.
 	case c.inLimitedTx():
 		return c.tx.ctx.Done()
 	// Only a connection that was taken under the lock gets a bound. Any other connection may

@@ -20,7 +20,7 @@ type OneTx struct {
 	// WrapCallbackError wraps the error of a user's function that committed the transaction itself, and then
 	// failed.
 	WrapCallbackError func(err error) error
-	// Claim, if not nil, is a claim to commit in the round trip of BEGIN. See [TxOptions].
+	// Claim is an optional claim to commit in the round trip of BEGIN. See [TxOptions].
 	Claim *txguard.Statement
 	// Conn is closed when the transaction has ended, or could not begin. It may be nil.
 	Conn *sql.Conn
@@ -39,7 +39,8 @@ type Beginner interface {
 	BeginTx(ctx context.Context, opts *sql.TxOptions) (*sql.Tx, error)
 }
 
-// Begin begins the transaction, guarded by the fences of ctx. Unless it fails, call Run.
+// Begin begins the transaction, guarded by the fences of ctx. If Begin succeeds, the caller must
+// call Run, which ends the transaction.
 func (o *OneTx) Begin(ctx context.Context, db Beginner, opts *sql.TxOptions) (err error) {
 	defer panics.CleanUp(func() {
 		if o.tx == nil || !o.guarded {

@@ -15,9 +15,11 @@ type resetClock struct {
 	last time.Time
 }
 
-// DiscardReadOnly discards c, which turned out to be read-only: after a failover, a new connection
-// reaches the new primary. To limit reconnects, a round of replacements starts at most once per
-// [ResetEvery], and c is kept if it was opened during the current round.
+// DiscardReadOnly handles a connection that turned out to be read-only, and reports whether it
+// discarded c. After a failover, a replacement connection reaches the new primary.
+//
+// To limit reconnects, only connections opened before a cutoff time are discarded. The cutoff
+// advances to the current time at most once per [ResetEvery].
 func (c *Conn) DiscardReadOnly() (discarded bool) {
 	c.resets.mu.Lock()
 	defer c.resets.mu.Unlock()

@@ -52,8 +52,8 @@ func (c *guardedConn) query(ctx context.Context, st statement, send func(context
 		return nil, err
 	}
 	source, err := sendIn(ctx, tx, send)
-	// endUnguarded must see the error of these statements, which may arrive only while the rows are
-	// read.
+	// If an unguarded statement writes, or may leave a transaction open, endUnguarded must see its
+	// error. That error may not arrive until the rows are read.
 	needsFinalErr := st.text.Writes || st.text.Has(mayLeaveOpen)
 	needsEnd := needsFinalErr || c.isLimited(ctx)
 	switch {
@@ -80,12 +80,14 @@ func (c *guardedConn) query(ctx context.Context, st statement, send func(context
 
 // stream returns rows that the caller reads directly from the server.
 //
-// Callers may never close a result without columns, such as that of an UPDATE. In a transaction
-// with a time limit, stream closes such a result at once. Otherwise MySQL's driver would still be
-// watching this call's context when the next statement begins, and would close the connection.
+// Some callers forget to close a result without columns, such as that of an UPDATE. MySQL's driver
+// would then still be watching this call's context when the next statement begins, and would close
+// the connection. So in a transaction with a time limit, stream closes such a result at once.
 func (c *guardedConn) stream(rows *sqldriver.Rows) driver.Rows {
 	if c.inLimitedTx() && !rows.HasColumns() {
-		_, _ = rows.ReadAhead(1) // Next and Close return the error
+		// The result has no rows, so reading ahead closes it. The caller gets any error later, from
+		// rows.Next or rows.Close.
+		_, _ = rows.ReadAhead(1)
 		return rows
 	}
 	return rows.WithDriverScan()
@@ -110,7 +112,8 @@ func sendIn[T any](ctx context.Context, tx *guardedTx, send func(context.Context
 // update the same rows while they iterate.
 const (
 	// maxReadBuffer is the buffer size in bytes for a statement that is not known to write. A
-	// larger result is streamed, and commits when its rows end.
+	// larger result is streamed, and the transaction that the wrapper began for the statement
+	// commits only when the rows end.
 	maxReadBuffer = 16 << 20
 	// maxWriteBuffer is the buffer size in bytes for a statement that writes. If the result is
 	// larger, the statement fails and is rolled back.
@@ -166,8 +169,8 @@ func (c *guardedConn) beginStatement(ctx context.Context, st statement) (*guarde
 	return tx, nil
 }
 
-// replayArgs returns the arguments of st if st starts with a prologue (SET, LOCK TABLE and the
-// like), or else nil. The tracker needs them to replay st if it restarts the transaction.
+// replayArgs returns the arguments of st if st starts with SET, LOCK TABLE or the like, or else
+// nil. The tracker needs the arguments to replay st after restarting the transaction.
 func (st statement) replayArgs() []any {
 	if st.text.Prologue.SQL == "" {
 		return nil
@@ -199,8 +202,8 @@ func (c *guardedConn) beginImplicit(ctx context.Context, st statement) error {
 	return c.begin(ctx, fs, TxOptions{Implicit: true, Text: st.text})
 }
 
-// mayLeaveOpen has the kinds of statement that can leave a transaction open. End is included for
-// COMMIT AND CHAIN, and Standalone for MySQL's CALL.
+// mayLeaveOpen has the kinds of statement that can leave a transaction open. It includes
+// sqltext.End because of COMMIT AND CHAIN, and sqltext.Standalone because of MySQL's CALL.
 const mayLeaveOpen = sqltext.Begin | sqltext.End | sqltext.Standalone
 
 // endUnguarded records whether an unguarded statement may have begun or ended a transaction. It
@@ -221,7 +224,7 @@ func (c *guardedConn) endUnguarded(text sqltext.Text, err error) error {
 		if text.Has(sqltext.End) {
 			c.tx.endedBySQL = true
 		}
-	case err != nil: // a transaction may be open, and the failed caller may never end it
+	case err != nil: // a transaction may be open, and after an error the caller might not end it
 		c.Discard()
 	default:
 		c.strayTxAbandoned = false
