@@ -94,15 +94,15 @@ func IsNil(v any) bool {
 	return v == nil || (reflect.ValueOf(v).Kind() == reflect.Pointer && reflect.ValueOf(v).IsNil())
 }
 
-// RefusedRetry returns the cause for an unknown outcome: a write's first attempt may have succeeded,
-// and its retry was refused. The result does not wrap refusal, because a match with ErrStale, for
-// example, would tell the caller that nothing was written.
+// RefusedRetry returns the Err for an UnknownOutcomeError when a write's retry was refused, but its
+// first attempt may have succeeded. The result keeps only the refusal's message. If it matched
+// ErrStale, for example, the caller would conclude that nothing was written.
 func RefusedRetry(refusal error) error {
 	return errors.New("a retry was refused, but the first attempt may have succeeded: " + refusal.Error())
 }
 
-// AlsoMatch returns an error with the text of err, in which errors.Is and errors.As find both err
-// and hidden.
+// AlsoMatch returns an error that has only the message of err, but wraps both arguments for
+// errors.Is and errors.As.
 func AlsoMatch(err, hidden error) error { return &alsoMatch{err, hidden} }
 
 type alsoMatch struct{ err, hidden error }

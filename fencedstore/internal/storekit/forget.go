@@ -14,7 +14,8 @@ func IsClockID(id int64, now time.Time) bool {
 	return id >= 1_500_000_000_000_000 && id <= now.UnixMicro()
 }
 
-// CheckForget validates the age and limit of a Forget call. It builds its error with invalid.
+// CheckForget validates the age and limit of a Forget call. For a bad argument, it returns the
+// error that the callback builds from the argument's name and the reason.
 func CheckForget(age time.Duration, limit, maxLimit int, invalid func(name, reason string) error) error {
 	switch {
 	case age < time.Hour:
@@ -30,9 +31,9 @@ func CheckForget(age time.Duration, limit, maxLimit int, invalid func(name, reas
 // mark that was found, whether deleted or not.
 type ForgetBatch func(limit int) (found []string, deleted int64, err error)
 
-// ForgetUpTo repeats batch until it has deleted limit marks, or finds no further marks. One batch
-// is not enough: it skips marks in use, and callers of Forget take a count below limit to mean that
-// nothing is left.
+// ForgetUpTo calls batch repeatedly, until the number of deleted marks reaches limit or no new
+// marks turn up. A single batch can fall short because it skips marks in use, and callers of Forget
+// take a short count to mean that nothing is left.
 func ForgetUpTo(limit int, batch ForgetBatch) (total int64, _ error) {
 	seen := map[string]bool{}
 	for total < int64(limit) {

@@ -15,7 +15,7 @@ import (
 	"github.com/fenced-go/fenced/internal/refusals"
 )
 
-// Ready returns why a call with ctx and f must not start, or nil.
+// Ready returns an error if f is invalid or ctx has ended.
 func Ready(ctx context.Context, f fencedstore.Fence) error {
 	if err := f.Validate(); err != nil {
 		return err
