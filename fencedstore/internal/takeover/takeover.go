@@ -24,9 +24,10 @@ type Plan struct {
 	// evict.
 	Lease fencedstore.Lease
 	Began time.Time
-	// GiveUpAt is zero for a claim that has neither a deadline nor a lease.
+	// GiveUpAt is when the claim stops waiting for older transactions, and fails. It is zero for a
+	// claim that has neither a deadline nor a lease.
 	GiveUpAt time.Time
-	// EvictAt is zero for a claim that does not evict.
+	// EvictAt is when the claim starts to evict the sessions that block it, or zero for never.
 	EvictAt time.Time
 	// MinAge protects a recent holder when a short deadline has moved EvictAt earlier: that holder
 	// is evicted only if its claim is at least MinAge old. MinAge is Policy.EvictAfter in that
@@ -65,8 +66,8 @@ func (p Policy) Plan(ctx context.Context, f fencedstore.Fence) Plan {
 // because only the lock's holder may evict.
 func (p *Plan) Evicts() bool { return !p.EvictAt.IsZero() && p.Lease.Remaining() > 0 }
 
-// StoresEvict reports whether lease has at least one store of type S, and evicts is true for every
-// such store. lease may be nil.
+// StoresEvict reports whether the lease has at least one store of type S, and the evicts callback
+// returns true for every such store. lease may be nil.
 func StoresEvict[S any](lease fencedstore.Lease, evicts func(S) bool) (all bool) {
 	if lease == nil {
 		return false
