@@ -23,8 +23,8 @@ type Fences struct {
 	// Optional is the number of optional fences, at the end of All. An optional fence is checked
 	// only if it was claimed in this database.
 	Optional int
-	// Lease is the lease of the first fence, or nil. If a statement adds fences to an open
-	// transaction, Lease may belong to any lock in that statement's context.
+	// Lease is the lease of one of the caller's locks, or nil. At BEGIN, it belongs to All[0]. For
+	// a later guard, it may belong to any lock in the statement's context.
 	Lease fencedstore.Lease
 
 	revision fencedstore.Revision // identifies the context's fences, so that a Tracker can skip an unchanged context
@@ -39,7 +39,8 @@ func (fs Fences) First() fencedstore.Fence { return fs.All[0] }
 // Required counts the fences that must have been claimed.
 func (fs Fences) Required() int { return len(fs.All) - fs.Optional }
 
-// Source returns the fences that a statement's context adds to an open transaction.
+// Source picks, from a statement's context, the fences that must guard the open transaction. They
+// can differ from those at BEGIN, for example if the caller has since acquired another lock.
 type Source func(statement context.Context) Fences
 
 // Database chooses the fences that guard calls to one database. Its methods that return [Fences]
@@ -59,11 +60,13 @@ func (db Database) claimedHere(t fencedstore.Tenure) bool {
 	return t.Lease != nil && db.IsHere != nil && slices.ContainsFunc(t.Lease.Stores(), db.IsHere)
 }
 
-// Fences returns the fences of ctx, without validating them. A fence is optional (checked only if
-// it was claimed here), except in two cases:
-//   - Its lock claimed it in this database. Otherwise a lost claim would go unnoticed.
-//   - It belongs to the innermost lock. This case does not apply if that lock is known to use other
-//     stores, and an enclosing lock claimed here.
+// Fences returns the fences of ctx, without validating them. Each fence is either required (its
+// guard fails if this database has no claim) or optional. The first matching rule decides:
+//   - If this database is among the lock's stores, the fence is required, to detect a lost claim.
+//   - The fence of an enclosing lock is optional.
+//   - The innermost fence is optional if its lock is known to use only other stores, and an
+//     enclosing lock uses this database.
+//   - Otherwise the innermost fence is required.
 func (db Database) Fences(ctx context.Context) Fences {
 	revision := fencedstore.RevisionOf(ctx)
 	inner, outer := fencedstore.Tenures(ctx)
@@ -87,12 +90,12 @@ func (db Database) Fences(ctx context.Context) Fences {
 	return fs
 }
 
-// TakenInside returns a [Source] that yields the fences of locks acquired inside a transaction, if
-// those locks may have claimed in this database. Call it with the transaction's context, just
-// before BEGIN.
+// TakenInside returns a [Source] for calls such as InTx, whose caller passes the initial fences as
+// arguments. Call it with the transaction's context, just before BEGIN.
 //
-// It serves calls such as InTx, which take their fences as arguments. Locks acquired earlier are
-// left out, because the caller has already chosen among them.
+// The Source yields a lock's fence only if the lock was acquired after BEGIN, and one of the lock's
+// stores may be this database. It ignores older locks, because the arguments already decide which
+// of those guard the transaction.
 func (db Database) TakenInside(ctx context.Context) Source {
 	began := bridge.Now()
 	return func(statement context.Context) Fences {
@@ -120,8 +123,9 @@ func (db Database) TakenInside(ctx context.Context) Source {
 	}
 }
 
-// Given returns the fences of a call that takes fences as arguments. The given fences are required.
-// If ctx carries any given fence, the fences of ctx for other resources guard the call too.
+// Given returns the Fences for a call such as InTx, whose caller passes fences as arguments. Each
+// of those must have been claimed in this database. If one of them is also in ctx, the locks that
+// ctx holds on other resources guard the call too.
 func (db Database) Given(ctx context.Context, given ...fencedstore.Fence) Fences {
 	fs := Fences{All: given, Lease: fencedstore.LeaseOf(ctx, given[0]), revision: fencedstore.RevisionOf(ctx)}
 	required, optional := db.Others(ctx, given...)
@@ -133,9 +137,9 @@ func (db Database) Given(ctx context.Context, given ...fencedstore.Fence) Fences
 	return fs
 }
 
-// Others returns the fences that ctx has for resources other than those in given. It returns
-// nothing unless ctx also carries one of the given fences. required has the fences that their locks
-// claimed in this database, and optional has the rest.
+// Others returns the fences in ctx for resources that the given fences do not cover. A fence goes
+// in the first result if this database is among its lock's stores, and otherwise in the second.
+// Both results are empty unless ctx also carries one of the given fences.
 func (db Database) Others(ctx context.Context, given ...fencedstore.Fence) (required, optional []fencedstore.Fence) {
 	inner, outer := fencedstore.Tenures(ctx)
 	if len(inner)+len(outer) < 2 {

@@ -27,12 +27,13 @@ func (s *lockSet) remove(t *Tracker) {
 	delete(s.byTx, t)
 }
 
-// OutlivesOlderLock reports whether an older lock on f.Resource was acquired and released inside a
-// transaction of this process that is still open. That transaction blocks the claim of f. It may be
-// the claimer's own transaction, so it must not be evicted.
+// OutlivesOlderLock reports whether an open transaction of this process has outlived an older lock
+// on f.Resource, as in: BEGIN, acquire, write, release, acquire again. The old guard blocks the
+// claim of f until the transaction ends. The claim must not evict that transaction, which may be
+// the caller's own.
 //
-// Only resource names are compared, because two handles may lead to one database. So a test that
-// releases a lock inside a transaction needs a name that no parallel test uses.
+// Locks are matched by resource name, in any database, because two pools may lead to the same
+// database. So a test of this sequence needs a name that no parallel test uses.
 func OutlivesOlderLock(f fencedstore.Fence) bool {
 	lateLocks.mu.Lock()
 	defer lateLocks.mu.Unlock()

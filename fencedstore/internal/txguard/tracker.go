@@ -11,19 +11,20 @@ import (
 	"github.com/fenced-go/fenced/internal/bridge"
 )
 
-// Tracker keeps a transaction guarded. It follows the fences of the statements' contexts, and
-// repeats guards that a restart or a rollback to a savepoint has dropped.
+// Tracker keeps a transaction guarded. It sends a guard for each new fence that appears in a
+// statement's context. It also repeats guards that were dropped by a restart of the transaction or
+// a rollback to a savepoint.
 //
 // After any error but a *[StatementError], the transaction must be rolled back.
 type Tracker struct {
 	tx     Tx
 	db     *Database
-	source Source // finds the fences that a statement adds; nil if statements cannot add any
+	source Source // finds new fences in each statement's context; if nil, those contexts are ignored
 
 	guards    []guardState
 	index     map[fencedstore.Fence]int // each fence's position in guards; built on first use
-	postponed bool                      // Before held the guards back, to let a statement such as SET TRANSACTION run first
-	pending   bool                      // some guard may be pending
+	postponed bool                      // the guards are delayed until a statement such as SET TRANSACTION has run
+	pending   bool                      // some entry of guards may still have to be sent to the server
 	lease     fencedstore.Lease         // the lease of the most recently added fences
 	revision  fencedstore.Revision      // the last revision seen; a context with the same revision adds no fence
 
@@ -45,13 +46,13 @@ type guardState struct {
 type status int8
 
 const (
-	pending status = iota // to be guarded before the next statement
+	pending status = iota // the guard must be sent before the next statement
 	held
-	retired // a rollback may have dropped the guard, and the lock was released
+	retired // not to be sent again after a ROLLBACK TO, because the lock was released
 )
 
-// NewTracker returns a Tracker for tx. initial has the fences that already guard tx. source finds
-// the fences that later statements add, and may be nil. Call [Tracker.Close] when tx ends.
+// NewTracker returns a Tracker for tx, which the initial fences already guard. The source, if not
+// nil, finds further fences in the contexts of later statements. Call [Tracker.Close] when tx ends.
 func NewTracker(tx Tx, initial Fences, db *Database, source Source) *Tracker {
 	t := &Tracker{tx: tx, db: db, source: source, guardRan: !initial.None(), lease: initial.Lease, revision: initial.revision, guards: make([]guardState, len(initial.All))}
 	for i, f := range initial.All {
@@ -79,13 +80,14 @@ func (t *Tracker) DisableRestart() { t.pastPrologue = true }
 // ctx, and tracks savepoints. args are the statement's arguments, kept in case it must be replayed.
 func (t *Tracker) Before(ctx context.Context, text sqltext.Text, args ...any) error {
 	if len(args) > 0 && !text.Prologue.Whole {
-		text.Prologue = sqltext.Prologue{} // args belong to the whole string, so the prologue cannot run separately
+		text.Prologue = sqltext.Prologue{} // args belong to the whole string, so a leading SET or LOCK TABLE cannot run separately
 	}
 	if text.Access != 0 {
 		t.tx.NoteAccess(text.Access)
 	}
 	t.postponed = false
-	// A lone ROLLBACK TO needs no guard. It may also follow an error, when no guard could run.
+	// A lone ROLLBACK TO needs no guard. Besides, an error may have aborted the transaction, so
+	// that no guard could run.
 	if !text.Only(sqltext.RollbackTo) {
 		if err := t.prepare(ctx, text.Prologue); err != nil {
 			return err
@@ -131,9 +133,11 @@ func (t *Tracker) prepare(ctx context.Context, next sqltext.Prologue) error {
 // Covers reports whether a statement with ctx needs no further guard.
 func (t *Tracker) Covers(ctx context.Context) bool { return t.join(ctx) == nil && !t.pending }
 
-// After sends the guards that Before postponed for a statement such as SET TRANSACTION. Without a
-// guard, a holder that pauses now could not be evicted. Call After only if the statement succeeded
-// and left no rows to read. The call is optional.
+// After sends any guards that were delayed so that a statement such as SET TRANSACTION could run
+// first. Call it only if that statement succeeded and left no rows to read.
+//
+// Skipping the call is safe, because the guards are then sent before the next query or the commit.
+// But until then, a successor cannot evict the transaction.
 func (t *Tracker) After(ctx context.Context) error {
 	if !t.postponed {
 		return nil
@@ -209,12 +213,11 @@ func (t *Tracker) join(ctx context.Context) error {
 	return nil
 }
 
-// hasSecretCopy reports whether t is the transaction of a DoTx, and already has a guard for the
-// lock of f.
+// hasSecretCopy reports whether a copy of f, made by DoTx, already guards the transaction.
 //
-// Comparing fences would miss that guard: DoTx replaces the Holder of all its fences with one
-// secret value, while ctx keeps the originals. The transaction's first fence has that secret
-// Holder.
+// DoTx guards with copies of its fences that have a different Holder, so looking up f itself would
+// find nothing. All copies share one Holder, so the lookup borrows it from the transaction's first
+// fence.
 func (t *Tracker) hasSecretCopy(ctx context.Context, f fencedstore.Fence) bool {
 	if !t.Active() || !bridge.IsForOneTx(fencedstore.LeaseOf(ctx, f)) {
 		return false
@@ -249,10 +252,11 @@ func (t *Tracker) add(f fencedstore.Fence, lease fencedstore.Lease) *guardState 
 	return &t.guards[len(t.guards)-1]
 }
 
-// restartFor restarts the transaction if next must run before any guard, as SET TRANSACTION must.
+// restartFor restarts the transaction if the upcoming SQL string begins with a statement that must
+// precede the guards, such as SET TRANSACTION.
 //
-// If next is only the start of its SQL string, as in "LOCK TABLE t; UPDATE ...", the guards must
-// come between the two parts. So restartFor also runs next by itself. next runs a second time when
+// In a string such as "LOCK TABLE t; UPDATE ...", the guards belong between the two statements. So
+// restartFor also runs the LOCK TABLE separately, ahead of the guards. It runs a second time when
 // the caller sends the whole string.
 func (t *Tracker) restartFor(ctx context.Context, next sqltext.Prologue) error {
 	if t.pastPrologue || !next.MayNeedToRunFirst() || !t.Active() || (next.Whole && !t.guardRan) {

@@ -16,9 +16,11 @@ var (
 	ErrTxFailed = errors.New("the transaction has already failed")
 )
 
-// StatementError says that the [Tracker] ran the start of the caller's SQL string early, such as a
-// LOCK TABLE, and that this part failed. Return Err as the statement's error, and do not send the
-// string. The transaction need not be rolled back.
+// StatementError is a failure of the caller's own SQL, not of a guard. Given "LOCK TABLE t; UPDATE
+// ...", the [Tracker] may run the LOCK TABLE separately, ahead of the guards, and that can fail.
+//
+// Return Err as the statement's error, and do not send the SQL string. The transaction need not be
+// rolled back.
 type StatementError struct{ Err error }
 
 // Error implements error.
@@ -34,10 +36,11 @@ type Statement struct {
 type Position int
 
 const (
-	// AtStart means that no query has run yet, at most statements such as SET or LOCK TABLE.
+	// AtStart means that no query has run yet. Statements such as SET or LOCK TABLE do not count.
 	AtStart Position = iota
-	// AtTopLevel means that queries have run, but the [Tracker] has seen no savepoint, and so will
-	// not repeat the guard. The guard must fail if a rollback to an unseen savepoint could drop it.
+	// AtTopLevel means that queries have run, and the [Tracker] knows of no savepoint. If the
+	// caller has set one without going through the Tracker, a rollback to it could drop the guard
+	// unnoticed. [Tx.Guard] must fail in that case.
 	AtTopLevel
 	// InSavepoint means that a savepoint was set. The [Tracker] repeats the guard after each
 	// ROLLBACK TO.
@@ -51,12 +54,13 @@ type Tx interface {
 	// fails, and ErrTxFailed if an earlier error has aborted the transaction.
 	Guard(ctx context.Context, fs Fences, at Position) error
 
-	// Restart starts the transaction over if next cannot run after a guard's query, as with SET
-	// TRANSACTION. It is called only before the caller has read or written data.
+	// Restart starts the transaction over if the upcoming statements (next) cannot run after a
+	// guard's query, as with SET TRANSACTION. It is called only before the caller has read or
+	// written data.
 	//
-	// The new transaction has the same modes and no guard. Restart runs the statements of replay in
-	// it. A replayed statement may fail as it did the first time, provided that a later ROLLBACK TO
-	// in replay undoes the failure.
+	// The new transaction has the same modes and no guard. Restart reruns the caller's earlier
+	// statements (replay) in it. One of them may fail as it did the first time, provided that a
+	// replayed ROLLBACK TO then undoes the failure.
 	Restart(ctx context.Context, next sqltext.Prologue, replay []Statement, inSavepoint bool) (restarted bool, err error)
 
 	// NoteAccess announces that the caller's next SQL string sets READ ONLY or READ WRITE. It is
