@@ -50,10 +50,10 @@ func WatchGuards(fences []fencedstore.Fence) *GuardWatch {
 	return w
 }
 
-// Guarded reports whether a fence was reported between WatchGuards and Stop.
+// Guarded reports whether [ReportGuard] was called with any of the fences while w watched them.
 func (w *GuardWatch) Guarded() bool { return w.guarded.Load() }
 
-// Stop ends the GuardWatch.
+// Stop unregisters w, so that later calls of [ReportGuard] no longer affect it.
 func (w *GuardWatch) Stop() {
 	watchesMu.Lock()
 	defer watchesMu.Unlock()

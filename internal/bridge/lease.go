@@ -10,7 +10,7 @@ import (
 // fencedlock.Locker implement it.
 type Lease interface {
 	fencedstore.Lease
-	// AcquiredAt returns when the lock was acquired, after all its claims.
+	// AcquiredAt returns the moment at which the acquisition, including all its claims, finished.
 	AcquiredAt() Moment
 	// IsForOneTx reports whether the lock belongs to a DoTx whose work has begun.
 	IsForOneTx() bool

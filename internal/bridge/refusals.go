@@ -7,12 +7,12 @@ import (
 	"github.com/fenced-go/fenced/internal/refusals"
 )
 
-// recentRefusals has the fences that the stores of this process have recently refused. At each
-// renewal, a lock looks up its fence here, to warn of a refused write. So locks need not register
-// for refusals.
+// recentRefusals has the fences that the stores of this process have recently refused. Each lock
+// polls it after a renewal, and logs a warning if it finds its own fence.
 var recentRefusals refusalCache
 
-// ReportRefusal notes err if it is a refusal.
+// ReportRefusal caches err if it is a store's refusal of a fence. The fence's lock later finds it
+// through [LastRefusal], and logs a warning.
 func ReportRefusal(err error) {
 	if f, _, refused := refusals.As(err); refused {
 		recentRefusals.add(f, err)
@@ -24,8 +24,8 @@ func LastRefusal(f fencedstore.Fence) error { return recentRefusals.get(f) }
 
 const refusalCacheSize = 1024
 
-// refusalCache remembers the last refusalCacheSize refused fences, and at most twice as many. It is
-// safe for concurrent use.
+// refusalCache remembers recently refused fences: at least the last refusalCacheSize, and at most
+// twice as many. It is safe for concurrent use.
 type refusalCache struct {
 	mu                sync.Mutex
 	current, previous map[fencedstore.Fence]error
