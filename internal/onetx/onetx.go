@@ -32,7 +32,7 @@ type Store[T any] interface{ txDriver() Driver[T] }
 // Base holds a Driver, and adds no exported name to the struct that embeds it.
 type Base[T any] struct{ driver Driver[T] }
 
-// NewBase returns the Base of d.
+// NewBase returns a Base for a store to embed, so that [DriverOf] returns d for that store.
 func NewBase[T any](d Driver[T]) Base[T] { return Base[T]{d} }
 
 func (b Base[T]) txDriver() Driver[T] { return b.driver }
