@@ -33,9 +33,9 @@ func (r *Relay) Raise() {
 // maxCleanUp is how long CleanUp delays a panic.
 const maxCleanUp = time.Second
 
-// CleanUp calls end, and must be deferred directly. During a panic it waits at most a second for
-// end, and then panics again. The timeout is needed because, after a driver has panicked,
-// sql.Conn.Close and sql.Tx.Rollback can block forever.
+// CleanUp runs the given cleanup function, and must be deferred directly. During a panic it waits
+// at most a second for the cleanup, and then panics again. The timeout is needed because, after a
+// driver has panicked, sql.Conn.Close and sql.Tx.Rollback can block forever.
 func CleanUp(end func()) {
 	value := recover()
 	if value == nil {
@@ -45,7 +45,7 @@ func CleanUp(end func()) {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		defer func() { _ = recover() }() // drop a panic in end, so that the caller gets the original panic
+		defer func() { _ = recover() }() // if the cleanup panics too, keep the original panic
 		end()
 	}()
 	select {
