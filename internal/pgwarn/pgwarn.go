@@ -53,8 +53,11 @@ var Replication = []Check{localCommits, anyStandby}
 // All has the Replication checks, plus the checks for tables on other servers.
 var All = append([]Check{citus, foreignTables}, Replication...)
 
-// Find returns the warnings of checks. queryRow runs a query, and scans its one value. A query that
-// fails gives no warning, because most databases have none of these set-ups.
+// Find runs the checks, and returns the warnings that apply. queryRow runs a query, and scans its
+// one value.
+//
+// A query can fail, for example if the role cannot read a catalog. Find then skips the check,
+// because a warning would be wrong for most databases.
 func Find(queryRow func(query string, found *bool) error, checks ...Check) []Warning {
 	var warnings []Warning
 	for _, check := range checks {
