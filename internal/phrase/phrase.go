@@ -7,8 +7,8 @@ const (
 	NotClaimedCauses = "the store is missing from the lock's Options.Stores or AcquireOptions.Stores, or has lost data in a restore or failover"
 	// Empty is the Reason of the error for an empty resource.
 	Empty = "is empty"
-	// MigrateUpOr is part of the advice "run migrate.Up or `fenced migrate up`". The command
-	// removes it.
+	// MigrateUpOr is part of the advice "run migrate.Up or `fenced migrate up`". cmd/fenced strips
+	// it from error messages, because an operator cannot call a Go function.
 	MigrateUpOr = "migrate.Up or "
 	// CheckEviction is the method that an error message recommends if the database role may not
 	// evict.
