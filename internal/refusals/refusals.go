@@ -47,16 +47,16 @@ func As(err error) (f fencedstore.Fence, newest int64, ok bool) {
 	return f, 0, false
 }
 
-// ClaimLost reports whether any of stores no longer accepts f. A leader calls it after a refusal of
-// f, since the refusal may have come from an unrelated store. reportedMark is the mark in that
-// refusal. The caller must have confirmed that it is still the leader.
+// ClaimLost reports whether any of the stores no longer accepts f. A leader calls it after a
+// refusal of f, since the refusal may have come from an unrelated store. reportedMark is the mark
+// in that refusal. The caller must have confirmed that it is still the leader.
 //
 // A Claimer cannot be asked for its mark, so ClaimLost sends a probe: a claim with the ID and lease
 // of f, but another holder. A store that refuses the probe reveals its mark, and changes nothing.
 //
-// A remote service with several stores reveals only the highest mark, which can hide a store that
-// lost the claim. But that store accepts the probe, so ClaimLost detects the loss after the store's
-// next refusal of f.
+// A remote service with several stores reveals only the highest mark, so the first call can miss a
+// store that lost the claim. But the probe becomes that store's mark. After the store's next
+// refusal, reportedMark is therefore f.ID, which makes ClaimLost claim f itself and see the loss.
 func ClaimLost(ctx context.Context, stores []fencedstore.Claimer, f fencedstore.Fence, reportedMark int64) (bool, error) {
 	holder := sha256.Sum256([]byte("probe of " + f.Holder)) // deterministic, so that a retry sends the same probe
 	probe := fencedstore.Fence{Resource: f.Resource, ID: f.ID, Holder: hex.EncodeToString(holder[:16])}
@@ -76,7 +76,9 @@ func ClaimLost(ctx context.Context, stores []fencedstore.Claimer, f fencedstore.
 		//   - If it was accepted, the store has lost the claim, or just ignores this resource.
 		//   - If it was refused, the mark has f.ID, but may come from another holder or from Forget.
 		//
-		// So claim f itself. This cannot restore a lost claim, because the ID is already taken.
+		// So claim f itself, which succeeds only if f is still the mark or the store ignores the
+		// resource. A store that had lost the claim now has the probe as its mark, and refuses f as
+		// a reused ID.
 		err = s.Claim(ctx, f)
 		if Is(err) {
 			return true, nil
