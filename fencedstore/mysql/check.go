@@ -122,15 +122,15 @@ type Finding struct {
 	Text, Advice string
 }
 
-// CheckDurability returns the settings with which the server can lose a claim, and so let an older
-// holder in again, or with which an eviction does harm. The findings are:
+// CheckDurability looks for server settings that put your data at risk. The main risk is a lost
+// claim, which lets an older holder write again. The findings are:
 //
 //   - persistence: innodb_flush_log_at_trx_commit is 0 or 2, so a crash can lose claims.
-//   - binlog: the binary log is on and sync_binlog is not 1, with the same risk.
+//   - binlog: the binary log is on and sync_binlog is not 1, so a crash can lose claims from the log.
 //   - replicas: a failover can lose claims, even with semi-synchronous replicas. Call
-//     [SQLStore.Raise] after each. Replicas are visible only with the PROCESS privilege.
-//   - engine: the database has tables that cannot roll back, as in MyISAM, Aria or MEMORY. An
-//     eviction leaves half a transaction in them.
+//     [SQLStore.Raise] after each failover. Replicas are visible only with the PROCESS privilege.
+//   - engine: the database has tables that cannot roll back, as in MyISAM, Aria or MEMORY. Evicting
+//     a holder leaves its half-finished transaction in those tables.
 func (s *SQLStore) CheckDurability(ctx context.Context) ([]Finding, error) {
 	return withConn(ctx, s, "check", func(c *conn) ([]Finding, error) { return c.durabilityFindings(ctx) })
 }

@@ -16,17 +16,19 @@ import (
 
 // Claim implements [fencedstore.Claimer]: it makes f the newest fence of its resource, in two round
 // trips. When it returns nil, every transaction guarded by an older fence has ended, and none can
-// begin. Claim before the first read.
+// begin. Call Claim before you first read the resource's data.
 //
-// If ctx carries the lease of f, as it does in a Locker's claim, such transactions are ended after
-// Options.EvictAfter, and the claim waits until the deadline of ctx. Otherwise it waits for at most
-// Options.LockTimeout. If the transactions are still open then, the claim fails with a
-// *[BusyError].
+// An open transaction of an older holder blocks the claim. If ctx carries the lease of f, as it
+// does when a Locker calls Claim, the claim evicts that holder after Options.EvictAfter, and waits
+// at most until the deadline of ctx. Without the lease, the claim does not evict, and waits for at
+// most Options.LockTimeout. A claim that is still blocked after its wait fails with a *[BusyError].
 //
 // Other errors are a *[fencedstore.StaleError], a *[fencedstore.FenceReusedError], an
-// ErrInvalidFence, an [ErrSchema], an [ErrRights], an [ErrReadOnly], an [ErrUnsafe], an
-// [ErrPoolExhausted], or an ErrUnknownOutcome when the answer did not arrive, or a semi-synchronous
-// replica did not confirm in time. Repeating a claim is safe, and waits for no transaction.
+// ErrInvalidFence, an [ErrSchema], an [ErrRights], an [ErrReadOnly], an [ErrUnsafe] or an
+// [ErrPoolExhausted]. An ErrUnknownOutcome means that the server's reply did not arrive, or that a
+// semi-synchronous replica did not confirm in time.
+//
+// Claim is idempotent. If f is already claimed, Claim does not wait for any transaction.
 func (s *SQLStore) Claim(ctx context.Context, f fencedstore.Fence) error {
 	if err := pkg.CheckCall(ctx, "claim", f); err != nil {
 		return err
@@ -118,8 +120,9 @@ func (c *claim) attempt(ctx context.Context) (err error) {
 	}
 	statement := fmt.Sprintf("UPDATE %s SET holder = X'%s', fence_id = %d, claimed_at = UTC_TIMESTAMP(6) WHERE resource = %s AND fence_id < %[3]d",
 		conn.marks, holderHash(f), f.ID, literal(f.Resource))
-	// If the resource has no mark yet, insert one, provided that f is above the floor that Forget
-	// and Raise set. The shared lock keeps them from raising the floor before the INSERT commits.
+	// If the resource has no mark yet, insert one, provided that f is above the floor (the lower
+	// bound for new marks). The shared lock keeps Forget and Raise from raising the floor before
+	// the INSERT commits.
 	if current.holder == "" {
 		statement = fmt.Sprintf("INSERT INTO %s (holder, fence_id, claimed_at, resource) SELECT X'%s', %d, UTC_TIMESTAMP(6), %s"+
 			" FROM %s WHERE name = 'floor' AND n < %[3]d LOCK IN SHARE MODE", conn.marks, holderHash(f), f.ID, literal(f.Resource), conn.state)
@@ -144,10 +147,11 @@ func (c *claim) connect(ctx context.Context) (*conn, error) {
 	return nil, err
 }
 
-// confirmExisting handles a repeated claim, whose fence is already the mark. It reads the mark
-// again, because the first read may have seen uncommitted data. A mark can also be visible before a
-// semi-synchronous replica has it, so it then makes a dummy write, whose commit waits for the
-// replica.
+// confirmExisting handles a repeated claim, whose fence is already the mark. The earlier claim may
+// not be durable yet, so there are two steps:
+//  1. Read the mark again, because the first read may have seen uncommitted data.
+//  2. Commit a dummy write. With semi-synchronous replication, the commit waits until a replica has
+//     received all earlier writes, including the mark.
 func (c *claim) confirmExisting(ctx context.Context, conn *conn) error {
 	committed, err := conn.readCommittedMark(ctx, c.fence.Resource)
 	if err != nil {
@@ -175,8 +179,9 @@ func (c *claim) write(ctx context.Context, conn *conn, connID int64, statement s
 		return errBlocked
 	case w.withdrawn && err == nil && changed > 0:
 		return c.handleLateKill(ctx)
-	// The driver's readTimeout may have expired while the claim was blocked. Retry, or a
-	// readTimeout shorter than EvictAfter would prevent every eviction.
+	// The driver's readTimeout may have expired while the claim was blocked, so retry. Without the
+	// retry, a claim whose readTimeout is shorter than EvictAfter would always fail before it could
+	// evict.
 	case w.waited && c.Evicts() && errors.Is(err, mysqldriver.ErrInvalidConn):
 		c.unknownOutcome = asWriteError(ctx, "claim", c.fence, err)
 		return errBlocked

@@ -21,13 +21,15 @@ type ConnectorOptions struct {
 	//   - Ping, Prepare and SELECT VERSION()
 	//   - the calls of package migrate and of an [SQLStore]
 	Strict bool
-	// IdleTimeout is how long a guarded transaction may wait for its holder's next statement
-	// before the server closes the connection. It is the backstop for a paused holder that nobody
-	// can evict, and is rounded up to seconds. A limit costs two round trips per transaction.
+	// IdleTimeout is how long a guarded transaction may wait for its holder's next statement before
+	// the server closes the connection. It is the backstop for a paused holder that nobody can
+	// evict, and is rounded up to seconds. A limit costs two round trips per transaction.
 	//
-	// Zero means no limit under a Locker whose MySQL stores evict. It means DefaultIdleTimeout with
-	// DisableEviction, and for a fence that does not come from a Locker in this process, as under
-	// "fenced run" or behind an API.
+	// If IdleTimeout is zero, there is normally no limit, because the next holder's claim evicts a
+	// paused holder. But zero means DefaultIdleTimeout in these cases:
+	//   - The lock has no [SQLStore], or has an SQLStore with DisableEviction.
+	//   - The fence does not come from a Locker in this process, as under "fenced run" or behind
+	//     an API.
 	IdleTimeout time.Duration
 	// BareDriver makes sql.DB.Driver return the underlying driver, for code that asserts its type.
 	// Handles that are opened with that driver are not guarded. By default sql.DB.Driver returns a

@@ -90,7 +90,9 @@ func checkKeepsGuard(text sqltext.Text) error {
 	command := cmp.Or(text.Find(sqltext.Standalone), text.Find(sqltext.Begin|sqltext.End))
 	advice := "to run it unguarded, send it outside the transaction, with fencedstore.WithoutFences(ctx) on a handle that is not Strict"
 	switch {
-	case command == "": // the SQL ends the transaction only under a non-default sql_mode
+	// No command is left if all the dangerous ones were Ambiguous: they appear only when the SQL's
+	// backslashes are parsed under a non-default sql_mode.
+	case command == "":
 		return pkg.Invalid("sql", "has a backslash before a quote, so sql_mode decides where its statements end: "+
 			`double the quote, as in 'O''Brien', or pass the value as an argument`)
 	case !text.Has(sqltext.Standalone) || command == "SET TRANSACTION":
@@ -106,8 +108,9 @@ func checkKeepsGuard(text sqltext.Text) error {
 // ClassifyUnguarded implements [sqlwrap.Dialect].
 func (*dialect) ClassifyUnguarded(err error) error { return asUnfencedError(err) }
 
-// idleLimit returns the idle timeout of a guarded transaction, or 0 for none. If IdleTimeout is
-// unset, the default applies unless the lease's stores can evict a paused holder. lease may be nil.
+// idleLimit returns the idle timeout of a guarded transaction, or 0 for none. An explicit
+// IdleTimeout always applies. Without one, a lock needs no timeout if eviction is enabled in its
+// MySQL stores, and any other lock gets DefaultIdleTimeout. lease may be nil.
 func (d *dialect) idleLimit(lease fencedstore.Lease) time.Duration {
 	if d.idleTimeout == 0 && !takeover.StoresEvict(lease, func(s *SQLStore) bool { return !s.opts.DisableEviction }) {
 		return DefaultIdleTimeout
@@ -121,7 +124,8 @@ type session struct {
 	*traits
 	conn *sqlwrap.Conn
 	// mayHaveMode is true if an unguarded SET TRANSACTION may have set the next transaction's mode,
-	// such as its isolation level. Any autocommit read of a table would consume that setting.
+	// such as its isolation level. We must not read a table before BEGIN in that case, because the
+	// read would count as the next transaction.
 	mayHaveMode bool
 }
 
@@ -135,15 +139,15 @@ func (*session) Abandon(context.Context) {}
 // InTransaction implements [sqlwrap.Session]. It also reports true under LOCK TABLES, because
 // beginning a transaction would release those locks.
 func (s *session) InTransaction(ctx context.Context) (bool, error) {
-	// The wrapper calls InTransaction after unguarded SQL that may affect the next transaction.
-	// That SQL may have been SET TRANSACTION, whose setting Begin must preserve.
+	// This method is called after unguarded SQL that may affect the next transaction, such as SET
+	// TRANSACTION. Set mayHaveMode, which tells Begin to preserve such a setting.
 	s.mayHaveMode = true
 	if open, err := isLeftOpen(ctx, s.conn.Conn); open || err != nil || s.tables == nil {
 		return open, err
 	}
 	probe := "SELECT 1 FROM " + s.tables.state + " AS fenced_probe LIMIT 0"
-	// Under LOCK TABLES, opening any other table fails. Preparing opens the table without reading
-	// it.
+	// Under LOCK TABLES, opening a table that is not locked fails. Preparing the query tests for
+	// that error without reading the table.
 	stmt, err := s.conn.PrepareContext(ctx, probe)
 	if err == nil {
 		return false, stmt.Close()
@@ -157,9 +161,9 @@ func (s *session) InTransaction(ctx context.Context) (bool, error) {
 	return false, err
 }
 
-// isLeftOpen reports whether an earlier user of conn has left a transaction open. With a setting
-// such as autocommit=0, every session looks that way, so it returns an ErrUnsafe that names the
-// setting instead.
+// isLeftOpen reports whether an earlier user of conn has left a transaction open. A setting such as
+// autocommit=0 makes every session seem to be in a transaction. In that case isLeftOpen returns an
+// ErrUnsafe that names the setting.
 func isLeftOpen(ctx context.Context, conn sqldriver.Conn) (bool, error) {
 	if open, err := inTransaction(ctx, conn); !open {
 		return false, err
@@ -263,12 +267,13 @@ func (s *session) beginGuarded(ctx context.Context, fs txguard.Fences, opts sqlw
 	return t, err
 }
 
-// begin opens t.inner, and returns the optional fences that must guard it. t.inner may be open even
-// after an error.
+// begin opens t.inner, which may be open even after an error. It also reads the marks of the
+// optional fences, and returns the fences that apply to this database.
 //
-// It normally reads their marks before BEGIN, so that the read does not take the transaction's
-// snapshot. But if the caller has sent SET TRANSACTION, that read would use up the setting. In that
-// case begin reads after BEGIN, and restarts the transaction to drop the snapshot.
+// Inside the transaction, that read would take the snapshot too early, so it normally runs before
+// BEGIN. But a user's SET TRANSACTION affects only the next transaction, and the read would count
+// as that transaction. If such a setting may be pending, begin reads after BEGIN. COMMIT AND CHAIN
+// then drops the snapshot and keeps the setting.
 func (t *tx) begin(ctx context.Context, optional []fencedstore.Fence, opts driver.TxOptions) (outer []fencedstore.Fence, err error) {
 	mustKeepMode := t.mayHaveMode && len(optional) > 0
 	t.mayHaveMode = false

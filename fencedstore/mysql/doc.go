@@ -53,8 +53,8 @@
 //     after the commit. So Query may return an error that the driver would report in Rows.Err. If
 //     the query also writes, as MariaDB's DELETE ... RETURNING does, its rows may have at most
 //     256 MiB. A larger result fails with ErrInvalidArgument. The limit counts the bytes of strings,
-//     and 12 bytes for each row and each value. A buffer of short strings or times takes up to four
-//     times that much memory. With the default GOGC, the process can grow by twice its buffer.
+//     and 12 bytes for each row and each value. With short strings or times, the buffer takes up to
+//     four times the counted size. The default GOGC can double the memory use.
 //   - If such a query only reads, and returns more than 16 MiB, the wrapper streams the rows. The
 //     server counts the session as idle once it has sent the last row, although a few MiB may still
 //     wait in network buffers. If your rows.Next loop needs longer for those rows than the server's
@@ -65,8 +65,9 @@
 //     If you send a statement outside a transaction, the wrapper sends the commit. If the context
 //     ends during that commit, the wrapper waits at most 250 ms more for the reply.
 //   - Commit and Rollback of a guarded sql.Tx wait at most 5 s beyond the context of BeginTx, and so
-//     do its statements. The connection is then closed. If a tracer lies below the wrapper, Commit
-//     and Rollback ignore the context, as they do with the bare driver. Rows.Close always does.
+//     do its statements. The connection is then closed. If you have wrapped a tracing driver, Commit
+//     and Rollback ignore the context, as they do with the bare driver. Rows.Close ignores the
+//     context with any driver.
 //   - An error of BeginTx is wrapped in another error. An error that occurs after the context has
 //     ended is wrapped too, and also matches the context's cause.
 //   - If the server is read-only, the wrapper assumes that a failover has happened, and the pool
@@ -119,16 +120,19 @@
 //     previous holder wrote. The SELECT or Commit then fails with ErrInvalidArgument. Use
 //     sql.LevelReadCommitted for such transactions.
 //
-// Both checks also cover a lock whose store is on another handle, wherever its fence is in the
-// context. If the transaction does not see a claim of such a lock, the wrapper looks for the claim
-// on a second connection. That connection is a spare (see [NewSQL]) if the pool is exhausted, or if
-// no lock of the context has a store on this handle. If that lookup fails or takes a second, the
-// transaction locks the mark instead, and other claims may have to wait until the transaction ends.
-// With sql.LevelReadCommitted, no second connection is needed.
+// Both checks also cover an inner or outer lock whose store uses another *sql.DB. The transaction's
+// snapshot may be too old to show that lock's claim, so the wrapper looks up a missing claim on a
+// second connection. If the lookup fails or times out after 1 s, the transaction reads the mark
+// with a row lock instead. Other claims may then have to wait until the transaction ends. With
+// sql.LevelReadCommitted, no lookup is needed.
 //
-// The wrapper skips the lookup if the snapshot has no mark for the resource, and the lock cannot
-// have claimed in MySQL. That is so if the lock has no stores, or only stores of the packages
-// filestore, memstore, postgres, redisstore and s3compat.
+// The second connection normally comes from the pool. The wrapper uses a spare connection outside
+// the pool (see [NewSQL]) if the pool is exhausted, or if no lock in the context has a store on
+// this *sql.DB.
+//
+// Some locks never claim in MySQL: those with no stores, or only with stores of the packages
+// filestore, memstore, postgres, redisstore and s3compat. For such a lock, the wrapper skips the
+// lookup unless the snapshot has a mark for the resource.
 //
 // You may still claim such a lock yourself, with [SQLStore.Claim]. The transactions that are open
 // in your process then look up the claims of all locks that were taken inside them. If another

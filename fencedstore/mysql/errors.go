@@ -29,8 +29,9 @@ var (
 	// ErrRolledBack says that a guarded transaction has ended without a commit, as after a
 	// deadlock. The error also wraps the cause. Repeat the whole transaction, not the statement.
 	ErrRolledBack = txguard.ErrRolledBack
-	// ErrSavepoint says that one SQL string has both ROLLBACK TO and other statements, which would
-	// run unguarded because the rollback drops a guard. Send ROLLBACK TO by itself.
+	// ErrSavepoint says that one SQL string has both ROLLBACK TO and other statements. The rollback
+	// would drop a guard that was taken after the savepoint, so the statements after it would run
+	// unguarded. Send ROLLBACK TO by itself.
 	ErrSavepoint = errors.New("mysql: a guard inside a savepoint would be lost with it")
 	// ErrSchema says that the tables of package migrations/mysql are missing, or that the
 	// connection selects no database.
@@ -51,7 +52,7 @@ var (
 
 // BusyError has the details of a claim that failed with [ErrBusy].
 type BusyError struct {
-	// Fence is the one that was not claimed.
+	// Fence is the fence whose claim failed.
 	Fence fencedstore.Fence
 	// PIDs are the connections that were in the way, by their IDs in SHOW PROCESSLIST. Those of
 	// other accounts are visible only with the PROCESS privilege.
@@ -114,7 +115,7 @@ const (
 	codeLockTimeout      = 1205
 	codeDeadlock         = 1213
 	codeNeedsPrivilege   = 1227
-	codeOptionPrevents   = 1290 // read_only
+	codeOptionPrevents   = 1290 // a server option, such as read_only, forbids the statement
 	codeNotPreparable    = 1295
 	codeNoSavepoint      = 1305
 	codeInterrupted      = 1317

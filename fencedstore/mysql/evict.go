@@ -34,9 +34,9 @@ func (s *SQLStore) Evict(ctx context.Context, resource string) ([]int64, error) 
 		return nil, err
 	}
 	return withConn(ctx, s, "evict", func(c *conn) ([]int64, error) {
-		// If the mark is locked but no guard is visible, the account probably lacks privileges.
-		// Check twice, because a transaction that begins or ends between the queries looks the
-		// same.
+		// If the mark is locked but we find no connection that guards it, the account probably
+		// lacks the privilege to see that connection. Try twice before reporting that, because a
+		// transaction may also have begun or ended between our queries.
 		for range 2 {
 			processes, err := c.processes(ctx)
 			if err != nil {

@@ -84,8 +84,9 @@ type oldMark struct {
 	now      time.Time // by the server's clock
 }
 
-// oldMarks lists up to limit marks that are older than age, in resource order. It starts past the
-// cursor after, and wraps around at the end of the table.
+// oldMarks lists up to limit marks that are older than age, in resource order. The parameter
+// "after" is a resource name in hexadecimal. The listing starts with the next resource, and wraps
+// around at the end of the table.
 func (c *conn) oldMarks(ctx context.Context, age time.Duration, after string, limit int) (old []oldMark, err error) {
 	for _, side := range []string{">", "<="} {
 		rows, err := c.QueryAll(ctx, fmt.Sprintf("SELECT HEX(resource), fence_id, UNIX_TIMESTAMP() FROM %s WHERE resource %s X'%s'"+

@@ -13,16 +13,17 @@ import (
 	"github.com/fenced-go/fenced/internal/refusals"
 )
 
-// readApplicable returns the optional fences that must guard the transaction, because they or newer
-// fences were claimed in this database. It reads without locking: the gap lock on a missing mark
-// would block the first claims of other resources.
+// readApplicable reads the marks of the given fences, and returns the fences that apply to this
+// database: those whose mark is at least the fence's ID. It reads without locking, because locking
+// a missing row takes a gap lock, which would block the first claims of other resources.
 func (t *tx) readApplicable(ctx context.Context, optional []fencedstore.Fence) ([]fencedstore.Fence, error) {
 	marks, err := t.readMarks(ctx, optional, false)
 	return filterApplicable(optional, marks), err
 }
 
-// filterApplicable returns the optional fences that must guard the transaction, because they or
-// newer fences were claimed in this database. marks[i] is the mark for optional[i].
+// filterApplicable returns the fences that the guard must check. It leaves out a fence whose mark
+// is missing or older, because that fence was never claimed in this database. marks[i] is the mark
+// for optional[i].
 func filterApplicable(optional []fencedstore.Fence, marks []mark) (fences []fencedstore.Fence) {
 	for i, m := range marks {
 		if m.id >= optional[i].ID {
@@ -61,9 +62,10 @@ func (t *tx) firstRefusal(ctx context.Context, fences []fencedstore.Fence, marks
 			if err != nil {
 				return err
 			}
-			// The resource had no mark, so f must be refused, and the ID only selects the error. Do
-			// not copy the holder: a claim of f that committed just now would be accepted with its
-			// mark unlocked.
+			// The resource had no mark, so we locked no row and must refuse f. This second read
+			// only decides which error to return, such as "stale" or "not claimed". Leave
+			// marks[i].holder empty: if f was claimed between the two reads, floor.holder would
+			// match f, and we would accept f without a row lock.
 			marks[i].id = floor.id
 		}
 		if err := marks[i].refusal(f); err != nil {

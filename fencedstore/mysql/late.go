@@ -18,9 +18,10 @@ import (
 // Guard implements [txguard.Tx]. It adds fences to an open transaction, and locks the marks of the
 // required ones.
 //
-// Checks that need a non-locking read are left to runDelayedChecks. Such a read would take the
-// snapshot too early: if the caller then waited for a row lock, its plain SELECTs would miss the
-// commit that it had waited for.
+// Checks that need a non-locking read are left to runDelayedChecks, because such a read would take
+// the transaction's snapshot too early. Suppose that the user's next statement waits for another
+// transaction's row lock. With the early snapshot, later SELECTs would miss what the other
+// transaction has committed.
 func (t *tx) Guard(ctx context.Context, fs txguard.Fences, at txguard.Position) error {
 	t.limitCommitAndRollback()
 	if at != txguard.AtStart { // an earlier unguarded statement may have ended the transaction unnoticed
@@ -68,10 +69,12 @@ func (t *tx) completeGuards(ctx context.Context) error {
 	return t.checkSnapshot(ctx, hidden)
 }
 
-// noteAcquiredAfterBegin records the optional fences whose locks may have been acquired after
-// BEGIN. The snapshot may not show their claims, so hiddenClaims later looks them up through
-// t.store. The order of the fences in ctx is no help here: an outer lock is not always the older
-// one.
+// noteAcquiredAfterBegin records which of the given fences belong to locks that may have been
+// acquired after BEGIN. The transaction's snapshot may be too old to show the claims of those
+// locks, so hiddenClaims later reads their marks on a second connection, from t.store.
+//
+// Even an outer lock in ctx may have been acquired last, so each lock's acquisition time is
+// checked.
 func (t *tx) noteAcquiredAfterBegin(ctx context.Context, optional []fencedstore.Fence) {
 	if len(optional) == 0 || t.isolation == sql.LevelReadCommitted {
 		return
@@ -101,8 +104,10 @@ func (s *session) storeIn(ctx context.Context) *SQLStore {
 	return nil
 }
 
-// hiddenClaims returns the optional fences that were claimed or superseded after the transaction
-// took its snapshot. It reads the current marks on a second connection, to avoid locking them.
+// hiddenClaims finds claims that are too recent for the transaction's snapshot. It returns each
+// fence whose current mark is at least the fence's ID, although the snapshot shows an older mark or
+// none. It reads the current marks on a second connection, to avoid locking them.
+//
 // shown[i] is the snapshot's mark for t.lateOptional[i].
 func (t *tx) hiddenClaims(ctx context.Context, shown []mark) ([]fencedstore.Fence, error) {
 	var missing []fencedstore.Fence
@@ -118,7 +123,8 @@ func (t *tx) hiddenClaims(ctx context.Context, shown []mark) ([]fencedstore.Fenc
 	}
 	marks, err := t.readMarksOnSecondConn(ctx, missing)
 	if err != nil {
-		// A locking read sees past the snapshot too, but may block claims until the transaction ends.
+		// Fall back to a locking read, which sees the current marks despite the snapshot. Its locks
+		// may block claims until the transaction ends.
 		marks, err = t.readMarks(ctx, missing, true)
 	}
 	return filterApplicable(missing, marks), err
@@ -161,8 +167,8 @@ func (t *tx) readMarksOnSecondConn(ctx context.Context, fences []fencedstore.Fen
 // uses a spare connection outside the pool if t.store is nil, or if the pool is exhausted: the
 // pool's users may all be waiting for this transaction.
 func (t *tx) secondConn(ctx context.Context) (*claimpool.SQLConn, func(), error) {
-	// Each lane has one spare connection. Avoid SingleLane's, which may be in use by a claim that
-	// waits for this transaction.
+	// There are two spare connections, and the lane selects one. Avoid SingleLane, because a claim
+	// that waits for this transaction may be using that connection.
 	const lane = claimpool.GroupLane
 	if t.store == nil || t.store.pool.Exhausted() {
 		return claimpool.AcquireSQLSpare(ctx, t.conn.Connector(), lane)

@@ -18,8 +18,8 @@ func withGrace(ctx context.Context, conn sqldriver.Conn, tx driver.Tx) driver.Tx
 	return limitedTx{ctx: ctx, conn: conn, inner: tx}
 }
 
-// limitCommitAndRollback makes Commit and Rollback time out after t.ctx ends, unless they already
-// do.
+// limitCommitAndRollback wraps t.inner so that Commit and Rollback cannot hang for long after t.ctx
+// ends. A limitedTx or TextTx already has such a timeout, and is left as it is.
 func (t *tx) limitCommitAndRollback() {
 	switch t.inner.(type) {
 	case limitedTx, sqlwrap.TextTx:

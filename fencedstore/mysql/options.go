@@ -23,9 +23,11 @@ type Options struct {
 	// means DefaultLockTimeout; the minimum is a millisecond.
 	LockTimeout time.Duration
 	// EvictAfter is how long a lock holder's claim waits for the guarded transactions of older
-	// holders before it kills their connections. A claim with a short deadline evicts sooner, but
-	// only if the older holder claimed at least EvictAfter ago. Zero means DefaultEvictAfter; the
-	// minimum is a millisecond.
+	// holders before it kills their connections. Zero means DefaultEvictAfter; the minimum is a
+	// millisecond.
+	//
+	// If the context's deadline leaves too little time for this wait and the eviction, the claim
+	// evicts sooner. The older holder still gets at least EvictAfter, counted from its own claim.
 	EvictAfter time.Duration
 	// DisableEviction stops claims from killing the connections of older holders.
 	DisableEviction bool
@@ -44,7 +46,7 @@ type Hooks struct {
 
 // Eviction says that a claim ended the connections of an older holder.
 type Eviction struct {
-	// Fence is the one that was being claimed.
+	// Fence is the new holder's fence, whose claim caused the eviction.
 	Fence fencedstore.Fence
 	// OlderID is the fence ID of the holder that was evicted.
 	OlderID int64

@@ -48,14 +48,13 @@ import (
 //   - the cascades of foreign keys
 //   - writes after an online schema change has swapped the table for a copy without triggers
 //
-// These writes fire the trigger, but pass:
+// The triggers do not read the mark. They only check that the connection holds a named lock
+// (GET_LOCK) that each guard takes. So they stop mistakes, but not a client that takes the named
+// lock by hand. These unguarded writes also get past the triggers:
 //
 //   - Under [ProtectBy], a write by a trigger or function whose CONTINUE HANDLER swallows the refusal.
-//   - A write after a rollback to a savepoint has dropped the guard. The guard's named lock lasts
-//     until the transaction ends.
-//
-// The triggers look for the named lock of a guard, and do not read the mark. They stop mistakes, but
-// not a client that takes that lock by hand.
+//   - A write that follows ROLLBACK TO, if the savepoint is older than the guard. The rollback drops
+//     the guard, but the named lock stays until the transaction ends.
 func Protect(ctx context.Context, db *sql.DB, table, resource string) error {
 	script, err := triggers.Protect(table, resource)
 	if err != nil {
@@ -84,11 +83,13 @@ func ProtectBy(ctx context.Context, db *sql.DB, table, column, prefix string) er
 	return alterTriggers(ctx, db, "protect", table, script)
 }
 
-// Unprotect undoes [Protect] and [ProtectBy], and has their errors. table is the name under which
-// the table was protected. If there is no such table, or it is not protected, nothing happens.
+// Unprotect undoes [Protect] and [ProtectBy], and returns the same kinds of error. table is the
+// name under which the table was protected. If there is no such table, or it is not protected,
+// nothing happens.
 //
-// The server can hide a table's triggers from an account without the TRIGGER privilege. If the
-// table or its triggers were renamed, Unprotect then finds nothing to drop, and returns nil.
+// Use an account with the TRIGGER privilege, because the server can hide triggers from other
+// accounts. Without the privilege, Unprotect may overlook renamed triggers, or the triggers of a
+// renamed table, and still return nil.
 func Unprotect(ctx context.Context, db *sql.DB, table string) error {
 	script, err := triggers.Unprotect(table)
 	if err != nil {
@@ -165,8 +166,8 @@ func runScript(ctx context.Context, conn *sql.Conn, op, table string, script tri
 }
 
 // leaveRole deactivates the session's MariaDB role if the script may depend on the role's
-// privileges. Triggers run without roles, so a missing privilege should fail now, and not at every
-// later write.
+// privileges. Triggers run without roles. If the account itself lacks a privilege, it is better
+// that the script fails now than that every later write fails.
 func leaveRole(ctx context.Context, conn *sql.Conn, script triggers.Script) error {
 	if script.DependsOnRole == "" {
 		return nil
@@ -182,7 +183,8 @@ func leaveRole(ctx context.Context, conn *sql.Conn, script triggers.Script) erro
 	return err
 }
 
-// strayDrops returns the statements that drop the table's triggers that a tool has renamed.
+// strayDrops returns a DROP TRIGGER statement for each of our triggers on table that was renamed.
+// Online schema change tools such as gh-ost rename triggers when they copy a table.
 func strayDrops(ctx context.Context, conn *sql.Conn, table string) (statements []string, err error) {
 	rows, err := conn.QueryContext(ctx, triggers.Strays(table)+allRows)
 	if err != nil {

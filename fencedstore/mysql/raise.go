@@ -62,9 +62,9 @@ func (c *conn) aboveAllFences(ctx context.Context, floor int64) (int64, error) {
 	return newest + time.Hour.Microseconds(), nil
 }
 
-// raisePage raises one page of marks to id, starting past the cursor after. It returns the next
-// cursor, or "" at the end of the table. A cursor is a resource name in hexadecimal. Raised marks
-// get a dummy holder that matches no fence.
+// raisePage raises one page of marks to id, and gives them a dummy holder that matches no fence.
+// The parameter "after" is the last resource of the previous page, in hexadecimal. The result
+// "last" is the last resource of this page, or "" at the end of the table.
 func (c *conn) raisePage(ctx context.Context, id int64, after string) (lifted int64, last string, err error) {
 	page := fmt.Sprintf("resource > X'%s'", after)
 	rows, err := c.QueryAll(ctx, fmt.Sprintf("SELECT HEX(resource) FROM %s WHERE %s ORDER BY resource LIMIT %d, 1", c.marks, page, raisePageSize-1))

@@ -43,9 +43,11 @@ func (c *conn) processes(ctx context.Context) ([]process, error) {
 	return list, err
 }
 
-// guardSessions returns the sessions that guard each of at most maxUnion resources. It finds them
-// by their named locks. The server's list of lock waits would need an extra privilege, and on
-// MariaDB includes unrelated sessions.
+// guardSessions returns, for each resource, the sessions that guard it. Pass at most maxUnion
+// resources.
+//
+// It finds the sessions by the GET_LOCK locks that guards hold. It avoids the server's list of lock
+// waits, which needs an extra privilege, and on MariaDB includes unrelated sessions.
 func (c *conn) guardSessions(ctx context.Context, processes []process, resources ...string) ([][]Session, error) {
 	tags := make([]string, len(resources))
 	for i, resource := range resources {

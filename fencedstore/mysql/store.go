@@ -107,8 +107,8 @@ func (s *SQLStore) connectWithPermit(ctx context.Context, lane claimpool.Lane, r
 // findTables returns the qualified names of the fence tables. It prefers the names that the wrapper
 // read on its first connection, because a USE may have changed the database of c.
 func (s *SQLStore) findTables(ctx context.Context, c *conn) (*tables, error) {
-	// Always run this query: if a tracer hides our wrapper, s.handle discovers the wrapper only
-	// when a statement goes through it.
+	// Run this query even if its result is replaced below. If a tracing driver wraps our connector,
+	// s.handle.Connector() may be nil until a statement has gone through the connector.
 	t, err := currentTables(ctx, c)
 	if err != nil {
 		return nil, err

@@ -67,7 +67,7 @@ func parseInt(text string) int64 {
 // stack.
 const maxUnion = 64
 
-// allRows overrides the session's sql_select_limit.
+// allRows is a LIMIT clause that keeps the session's sql_select_limit from truncating a result.
 const allRows = " LIMIT 18446744073709551615"
 
 // union combines parenthesized SELECTs into one query.
@@ -86,7 +86,8 @@ type mark struct {
 	holder string
 }
 
-// refusal returns the error with which m refuses f, or nil if f is the newest claim.
+// refusal checks f against the mark m. It returns nil if f is the newest claim, and otherwise an
+// error that says whether f is stale, reused or not claimed.
 func (m mark) refusal(f fencedstore.Fence) error {
 	switch {
 	case m.id == f.ID && m.holder == holderHash(f):

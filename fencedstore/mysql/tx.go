@@ -21,11 +21,13 @@ import (
 	"github.com/fenced-go/fenced/internal/bridge"
 )
 
-// tx implements [sqlwrap.Tx]. It makes sure that nothing is sent once the server has ended the
-// transaction, and with it the guard.
+// tx implements [sqlwrap.Tx]. It refuses further statements once the server has ended the
+// transaction, because they would run unguarded.
 //
-// A required fence must have been claimed in this database. An optional fence, such as that of an
-// outer lock with other stores, guards the transaction only if it was claimed or superseded here.
+// A transaction has two kinds of fence:
+//   - A required fence is always checked, and fails unless it is the newest claim in this database.
+//   - An optional fence belongs to a lock that may not use this database, such as an outer lock. It
+//     is ignored if its resource has no mark here, or a mark older than the fence.
 type tx struct {
 	*session
 	ctx   context.Context // the context passed to Begin
@@ -42,11 +44,13 @@ type tx struct {
 	mayHaveEnded bool  // the server may have ended the transaction; checkOpen finds out
 	statementErr error // the first error that may have ended the transaction, or nil
 
-	// lateRequired has the fences that were added after the first query, and must have been claimed
-	// in this database. runDelayedChecks verifies that the snapshot shows their claims.
+	// lateRequired has the fences that Guard added and checked after the transaction's first query.
+	// That query may have taken the snapshot, so runDelayedChecks still has to verify that the
+	// snapshot shows the claims of these fences.
 	lateRequired []fencedstore.Fence
-	// lateOptional has the fences that were added after BEGIN, and need not have been claimed in
-	// this database. runDelayedChecks reads their marks to decide which of them guard.
+	// lateOptional has the fences that were added after BEGIN and whose locks may not use this
+	// database. runDelayedChecks reads their marks to decide which fences to check and which to
+	// ignore.
 	lateOptional []fencedstore.Fence
 	// maybeAfterBegin has the fences of lateOptional whose locks may have been acquired after
 	// BEGIN. The snapshot may be too old to show their claims.
@@ -64,9 +68,9 @@ func (t *tx) Admit(ctx context.Context, text sqltext.Text) error {
 	if err := checkKeepsGuard(text); err != nil {
 		return err
 	}
-	// checkOpen sends statements, which would overwrite what ROW_COUNT() or SHOW WARNINGS reports.
-	// So postpone the check if the caller asks for those after a successful statement. After a
-	// success, the check is only a precaution.
+	// If the previous statement succeeded, checkOpen is only a precaution and can be postponed.
+	// Postpone it if this statement asks for ROW_COUNT(), SHOW WARNINGS or the like, because the
+	// SQL that checkOpen sends would overwrite those results.
 	skipProbe := t.mayHaveEnded && t.statementErr == nil && diagnostics.MatchString(text.SQL)
 	if !skipProbe {
 		if err := t.checkOpen(ctx); err != nil {
@@ -114,8 +118,9 @@ func (t *tx) checkOpen(ctx context.Context) error {
 		t.statementErr = nil
 		return nil
 	case err != nil:
-		// The connection is lost. Report the earlier statement's error as the cause, unless the
-		// server sent that error: the connection still worked at that time.
+		// The connection is lost. An earlier statement's error usually explains why, so prefer
+		// statementErr as the cause. The exception is a MySQLError, which is a reply from the
+		// server and not a connection failure.
 		if _, answered := errors.AsType[*mysqldriver.MySQLError](t.statementErr); answered {
 			return endedError{err}
 		}
@@ -175,7 +180,8 @@ func (t *tx) Rollback() error {
 	return t.inner.Rollback()
 }
 
-// limitIdle has the server close the connection after limit without a statement.
+// limitIdle sets wait_timeout, so that the server closes the connection if it is idle for longer
+// than limit.
 func (t *tx) limitIdle(ctx context.Context, limit time.Duration) error {
 	if limit == 0 || t.idleLimit > 0 {
 		return nil

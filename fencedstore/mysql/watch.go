@@ -16,12 +16,13 @@ import (
 )
 
 const (
-	// pollInterval is the delay before each poll of a blocked claim. Only a poll evicts, so shorter
-	// transactions are never evicted.
+	// pollInterval is how often a blocked claim checks whether to evict or to give up. The first
+	// check also comes after this delay, so a claim never evicts sooner, even with a smaller
+	// EvictAfter.
 	pollInterval = 50 * time.Millisecond
-	// cancelGrace and giveUpGrace limit how long a claim tries to interrupt its blocked statement:
-	// cancelGrace after the context ends, and giveUpGrace after GiveUpAt. The claim then closes the
-	// connection, and its outcome is unknown.
+	// A blocked claim that must stop tries to interrupt its statement with KILL QUERY. It tries for
+	// cancelGrace if its context has ended, and for giveUpGrace if GiveUpAt has passed. After that,
+	// the claim closes the connection and reports an unknown outcome.
 	cancelGrace = 500 * time.Millisecond
 	giveUpGrace = 2 * time.Second
 )
@@ -126,7 +127,7 @@ func (w *watch) poll(ctx, pending context.Context) {
 		return
 	}
 	// If other claims are waiting for a connection (crowded), interrupt this blocked claim to free
-	// its connection. It retries after them.
+	// its connection. This claim then retries from the back of the queue.
 	if over || w.fatal != nil || (crowded && blocked) {
 		w.withdraw(ctx, conn, processes)
 	}
