@@ -5,7 +5,8 @@ import "strings"
 // lexer splits SQL into words, quoted strings and single characters.
 type lexer struct {
 	rest string
-	// escapesIn has the quotes inside which a backslash escapes the next byte.
+	// escapesIn lists quote characters. In text quoted with one of them, a backslash escapes the
+	// next byte.
 	escapesIn string
 	// unterminated is true if the input ended inside a quoted string or a comment.
 	unterminated bool

@@ -78,13 +78,14 @@ func isOrdinary(verb string) bool { return verb == "select" || verb == "with" ||
 // statement holds the words of a statement that decide its class.
 type statement struct {
 	head       [3]string // the first three tokens in lower case, skipping any leading "("
-	executable bool      // it has an executable comment
-	hasBegin   bool      // it has the word BEGIN
-	setting    string    // a word that makes a SET unsafe under a guard, such as "autocommit"
+	executable bool      // has a /*! ... */ comment, whose content the server may run
+	hasBegin   bool
+	setting    string // a word that makes a SET unsafe under a guard, such as "autocommit"
 }
 
 // readStatement reads up to and including the semicolon that ends a statement. If whole is false,
-// it stops at the first word of an ordinary statement.
+// it stops after a leading SELECT, WITH, INSERT, UPDATE, DELETE or REPLACE, because that word is
+// enough to classify the statement.
 func readStatement(l *lexer, whole bool) (s statement) {
 	i := 0 // the position of the next word in the statement
 	var prev string
