@@ -6,8 +6,8 @@ import (
 	"regexp"
 )
 
-// columnReference matches the column in the SQL of requireGuard. It matches no name with a backtick,
-// because MySQL garbles such a name in information_schema.
+// columnReference extracts the column's name from the body of a ProtectBy trigger. It does not
+// match a name that contains a backtick, because MySQL garbles such a name in information_schema.
 var columnReference = regexp.MustCompile("CONVERT\\(NEW\\.`([^`]+)` USING")
 
 // Columns maps each table that [ProtectBy] protects to the column that names a row's resource. The

@@ -5,8 +5,11 @@ import (
 	"strings"
 )
 
-// The functions in this file build SQL for Script.Obstacle. A reason must not contain a comma: a
-// printed script raises the reason as an invalid sql_mode, which the server cuts at the first
+// The functions in this file build the SQL expressions for Script.Obstacle. Each expression yields
+// an error message (the reason) if the script must not run.
+//
+// A message must not contain a comma. The script that "fenced triggers" prints aborts by assigning
+// the message to sql_mode. The server's error quotes that invalid value, but only up to the first
 // comma.
 
 // renamedTo detects that table was renamed while protected. A script for the new name would leave
@@ -19,8 +22,8 @@ func renamedTo(table string) string {
 		"trigger_name NOT REGEXP _utf8mb4'^"+Prefix(table)+"'")
 }
 
-// renamedFrom detects that another table was protected under this name and then renamed. The script
-// would drop that table's triggers.
+// renamedFrom detects that another table was protected under this name and then renamed. Its
+// triggers kept their names, so a script for this name would drop them.
 func renamedFrom(table string) string {
 	return reasonIf("a renamed table still has the triggers of this name: unprotect this name and then protect both tables", "triggers",
 		"event_object_schema = DATABASE()",

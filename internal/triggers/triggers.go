@@ -1,5 +1,6 @@
-// Package triggers writes the SQL that protects a table in MySQL or MariaDB. Package
-// fencedstore/mysql runs it, and the command prints it.
+// Package triggers generates the SQL for triggers that make a MySQL or MariaDB table refuse
+// unguarded writes. Package fencedstore/mysql runs the SQL, and the command "fenced triggers"
+// prints it.
 package triggers
 
 import (
@@ -23,17 +24,18 @@ const namePattern = "^fenced_[0-9a-f]{16}_"
 
 var events = []string{"insert", "update", "delete"}
 
-// Script changes the triggers of one table. It needs a session with Settings, and can be repeated
-// after a failure.
+// Script is the SQL that changes the triggers of one table. Apply [Settings] to the session before
+// running a script. A script that has failed is safe to run again.
 type Script struct {
 	// Obstacle is an SQL expression: the reason why the statements must not run, or NULL.
 	Obstacle string
-	// DependsOnRole, unless it is empty, is an SQL condition. If it is true, run the statements
-	// without the session's role. Otherwise they may create triggers that refuse every write.
+	// DependsOnRole is an SQL condition, or empty. If the condition is true, run SET ROLE NONE
+	// before the statements. MariaDB runs triggers without roles, so a trigger that relied on a
+	// role's privileges would make every write fail.
 	DependsOnRole string
-	// Probe, unless it is empty, is a query to run before the statements. It fails if the account
-	// may not read the column that the triggers read. Without it, the triggers would be created,
-	// and every write would fail.
+	// Probe is a query to run before the statements, or empty. It fails if the account may not read
+	// the column that the triggers read. CREATE TRIGGER would succeed in that case, but every later
+	// write would fail.
 	Probe string
 	// Statements have no trailing semicolon, but a trigger's body contains semicolons.
 	Statements []string
@@ -43,7 +45,8 @@ type Script struct {
 // names. The timeout limits how long DDL blocks the table while it waits for open transactions.
 const Settings = "character_set_client = utf8mb4, lock_wait_timeout = 5"
 
-// Protect assigns a whole table to a resource.
+// Protect returns a script that adds triggers to table. The triggers refuse every write unless a
+// fence of resource guards the transaction.
 func Protect(table, resource string) (Script, error) {
 	if err := checkName("table", table); err != nil {
 		return Script{}, err
@@ -59,9 +62,10 @@ func Protect(table, resource string) (Script, error) {
 	}, nil
 }
 
-// ProtectBy assigns each row to the resource that is named by prefix and the value of column. It
-// uses AFTER triggers, which see the column's final value. So the table's engine must be able to
-// roll back a refused write.
+// ProtectBy returns a script that adds triggers to table. The triggers require a guard for each
+// written row's resource, whose name is prefix followed by the value of column. They are AFTER
+// triggers, in order to see the column's final value. So the table's engine must be able to roll
+// back a refused write.
 func ProtectBy(table, column, prefix string) (Script, error) {
 	if err := checkName("table", table); err != nil {
 		return Script{}, err
@@ -82,8 +86,8 @@ func ProtectBy(table, column, prefix string) (Script, error) {
 	}, nil
 }
 
-// Unprotect drops the triggers that were created under the name table, even if the table was
-// renamed since.
+// Unprotect returns a script that drops our triggers from a table. If the table was renamed while
+// protected, pass its old name.
 func Unprotect(table string) (Script, error) {
 	if err := checkName("table", table); err != nil {
 		return Script{}, err
