@@ -7,7 +7,9 @@
 //
 //   - Package migrations/migrate applies the migrations with goose. Many processes may call it at
 //     once.
-//   - For sql-migrate, use [SQLMigrateFS] or [SQLMigrateScript].
+//   - For sql-migrate, add the output of [SQLMigrateScript] or "fenced migrate sql --sql-migrate" as
+//     one of your migrations. Or use an HttpFileSystemMigrationSource on http.FS([SQLMigrateFS]()),
+//     in a MigrationSet with its own TableName.
 //   - For other tools, [UpFS] and [UpSQL] return plain SQL. That SQL lacks the Down parts, which
 //     undo the migrations.
 //
@@ -29,13 +31,6 @@
 //
 // With golang-migrate, use the source iofs.New(migrations.UpFS(), "."). Set x-migrations-table to a
 // table that only these migrations use.
-//
-// With sql-migrate, you have two choices:
-//
-//   - Add the output of "fenced migrate sql --sql-migrate" or of [SQLMigrateScript] as one of your
-//     migrations.
-//   - Use an HttpFileSystemMigrationSource on http.FS(migrations.SQLMigrateFS()), in a MigrationSet
-//     with its own TableName.
 //
 // # Rights
 //
@@ -66,11 +61,11 @@
 //     unprotect, install, take, guards, cap, enforce, by_column
 //   - enabling row mode, as the table's owner: fence_rows, take, guards, cap, fence_row
 //
-// Three migrations grant their new functions to existing roles:
+// An upgrade grants some new functions to existing roles:
 //
-//   - Migration 5 grants its functions to the roles that may call claim at that time.
-//   - Migration 6 grants fencedstore.marks to the roles that may call fencedstore.holders.
-//   - Migration 7 grants protect_by_except_inserts to the roles that may call protect_by.
+//   - claim_many and the eviction functions (migration 5), if the role may call claim
+//   - marks (migration 6), if the role may call holders
+//   - protect_by_except_inserts (migration 7), if the role may call protect_by
 //
 // With the grants above, a claim can evict the sessions of its own role. If several roles take
 // locks, a claim must also be able to evict the sessions of the other roles. For that, a superuser
