@@ -33,10 +33,11 @@ const (
 type Step struct {
 	// Version is the number that the file's name begins with.
 	Version int64
-	// File is its name in migrations.FS.
+	// File is the migration's file name in migrations.FS.
 	File string
-	// AppliedAt is when it was applied; the zero time when it is pending. goose stores no time
-	// zone, so the time is right only if db has the time zone of the session that migrated.
+	// AppliedAt is when the migration was applied, or the zero time if it is pending. goose stores
+	// no time zone, so the time is right only if it is read with the same session time zone as it
+	// was written.
 	AppliedAt time.Time
 }
 

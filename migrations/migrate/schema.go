@@ -11,20 +11,20 @@ import (
 	"github.com/fenced-go/fenced/migrations"
 )
 
-// The queries in this file read the catalog's tables. Functions such as to_regnamespace use the
-// session's cache, which can miss an object that another process has just committed.
+// The queries in this file read the catalog's tables instead of calling functions such as
+// to_regnamespace. Those functions use the session's cache, which can miss an object that another
+// process has just committed.
 const (
 	schemaExistsSQL = "SELECT EXISTS (SELECT FROM pg_catalog.pg_namespace WHERE nspname = $1)"
 	tableExistsSQL  = "SELECT EXISTS (" + tableSQL + ")"
-	// tableSQL finds the table whose name with its schema is $1.
+	// tableSQL finds a table by its schema-qualified name, $1.
 	tableSQL = `
 SELECT FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
  WHERE n.nspname = split_part($1, '.', 1) AND c.relname = split_part($1, '.', 2)`
 )
 
-// ensureSchema creates the schema for goose's version table. IF NOT EXISTS does not help
-// when two processes create it at once: the later one fails, but then the schema is
-// there.
+// ensureSchema creates the schema for goose's version table. If two processes create the schema at
+// once, one can fail despite IF NOT EXISTS. So an error is ignored if the schema exists afterwards.
 func ensureSchema(ctx context.Context, db *sql.DB) error {
 	there, err := exists(ctx, db, schemaExistsSQL, migrations.Schema)
 	if err != nil || there {
@@ -100,8 +100,9 @@ func recordInstalled(ctx context.Context, db *sql.DB) error {
 
 const (
 	// unrecordedSQL lists the installed versions that goose's table lacks. Like the migrations, it
-	// parses the source of fencedstore.version() instead of calling the function. That reads the
-	// same snapshot as the table, and runs no code that another role may have planted.
+	// parses the source of fencedstore.version() instead of calling the function. This way, the
+	// version and goose's table are read from one snapshot, and no code runs that another role may
+	// have planted.
 	unrecordedSQL = `
 SELECT v, true FROM pg_catalog.pg_proc, generate_series(0, substring(prosrc FROM '[0-9]+')::int) v
  WHERE pronamespace = (SELECT oid FROM pg_catalog.pg_namespace WHERE nspname = 'fencedstore')
