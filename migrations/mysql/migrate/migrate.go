@@ -33,9 +33,9 @@ import (
 type Step struct {
 	// Version is the number that the file's name begins with.
 	Version int64
-	// File is its name in the FS of package migrations/mysql.
+	// File is the migration's file name in the FS of package migrations/mysql.
 	File string
-	// Applied is false while it is pending.
+	// Applied is false while the migration is pending.
 	Applied bool
 }
 

@@ -40,8 +40,8 @@ func (versions) Insert(ctx context.Context, db database.DBTxConn, _ database.Ins
 // Delete implements database.Store. It is unsupported, because the migrations have no Down parts.
 func (versions) Delete(context.Context, database.DBTxConn, int64) error { return errors.ErrUnsupported }
 
-// GetMigration implements database.Store. goose asks for version 0 to see whether it must create
-// its table.
+// GetMigration implements database.Store. It always reports version 0 as applied, because goose
+// would otherwise try to create a version table.
 func (v versions) GetMigration(ctx context.Context, db database.DBTxConn, version int64) (*database.GetMigrationResult, error) {
 	if version > 0 {
 		installed, err := v.GetLatestVersion(ctx, db)
