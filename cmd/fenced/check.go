@@ -23,7 +23,7 @@ import (
 	"github.com/fenced-go/fenced/internal/remedy"
 )
 
-// finding is a fencedlock.Finding with the names of the JSON output.
+// finding mirrors fencedlock.Finding, and adds the JSON tags for "fenced check --json".
 type finding struct {
 	Severity fencedlock.Severity `json:"severity"`
 	Name     string              `json:"name"`
@@ -150,9 +150,11 @@ func (r *report) checkSetUp(ctx context.Context, pool *pgxpool.Pool) {
 	}
 }
 
-// missingStandbys returns synchronous_standby_names if too few of its standbys are streaming. The setting
-// is a list of names, or has a form like ANY 2 (a, "b"). Without pg_monitor, a role sees a standby's
-// name but not its state.
+// missingStandbys selects the setting synchronous_standby_names if too few of the standbys that it
+// names are streaming. The setting is a list of names, or has a form like ANY 2 (a, "b").
+//
+// A role without pg_monitor sees each standby's state as NULL. The query counts such a standby as
+// streaming.
 const missingStandbys = `
 select setting
   from current_setting('synchronous_standby_names') setting,
@@ -167,7 +169,9 @@ select setting
 // critical, because the standby may just be restarting.
 func (r *report) checkStandbys(ctx context.Context, pool *pgxpool.Pool) {
 	var names string
-	if err := pool.QueryRow(ctx, missingStandbys).Scan(&names); err != nil { // checkDurability reports a missing right
+	// Ignore errors: ErrNoRows means that no standby is missing, and checkDurability already
+	// reports if we may not read pg_stat_replication.
+	if err := pool.QueryRow(ctx, missingStandbys).Scan(&names); err != nil {
 		return
 	}
 	r.add(inPostgres, fencedlock.Warning, "replication", "synchronous_standby_names is "+names+", but a standby that it requires is not streaming, so every claim waits",
@@ -183,7 +187,7 @@ const manyMarks = 1_000_000
 func (r *report) checkMarkCount(server string, scanEstimate func(dest ...any) error) {
 	var marks int64
 	err := scanEstimate(&marks)
-	if err != nil || marks < manyMarks { // a missing table or right has its own finding
+	if err != nil || marks < manyMarks { // other checks report a missing table or privilege
 		return
 	}
 	r.add(server, fencedlock.Notice, "marks", fmt.Sprintf("the table of marks has about %.1f million rows, by the server's last estimate", float64(marks)/1e6),
@@ -199,9 +203,13 @@ func (r *report) checkOptionalFunctions(ctx context.Context, store *postgres.Sto
 	}
 }
 
-// checkPausedHolders warns if a frozen holder's open transaction can block others in Postgres: if
-// the role may not evict, or if the server has no idle timeout below 8 hours. Without eviction the
-// library sets its own idle timeout, but that does not cover clients such as psql.
+// checkPausedHolders warns of two setups in which a frozen holder's open transaction keeps blocking
+// other Postgres clients:
+//   - The role may not evict that transaction.
+//   - The session has no idle-transaction timeout below 8 hours.
+//
+// If the role may not evict, the Go library sets its own timeout. The second warning is then only
+// about other clients, such as psql.
 func (r *report) checkPausedHolders(ctx context.Context, store *postgres.Store, pool *pgxpool.Pool) error {
 	idleText := noIdleLimit
 	alternative := "; or set IdleTimeout in the program, which this check cannot see"

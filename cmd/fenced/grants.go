@@ -79,7 +79,7 @@ func oneRole(cmd *cobra.Command, args []string) error {
 	switch {
 	case len(args) != 1 || args[0] == "":
 		return fmt.Errorf("give the name of one role: %s", cmd.UseLine())
-	case args[0] == "public": // Postgres takes it for PUBLIC, even in quotes
+	case args[0] == "public": // Postgres reads this name as the keyword PUBLIC, even in quotes
 		return errors.New("public means every role: name the role of your service")
 	case escape(args[0]) != args[0]: // after escaping or redaction, the GRANTs would name another role
 		return errors.New("the role's name has an unprintable character or a password")

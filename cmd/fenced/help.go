@@ -10,7 +10,8 @@ import (
 // helpWidth is the most columns that a line of --help has.
 const helpWidth = 79
 
-// fitHelp makes the parts of the help that cobra writes fit helpWidth. root must have all its commands.
+// fitHelp wraps cobra's generated help text to helpWidth. Call it after adding all subcommands to
+// root.
 func fitHelp(root *cobra.Command) {
 	cobra.AddTemplateFunc("commandSummary", commandSummary)
 	template := strings.NewReplacer(

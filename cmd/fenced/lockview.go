@@ -18,7 +18,7 @@ type lockState string
 const (
 	stateFree lockState = "free"
 	stateHeld lockState = "held"
-	stateKept lockState = "kept" // released, but within its KeepFor
+	stateKept lockState = "kept" // the holder has released it, but KeepFor keeps it locked
 )
 
 // lockView is the state of one resource in Redis and in the store, as "fenced list" and "fenced
@@ -118,8 +118,9 @@ func newLockView(s fencedlock.Status) lockView {
 	return v
 }
 
-// isTicket reports whether the lock is being handed over to another process. The fence that the
-// lock has in transit is never claimed at a store.
+// isTicket reports whether the lock is being handed over, and the receiving process has not
+// accepted it yet. Nobody claims a ticket's fence, so it is normal for the store's mark to be
+// lower.
 func isTicket(s fencedlock.Status) bool { return strings.HasPrefix(s.Label, "ticket of ") }
 
 // hasActiveHolder reports whether the lock has a holder that may write.

@@ -21,7 +21,7 @@ import (
 func main() {
 	child.Main()
 	redis.SetLogger(discardLogger{})
-	learnSecrets(os.Args[1:]) // the errors of cobra quote any argument
+	learnSecrets(os.Args[1:]) // cobra's errors may quote an argument that contains a password
 	var s servers
 	cmd, err := newRoot(&s).ExecuteC()
 	s.close()

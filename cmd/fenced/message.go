@@ -55,7 +55,8 @@ func rewordForCLI(text string) string {
 	return replaceOptionNames(goErrorPrefixes.ReplaceAllString(oneLine(text), "$1"))
 }
 
-// describe says what happened and, where the cause is known, what to do. It hides passwords.
+// describe formats err for an operator, with passwords redacted. It appends a remedy if the cause
+// is known.
 func describe(err error) string {
 	var remedy string
 	_, isNetwork := errors.AsType[*net.OpError](err)

@@ -126,7 +126,7 @@ func (d mysqlDatabase) check(ctx context.Context, r *report) error {
 	case errors.Is(err, mysql.ErrReadOnly):
 		r.add(inMySQL, fencedlock.Critical, "role", "the server or the session is read-only", "connect to the primary")
 	case errors.Is(err, mysql.ErrUnsafe):
-		r.add(inMySQL, fencedlock.Critical, "settings", err.Error(), "") // the text has the remedy
+		r.add(inMySQL, fencedlock.Critical, "settings", err.Error(), "") // the error message includes the remedy
 	case err != nil:
 		return err
 	}
@@ -190,7 +190,8 @@ func (d mysqlDatabase) checkTables(ctx context.Context, r *report) error {
 	return err
 }
 
-// checkColumn adds the finding of a table that is protected by a column.
+// checkColumn checks a table whose triggers build each row's lock name from column. It adds a
+// finding that says whether the column still exists and has a supported type.
 func (d mysqlDatabase) checkColumn(ctx context.Context, r *report, table, column string) {
 	const advice = replaceColumn + "; run what `fenced triggers TABLE PREFIX --by COLUMN` prints, with the same prefix as before, which SHOW TRIGGERS has"
 	var hasWrongType bool
@@ -242,7 +243,7 @@ func mysqlConfig(address string) (*mysqldriver.Config, error) {
 	config.Addr = a.Addr
 	config.DBName = a.Database
 	config.Timeout = cmp.Or(config.Timeout, connectTimeout)
-	config.Logger = &mysqldriver.NopLogger{} // its failures also come back as errors
+	config.Logger = &mysqldriver.NopLogger{} // the driver also returns its failures as errors
 	if a.TLS.Mode == userinput.TLSPreferred {
 		config.AllowFallbackToPlaintext = true
 	}

@@ -171,7 +171,7 @@ func (h *terseLog) Handle(ctx context.Context, record slog.Record) error {
 	return h.Handler.Handle(ctx, record)
 }
 
-// discardLogger drops go-redis's log. Its failures also come back as errors.
+// discardLogger drops go-redis's log, because go-redis also returns its failures as errors.
 type discardLogger struct{}
 
 // Printf implements go-redis's logger.

@@ -54,8 +54,8 @@ func (s *servers) connectPostgres(ctx context.Context) error {
 	return nil
 }
 
-// wakeUpTimeout is how long Postgres may take to answer after the login. A pooler accepts the login
-// while it is paused, or while its database wakes up.
+// wakeUpTimeout is how long we wait for Postgres' first answer after the login. It is long, because
+// a pooler accepts logins even while it is paused or its database is still waking up.
 const wakeUpTimeout = 50 * time.Second
 
 // ping connects within the address's connect_timeout. It then waits for an answer for
@@ -102,12 +102,13 @@ func (s *servers) addRoleToRemedy(ctx context.Context, err error) error {
 	return fmt.Errorf("%w: %w; %s", postgres.ErrRights, refusal, s.grantsRemedy(ctx))
 }
 
-// grantsRemedy says how the session's role gets the rights of a service.
+// grantsRemedy returns advice that tells the operator how to grant our Postgres role the privileges
+// that a service needs.
 func (s *servers) grantsRemedy(ctx context.Context) string {
 	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
 	defer cancel()
-	// Build a RightsError only to get its remedy, which is the same for every right that a service
-	// needs.
+	// Build a RightsError only for its advice text, which is the same whichever of a service's
+	// privileges is missing.
 	rights := &postgres.RightsError{Missing: []string{"USAGE ON SCHEMA fencedstore"}}
 	if err := s.pool.QueryRow(ctx, "select quote_ident(current_user)").Scan(&rights.Role); err != nil {
 		return runGrants

@@ -151,7 +151,7 @@ func newForget(s *servers) *cobra.Command {
 	return cmd
 }
 
-// inDays prints whole days as people type them, such as 30d.
+// inDays formats d like "30d" if it is a whole number of days, and otherwise as time.Duration does.
 func inDays(d time.Duration) string {
 	const day = 24 * time.Hour
 	if d%day != 0 {
@@ -207,7 +207,8 @@ func (s *servers) release(ctx context.Context, name string, id int64, askFirst b
 	if !asked || !errors.Is(err, fencedlock.ErrFenceMismatch) {
 		return err
 	}
-	// The holder has released the lock itself. Only a newer claim makes the database refuse its fence.
+	// The holder stopped as asked and released the lock, so ForceRelease did nothing. The database
+	// may still accept that holder's writes. Claim a newer fence to shut them out.
 	return runner.ClaimIfFree(ctx, s.locker, name)
 }
 

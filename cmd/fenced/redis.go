@@ -179,8 +179,8 @@ func (f *redisFlags) configureTLS(config *tls.Config) error {
 	return nil
 }
 
-// reloadTLS returns config with the files as they are now. It returns config itself if a file is
-// gone or half written, or is a pipe, which can be read only once.
+// reloadTLS returns a copy of config with the certificate files read again. It returns config
+// unchanged if a file is missing or half written, or is a pipe, which can be read only once.
 func (f *redisFlags) reloadTLS(config *tls.Config) *tls.Config {
 	for _, name := range []string{f.ca, f.cert, f.key} {
 		if info, err := os.Stat(name); err == nil && !info.Mode().IsRegular() {

@@ -114,7 +114,8 @@ func runUntilSignal(ctx context.Context, rehearse func(context.Context) error) e
 
 var errCutShort = errors.New("the clean-up was cut short: keys and marks that begin with rehearsal- may be left")
 
-// awaitCleanUp returns the result, or errCutShort at a further SIGINT.
+// awaitCleanUp waits for the rehearsal to clean up, and returns its result. It returns errCutShort
+// if a new SIGINT arrives first.
 func awaitCleanUp(result <-chan error, signals <-chan os.Signal) error {
 	for began := time.Now(); ; {
 		select {

@@ -158,8 +158,9 @@ func (f *runFlags) config(s *servers, name string) runner.Config {
 	return c
 }
 
-// helpFlag is a --help flag that ignores a -h meant for the user's command. Without it, cobra would
-// print the help and exit with 0 when the user forgets the --, as in:
+// helpFlag is a --help flag that ignores a -h meant for the user's command. In this example the
+// user has left out the "--" separator, so cobra's default flag would print the help and exit with
+// 0:
 //
 //	fenced run NAME pg_dump -h db
 type helpFlag struct {
@@ -173,7 +174,8 @@ func (h *helpFlag) Set(text string) (err error) {
 	return err
 }
 
-// String implements pflag.Value. cobra reads it after all arguments were parsed.
+// String returns "true" if cobra should print the help: -h was given, and no argument besides NAME
+// precedes the "--". Set cannot decide this, because it runs before all arguments are parsed.
 func (h *helpFlag) String() string {
 	beforeDashes := h.flags.ArgsLenAtDash()
 	if beforeDashes < 0 {

@@ -90,8 +90,9 @@ func (s *servers) connect(ctx context.Context) error {
 	return s.connectRedis(ctx)
 }
 
-// connectAndRead connects and calls read. If the database's marks cannot be read, it still calls
-// read with Redis alone, which is useful during an incident, and then returns exit code 1.
+// connectAndRead connects to the servers and calls read. If the database's marks cannot be read, it
+// calls read anyway, with s.db set to nil, so that the operator still sees the locks in Redis. It
+// then returns an error that makes the command exit with 1.
 func (s *servers) connectAndRead(ctx context.Context, read func() error) error {
 	if err := s.connectRedis(ctx); err != nil {
 		return err
@@ -158,7 +159,7 @@ func (s *servers) open(ctx context.Context, flags redisFlags, flagName string) (
 	return clients, err
 }
 
-// runs returns what fenced run has recorded about name.
+// runs returns the history that "fenced run" has recorded for the named lock.
 func (s *servers) runs(name string) runlog.Log {
 	return runlog.New(s.clients, cmp.Or(s.lockOptions.Prefix, fencedlock.DefaultPrefix), name)
 }
@@ -193,7 +194,7 @@ type database interface {
 	check(ctx context.Context, r *report) error
 }
 
-// markView is a resource's mark in either database, with the names of the JSON output.
+// markView is a resource's mark in Postgres or MySQL, in the form that the commands print.
 type markView struct {
 	ID        int64         `json:"id"`
 	ClaimedAt time.Time     `json:"claimed_at,omitzero"`
@@ -237,7 +238,7 @@ func (s *servers) connectDatabase(ctx context.Context) error {
 	return errTwoDatabases
 }
 
-// databaseFlagHint tells the user which flags select a database. fenced never falls back to
+// databaseFlagHint returns advice on which flags select a database. fenced never falls back to
 // DATABASE_URL, which may belong to another application.
 func databaseFlagHint(object string) string {
 	if userinput.IsMySQL(os.Getenv("DATABASE_URL")) {
@@ -261,7 +262,7 @@ func (r *report) checkDatabase(ctx context.Context, s *servers) {
 		err = withReadTimeout(ctx, func(ctx context.Context) error { return s.db.check(ctx, r) })
 	}
 	if errors.Is(err, errNoAnswer) {
-		r.add(server, fencedlock.Critical, "connection", err.Error(), "") // the text has the remedy
+		r.add(server, fencedlock.Critical, "connection", err.Error(), "") // the error message includes the remedy
 	} else if err != nil {
 		r.add(server, fencedlock.Critical, "connection", explain.Text(err), checkConnection)
 	}

@@ -14,7 +14,7 @@ import (
 // delimit a statement that contains semicolons.
 type scriptFormat struct {
 	head, statement, tail string
-	// down begins the part of the same file that undoes the script, if the tool has such a part.
+	// down is the header of the file's rollback section, or "" if the tool has no such section.
 	down string
 }
 
