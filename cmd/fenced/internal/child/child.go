@@ -30,7 +30,7 @@ type Command struct {
 	Env []string
 	// KillAfter is the time between SIGTERM and SIGKILL.
 	KillAfter time.Duration
-	// Grace is how long before the end of the lease the job gets SIGTERM.
+	// Grace is a safety margin: the job gets SIGTERM when only this much of the lease is left.
 	Grace time.Duration
 	// KillLeftovers ends the rest of the job when the command exits, instead of waiting for it.
 	KillLeftovers bool
@@ -38,7 +38,7 @@ type Command struct {
 
 // Control connects a running job to its holder.
 type Control struct {
-	// Signals, from [Notify], are forwarded.
+	// Signals delivers the signals to forward to the job. Get the channel from [Notify].
 	Signals <-chan os.Signal
 	// Stop ends the job when it is closed.
 	Stop <-chan struct{}
@@ -46,7 +46,8 @@ type Control struct {
 	// receive from Renewed.
 	Remaining func() time.Duration
 	Renewed   <-chan struct{}
-	// Waiting is called once, with the processes that are left, if the job outlasts its command.
+	// Waiting is called once if background processes keep running after the command has exited.
+	// processes names them for the user.
 	Waiting func(processes string)
 }
 
@@ -64,14 +65,16 @@ const (
 
 // Result is how a job ended.
 type Result struct {
-	// Code is the command's exit status. If a signal ended the command, or cut short the processes
-	// that outlived it, Code is 128 plus the signal's number.
+	// Code is the command's exit status, or 128+N if signal N killed the command. Code is also
+	// 128+N if the command had already exited, and signal N made us end its background processes.
 	Code int
 	// EndedBy is NotEnded if the job was left to finish.
 	EndedBy Cause
-	// AskedToEnd is the SIGTERM, SIGINT or SIGQUIT that the holder or the supervisor got, or 0.
-	// SIGHUP counts too once the command has exited. Many programs exit with 0 after such a signal,
-	// so Code alone does not prove success.
+	// AskedToEnd is the SIGTERM, SIGINT or SIGQUIT that the holder or the supervisor received, or
+	// 0. Many programs exit with 0 after such a signal, so Code alone does not prove success.
+	//
+	// It can also be a SIGHUP that arrived after the command had exited. An earlier SIGHUP does not
+	// count, because it may only ask the command to reload.
 	AskedToEnd syscall.Signal
 	// Interrupted says that Ctrl-C or SIGINT ended the job: call [Interrupt] instead of exiting.
 	Interrupted bool
@@ -79,7 +82,7 @@ type Result struct {
 	OnlyJobGotCtrlC bool
 }
 
-// ExitCode is how shells report a process that sig has ended.
+// ExitCode returns the status that shells report for a process killed by sig.
 func ExitCode(sig os.Signal) int {
 	n, _ := sig.(syscall.Signal)
 	return 128 + int(n)

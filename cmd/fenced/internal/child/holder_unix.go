@@ -80,8 +80,9 @@ func (h *holder) startSupervisor(env []string) (*os.File, error) {
 	if err != nil {
 		return nil, err
 	}
-	// The supervisor inherits its socket under the current descriptor number. A fixed number such
-	// as 3 could replace a descriptor that the user passes to the job.
+	// The supervisor inherits its end of the socket under whatever descriptor number Socketpair
+	// returns. Moving it to a fixed number such as 3 could overwrite a descriptor that the user
+	// passes to the job.
 	ends, err := syscall.Socketpair(syscall.AF_UNIX, syscall.SOCK_STREAM, 0)
 	if err != nil {
 		return nil, err
@@ -137,7 +138,7 @@ func (h *holder) forward(sig os.Signal) {
 			h.gotCtrlC = true
 		}
 	}
-	if n == syscall.SIGTERM { // timeout(1) sends it twice: to its child, and then to the child's group
+	if n == syscall.SIGTERM { // drop a duplicate: timeout(1) signals its child, and then the child's group
 		if time.Since(h.lastTerm) < 100*time.Millisecond {
 			return
 		}
@@ -156,8 +157,8 @@ func (h *holder) handle(e event) {
 	case e.Suspended != 0:
 		h.relaySuspension(e.Suspended)
 	case e.Exited:
-		// Take the terminal back, so that Ctrl-C reaches us and we can end the job. A script's
-		// background processes ignore Ctrl-C.
+		// Only the command's background processes can be left, and a shell script starts those with
+		// Ctrl-C ignored. Take the terminal back, so that Ctrl-C reaches us and we can end them.
 		h.tty.takeFrom(h.job)
 	case e.Waiting != "":
 		go h.Waiting(e.Waiting) // printing may block, and must not delay lease updates
@@ -214,11 +215,11 @@ func (h *holder) relaySuspension(sig syscall.Signal) {
 	h.job.signal(syscall.SIGCONT)
 }
 
-// suspend stops this process in response to a SIGTSTP that was already sent. It returns after the
-// shell's fg or bg.
+// suspend lets this process stop as under Ctrl-Z, and returns after the shell's fg or bg. Call it
+// after the terminal or the caller has sent SIGTSTP to this process.
 func (h *holder) suspend() {
-	// Once we catch SIGTSTP, Go cannot restore its default action. SIGTTIN stops the process
-	// instead.
+	// If we catch SIGTSTP, that signal does not stop us, and Go cannot restore its default action.
+	// Send ourselves SIGTTIN, which also stops a process.
 	if h.ctrlZ != nil {
 		_ = syscall.Kill(os.Getpid(), syscall.SIGTTIN)
 	}

@@ -45,8 +45,9 @@ func isText(path string) bool {
 	return bytes.IndexByte(line, 0) < 0
 }
 
-// livenessPipe detects whether processes of the job are still running. They inherit its write end,
-// as they would inherit the lock's descriptor under flock(1). A nil *livenessPipe is never open.
+// livenessPipe detects whether processes of the job are still running. They all inherit the write
+// end, so the read end gets EOF once each has exited or closed its copy. On a nil *livenessPipe,
+// isOpen returns false.
 type livenessPipe struct{ reader, writer int }
 
 func newLivenessPipe() *livenessPipe {
@@ -56,7 +57,7 @@ func newLivenessPipe() *livenessPipe {
 	}
 	syscall.CloseOnExec(ends[0])
 	_ = syscall.SetNonblock(ends[0], true)
-	const aboveScripts = 100 // scripts choose low numbers for descriptors of their own
+	const aboveScripts = 100 // stay clear of the low descriptor numbers that shell scripts use
 	high, _, errno := syscall.Syscall(syscall.SYS_FCNTL, uintptr(ends[1]), syscall.F_DUPFD, aboveScripts)
 	if errno == 0 {
 		_ = syscall.Close(ends[1])

@@ -18,7 +18,8 @@ func groupAttr() *syscall.SysProcAttr {
 	return &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
 }
 
-// executable names this very program, even if an upgrade has replaced its file.
+// executable returns a path to the running binary that works even if an upgrade has replaced the
+// file.
 func executable() (string, error) {
 	const self = "/proc/self/exe"
 	if _, err := os.Stat(self); err == nil {

@@ -11,7 +11,8 @@ import (
 	"unsafe"
 )
 
-// Notify catches the signals that [Run] forwards. Ignored ones stay ignored, as under nohup.
+// Notify catches the signals that [Run] forwards. A signal that is already ignored, such as SIGHUP
+// under nohup, stays ignored.
 func Notify() (<-chan os.Signal, error) {
 	return catch(syscall.SIGHUP, syscall.SIGINT, syscall.SIGQUIT, syscall.SIGTERM, syscall.SIGUSR1, syscall.SIGUSR2), nil
 }

@@ -55,7 +55,7 @@ type supervisor struct {
 	leaseEnd     time.Time
 	exitedAt     time.Time // when the command exited; zero until then
 	killAt       time.Time // zero until the job is being ended
-	sentTerm     bool      // a SIGTERM of the holder's was forwarded
+	sentTerm     bool      // we have forwarded a SIGTERM from the holder to the job
 	spareDaemons bool      // do not signal processes in other Unix sessions
 	announced    bool      // the event Waiting was sent
 }
@@ -63,8 +63,8 @@ type supervisor struct {
 func (s *supervisor) run(start startRequest, lease time.Duration) {
 	s.Command = start.Command
 	s.leaseEnd = time.Now().Add(lease)
-	// Only the holder's requests end the job, so signals must have no effect here. They are caught
-	// and not ignored, because a job inherits ignored signals.
+	// Signals must not kill or suspend the supervisor, so catch and discard them. Do not use
+	// signal.Ignore, because the job would inherit that setting and ignore them too.
 	catch(syscall.SIGHUP, syscall.SIGINT, syscall.SIGQUIT, syscall.SIGTERM, syscall.SIGUSR1, syscall.SIGUSR2, syscall.SIGTSTP, syscall.SIGTTIN, syscall.SIGTTOU)
 	s.interrupts = catch(syscall.SIGINT)
 	endSignal := watchEndSignals()
@@ -87,9 +87,10 @@ func (s *supervisor) run(start startRequest, lease time.Duration) {
 			s.handle(r)
 		}
 	}
-	// A system shutdown signals every process, and the job may exit before the holder is signaled.
-	// So report a signal that the supervisor received too. Skip that if we were in the job's
-	// process group, where a script's "kill 0" also reaches us.
+	// A system shutdown signals every process, and the job may exit before the holder gets its
+	// signal. To keep that from looking like a success, report any termination signal that we
+	// received ourselves. But if we shared the job's process group, the signal may be just a
+	// script's "kill 0", so leave it out.
 	if !inJobsGroup {
 		s.result.AskedToEnd = cmp.Or(s.result.AskedToEnd, endSignal())
 	}
@@ -137,7 +138,9 @@ func (s *supervisor) handle(r request) {
 			s.sentTerm = true
 		}
 		if s.exited() && !s.ending() {
-			s.result.Code = ExitCode(r.Signal) // the signal ends the rest of the job, so override the command's status
+			// The command has exited, but we now cut its background processes short. Report the
+			// signal, because the command's own status could suggest that all work finished.
+			s.result.Code = ExitCode(r.Signal)
 			s.endLeftovers()
 		}
 	}
