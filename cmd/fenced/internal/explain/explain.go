@@ -1,5 +1,5 @@
-// Package explain words the errors of the library and of the servers for an operator, and names
-// their remedies.
+// Package explain turns library and server errors into messages for an operator, and suggests
+// remedies.
 package explain
 
 import (
@@ -29,7 +29,8 @@ var (
 	ErrUnknownMaster = errors.New("the sentinels know no primary of that name")
 )
 
-// noSentinel begins go-redis's error when no sentinel has named a primary.
+// noSentinel is the prefix of the error that go-redis returns if no sentinel gives it a primary's
+// address.
 const noSentinel = "redis: all sentinels"
 
 // Text returns the message of err for an operator. An invalid argument is named by its flag, such
@@ -68,7 +69,7 @@ func withFlagName(bad fencedstore.ArgumentError) error {
 
 func isPgError(err error) bool { return errors.As(err, new(*pgconn.PgError)) }
 
-// Remedy says what to do about err. It returns fallback if the cause of err is not known.
+// Remedy returns advice on how to fix err, or fallback if the cause of err is not known.
 func Remedy(err error, fallback string) string {
 	rights, isRights := errors.AsType[*postgres.RightsError](err)
 	switch {
@@ -113,7 +114,7 @@ func isUntrustedRedis(err error) bool {
 	return fromRedis && hasCause(err, func(cause error) bool { return errors.As(cause, new(*tls.CertificateVerificationError)) })
 }
 
-// hasCause reports whether match accepts err or an error below it.
+// hasCause reports whether match returns true for err or for any error that err wraps.
 func hasCause(err error, match func(error) bool) bool {
 	return err != nil && (match(err) || slices.ContainsFunc(causes(err), func(cause error) bool { return hasCause(cause, match) }))
 }
