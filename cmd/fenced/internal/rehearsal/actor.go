@@ -158,7 +158,8 @@ func (s *store) Claim(ctx context.Context, f fencedstore.Fence) error {
 	return s.postgres.Claim(ctx, f)
 }
 
-// write commits a guarded transaction. It needs no table, since the guard alone decides.
+// write simulates a write under f. In Postgres it commits an empty guarded transaction, which is
+// enough to check the fence.
 func (s *store) write(ctx context.Context, f fencedstore.Fence) error {
 	if s.postgres == nil {
 		return s.r.memStore.Write(ctx, f, f.Resource, []byte{})

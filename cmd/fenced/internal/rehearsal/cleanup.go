@@ -166,7 +166,7 @@ func (r *rehearsal) deleteMarks(ctx context.Context, names []string) error {
 	defer cancel()
 	for giveUp := time.Now().Add(cleanUpTimeout); ; {
 		_, err := r.director.store.pool.Exec(ctx, "select fencedstore.forget_scratch($1::text[])", names)
-		if hasCode(err, "42883") { // undefined_function: migration 9 has not been applied
+		if hasCode(err, "42883") { // undefined_function: the schema is older than version 9
 			_, err = r.director.store.pool.Exec(ctx, "delete from fencedstore.fence where resource = any($1::text[])", names)
 		}
 		if err == nil || isForbidden(err) || time.Now().After(giveUp) || !sleep(ctx, retryPause) {

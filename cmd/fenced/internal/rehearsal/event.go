@@ -10,7 +10,7 @@ import (
 // Outcome is the verdict of an [Event].
 type Outcome string
 
-// The outcomes.
+// Of these outcomes, only Failed and Unknown make the rehearsal fail.
 const (
 	Info    Outcome = "info" // a line of the timeline, without a verdict
 	Passed  Outcome = "passed"
@@ -31,7 +31,8 @@ type Event struct {
 	Remedy  string `json:"remedy,omitempty"`
 	// TookMS is the length of a takeover or an outage.
 	TookMS int64 `json:"took_ms,omitempty"`
-	// EnoughTTLMS is a TTL with which a lock outlasts the longest outage, whenever that begins.
+	// EnoughTTLMS is a TTL with which a lock would survive the longest Redis outage that [Watch]
+	// saw, even if that outage began just before a renewal.
 	EnoughTTLMS int64 `json:"enough_ttl_ms,omitempty"`
 }
 

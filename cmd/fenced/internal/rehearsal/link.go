@@ -13,10 +13,12 @@ import (
 // link injects network faults into the connections that it wraps: it can stall requests and drop
 // replies. The zero value injects no faults.
 type link struct {
-	mu          sync.Mutex
-	resumed     chan struct{}   // nil unless paused
-	marker      []byte          // a request that contains these bytes loses its reply
-	hit         map[string]bool // the servers that already got a request with marker; nil if no reply is to be lost
+	mu      sync.Mutex
+	resumed chan struct{} // nil unless paused
+	marker  []byte        // a request that contains these bytes loses its reply
+	// hit is the set of servers that already got a request with marker, so that we drop only one
+	// reply per server. While hit is nil, marker is ignored.
+	hit         map[string]bool
 	lostReplies atomic.Int64
 }
 

@@ -23,7 +23,7 @@ type outageTracker struct {
 
 	mu               sync.Mutex
 	lastOK           time.Time
-	paused           time.Duration // this process's total pause time that was already added to lastOK
+	paused           time.Duration // how much of this process's pause time skipPauses has already accounted for
 	down             bool
 	cause            error           // the last error reported in this outage
 	reportedRemedies map[string]bool // reset for each outage
@@ -82,7 +82,8 @@ func (o *outageTracker) checkSilence(limit time.Duration) {
 	}
 }
 
-// begin reports the start of an outage. During the outage, it reports an error only if its remedy is new.
+// begin records a failed attempt, and reports the start of an outage. If the outage has already
+// begun, it reports err only if err calls for a remedy that was not shown yet.
 func (o *outageTracker) begin(err error) {
 	e := Event{Name: "cause", Outcome: Info, Subject: o.subject, Text: fmt.Sprintf("%s: %v", o.subject, err), Remedy: explain.Remedy(err, "")}
 	switch {
@@ -159,7 +160,8 @@ func (p *pauseDetector) check() (resumed time.Time, total time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	now := time.Now()
-	// A shorter pause cannot be mistaken for a server that does not answer.
+	// check is called regularly, so a long gap between two calls means that this process was
+	// paused. Count only a gap that is long enough to be mistaken for a server outage.
 	if gap := now.Sub(p.lastRan); gap > minSilenceLimit-jobEvery {
 		p.resumed = now
 		p.total += gap

@@ -23,8 +23,9 @@ var scenarios = []struct {
 	{"counter-behind", (*scene).counterBehind},
 }
 
-// Play plays each scenario and reports its verdict. It returns [ErrFailed], or an error that kept it
-// from starting or reporting. When ctx ends, it cleans up and returns.
+// Play runs each failure scenario and reports its verdict. It returns [ErrFailed] if any verdict is
+// [Failed] or [Unknown]. Any other error means that Play could not start, or that config.Report
+// failed. When ctx ends, it cleans up and returns.
 func Play(ctx context.Context, config Config) error { return run(ctx, config, (*rehearsal).playAll) }
 
 func (r *rehearsal) playAll(ctx context.Context) {
@@ -76,8 +77,8 @@ func (s *scene) hold(ctx context.Context) (*fencedlock.Lock, error) {
 	return lock, s.first.wantAccepted(ctx, lock.Fence())
 }
 
-// takeOver lets the second actor acquire the lock, and checks that it can write. The returned
-// duration runs from since to the end of Acquire.
+// takeOver lets the second actor acquire the lock, and checks that it can write. It also returns
+// how long the takeover took: time.Since(since) at the moment when Acquire returned.
 func (s *scene) takeOver(ctx context.Context, since time.Time) (*fencedlock.Lock, time.Duration, error) {
 	lock, err := s.second.locker.Acquire(ctx, s.resource, nil)
 	if err != nil {
@@ -118,11 +119,12 @@ func (s *scene) loseKeys(ctx context.Context, keys ...string) error {
 	return err
 }
 
-// claimAhead moves the mark ahead of the clock, by claiming the given fence's ID plus stepTimeout.
-// IDs are timestamps, so the clock cannot catch up during the scenario.
+// claimAhead sets the store's mark above the IDs that Redis would issue next. Fence IDs are
+// timestamps in microseconds, so it claims an ID that lies stepTimeout in the future. The scenario
+// ends before the clock gets there.
 //
-// Keep the lead well below an hour. Without migration 9, fencedstore.forget fails on an hour-old
-// mark whose ID is still in the future.
+// Keep that lead well below an hour. Before schema version 9, "fenced forget" fails if it finds an
+// hour-old mark whose ID is still in the future.
 func (s *scene) claimAhead(ctx context.Context, of fencedstore.Fence) (fencedstore.Fence, error) {
 	ahead := fencedstore.Fence{Resource: s.resource, Holder: fencedstore.NewHolder(), ID: of.ID + stepTimeout.Microseconds()}
 	return ahead, s.first.store.Claim(ctx, ahead)

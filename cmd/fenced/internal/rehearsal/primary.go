@@ -52,9 +52,9 @@ func (p *primaryTracker) observe(id, addr string) {
 
 func (p *primaryTracker) hasChanged() bool { return len(p.seen) > 1 }
 
-// routeTracker records which server address the requests for selected keys are sent to. This
-// identifies the primary, which a service's Redis user may lack the permission to ask for. The zero
-// value is ready, and safe for concurrent use.
+// routeTracker finds out which Redis server is the primary, by recording where the requests for
+// selected keys are sent. We cannot ask Redis, because a service's Redis user may lack the
+// permission. The zero value is ready, and safe for concurrent use.
 type routeTracker struct{ addrs sync.Map }
 
 func (r *routeTracker) follow(key string) { r.addrs.Store(key, "") }

@@ -68,7 +68,8 @@ type rehearsal struct {
 	lease    time.Duration
 	memStore *memstore.Store
 	// director is the actor that runs the set-up, the watch and the clean-up. Its connections get
-	// no injected faults, and have followed any failover by the time of the clean-up.
+	// no injected faults. The clean-up reuses them because, after a failover during the watch, they
+	// have already found the new primary.
 	director  *actor
 	routes    routeTracker // tracks which server receives director's Redis requests
 	names     []string     // every resource name in use, for the clean-up
@@ -159,8 +160,8 @@ func isLockedOut(err error) bool {
 }
 
 // mainSuffix is the name suffix of the rehearsal's main resource. We reuse that resource wherever
-// possible, because without migration 9 a service's role cannot delete marks, and each resource
-// leaves one behind.
+// possible, to leave few marks behind: before schema version 9, a service's role cannot delete
+// them.
 const mainSuffix = ""
 
 // scratchName returns the name of a temporary resource, and records it for the clean-up. The

@@ -171,7 +171,7 @@ func (s *scene) lostLock(ctx context.Context) (Event, error) {
 	if err != nil {
 		return Event{}, err
 	}
-	s.toRedis.pause() // in a quorum, a renewal would copy the lock back
+	s.toRedis.pause() // in a quorum, a renewal could restore the lock that we delete below
 	began := time.Now()
 	if err := s.loseKeys(ctx, s.key(s.resource, "lock"), s.key(s.resource, "fence")); err != nil {
 		return Event{}, err
@@ -204,7 +204,8 @@ func (s *scene) counterBehind(ctx context.Context) (Event, error) {
 	return passed(took, text), s.first.wantRefused(ctx, mark)
 }
 
-// lostReplyLabel is sent only with the acquire whose reply is to be lost.
+// lostReplyLabel tags one acquire request, so that the fault injector can recognize that request
+// and drop its reply.
 const lostReplyLabel = "fenced rehearse: lost reply"
 
 var errNoReplyLost = errors.New("no reply was lost")

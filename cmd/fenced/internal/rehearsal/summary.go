@@ -10,7 +10,8 @@ import (
 	"github.com/fenced-go/fenced/internal/remedy"
 )
 
-// summarize takes a last look at the servers, and reports the verdicts of a watch.
+// summarize checks the servers one last time, and reports the verdicts on the jobs, the canary
+// lock, the claims and the TTL.
 func (w *watch) summarize(ctx context.Context) {
 	ttl := w.ttlVerdict() // first, so that the final checks below do not lengthen an ongoing outage
 	if w.Postgres != nil && w.primary.hasChanged() {

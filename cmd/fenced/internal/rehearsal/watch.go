@@ -14,8 +14,10 @@ import (
 
 const minSilenceLimit = time.Second
 
-// Watch holds a canary lock and runs jobs for the given time, or until ctx ends. It reports a timeline,
-// and then verdicts. Its errors are those of [Play].
+// Watch measures how locks cope with a real failover that the operator triggers. It holds a test
+// lock and runs small jobs for the given length of time, or until ctx ends, and reports outages as
+// they happen. At the end it reports whether the jobs, the lock and the claims survived, and
+// whether the TTL was long enough. It returns the same errors as [Play].
 func Watch(ctx context.Context, config Config, length time.Duration) error {
 	return run(ctx, config, func(r *rehearsal, ctx context.Context) {
 		w := &watch{rehearsal: r, actor: r.director, pauses: &pauseDetector{report: r.report}}
@@ -45,8 +47,8 @@ type watch struct {
 	// silenceLimit is how long a server may fail to answer before that counts as an outage. It is
 	// higher on a slow network.
 	silenceLimit time.Duration
-	// asyncReplication is non-nil if Postgres replicates asynchronously. A failover can then lose
-	// claims, even if this one does not.
+	// asyncReplication is non-nil if Postgres replicates asynchronously. The summary then warns
+	// that a future failover can lose claims, even if none was lost during the watch.
 	asyncReplication *postgres.Finding
 
 	lostClaims  atomic.Int64
