@@ -27,15 +27,15 @@ type Run struct {
 	// reach Redis.
 	EndedAt  time.Time `json:"ended_at,omitzero"`
 	ExitCode *int      `json:"exit_code,omitempty"`
-	// Error explains an ExitCode that is not the command's.
+	// Error gives the reason if ExitCode comes from fenced and not from the command.
 	Error string `json:"error,omitempty"`
 	// Host and the fields below are missing in records that release 0.3.0 wrote.
 	Host string `json:"host,omitempty"`
 	// Done is true if the run counts as a success. ExitCode can still be nonzero, as when a script
 	// commits its --once key and then fails.
 	Done bool `json:"done,omitempty"`
-	// InPostgres is true if Postgres, not this record, decides whether the --once key has
-	// succeeded.
+	// InPostgres is true if Postgres, not this record, is the source of truth for whether the work
+	// of the --once key is done.
 	InPostgres bool `json:"in_postgres,omitempty"`
 }
 
@@ -80,8 +80,9 @@ func decode(kind, value string) (run Run, err error) {
 		run.Done = true
 		run.ExitCode = new(0)
 		run.KillAfterMS = 0
-	// Release 0.3.0 did not record whether the run used Postgres, so assume that it did. A run
-	// without Postgres also left a kindOnce record, which takes precedence.
+	// Records of release 0.3.0 lack InPostgres, so guess true for every run with --once. A wrong
+	// guess is harmless: a run without Postgres also wrote a kindOnce record (the case above), and
+	// pickResult prefers that record.
 	case exitedWell:
 		run.Done = true
 		run.InPostgres = run.Once != ""
@@ -132,8 +133,8 @@ func latest(runs []Run) (last *Run) {
 // "ended" or "once/KEY".
 type Records map[string]Run
 
-// byOnceKey groups the runs by their --once key. It omits the current holder's run while that has
-// no result. Pass 0 as holderFence to include all runs.
+// byOnceKey groups the runs by their --once key. It omits the current holder's run, identified by
+// holderFence, if that run has no result yet. Pass 0 to include all runs.
 func (rs Records) byOnceKey(holderFence int64) map[string][]Run {
 	groups := map[string][]Run{}
 	for run := range maps.Values(rs) {
@@ -150,8 +151,8 @@ func (rs Records) byOnceKey(holderFence int64) map[string][]Run {
 func pickResult(runs []Run) Run {
 	newest := slices.MaxFunc(runs, compare)
 	for _, run := range slices.Backward(slices.SortedFunc(slices.Values(runs), compare)) {
-		// If the job ran again after a success in Postgres, then Postgres no longer had the key,
-		// and that success does not count.
+		// A job is skipped as long as Postgres has its --once key. So a later attempt shows that
+		// the key has since vanished from Postgres, and the earlier success no longer counts.
 		overruled := run.InPostgres && run.Fence < newest.Fence
 		if !run.Done || overruled {
 			continue
@@ -174,9 +175,10 @@ func pickResult(runs []Run) Run {
 type Job struct {
 	Name        string `json:"name"`
 	LastSuccess *Run   `json:"last_success,omitempty"`
-	// Failures has the newest attempt of each --once key that has not succeeded and is not running,
-	// oldest first. It also has the newest failure without --once, unless any run has succeeded
-	// since.
+	// Failures lists the failed runs that still need a retry, oldest first:
+	//   - For each --once key, the last attempt. A key is left out if one of its runs has succeeded
+	//     or is in progress.
+	//   - The last failed run without --once, unless any run has succeeded since.
 	Failures []Run `json:"failures"`
 }
 

@@ -78,8 +78,9 @@ func (l Log) put(ctx context.Context, run Run, ttl time.Duration, kinds ...strin
 				return nil, err
 			}
 		}
-		// A success replaces the attempt's record. But keep that record until the run has ended,
-		// because the run may still write its exit status there.
+		// After a success, the record of the attempt is obsolete, so delete it. The exception is a
+		// run that has not ended: MarkDone can record its success early, and the run may still
+		// write its exit status to the attempt's record.
 		if run.Done && !run.EndedAt.IsZero() {
 			server.Del(ctx, l.key(kindTried+url.PathEscape(run.Once))) // best effort: readers prefer the success anyway
 		}
@@ -135,12 +136,15 @@ func (l Log) readOnceKey(ctx context.Context, key string) (Records, error) {
 	return l.read(ctx, kindOnce+escaped, kindTried+escaped, kindEnded, kindFailed)
 }
 
-// Result returns the record of key: its success, or else its newest attempt, or nil.
+// Result returns the successful run with the given --once key, or else the newest attempt. It
+// returns nil if no run is on record.
 func (l Log) Result(ctx context.Context, key string) (*Run, error) {
 	records, err := l.readOnceKey(ctx, key)
 	maps.DeleteFunc(records, func(kind string, run Run) bool {
 		isCopy := kind == kindEnded || kind == kindFailed
-		return isCopy && run.Host != "" // keep a copy from release 0.3.0 (no Host), which may be the run's only record
+		// Drop the "ended" and "failed" records, which duplicate those stored per --once key. But
+		// if release 0.3.0 wrote one (Host is empty), it may be the run's only record.
+		return isCopy && run.Host != ""
 	})
 	runs := records.byOnceKey(0)[key]
 	if len(runs) == 0 {
@@ -149,9 +153,11 @@ func (l Log) Result(ctx context.Context, key string) (*Run, error) {
 	return new(pickResult(runs)), nil
 }
 
-// Last returns the newest run that is no longer running, or nil. If that run's --once key has
-// succeeded, Last returns the successful run instead. holderFence is the current holder's fence ID,
-// or 0.
+// Last returns the newest run that is no longer running, or nil. If another run with the same
+// --once key has succeeded, Last returns that success instead.
+//
+// holderFence identifies the run that is still in progress. Pass the current holder's fence ID, or
+// 0 if the lock is free.
 func (l Log) Last(ctx context.Context, holderFence int64) (*Run, error) {
 	records, err := l.read(ctx, kindStarted, kindEnded, kindFailed)
 	if err != nil {
@@ -176,9 +182,9 @@ func (l Log) Last(ctx context.Context, holderFence int64) (*Run, error) {
 // Job summarizes the records that Scan has found. holderFence is the holder's fence ID, read after
 // the scan, or 0 if the lock was free.
 //
-// A run that finished just after the scan has neither an end in scanned nor the lock, and so looks
-// killed. Job therefore rereads such runs, and updates scanned. One reread is enough, because a run
-// records its end before it releases the lock.
+// A run that finishes between those two reads looks killed: its scanned record shows no end, yet it
+// no longer holds the lock. Job therefore rereads such runs, and updates the map scanned. One
+// reread is enough, because a run records its end before it releases the lock.
 func (l Log) Job(ctx context.Context, scanned Records, holderFence int64) (Job, error) {
 	next := int64(1) // a run that began after the scan has at least this fence
 	for run := range maps.Values(scanned) {
