@@ -22,12 +22,14 @@ import (
 	"github.com/fenced-go/fenced/internal/userinput"
 )
 
-// fencesVariable has the fences of all enclosing runs, separated by spaces.
+// fencesVariable is the environment variable through which nested calls of "fenced run" pass on
+// their fences, separated by spaces.
 const fencesVariable = "FENCED_FENCES"
 
 const onceVariable = "FENCED_ONCE_KEY"
 
-// outerFences returns the fences of the runs that enclose a run of name.
+// outerFences returns the fences of the outer runs if this "fenced run" is nested inside others. It
+// fails if an outer run already holds the named lock.
 func outerFences(name string) ([]fencedstore.Fence, error) {
 	var fences []fencedstore.Fence
 	for text := range strings.FieldsSeq(os.Getenv(fencesVariable)) {
@@ -61,7 +63,8 @@ func (r *runner) newEnvironment() (*environment, error) {
 			return nil, err
 		}
 	}
-	// Do not inherit an enclosing run's key, with which the job could mark that run as done.
+	// In a nested "fenced run", hide the outer run's --once key. Our job could otherwise mark the
+	// outer run as done.
 	env.variables[onceVariable] = ""
 	if r.Once != "" {
 		env.variables[onceVariable] = runlog.OnceKey(r.Name, r.Once)
@@ -108,7 +111,8 @@ var libpqVariable = map[string]string{
 	"min_protocol_version": "PGMINPROTOCOLVERSION", "max_protocol_version": "PGMAXPROTOCOLVERSION",
 }
 
-// pgxKeywords tune pgx, and mean nothing to libpq or the server. So do those that begin with pool_.
+// pgxKeywords lists connection settings that only pgx understands, and that must not reach libpq or
+// the server. Settings that begin with pool_ are pgx-only too.
 var pgxKeywords = []string{"default_query_exec_mode", "statement_cache_capacity", "description_cache_capacity"}
 
 var optionEscaper = strings.NewReplacer(`\`, `\\`, " ", `\ `, "\t", "\\\t", "\n", "\\\n")
@@ -149,10 +153,11 @@ func libpqVariables(address string) (map[string]string, error) {
 
 const probeTimeout = 5 * time.Second
 
-// PoolerRemedy solves the problems that [ProbePGOptions] finds.
+// PoolerRemedy is the advice to print when [ProbePGOptions] finds a problem.
 const PoolerRemedy = "pass --no-pgoptions to fenced run, and call fencedstore.enter with each fence of FENCED_FENCES in each transaction"
 
-// ProbePGOptions says what goes wrong for a client that connects with PGOPTIONS, or returns "".
+// ProbePGOptions tests whether a connection pooler refuses or drops PGOPTIONS. It returns a
+// description of the problem, or "" if it finds none.
 func ProbePGOptions(ctx context.Context, pool *pgxpool.Pool) string {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()

@@ -47,7 +47,8 @@ func (r *runner) finish(ctx context.Context, result child.Result, stopCause *exi
 	switch {
 	case err == nil || o.lostErr != nil || o.EndedBy == child.LeaseEnding: // released, or exit already reports the loss
 	// The release found that the lock was lost, perhaps while the job ran, so change the exit code.
-	// RenewFailed is exempt: it means that the lease ran out only after the job had ended.
+	// RenewFailed is exempt, because it means that the lease ran out. Had that happened during the
+	// job, the case above would have matched.
 	case isLost && lost.Reason != fencedlock.RenewFailed:
 		o.lostErr = r.explainLoss(err)
 		exit = o.exit()

@@ -104,12 +104,9 @@ func (r *runner) recordEarlyFailure(ctx context.Context, err error) {
 	_ = runs.Record(ctx, r.withExit(r.newRecord(), exit), r.Remember) // the caller reports err
 }
 
-// With --once, skipIfDone checks the key twice: before acquiring the lock, and again under the
-// lock. With --postgres, a success is recorded in Postgres before Redis, either by the job itself
-// or in the guarded transaction of addKeyToPostgres.
-
-// skipIfDone returns an *exitcode.Error with code 0 if the --once key has already succeeded. It
-// returns nil if the job should run.
+// skipIfDone returns an *exitcode.Error with code 0 if a run with our --once key has already
+// succeeded. It returns nil if the job should run. It is called before acquiring the lock and again
+// under the lock, because another host may finish the job in between.
 func (r *runner) skipIfDone(ctx context.Context) error {
 	if r.Once == "" {
 		return nil
@@ -125,6 +122,8 @@ func (r *runner) skipIfDone(ctx context.Context) error {
 	return &exitcode.Error{}
 }
 
+// isDone reports whether a run with our --once key has succeeded. With --postgres, Redis may be
+// out of date, because the job or addKeyToPostgres records a success in Postgres first.
 func (r *runner) isDone(ctx context.Context) (bool, error) {
 	inPostgres, err := r.postgresHasKey(ctx)
 	if err != nil {

@@ -1,4 +1,5 @@
-// Package runner is fenced run: it acquires a lock, runs a job under it, and records how that ended.
+// Package runner implements "fenced run": it acquires a lock, runs a job under it, and records the
+// result.
 package runner
 
 import (
@@ -28,16 +29,16 @@ const StopInterval = time.Second
 // DefaultKillAfter is the default of --kill-after.
 const DefaultKillAfter = 5 * time.Second
 
-// StopMargin returns how long before an unrenewed lease expires the job gets SIGTERM, assuming
-// [DefaultKillAfter].
+// StopMargin returns how early a job is stopped if renewals fail: the job gets SIGTERM when this
+// much of the lease is left. It assumes [DefaultKillAfter].
 func StopMargin(ttl time.Duration) time.Duration { return grace(DefaultKillAfter, ttl) + killTime(ttl) }
 
 // grace returns the time between SIGTERM and SIGKILL when the lease is about to end. It is at most
 // a quarter of the TTL, so that a failed renewal can be retried before SIGTERM.
 func grace(killAfter, ttl time.Duration) time.Duration { return min(killAfter, ttl/4) }
 
-// killTime returns how long before the lease expires SIGKILL is sent, so that the job is dead in
-// time.
+// killTime returns the margin between SIGKILL and the lease's expiry. The margin lets the job die
+// before another holder can get the lock.
 func killTime(ttl time.Duration) time.Duration { return min(ttl/20, 500*time.Millisecond) }
 
 // Config describes one run. The fields without a comment are the flags of the same name.
@@ -52,12 +53,12 @@ type Config struct {
 	// Connect connects to the servers, and is called at most once. The returned Locker must use the
 	// given hooks, and have the database among its Stores.
 	Connect func(context.Context, *fencedlock.Hooks) (Servers, error)
-	// OpenRuns returns the lock's run history, even if Connect was not called or the database is
-	// down. ok is false if connecting to Redis failed.
+	// OpenRuns returns the lock's run history. It connects to Redis itself if Connect has not done
+	// so, and does not need the database. ok is false if connecting to Redis failed.
 	OpenRuns func(context.Context) (_ runlog.Log, ok bool)
 	// Warnf prints a line. It must be safe for concurrent use.
 	Warnf func(format string, args ...any)
-	// Describe words an error for the user, without passwords.
+	// Describe formats an error for the user, with passwords redacted.
 	Describe func(error) string
 }
 
@@ -65,7 +66,8 @@ type Config struct {
 type Servers struct {
 	Locker *fencedlock.Locker
 	Runs   runlog.Log
-	// Verify returns nil if the database accepts writes under a fence. It is nil without a database.
+	// Verify checks that the database accepts writes under the given fence. The field is nil if no
+	// database is configured.
 	Verify func(context.Context, fencedstore.Fence) error
 	// CloseIdle closes the idle connections to the database. It is nil without a database.
 	CloseIdle func()
@@ -270,7 +272,8 @@ func (r *runner) notef(format string, args ...any) {
 	}
 }
 
-// supervise runs the job. stopCause is what made this process stop it, if anything did.
+// supervise runs the job until it ends. If we had to stop the job, as after losing the lock,
+// stopCause gives the reason.
 func (r *runner) supervise(ctx context.Context, command child.Command) (result child.Result, stopCause *exitcode.Error, err error) {
 	ctx, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
