@@ -9,7 +9,8 @@ import (
 	"time"
 )
 
-// Duration is a flag value like a time.Duration. It also takes days, and explains a missing unit.
+// Duration is a time.Duration for flags. It also accepts days, as in "7d", and gives a helpful
+// error if the unit is missing.
 type Duration time.Duration
 
 // Set implements flag.Value.

@@ -13,7 +13,8 @@ import (
 // TLSMode is the ssl-mode of the mysql client. A higher one is stricter, and zero is unset.
 type TLSMode int
 
-// The modes. TLSPreferred and TLSRequired verify nothing.
+// The TLS modes, from weakest to strictest. TLSPreferred and TLSRequired do not verify the server's
+// certificate.
 const (
 	TLSDisabled TLSMode = iota + 1
 	TLSPreferred
@@ -87,7 +88,8 @@ func (a *MySQLAddress) readQuery(query string) error {
 	return a.TLS.complete(a.Params)
 }
 
-// set records a setting. Its errors quote no value.
+// set applies one setting from the address's query. Its errors never quote the value, which may be
+// a password.
 func (a *MySQLAddress) set(key, value string) error {
 	name := stripPunctuation(strings.ToLower(key))
 	if name != "password" && misplacedSecret.MatchString(value) {
@@ -120,7 +122,7 @@ func (a *MySQLAddress) set(key, value string) error {
 			value += "ms"
 		}
 		a.Params.Set(name, value)
-	case "strict": // the driver panics
+	case "strict": // the driver's ParseDSN would panic on this setting
 		return errors.New("the driver no longer has the setting strict: use sql_mode")
 	default:
 		switch {
@@ -138,11 +140,12 @@ func (a *MySQLAddress) set(key, value string) error {
 
 const tlsAdvice = "write ssl-mode=DISABLED, PREFERRED, REQUIRED, VERIFY_CA or VERIFY_IDENTITY, and name PEM files with ssl-ca, ssl-cert and ssl-key"
 
-// complete validates the TLS settings, and infers an unset mode from the certificate files. It
-// removes tls=NAME from params, because only the user's own program has registered that
-// configuration with the driver.
+// complete validates the TLS settings, and infers an unset mode from the certificate files.
+//
+// It also removes tls=NAME from params. NAME refers to a TLS configuration that the user's
+// application registers with the driver, and that does not exist in this process.
 func (t *MySQLTLS) complete(params url.Values) error {
-	if t.Key == "" && t.CA == "" { // Prisma's sslcert is the CA
+	if t.Key == "" && t.CA == "" { // Prisma uses sslcert, without a key, to name the CA's file
 		t.CA = t.Cert
 		t.Cert = ""
 	}

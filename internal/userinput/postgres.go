@@ -24,7 +24,8 @@ var (
 	firstKeyword = regexp.MustCompile(`^[\w.]+[[:space:]]*=`)
 	keywordPair  = regexp.MustCompile(`(?s)^([\w.]+)[[:space:]]*=([[:space:]]*)('(?:[^'\\]|\\.)*'|(?:[^[:space:]'\\]|\\.)(?:[^[:space:]\\]|\\.)*|$)[[:space:]]*`)
 	backslashed  = regexp.MustCompile(`(?s)\\(.)`)
-	// misplacedSecret finds a password or a whole URL in another setting, which the server would log.
+	// misplacedSecret matches a password or a whole URL that has slipped into another setting. The
+	// server would log the password.
 	misplacedSecret = regexp.MustCompile(`(?i)password\s*=|://.*@`)
 
 	errMisplaced = errors.New("a password or URL is part of another setting: give one URL, or key=value pairs")
@@ -49,7 +50,7 @@ func readPostgres(text string) (a postgresAddress, err error) {
 
 func isPassword(key string) bool { return key == "password" || key == "sslpassword" }
 
-// set records a setting. pgx also knows dbname as database.
+// set records a setting. It stores pgx's alias "database" under libpq's name "dbname".
 func (a *postgresAddress) set(key, value string) {
 	if key == "database" {
 		key = "dbname"

@@ -47,9 +47,12 @@ func (r *Redactor) findPasswords(text string) {
 	}
 }
 
-// addPassword masks password wherever it appears between before and after. It masks the bare
-// password too, unless that could be an ordinary word or occurs again in address. Masking a word
-// like "postgres" everywhere would garble messages, and so reveal the password.
+// addPassword registers password for masking in the context before+password+after, such as
+// ":secret@".
+//
+// The password is also masked on its own, unless it could be an ordinary word or occurs twice in
+// address. For example, masking the password "postgres" everywhere would print "***://host", from
+// which anyone could guess it.
 func (r *Redactor) addPassword(address, before, password, after string) {
 	decoded, err := url.PathUnescape(password)
 	if err != nil {

@@ -21,8 +21,10 @@ var (
 	errPort            = errors.New("the port is not a number")
 
 	schemePattern = regexp.MustCompile(`^[A-Za-z][A-Za-z0-9+._-]*$`)
-	// authorityEnd finds the end of user:password@host: a slash, or a query with a well-known
-	// setting. So a password may contain ? and #, as in libpq, and such a setting may contain @.
+	// authorityEnd finds where the user:password@host part of a URL ends: at a slash, or at a ?
+	// that clearly starts a query because a known setting such as user= follows. Any other ? or #
+	// may be part of the password, as in libpq. For example, "me:a?b@host" has the password "a?b",
+	// but "host?user=me@corp" has no password.
 	authorityEnd  = regexp.MustCompile(`/|\?(?:[\w.]+=[^&@/]*&)*(?:user|username|password|application_name|client_name|options|dbname|host|ssl\w*)=`)
 	ports         = regexp.MustCompile(`^(?:\[[^\]]*\]|[^:,]*)(?::\d*)?(?:,(?:\[[^\]]*\]|[^:,]*)(?::\d*)?)*$|^[0-9a-fA-F]*:[0-9a-fA-F:]*:\d+$`)
 	queryPassword = regexp.MustCompile(`(?i)([?&]\w*password=)[^&]*`)
