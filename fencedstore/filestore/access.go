@@ -58,9 +58,10 @@ func accessWithoutACL(info fs.FileInfo) access {
 	return a
 }
 
-// apply sets the owner, group, mode and ACL of f, which this process must own. If chown is denied:
-//   - for the group, f keeps its group, with no more rights than "others" have
-//   - for the owner, the intended owner gets an entry in the ACL, if there is an ACL
+// apply sets the owner, group, mode and ACL of f, which this process must own. A denied chown is
+// not an error:
+//   - If the group cannot be set, f keeps its group, with no more rights than "others" have.
+//   - If the owner cannot be set, the intended owner gets an entry in the ACL, if there is one.
 func (a access) apply(f *os.File) error {
 	current, err := readAccess(f)
 	if err != nil {
@@ -171,8 +172,10 @@ func (a access) admits(b access, perm fs.FileMode) bool {
 // writableLike returns the access for a staged file. Only the owner can read the file, but all
 // writers of dir can write to it, so that a successor can truncate it to free its space.
 func (a access) writableLike(dir access) access {
-	// Stay private if dir has no other writers, or if we might be unable to change the file's group
-	// back later: chown requires membership in the group.
+	// Give access to the owner alone in two cases:
+	//   - dir has no other writers.
+	//   - Switching the file to dir's group might be irreversible. seal may need to restore the
+	//     original group, but chown only allows groups that we belong to.
 	if dir.mode&0o022 == 0 || (a.gid != dir.gid && a.gid != os.Getegid()) {
 		return access{uid: a.uid, gid: a.gid, mode: 0o600}
 	}

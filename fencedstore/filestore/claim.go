@@ -15,12 +15,12 @@ import (
 	"github.com/fenced-go/fenced/internal/refusals"
 )
 
-// Claim implements [fencedstore.Claimer]. It waits for no other holder, and deletes the
-// unfinished files of older ones. On a full disk it deletes those files first, even if the claim
-// then fails.
+// Claim implements [fencedstore.Claimer]. It never waits for another holder.
 //
-// A successor thus gets the space of those files even while their writers hang. Claim cannot free
-// the files of other resources, nor files that it may not write, such as root's.
+// Claim deletes the unfinished files of older holders. It also truncates them, which frees their
+// space even if a hung writer still has them open. On a full disk it does this first, even if the
+// claim then fails. It cannot free the files of other resources, nor files that it may not write,
+// such as the superuser's.
 func (s *Store) Claim(ctx context.Context, f fencedstore.Fence) error {
 	if err := checkCall(ctx, f); err != nil {
 		return fmt.Errorf("filestore: claim: %w", err)
@@ -75,9 +75,11 @@ func (s *Store) raiseMark(ctx context.Context, r records, f fencedstore.Fence) e
 	}
 }
 
-// startTenure creates a staging directory for f, and then replaces the mark old with f's mark. In
-// this order, every later claim finds the directory and can remove it. startTenure returns
-// fs.ErrNotExist if old is no longer the mark.
+// startTenure creates a staging directory for f, and then sets the mark to f. The directory comes
+// first, so that any later claim that sees f's mark also finds the directory and can remove it.
+//
+// old is the mark that the caller has read. If the mark has changed since, startTenure returns
+// fs.ErrNotExist.
 func (s *Store) startTenure(ctx context.Context, r records, old mark, f fencedstore.Fence) error {
 	next := mark{id: f.ID, holder: storekit.HolderHash(f), nonce: rand.Text()}
 	err := s.mkdirShared(r.staging(next), access.closedToReaders)

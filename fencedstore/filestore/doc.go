@@ -17,76 +17,60 @@
 //
 // # Permissions
 //
-// A file gets the same owner, group, mode and ACL as with os.WriteFile. If the file exists already,
-// these four attributes stay as they are. A new file gets them from the umask, and from its
-// directory's setgid bit and default ACL. A user who may not read the finished file cannot read the
-// unfinished file either.
+// As with os.WriteFile, an existing file keeps its owner, group, mode and ACL, and a new file
+// follows the umask and its directory's setgid bit and default ACL. A user who may not read the
+// finished file cannot read the unfinished file either.
 //
-// Unlike os.WriteFile, the store replaces a file with a new file. That causes these differences:
+// Unlike os.WriteFile, the store replaces the file, so:
 //
-//   - The writer needs permission to read and write the directory. The writer needs no permission
-//     on the file.
-//   - If the file belongs to another user, the file keeps its owner only if the writer is the
-//     superuser.
-//   - If the writer is not a member of the file's group, the file gets another group. That group
-//     gets no more rights than all other users have.
-//   - Hard links, setuid and setgid bits, and extended attributes other than the ACL are not kept.
+//   - The writer needs read and write permission on the directory, and none on the file.
+//   - Another user's file keeps its owner only if the writer is the superuser.
+//   - If the writer is not in the file's group, the file gets another group, with no more rights
+//     than all other users have.
+//   - Hard links, setuid and setgid bits, and extended attributes other than the ACL are lost.
 //
-// Every user who can write to the root directory can claim, whatever the umask is. The reason is
-// that new records get the group, the write permissions and the ACL of the root directory. Those
-// users must trust each other, because they can delete marks and replace unfinished files. If the
-// root directory has the sticky bit, as /tmp does, the store does not share its records in this
-// way. To let fewer users claim, create the directory .fenced yourself, with narrower permissions.
+// New records get the root directory's group, write permissions and ACL, unless it has the sticky
+// bit, as /tmp does. So all its writers can claim, whatever the umask is. They must trust each
+// other, because they can delete marks and replace unfinished files. To let fewer users claim,
+// create .fenced yourself, with narrower permissions.
 //
 // To give a group access to the existing records, run:
 //
 //	chgrp -R GROUP .fenced; chmod -R g+rwX .fenced
 //
-// The directories that the store creates for your files follow the umask, as with os.MkdirAll. To
-// share those directories too, use umask 002 or a default ACL.
+// New directories for your files follow the umask, as with os.MkdirAll. To share them too, use
+// umask 002 or a default ACL.
 //
-// If several users can write to the root directory, but a file's own directory is private, the
-// store sets the file's permissions just after the rename. If the writer crashes between these two
-// steps, only the file's owner can read the file.
+// In a private directory below a shared root directory, a file gets its permissions just after the
+// rename. A crash in between leaves it readable only by its owner.
 //
 // # Clean-up jobs
 //
-// Some jobs delete old or empty files and directories. Examples are "find -mtime +30 -delete",
-// "find -empty -delete" and systemd-tmpfiles. Such jobs do no harm to the records:
+// Jobs that delete old or empty files do no harm, such as "find -mtime +30 -delete", "find -empty
+// -delete" and systemd-tmpfiles. Marks are not empty and are dated years ahead, and a holder
+// replaces a deleted staging directory. tar may warn about those dates, and searches for recent
+// files should skip .fenced.
 //
-//   - A mark is not empty, and its access and modification times are years in the future.
-//   - If a job deletes a staging directory, the holder creates a new staging directory.
+// Other jobs can delete marks. Exclude .fenced from jobs that:
 //
-// tar may warn about those future times. If you search for recent files, skip .fenced.
-//
-// Other clean-up jobs can delete marks. Exclude .fenced from these jobs:
-//
-//   - A job that deletes files by their names, such as "find -name PATTERN -delete".
-//   - A job that keeps only a fixed number of files, such as the newest 100.
-//   - A job that uses "find -ctime", if a resource can stay unused for longer than the job's age
-//     limit.
+//   - delete files by name
+//   - keep only a fixed number of files
+//   - use "find -ctime", if a resource can stay unused beyond the job's age limit
 //
 // # Backups
 //
-// You may copy a backup over the root directory. If a resource then has several marks, the store
-// uses the highest mark.
-//
-// But a restore also brings back old staging directories. A paused writer could then move a
-// half-written file from such a directory to its final path. So do one of these things before you
-// use the restored directory:
-//
-//   - End the writers that ran during the backup.
-//   - Claim each resource again with a new fence.
+// You may copy a backup over the root directory; the highest mark of each resource wins. But a
+// restore also brings back old staging directories, from which a paused writer could publish a
+// half-written file. So before you use the restored directory, either end the writers that ran
+// during the backup, or claim each resource with a new fence.
 //
 // # Damaged marks
 //
 // If a mark is damaged, claims and writes for its resource fail with [ErrCorrupt]. To recover, end
-// all holders of the resource, including paused holders. Then delete the directory that the error
-// names.
+// all its holders, including paused ones, and delete the directory that the error names.
 //
-// If the error names the directory .fenced/floor, end the holders of all resources first. That
-// directory records the highest fence that [Store.Forget] has removed. The store uses that fence as
-// the mark of every resource that has no mark of its own.
+// If that directory is .fenced/floor, end the holders of all resources first. It holds the highest
+// fence that [Store.Forget] has removed, which applies to every resource without a mark.
 //
 // # Limits
 //

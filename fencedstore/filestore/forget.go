@@ -20,37 +20,39 @@ import (
 // DefaultForgetMax is the default of [ForgetOptions].Max.
 const DefaultForgetMax = 1000
 
-// ErrNumbering says that a fence cannot be forgotten because it does not come from a clock.
-// Its mark stays. See [ForgetOptions].
+// ErrNumbering says that [Store.Forget] has kept a mark because its fence ID is not a past
+// timestamp. The highest forgotten ID becomes a lower bound for all resources without a mark, so
+// IDs must be comparable across resources. See [ForgetOptions].
 var ErrNumbering = errors.New("filestore: fence not numbered by a clock")
 
 // ForgetOptions change [Store.Forget]. A nil *ForgetOptions and the zero value mean the defaults.
 type ForgetOptions struct {
-	// Max is how many resources a call forgets at most. Zero means DefaultForgetMax, which is also
-	// the limit.
+	// Max limits how many resources one call forgets. Zero means DefaultForgetMax. Values above
+	// DefaultForgetMax are invalid.
 	Max int
 	// OneCounter says that fence IDs are not timestamps, but come from one counter that all
 	// resources share.
 	OneCounter bool
 }
 
-// Forget deletes the records of resources that were neither claimed nor written to for age, and
-// returns how many it deleted, even if it fails. The resources' files stay. age must be at least an
-// hour. Call Forget periodically, and repeat it until it returns less than ForgetOptions.Max. It
-// blocks no claim, even if its process is stopped.
+// Forget deletes the records of idle resources: those whose last claim or write is older than age.
+// The resources' files stay. age must be at least an hour. Forget returns the number of resources
+// that it forgot, and that count is valid even with an error. Call Forget periodically, and repeat
+// it until it returns less than ForgetOptions.Max. It blocks no claim, even if its process is
+// paused.
 //
-// Older holders stay locked out. All forgotten resources share one mark, the floor: the highest
-// fence that was forgotten. On a resource without a mark of its own, a fence that does not exceed
-// the floor is a *[fencedstore.StaleError] with the floor as Newest. That includes a forgotten
-// holder that is still at work: it has to acquire again.
+// Older holders stay locked out, because the store keeps the highest forgotten fence, called the
+// floor. On a resource without a mark, the store refuses fences up to the floor with a
+// *[fencedstore.StaleError] whose Newest is the floor. A holder that is still at work when its mark
+// is forgotten has to acquire again.
 //
-// One floor works only if the fences of all resources grow together, as those of package
-// fencedlock do. Unless OneCounter is set, Forget returns [ErrNumbering] for an ID that is not a
-// timestamp, or is ahead of the clock. Damaged records are left alone, and reported as [ErrCorrupt]
-// after the others were forgotten. After any error, calling again does no harm.
+// One floor works only if the fences of all resources grow together, as those of package fencedlock
+// do. Unless OneCounter is set, Forget returns [ErrNumbering] for an ID that is not a timestamp, or
+// is ahead of the clock. Damaged records are left alone, and reported as [ErrCorrupt] after the
+// others were forgotten. After any error, calling again does no harm.
 //
-// Release 0.2.0 does not know the floor. It refuses the writes of a forgotten holder, but accepts
-// its claim: call Forget only when no program built with 0.2.0 uses the directory.
+// Do not call Forget while a program built with fenced 0.2.0 uses the directory. That version
+// ignores the floor: it refuses the writes of a forgotten holder, but accepts its claim.
 func (s *Store) Forget(ctx context.Context, age time.Duration, opts *ForgetOptions) (int64, error) {
 	opts = cmp.Or(opts, &ForgetOptions{})
 	if err := cmp.Or(storekit.CheckForget(age, opts.Max, DefaultForgetMax, invalid), pkg.CheckContext(ctx)); err != nil {
@@ -173,9 +175,9 @@ func isIdle(dir string, since time.Time) bool {
 	}) == nil
 }
 
-// removeLeftover deletes the temporary directory r if it is old enough. A draft from createRecords
-// is moved away first, so that its creator, if only paused, cannot rename a half-deleted draft into
-// place.
+// removeLeftover deletes the temporary directory r if it is old enough. If r comes from
+// createRecords, its creator may only be paused, and could later rename the half-deleted directory
+// into place. To prevent that, such a directory is moved away first.
 func removeLeftover(ctx context.Context, r records, before time.Time) error {
 	path := string(r)
 	info, err := os.Lstat(path)

@@ -29,8 +29,8 @@ const (
 // The first field of a mark's name.
 const (
 	format1 = "1"
-	// formatForgotten means that Forget is deleting the records. Release 0.2.0 rejects this format,
-	// as it must: its claims would not stop the deletion.
+	// formatForgotten means that Forget is deleting the records. fenced 0.2.0 cannot parse this
+	// format, which is intended: that version would claim without aborting the deletion.
 	formatForgotten = "forgotten"
 )
 
@@ -110,9 +110,12 @@ func (r records) readAll() (highest mark, lower []mark, _ error) {
 	}
 }
 
-// checkClaimable returns the current mark, and a refusal unless f is the newest claim or could
-// become it. An unclaimed or forgotten resource is checked against the floor (the highest forgotten
-// ID). Forget raises the floor before it deletes a mark, so the floor must be read after the mark.
+// checkClaimable returns the current mark. The error is nil if f is already claimed, or is new
+// enough to be claimed. If the resource is unclaimed or forgotten, f must exceed the floor, which
+// is the highest ID that Forget has deleted.
+//
+// The mark must be read before the floor. Forget raises the floor before it deletes a mark, so if
+// we find the mark gone, we are sure to see the raised floor.
 func (r records) checkClaimable(f fencedstore.Fence) (mark, error) {
 	m, err := r.read()
 	switch {
@@ -142,8 +145,8 @@ func (r records) check(f fencedstore.Fence) (mark, error) {
 // swap renames the mark file from old to next. Mark names are never reused, so this is a
 // compare-and-swap: it returns fs.ErrNotExist if old is no longer the mark.
 //
-// If a Forget is deleting r, swap first aborts that deletion by removing the trash directory that r
-// would move to.
+// If old.forgotten is set, a Forget is about to delete r by renaming it into a trash directory.
+// swap removes that directory first, so that Forget's rename fails.
 func (r records) swap(ctx context.Context, old, next mark) error {
 	if err := r.removeLower(ctx, old); err != nil {
 		return err

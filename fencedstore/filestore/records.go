@@ -46,7 +46,8 @@ func (r records) staging(m mark) string {
 	return string(r) + "/" + strconv.FormatInt(m.id, 10) + "." + m.nonce
 }
 
-// trash returns the directory into which Forget moves r after it has set the mark m.
+// trash returns the directory into which Forget moves r to delete it. m is the "forgotten" mark
+// that announces the deletion. The path derives from m, so that a concurrent claim can find it.
 func (r records) trash(m mark) string { return r.parent() + "/" + trashPrefix + m.nonce }
 
 // createRecords creates the directory r with a mark of ID 0, unless r exists. It fills a temporary
@@ -74,8 +75,9 @@ func (s *Store) createRecords(r records) error {
 	return syncDirs(r.parent(), s.root)
 }
 
-// createRecordsDir creates .fenced if it is missing. All records copy its permissions, so these are
-// set under a temporary name, before another process can use the directory.
+// createRecordsDir creates .fenced if it is missing. Everything inside copies the permissions of
+// .fenced, so no process may see it before they are set. The directory is therefore prepared under
+// a temporary name, and renamed into place.
 func (s *Store) createRecordsDir() error {
 	if _, err := os.Lstat(s.recordsDir()); !errors.Is(err, fs.ErrNotExist) {
 		return err
@@ -98,8 +100,9 @@ func (s *Store) createDraft(draft records) error {
 			return err
 		}
 	}
-	// The mark file is empty at first, so create it under a temporary name. A clean-up job that has
-	// seen the empty file then deletes a name that no longer exists.
+	// An external clean-up job, such as "find -empty -delete", may spot the new mark file while it
+	// is still empty, and delete it a moment later. So fill the file under a temporary name and
+	// then rename it, which makes such a late delete miss.
 	empty := draft.markDir() + "/empty"
 	if err := createMarkFile(empty); err != nil {
 		return err
@@ -128,8 +131,8 @@ func createMarkFile(path string) error {
 	return f.Sync()
 }
 
-// protectFromCleanup hides a mark file from clean-up jobs that delete empty or old files. It gives
-// the file one sparse byte, and timestamps in the future. Only the file's owner can set future
+// protectFromCleanup hides a mark file from external clean-up jobs that delete empty or old files.
+// It extends the file to one byte, and dates it in the future. Only the file's owner can set future
 // timestamps, so other users set the current time. The mark is valid either way, so errors are
 // ignored.
 func protectFromCleanup(markFile string) {

@@ -38,8 +38,9 @@ func (s *Store) stage(t *target, staging string) (_ *stagedFile, err error) {
 			return nil, err
 		}
 	}
-	// Fast path: a replacement for a file of our own group need not inherit anything from the
-	// target directory.
+	// A file may need to inherit its group and default ACL from the target directory. Skip that
+	// step if we replace a file that has this process's group: we can copy its group and ACL
+	// ourselves.
 	if t.file != nil && f.finalAccess.gid == os.Getegid() {
 		err = f.createInStaging()
 	} else {
@@ -114,8 +115,9 @@ func (f *stagedFile) createNamed(dir *os.File, perm fs.FileMode) (inherited acce
 	return inherited, err
 }
 
-// prepare makes the new file private, and returns the access that it was created with. The file
-// gets a sparse byte, so that clean-up jobs do not delete it as empty.
+// prepare makes the new file readable by its owner only, and returns its original ownership and
+// permissions. It also extends the file to one byte, so that external clean-up jobs do not delete
+// it as empty.
 func (f *stagedFile) prepare() (access, error) {
 	inherited, err := readAccess(f.file)
 	if err != nil {
@@ -140,12 +142,12 @@ func (f *stagedFile) fill(ctx context.Context, fn func(io.Writer) error) error {
 	return cmp.Or(err, storekit.ContextErr(ctx))
 }
 
-// seal gives the file its final permissions and syncs it. path has the permissions of the
-// directories between the root and t.
+// seal gives the file its final permissions and syncs it. The slice path describes each directory
+// between the root and t.
 //
-// A file of mode 0644 that belongs in a directory of mode 0700, for example, would be exposed in a
-// shared staging directory. Such a file stays private until after the rename; see
-// applyDeferredAccess.
+// Some files rely on those directories to keep readers out, such as a 0644 file in a 0700
+// directory. The final permissions would expose such a file in a shared staging directory, so seal
+// leaves it owner-only. applyDeferredAccess sets them after the rename.
 func (f *stagedFile) seal(t *target, path []access) (err error) {
 	if t.file != nil {
 		if f.finalAccess, err = t.access(); err != nil {
@@ -156,8 +158,8 @@ func (f *stagedFile) seal(t *target, path []access) (err error) {
 		return !dir.admits(f.staging, maySearch) && !dir.admits(f.finalAccess, mayRead)
 	})
 	if f.gid != f.staging.gid && f.finalAccess.gid != f.staging.gid {
-		// prepare may have given the file the staging directory's group. Restore the original
-		// group, as the fallback if the final group cannot be set.
+		// Undo prepare, which may have given the file the staging directory's group. Otherwise the
+		// file would keep that group if apply, below, is not allowed to set the final one.
 		_ = f.file.Chown(-1, f.gid)
 	}
 	a := f.finalAccess
@@ -215,7 +217,8 @@ func (w *writer) Write(p []byte) (n int, _ error) {
 	return n, w.err
 }
 
-// close fails all later writes, and returns the result of the earlier ones.
+// close makes all later writes fail. It returns the number of bytes written, and the first write
+// error.
 func (w *writer) close() (written int64, err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -12,8 +12,8 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 )
 
-// Prefixes of the files that writes and Remove put in a staging directory. Release 0.2.0 uses no
-// prefix.
+// These name prefixes tell whether a write or a Remove put a file in a staging directory. Programs
+// built with fenced 0.2.0 add no prefix, so freeSpace must handle unprefixed names too.
 const (
 	writePrefix  = "write."
 	removePrefix = "remove."
@@ -78,17 +78,18 @@ func revoke(ctx context.Context, staging string) error {
 	return removeDir(ctx, staging)
 }
 
-// freeSpace deletes and truncates an unfinished file: deleting frees nothing while a hung holder
-// has it open. Deleting comes first, so that the file can no longer be published. A file that
-// Remove has moved here may still have readers, and is left whole.
+// freeSpace deletes an unfinished file and then truncates it, because deleting alone frees nothing
+// while a hung holder has the file open. Deleting comes first, so that the holder cannot publish a
+// truncated file. A file that Remove has moved here may still have readers, and is skipped.
 func freeSpace(staging, name string) {
 	path := staging + "/" + name
 	info, err := os.Lstat(path)
 	if err != nil || !info.Mode().IsRegular() || strings.HasPrefix(name, removePrefix) {
 		return
 	}
-	// Release 0.2.0 uses no prefixes, so recognize the files of its Remove by their timestamps: a
-	// write sets both ctime and mtime, but a rename sets only ctime.
+	// A file without a prefix comes from fenced 0.2.0. Skip it too if Remove renamed it into this
+	// directory. The timestamps tell: a write sets both ctime and mtime, but a rename sets only
+	// ctime.
 	if !strings.HasPrefix(name, writePrefix) && !inodeOf(info).changed.Equal(info.ModTime()) {
 		return
 	}

@@ -18,8 +18,8 @@ import (
 
 const pkg storekit.Package = "filestore"
 
-// ErrCorrupt says that a resource's records are damaged, or were written by a later release.
-// For details, use errors.As with *[CorruptError].
+// ErrCorrupt says that a resource's records are damaged, or were written by a later version of
+// fenced. For details, use errors.As with *[CorruptError].
 var ErrCorrupt = errors.New("filestore: damaged records")
 
 // CorruptError is an [ErrCorrupt].
@@ -41,8 +41,9 @@ func (e *CorruptError) Is(target error) bool { return target == ErrCorrupt }
 type Options struct {
 	// FileMode is the permission of new files; the default is 0o666. A replaced file keeps its own.
 	FileMode fs.FileMode
-	// DirMode is the permission of new directories; the default is 0o777.
-	// The store's records are also open to all who can write the root.
+	// DirMode is the permission of new directories; the default is 0o777. Regardless of DirMode,
+	// the store's own directories in .fenced are shared with all who can write to the root
+	// directory.
 	DirMode fs.FileMode
 	// Logger gets the warnings of [Store.Check]. The default is slog.Default.
 	Logger *slog.Logger
@@ -51,9 +52,10 @@ type Options struct {
 // Store fences the files below one directory. There is nothing to close. It is safe for
 // concurrent use by several goroutines and processes.
 //
-// File names are relative to that directory, and separated by slashes. A name that leaves it,
-// passes through a symbolic link or has the element .fenced is a [fencedstore.ErrInvalidArgument].
-// So is a change below a directory that has its own .fenced: the root of another store.
+// File names are relative to that directory, and separated by slashes. A call fails with
+// [fencedstore.ErrInvalidArgument] if the name leaves the directory, passes through a symbolic link
+// or has the element .fenced. A write or Remove also fails that way below a subdirectory with its
+// own .fenced, which is the root of another store.
 //
 // A file belongs to one resource, so a change is guarded only by the fence that it is given, and
 // not by other fences of its context.

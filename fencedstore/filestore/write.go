@@ -17,7 +17,7 @@ import (
 // keeps deleting.
 const maxAttempts = 8
 
-// WriteFile is [Store.WriteStream] for data in memory.
+// WriteFile atomically replaces or creates the file with data. See [Store.WriteStream] for details.
 func (s *Store) WriteFile(ctx context.Context, f fencedstore.Fence, name string, data []byte) error {
 	return s.WriteStream(ctx, f, name, func(w io.Writer) error {
 		_, err := w.Write(data)
@@ -125,7 +125,9 @@ func (s *Store) Remove(ctx context.Context, f fencedstore.Fence, name string) (e
 			_ = os.Remove(temp.Name())
 		}()
 		s.step("staged")
-		// A directory cannot be renamed onto a file, so this rename never removes a directory.
+		// Remove the file by moving it into the staging directory, which fails if a newer claim has
+		// deleted that directory. We move it over the placeholder file temp, so that the rename
+		// also fails if name has become a directory.
 		if err := renameAt(t.dir, t.base, temp.Name()); err != nil {
 			return wrapRenameError(err)
 		}
