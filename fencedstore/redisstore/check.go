@@ -90,7 +90,8 @@ func (s *Store) checkPrimaries(ctx context.Context, check func(primary) error) e
 	return fmt.Errorf("redisstore: check: %w", storekit.WithCause(ctx, err))
 }
 
-// checkSeesAllPrimaries refuses a client that writes to servers which [Store.primaries] cannot list.
+// checkSeesAllPrimaries fails if the client wraps a Cluster with several primaries, but offers no
+// way to list them. The checks would then miss some servers.
 func (s *Store) checkSeesAllPrimaries(ctx context.Context) error {
 	if _, isServer := s.client.(singleServer); isServer || s.isCluster() {
 		return nil

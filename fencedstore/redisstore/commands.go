@@ -81,13 +81,14 @@ func countedPairKeys(words []any) []any {
 	return countedKeys(slices.Concat(words[1:2], pairedKeys(words[1:])))
 }
 
-// streamKeys returns the first half of the words after STREAMS.
+// streamKeys returns the keys in "XREADGROUP ... STREAMS key... id...", which has one ID per key.
 func streamKeys(words []any) []any {
 	_, streams := cutStreams(words)
 	return streams[:len(streams)/2]
 }
 
-// cutStreams returns the words of an XREADGROUP between the consumer and STREAMS, and those after.
+// cutStreams splits "XREADGROUP GROUP group consumer options... STREAMS streams..." into its two
+// lists.
 func cutStreams(words []any) (options, streams []any) {
 	words = words[4:]
 	if i := slices.IndexFunc(words, isKeyword("streams")); i >= 0 {

@@ -66,8 +66,9 @@ func (d *delivery) MarshalBinary() ([]byte, error) {
 // String makes tracing hooks print d as an empty argument.
 func (*delivery) String() string { return "" }
 
-// observe records the result of the latest attempt: a rejected attempt is no longer in doubt. Only
-// the first result counts, because further errors come from reconnecting.
+// observe records the result of the attempt in flight. If Redis rejected that attempt, it changed
+// nothing, and is no longer in doubt. With no attempt in flight, err comes from go-redis
+// reconnecting, and is ignored.
 func (d *delivery) observe(err error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

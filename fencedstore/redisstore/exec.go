@@ -52,9 +52,12 @@ func (s *Store) exec(ctx context.Context, fences txguard.Fences, b *batch) ([]an
 	return nil, d.fail(ctx, unexpectedReply(reply))
 }
 
-// fitToSlot returns the fences that one script on a Cluster can check: those with the first fence's
-// hash tag. It fails if one of b's keys has another tag. A fence with another tag is dropped if it
-// is optional and passes checkUnclaimed, and is otherwise an error.
+// fitToSlot prepares a write for a Cluster, where one script can access only one hash slot. It
+// returns the fences that share the first fence's hash tag. It fails if any of these has another
+// tag:
+//   - a key of b
+//   - a required fence
+//   - an optional fence, if that fence or a newer one was claimed at this store
 func (s *Store) fitToSlot(ctx context.Context, fences txguard.Fences, b *batch) (txguard.Fences, error) {
 	f := fences.First()
 	if err := b.checkTag(hashTag(s.markKey(f.Resource))); err != nil {
@@ -67,8 +70,9 @@ func (s *Store) fitToSlot(ctx context.Context, fences txguard.Fences, b *batch) 
 	return sameTag, s.checkUnclaimed(ctx, f, otherTag)
 }
 
-// sendBatch calls exec.lua. Pass false for withRepliesKey while the hash slot migrates: Redis then
-// rejects a script that names a missing key, and the key that stores long replies may be missing.
+// sendBatch calls exec.lua. withRepliesKey gives the script an extra key in which to save long
+// replies. Pass false while the hash slot migrates: that key may not exist, and during a migration
+// Redis rejects a script that names a missing key.
 func (s *Store) sendBatch(ctx context.Context, d *delivery, l lane, fences txguard.Fences, b *batch, withRepliesKey bool) (any, error) {
 	keys := make([]string, 0, len(fences.All)+len(b.keys)+1)
 	marks := make([]any, 0, len(fences.All))

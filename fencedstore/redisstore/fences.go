@@ -12,7 +12,8 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/internal/txguard"
 )
 
-// fences returns f, and the other fences of ctx that guard a call with f.
+// fences returns the fences that a write must check: f and, if ctx carries f, all other fences in
+// ctx.
 func (s *Store) fences(ctx context.Context, f fencedstore.Fence) txguard.Fences {
 	return txguard.Database{Package: pkg, IsHere: s.isHere}.Given(ctx, f)
 }
@@ -50,8 +51,9 @@ func cannotGuard(f, other fencedstore.Fence) error {
 		"give both resources one hash tag, or pass fencedstore.WithoutFences(ctx)", other, f))
 }
 
-// checkUnclaimed returns an error if any of others, or a newer fence for the same resource, was
-// claimed at this store. If none was, a write with f can safely skip those fences.
+// checkUnclaimed verifies that a write with f may skip the optional fences in others, which have
+// another hash tag. It fails if one of them, or a newer fence for its resource, was claimed at this
+// store. Otherwise skipping is safe: exec.lua ignores unclaimed optional fences too.
 func (s *Store) checkUnclaimed(ctx context.Context, f fencedstore.Fence, others []fencedstore.Fence) error {
 	if len(others) == 0 {
 		return nil

@@ -19,44 +19,46 @@ import (
 // DefaultForgetMax is the default of [ForgetOptions].Max.
 const DefaultForgetMax = 1000
 
-// ErrNumbering says that a fence cannot be forgotten because it does not come from a clock.
-// Its mark stays. See [ForgetOptions].
+// ErrNumbering says that [Store.Forget] has kept a mark because its fence ID is not a past
+// timestamp. The highest forgotten ID becomes a lower bound for other resources without a mark, so
+// IDs must be comparable across resources. See [ForgetOptions].
 var ErrNumbering = errors.New("redisstore: fence is not numbered by a clock")
 
 // ForgetOptions change [Store.Forget]. A nil *ForgetOptions and the zero value mean the defaults.
 type ForgetOptions struct {
-	// Max is how many resources a call forgets at most. Zero means DefaultForgetMax, which is also
-	// the limit.
+	// Max limits how many resources one call forgets. Zero means DefaultForgetMax. Values above
+	// DefaultForgetMax are invalid.
 	Max int
 	// OneCounter says that fence IDs are not timestamps, but come from one counter that all
 	// resources share.
 	OneCounter bool
 }
 
-// Forget deletes the marks of resources that had neither a new fence nor a write for age, by the
-// server's clock, and returns how many it deleted. A repeated claim of the same fence does not
-// count. age must be at least an hour. Call Forget periodically, and repeat it until it returns
-// less than ForgetOptions.Max. It scans the keys of each primary, and resumes where the last call
-// on s stopped. It works even at maxmemory.
+// Forget deletes the marks of idle resources, and returns how many it deleted. A resource is idle
+// if its last claim or write is older than age, by the server's clock. Repeated claims of one fence
+// do not count, nor do writes by a user who may not run TIME. age must be at least an hour.
 //
-// Older holders stay locked out. Forgotten resources share a floor: the highest fence that was
-// forgotten. A Cluster has one floor per hash slot. On a resource without a mark, a fence that does
-// not exceed the floor is a *[fencedstore.StaleError] with the floor as Newest. That includes a
-// forgotten holder that is still at work: it has to acquire again. Writes of releases 0.2.0 and
-// 0.3.0, and of a user who may not run TIME, do not reset a mark's age.
+// Call Forget periodically, and repeat it until it returns less than ForgetOptions.Max. It scans
+// each primary, resumes where the last call on s stopped, skips damaged marks, and works even at
+// maxmemory. After an error the count is a lower bound. Calling again is safe, even after a
+// [fencedstore.ErrUnknownOutcome].
 //
-// Release 0.2.0 does not read the floor. It refuses the writes of a forgotten holder, but accepts a
-// new claim of any older fence, and then its writes. Call Forget only when no program built with
-// 0.2.0 uses the store.
+// Older holders stay locked out, because the store keeps the highest forgotten fence, called the
+// floor (on a Cluster, one per hash slot). On a resource without a mark, the store refuses fences
+// up to the floor with a *[fencedstore.StaleError] whose Newest is the floor. A holder that is
+// still at work when its mark is forgotten has to acquire again.
 //
 // A floor works only if the fences of all resources grow together, as those of package fencedlock
-// do: they are microseconds since 1970. Other fences, and those ahead of the server's clock, are an
-// [ErrNumbering] unless OneCounter is set. A mark of 0.2.0 lacks the time of its claim, so Forget
-// reads its ID as that time. If the ID is not a time, the mark's age counts from the first Forget
-// that sees it. Damaged marks are left alone.
+// do: they are microseconds since 1970. Unless OneCounter is set, Forget returns [ErrNumbering] for
+// other IDs, and for IDs ahead of the server's clock.
 //
-// After an error the count is a lower bound. Calling again does no harm, even after a
-// [fencedstore.ErrUnknownOutcome].
+// # Older versions of fenced
+//
+//   - Do not call Forget while a program built with 0.2.0 uses the store. That version ignores the
+//     floor, so any older holder can claim again and then write.
+//   - Writes by 0.2.0 and 0.3.0 do not reset a mark's age.
+//   - Marks from 0.2.0 have no claim time, so Forget uses the ID. If the ID is not a timestamp, the
+//     age counts from the first Forget that sees the mark.
 func (s *Store) Forget(ctx context.Context, age time.Duration, opts *ForgetOptions) (int64, error) {
 	opts = cmp.Or(opts, &ForgetOptions{})
 	if err := cmp.Or(pkg.CheckContext(ctx), storekit.CheckForget(age, opts.Max, DefaultForgetMax, pkg.Invalid)); err != nil {

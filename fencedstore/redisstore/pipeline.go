@@ -35,29 +35,31 @@ func (e *CommandError) Is(target error) bool { return target == ErrCommand }
 // Unwrap returns the error from Redis.
 func (e *CommandError) Unwrap() error { return e.Err }
 
-// Pipelined runs the commands that fn queues, in one step that no other client interrupts, if f
-// is the newest claim. Their results are set when Pipelined returns, as with go-redis's
-// TxPipelined. But redis.Nil is an error of its own command only, and a failed command stops the
-// rest unless Options.ContinueOnError is set. The client's timeouts apply.
+// Pipelined runs the commands that fn queues, in one step that no other client interrupts, if f is
+// the newest claim. Their results are set when Pipelined returns, as with go-redis's TxPipelined.
+// Unlike TxPipelined, it does not return a command's redis.Nil, and it stops at the first failed
+// command unless Options.ContinueOnError is set. The client's timeouts apply.
 //
-// If ctx carries f, its other fences guard the commands too. A fence is required if its lock's
-// Stores include this store, or a store with the same client and prefix. If Redis does not know a
-// required fence, the error is an ErrNotClaimed. Any other fence is skipped, unless the store knows
-// that fence or a newer one. To be guarded by f alone, pass [fencedstore.WithoutFences].
-//
-// It takes non-blocking commands on strings, keys, hashes, lists, sets, sorted sets and streams,
-// and PUBLISH. On a Cluster all keys and guarding fences need the hash tag of f.Resource. Anything
-// else, such as a command with too few words, is a [fencedstore.ErrInvalidArgument], and no
-// command runs.
-//
-// On a Cluster, ctx may also carry the fence of an unrelated lock, such as an outer lock whose
-// Options.Stores lacks this store. That lock's resource may have another hash tag. Pipelined then
-// reads the resource's mark first, in one more round trip. It skips the fence if the store knows
-// neither that fence nor a newer one. Otherwise the call fails.
+// Pipelined accepts non-blocking commands on strings, keys, hashes, lists, sets, sorted sets and
+// streams, and PUBLISH. On a Cluster, all keys need the hash tag of f.Resource. For anything else,
+// or a command with too few arguments, it returns a [fencedstore.ErrInvalidArgument].
 //
 // go-redis's retries never apply the commands twice. But if you call Pipelined again after a
 // [fencedstore.ErrUnknownOutcome], they may run twice. After an [ErrCommand], the commands before
 // the failed one have taken effect. Any other error means that no command ran.
+//
+// # Several locks
+//
+// If ctx carries f, the other fences in ctx are checked too. To check f alone, use
+// [fencedstore.WithoutFences]. How a fence is checked depends on its lock's Options.Stores:
+//
+//   - If they include this store, or one with the same client and prefix, the fence is checked like
+//     f. If its claim is missing, the call fails with ErrNotClaimed.
+//   - Otherwise the fence is skipped, unless it or a newer fence was claimed at this store.
+//
+// On a Cluster, a checked fence's resource needs the hash tag of f.Resource, or the call fails with
+// ErrInvalidArgument. A skipped fence may have another tag, at the cost of one more round trip to
+// read its mark.
 func (s *Store) Pipelined(ctx context.Context, f fencedstore.Fence, fn func(p redis.Pipeliner) error) error {
 	if fn == nil {
 		return pkg.Invalid("fn", "is nil")

@@ -230,7 +230,7 @@ func (d *decoder) scores(reply any) []redis.Z {
 func (d *decoder) message(reply any) redis.XMessage {
 	id, fields := d.pair(reply)
 	message := redis.XMessage{ID: id}
-	if fields != nil { // a message that was deleted while it was pending has none
+	if fields != nil { // nil if the message was deleted while it was pending
 		message.Values = mapOf(func(d *decoder, value any) any { return d.text(value) })(d, fields)
 	}
 	if list := d.list(reply); len(list) == 4 { // XREADGROUP with CLAIM

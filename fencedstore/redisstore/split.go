@@ -8,10 +8,10 @@ import (
 	"strings"
 )
 
-// MaxArgs is the most words (name and arguments) that the store sends in one command, because Lua
-// in Redis fails at 8,000. A command with a longer list of keys, members, fields or IDs, such as
-// SADD, is split into several commands, whose results are merged. Other commands, such as MSETNX
-// and XADD, must stay within MaxArgs.
+// MaxArgs is the maximum number of words (name and arguments) that the store sends in one command,
+// because Lua in Redis fails at 8,000. A command with a longer list of keys, members, fields or
+// IDs, such as SADD, is split into several commands, whose results are merged. Other commands, such
+// as MSETNX and XADD, must stay within MaxArgs.
 const MaxArgs = 7900
 
 // splitSpec describes a command that ends in a list of items, and can run in parts.

@@ -26,7 +26,7 @@ const DefaultPrefix = "fencedstore:"
 // DefaultReceiptTTL is the default of [Options.ReceiptTTL].
 const DefaultReceiptTTL = time.Minute
 
-// ErrCorrupt says that a resource's mark is damaged, or was written by a later release.
+// ErrCorrupt says that a resource's mark is damaged, or was written by a later version of fenced.
 var ErrCorrupt = errors.New("redisstore: unreadable mark")
 
 // Options configure a [Store].
@@ -36,13 +36,14 @@ type Options struct {
 	Prefix string
 	// ContinueOnError also runs the commands after a failed one, as MULTI does.
 	ContinueOnError bool
-	// ReceiptTTL is how long Redis keeps the replies of a call for go-redis's retries. A later retry
-	// changes nothing, and is a [fencedstore.ErrUnknownOutcome]. Zero means DefaultReceiptTTL; the
-	// least is a millisecond.
+	// ReceiptTTL is how long Redis keeps a call's long replies, with which it answers a retry by
+	// go-redis. Once the replies have expired, a retry runs no command, and fails with
+	// [fencedstore.ErrUnknownOutcome]. Zero means DefaultReceiptTTL; other values must be at least
+	// a millisecond.
 	//
-	// Replies of up to about 60 bytes do not expire. They stay in the Redis hash that has the mark,
-	// until the caller's next write or the next claim. Longer replies stay there too if an ACL denies
-	// the SET that would store them, or while a Cluster moves the hash slot.
+	// Short replies, of up to about 60 bytes, have no TTL. They are stored with the mark, until the
+	// caller's next write or the next claim. So are long replies if an ACL denies SET, or while a
+	// Cluster moves the hash slot.
 	ReceiptTTL time.Duration
 	// Logger gets the warnings of [Store.Check]. Nil means [slog.Default].
 	Logger *slog.Logger
