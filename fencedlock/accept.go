@@ -19,7 +19,7 @@ import (
 // error also wraps a *[QuorumError].
 var ErrTicketGone = errors.New("fencedlock: ticket gone")
 
-// TicketGoneError is an [ErrTicketGone].
+// TicketGoneError names the resource that a ticket has lost. It matches [ErrTicketGone].
 type TicketGoneError struct {
 	// Resource names a lock that the ticket no longer holds.
 	Resource string
@@ -33,7 +33,7 @@ func (e *TicketGoneError) Error() string {
 func (e *TicketGoneError) Is(target error) bool { return target == ErrTicketGone }
 
 // Accept takes the lock of a ticket from [Lock.HandOver], with a higher fence, and has every store
-// claim it. From then on the stores refuse the sender. It never waits for a holder, but waits
+// claim it. From then on the stores refuse the sender. Accept never waits for a holder, but waits
 // through an outage as [Locker.Acquire] does, and calls the same hooks. opts may be nil; nothing of
 // the sender's options applies.
 //
@@ -41,12 +41,12 @@ func (e *TicketGoneError) Is(target error) bool { return target == ErrTicketGone
 // [ErrTicketGone]. That error does not say whether the work was done. The worker of a queue should
 // call [Locker.DoTicket] instead, which handles retries and second deliveries.
 //
-// An Accept that fails for another reason, such as a store's claim, releases
-// what it has taken, and so may use the ticket up.
+// If Accept fails for another reason, for example because a store fails to claim, it releases any
+// lock that it has taken. The ticket may then be used up.
 //
-// The zero Ticket, a ticket for several resources and one made under another Options.Prefix are an
-// [ErrInvalidArgument], and Options.Legacy is an [ErrConfig]. These errors leave the ticket as it is.
-// Other errors are those of Acquire.
+// Accept returns [ErrInvalidArgument] for the zero Ticket, a ticket for several resources, or a
+// ticket made under another Options.Prefix. It returns [ErrConfig] if Options.Legacy is set. These
+// errors leave the ticket as it is. Other errors are those of Acquire.
 func (l *Locker) Accept(ctx context.Context, t Ticket, opts *AcquireOptions) (*Lock, error) {
 	a, err := l.newAcceptance(ctx, t, opts, waitForLock)
 	if err != nil {
@@ -64,9 +64,9 @@ func (l *Locker) Accept(ctx context.Context, t Ticket, opts *AcquireOptions) (*L
 // AcceptMany is [Locker.Accept] for a ticket with any number of resources: it returns with all of
 // them, or with none. If one of the locks is gone, it releases the others.
 //
-// Receivers compete for the name that sorts first. If somebody else holds that name, a receiver may
-// still be taking the other locks. AcceptMany then releases them only after Options.TTL, in the
-// background.
+// If several receivers have the same ticket, they race for the resource that sorts first, and the
+// winner takes the rest. So a call that finds the first resource taken leaves time for a possible
+// winner: it releases whatever the ticket still holds only after Options.TTL, in the background.
 func (l *Locker) AcceptMany(ctx context.Context, t Ticket, opts *AcquireOptions) (*LockSet, error) {
 	a, err := l.newAcceptance(ctx, t, opts, waitForLock)
 	if err != nil {
@@ -122,8 +122,9 @@ func (l *Locker) Discard(ctx context.Context, t Ticket) error {
 
 // discard takes the locks from t and releases them. ttl is an upper bound on t's lifetime.
 //
-// d is not nil if the job of a DoTicket made t, and failed to send it. The locks then go back to
-// the job's own ticket instead.
+// d is nil except in one case: a DoTicket accepted ticket A, and its callback handed the locks over
+// to t but failed to send t. discard then passes the locks back to A, so that the job can be
+// retried.
 func (l *Locker) discard(ctx context.Context, t Ticket, ttl time.Duration, d *delivery) error {
 	ctx = context.WithoutCancel(ctx)
 	a, err := l.newAcceptance(ctx, t, &AcquireOptions{Stores: []fencedstore.Claimer{}}, noWait)

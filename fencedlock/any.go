@@ -19,21 +19,23 @@ const MaxSlots = 1024
 
 // AcquireAny is [Locker.Acquire] for whichever of several resources, the slots, is free. The
 // Resource of the lock's fence says which. Duplicates and order are ignored, and with one name the
-// call is Acquire. An empty list, a bad name and more than [MaxSlots] are an [ErrInvalidArgument]
-// before anything is sent.
+// call is Acquire. For an empty list, a bad name or more than [MaxSlots] names, it returns
+// [ErrInvalidArgument] and sends nothing.
 //
 // Each slot is an ordinary lock. opts apply to the slot that the call gets, and the stores claim
-// only that slot. All callers must use the same names: while a rollout changes the list, every name
-// of the old or the new list is a slot.
+// only that slot. Give all callers the same list. If the lists differ, as during a rollout, every
+// name in any list can have a holder at the same time.
 //
 // AcquireAny picks a free slot at random. If all are held, it queues for each, keeps the first that
 // it gets, and leaves the other queues in the background. For a round trip or two, other Lockers
 // may then find a second slot held.
 //
 // Calls of one Locker with the same slots and options share their places in the queues, and are
-// served in the order of arrival. Only Stores and MaxWait may differ, so do not put a request ID into
-// Label. A process with only one waiting caller starts a job about every two round trips at best,
-// however many slots there are. For more, run several callers on one Locker.
+// served in the order of arrival. Stores and MaxWait are ignored in that comparison, but Label is
+// not: a request ID in Label prevents the sharing.
+//
+// A process with only one waiting caller acquires a slot about every two round trips at best,
+// however many slots there are. For more throughput, run several callers on one Locker.
 //
 // The errors are those of Acquire, with these differences:
 //
@@ -44,8 +46,8 @@ const MaxSlots = 1024
 //     does not answer for some slot.
 //   - If one server of a Cluster is down, the first calls that reach it are slow. The Locker then
 //     tries that server's slots last. Options.MaxOutage ends a wait only if no slot can be reached.
-//   - A call that has queued returns [ErrConfig] if a go-redis hook takes a part of the key from
-//     ctx.
+//   - A call that has queued returns [ErrConfig] if a go-redis hook puts a value from ctx into the
+//     Redis key.
 //
 // [Hooks] see one acquire. Acquiring, Waiting and Blocked get the name that sorts first, and
 // Acquired and the later hooks get the slot itself. Contended is called only if all slots are held.
@@ -74,14 +76,18 @@ func (l *Locker) DoAny(ctx context.Context, resources []string, opts *AcquireOpt
 // does, and fn is not called.
 //
 // With [AcquireOptions.KeepFor], N slots act as a rate limit: at most N calls start within any period
-// of KeepFor. Give all callers the same KeepFor, and a TTL as long as KeepFor; in a quorum, raise
-// Options.TTL too. With a shorter TTL, the TTL of the *[HeldError] understates the wait while a
-// holder is at work. [Locker.DoAny] waits for a free slot instead of failing. More than N calls can
-// start in these cases:
+// of KeepFor. To wait for the limit instead of failing, use [Locker.DoAny].
+//
+// Give all callers the same KeepFor, and set AcquireOptions.TTL to that duration too. Otherwise,
+// while a holder is at work, a *[HeldError] can understate the time until its slot is free. In a
+// quorum, also raise Options.TTL to match.
+//
+// More than N calls can start in these cases:
 //
 //   - A holder is killed, and its TTL is shorter than KeepFor.
 //   - A hand-over or [Lock.ReleaseNow] drops KeepFor.
-//   - A claim is slow. KeepFor counts from the grant in Redis, so add the longest claim to it.
+//   - A slow claim delays fn, while KeepFor already counts from the grant in Redis. To compensate,
+//     increase KeepFor by the longest time that a claim takes.
 func (l *Locker) TryDoAny(ctx context.Context, resources []string, opts *AcquireOptions, fn func(ctx context.Context, f fencedstore.Fence) error) error {
 	return l.doAny(ctx, resources, opts, noWait, fn)
 }
@@ -126,9 +132,9 @@ func (l *Locker) acquireAny(ctx context.Context, resources []string, opts *Acqui
 	return a.members[0].lock, nil
 }
 
-// takeAny acquires one of the call's slots. It searches for a free slot, and a call that may wait
-// queues if there is none. Such a call skips the search if earlier calls are queued for the same
-// slots, unless Options.Unfair is set.
+// takeAny acquires one of the call's slots. It searches for a free slot. If there is none,
+// TryAcquireAny fails, and AcquireAny joins a queue. To avoid overtaking, AcquireAny skips the
+// search if earlier calls are already queued for the same slots, unless Options.Unfair is set.
 func (a *acquisition) takeAny(ctx context.Context) error {
 	l := a.locker
 	k := a.members[0].lock
@@ -185,7 +191,8 @@ func (s seeker) Retry(ctx context.Context, attempt func(failures int) error) err
 	return err
 }
 
-// reportHeld calls the Contended hook, once all slots are known to be held.
+// reportHeld records held as the reason why the call got no slot. It clears m.contended so that
+// setHeldError calls the Contended hook, which was suppressed during the search for a free slot.
 func (m *member) reportHeld(held *slots.Held) {
 	m.contended = false
 	m.setHeldError((*HeldError)(held))
@@ -193,7 +200,8 @@ func (m *member) reportHeld(held *slots.Held) {
 
 var errKeyFromContext = &backend.ConfigError{Need: "a go-redis hook must rewrite keys in the same way for every context"}
 
-// checkHooksEvery is how long takeFromQueue caches a successful check of the go-redis hooks.
+// checkHooksEvery is how often, at most, takeFromQueue repeats a successful check that no go-redis
+// hook puts context values into Redis keys.
 const checkHooksEvery = time.Second
 
 // takeFromQueue waits for a slot, and then checks that no go-redis hook rewrites keys using the
@@ -279,10 +287,10 @@ func (a *acquisition) adopt(r slots.Result[*member]) error {
 	return nil
 }
 
-// maxYields limits how many times in a row serveSlot moves to the end of Redis' queue because
-// MaxWait has passed. Yielding lets other processes overtake: with a lower limit, twelve busy
-// processes starve one that rarely calls. But with no limit, we would never get ahead of callers
-// that wait longer.
+// maxYields limits how many times in a row serveSlot gives up its position in Redis' queue.
+// serveSlot rejoins at the end each time its callers' MaxWait passes, so that other processes can
+// overtake. With a lower limit, many busy processes starve one that rarely calls. With no limit,
+// processes with a longer MaxWait would always stay ahead of us.
 const maxYields = 4
 
 // serveSlot repeatedly acquires one slot and delivers it to the first waiting call, until no call

@@ -17,7 +17,7 @@ import (
 type Severity int
 
 const (
-	// Unknown marks a setting that could not be read, mostly because a right is missing.
+	// Unknown marks a setting that could not be read, usually for lack of an ACL permission.
 	Unknown Severity = iota + 1
 	// Notice marks a minor risk that is worth knowing.
 	Notice
@@ -74,7 +74,7 @@ func (f Finding) String() string {
 // Report is what [Locker.Check] found, the worst first.
 type Report struct {
 	Findings []Finding
-	// Nodes is how many servers were looked at, without those of Options.Legacy.
+	// Nodes is the number of servers checked, not counting the servers of Options.Legacy.
 	Nodes int
 }
 

@@ -198,7 +198,7 @@ func claimOne(ctx context.Context, k *Lock, i int, s fencedstore.Claimer) error 
 	}
 }
 
-// markOf is the high-water mark that a refusal reports, 0 for other errors.
+// markOf returns the store's mark if err says that a store refused a fence, and 0 otherwise.
 func markOf(err error) int64 {
 	var stale *fencedstore.StaleError
 	var reused *fencedstore.FenceReusedError

@@ -63,8 +63,8 @@ func (l *Locker) do(ctx context.Context, resource string, opts *AcquireOptions, 
 //
 // The lock alone guards no write, because ctx does not carry its fence. Give your queries the
 // context from [Lock.Context], as the example "LockAndUnlock" does. The Locker logs a warning
-// about a lock that has guarded nothing. For a lock that is not meant to guard a write, call
-// [Lock.Fence] and not Lock.Context.
+// about a lock that has guarded nothing. If a lock is not meant to guard a write, silence the
+// warning by calling [Lock.Fence] instead of Lock.Context.
 //
 // # Errors
 //
@@ -72,8 +72,8 @@ func (l *Locker) do(ctx context.Context, resource string, opts *AcquireOptions, 
 //
 // If ctx ends first, the error matches ctx.Err and [fencedstore.Cause]. If the resource was held
 // when Redis last answered, it also matches [ErrHeld]. Acquire sends nothing if ctx has already
-// ended, and tries once if ctx is about to end. After [Options].MaxWait, the error is an ErrHeld
-// that matches no error of a context.
+// ended, and tries once if ctx is about to end. After [Options].MaxWait, the error matches ErrHeld,
+// but not context.DeadlineExceeded or context.Canceled.
 //
 // Acquire also waits while Redis is unavailable, and logs that every 15 s. It returns [ErrUnavailable]
 // after Options.MaxOutage, or after up to four tries if Redis has never answered an acquire
@@ -91,8 +91,11 @@ func (l *Locker) do(ctx context.Context, resource string, opts *AcquireOptions, 
 // # Waiting
 //
 // Waiters are served in the order of arrival, unless Options.Unfair is set. Waiters of one Locker
-// share a place, and get up to eight turns in a row. A Locker whose calls reach MaxWait lets others
-// overtake. A lock with less than half of its TTL left is renewed before Acquire returns it.
+// share one position in Redis' queue, and up to eight of them get the lock in a row before the next
+// process does. A Locker whose calls time out with MaxWait gives the lock to other processes
+// sooner.
+//
+// A lock with less than half of its TTL left is renewed before Acquire returns it.
 //
 // # Migrations and tests
 //
@@ -113,7 +116,7 @@ func (l *Locker) TryAcquire(ctx context.Context, resource string, opts *AcquireO
 	return handOut(l.acquireOne(ctx, resource, opts, noWait))
 }
 
-// acquireOne acquires a single lock, through the same code path as a set.
+// acquireOne acquires a single lock, through the same code path as AcquireMany.
 func (l *Locker) acquireOne(ctx context.Context, resource string, opts *AcquireOptions, mode waitMode) (*Lock, error) {
 	a, err := l.newAcquisition(ctx, []string{resource}, opts, mode)
 	if err != nil {
@@ -148,7 +151,8 @@ type acquisition struct {
 	finished  bool            // the caller has the locks, or abort has run
 }
 
-// newAcquisition checks the arguments, and takes no lock. resources are sorted and distinct.
+// newAcquisition validates the arguments, and returns an acquisition that is ready to run. The
+// caller must pass resources sorted and without duplicates.
 func (l *Locker) newAcquisition(ctx context.Context, resources []string, opts *AcquireOptions, mode waitMode) (*acquisition, error) {
 	t, err := l.opts.terms(opts)
 	if err != nil {
@@ -289,7 +293,8 @@ func (a *acquisition) renew(ctx context.Context, members []*member) (*member, er
 	return nil, nil
 }
 
-// abort gives back whatever the call may have taken, and returns the caller's error.
+// abort cleans up after a failed acquire: it releases any locks that the call may have taken. It
+// returns err, joined with any error of ctx or of the cleanup.
 func (a *acquisition) abort(ctx context.Context, failed *member, err error) error {
 	a.finished = true
 	held := failed.isHeld(err)
@@ -317,8 +322,9 @@ func (a *acquisition) abort(ctx context.Context, failed *member, err error) erro
 	return failed.joinErrors(errs...)
 }
 
-// undo releases the locks that a failed call may have taken. If DoTicket holds all locks of its
-// ticket, they go back to the ticket instead.
+// undo releases the locks that a failed call may have taken. The exception is a DoTicket that
+// failed after accepting its ticket, for example in a claim. If no lock was lost, undo makes that
+// ticket valid again, so that the job can be retried.
 func (a *acquisition) undo(ctx context.Context, failed *member, timeout time.Duration) error {
 	if d := a.delivery; d != nil && !d.ticketExpiry.IsZero() {
 		if set := a.lockSet(); set.Err() == nil {
@@ -349,7 +355,8 @@ func (a *acquisition) releaseOnPanic() {
 	}
 	for _, m := range a.members {
 		if m.attempts > 0 || m.lock.lease.State() != lease.Pending {
-			m.footprint.Apply(footprint.OnMaybeGranted) // the panic may have cut off a reply
+			// The panic may have come before we recorded a grant, so assume that we have the lock.
+			m.footprint.Apply(footprint.OnMaybeGranted)
 		}
 	}
 	_ = a.abort(context.Background(), a.members[0], nil)
@@ -389,7 +396,8 @@ func workUnder(ctx context.Context, k releasable, first *Lock, fn func(ctx conte
 	}()
 	first.usage.inFunction.Store(true)
 	var work context.Context
-	work, cancel = k.Context(ctx) // calls a hook, which may panic
+	// Context calls the Working hook. If the hook panics, the defer above still releases the lock.
+	work, cancel = k.Context(ctx)
 	t.work = errNotReturned
 	defer func() { first.events().worked(t.work) }()
 	t.work = fn(work)

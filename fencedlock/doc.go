@@ -85,11 +85,13 @@
 // one after another, each with its own fence. The Locker then returns the lock to Redis, so that
 // the next process in the queue gets the lock.
 //
-// Once a call has reached its MaxWait, the Locker returns that lock to Redis sooner, until it has no
-// more waiters for the resource. It stops passing the lock among its own waiters after half the mean
-// time for which the processes ahead of it held the lock. So busy processes leave room for quiet
-// ones. Waiters of DoAny and AcquireAny give up their place instead, up to four times in a row, so
-// later calls of other processes can overtake them.
+// A call that reaches its MaxWait is a sign of overload. Its Locker then returns the lock to Redis
+// sooner, so that busy processes leave room for quiet ones. For example, if the processes ahead of
+// it held the lock for 100 ms on average, the Locker passes the lock among its own waiters for only
+// half as long, 50 ms. This limit applies until the Locker has no more waiters for the resource.
+//
+// DoAny and AcquireAny make room in another way. When MaxWait passes, their Locker moves to the end
+// of the queue, up to four times in a row, so that other processes can overtake it.
 //
 // # Outages
 //
@@ -180,8 +182,8 @@
 //
 // redsync and redislock use other Redis keys than a Locker does. So their locks and a Locker's
 // locks do not exclude each other. Set [Options.Legacy] while the old library and this package are
-// both in use. Unlike them, a Locker by default waits without a limit, and renews a lock until it
-// is released. [docs/moving.md] shows what replaces each of their calls.
+// both in use. Unlike those libraries, a Locker by default waits without a limit, and renews a lock
+// until it is released. [docs/moving.md] shows what replaces each of their calls.
 //
 // # Keys and rights
 //

@@ -15,9 +15,9 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
-// maxBlockingTicketAge limits how long DoTicket waits for a lock that another ticket holds.
-// DoTicket gives up once that ticket is this old, because the waiting worker may be the only one
-// that can accept it.
+// maxBlockingTicketAge limits how long DoTicket waits for a lock that another ticket holds: it
+// gives up once that ticket is this old. This breaks a deadlock. The blocking ticket's message may
+// be stuck in the job queue until the waiting worker is free to process it.
 const maxBlockingTicketAge = 5 * time.Second
 
 // DoTicket is the call for a queue's worker: it takes the lock or set of a ticket, calls fn as
@@ -40,20 +40,26 @@ const maxBlockingTicketAge = 5 * time.Second
 // the time that the sender chose. Call [Locker.Discard] when no delivery will follow, after DoTicket
 // has returned.
 //
-// If the ticket is gone, as after a crash or a second delivery, DoTicket logs a warning, queues for
-// the lock as Do does, and releases it whether or not fn succeeds. So fn must skip work that is
-// already done, and must expect that others have held the lock since the hand-over. A second delivery
-// that arrives during an attempt waits for that attempt. If the attempt fails, the second delivery
-// continues with the ticket five seconds later.
+// # If the ticket is gone
 //
-// DoTicket does not keep waiting behind another ticket, because this worker may be the only one that
-// can process that ticket's message. Once that ticket is five seconds old, DoTicket returns a
-// *[HeldError]. Retries keep failing while newer tickets for the resource also stay unaccepted for
-// over five seconds. So check for finished work before DoTicket, retry after a random delay, and run
-// more workers than there are busy resources.
+// A ticket may be gone because a worker crashed, or because its message was delivered twice.
+// DoTicket then logs a warning, queues for the lock as Do does, and releases it whether or not fn
+// succeeds. So fn must skip work that is already done, and must expect that others have held the
+// lock since the hand-over.
+//
+// If worker B gets a duplicate of a message that worker A is still processing, B waits for A. If A
+// fails, B takes over the ticket five seconds later.
+//
+// While DoTicket queues for the lock, the ticket of another message may hold that lock. Waiting
+// could deadlock, because that message may need this very worker. So DoTicket returns a
+// *[HeldError] once the blocking ticket is five seconds old. Retries keep failing for as long as
+// the resource's messages wait that long for a worker. So check for finished work before DoTicket,
+// retry after a random delay, and run more workers than there are busy resources.
 //
 // Use DoTicket in all workers of a queue. If a duplicate message reaches a worker that calls
 // [Locker.AcceptDoMany], that worker can release some of the ticket's locks between two attempts.
+//
+// # Errors
 //
 // DoTicket refuses the same tickets as [Locker.AcceptMany]. Its other errors are those of DoMany.
 // An [ErrTicketGone] can only come from fn, such as from its HandOver. If ctx ends while DoTicket
@@ -170,9 +176,12 @@ func (m *member) readTicketExpiry(ctx context.Context) (end time.Time, _ error) 
 	return end, err
 }
 
-// freeLeftovers releases the remaining locks of a ticket that is gone, so that DoTicket does not
-// wait for its own ticket. It is a no-op until the call holds the first lock, because another
-// receiver may still be taking the rest.
+// freeLeftovers cleans up after a ticket that has lost its first lock, and so cannot be accepted.
+// The ticket may still hold its other locks, which would block this DoTicket, so freeLeftovers
+// releases them.
+//
+// It is a no-op until this call has acquired the first lock. Before that, another receiver may have
+// won the ticket, and still be taking the other locks.
 func (a *acquisition) freeLeftovers(ctx context.Context) {
 	d := a.delivery
 	if d == nil || len(d.leftovers) == 0 || !a.members[0].isGranted() {
@@ -236,12 +245,15 @@ func (d *delivery) Release(ctx context.Context) error {
 	switch {
 	case !d.succeeded:
 		if !d.ticketExpiry.IsZero() {
-			// The job may have failed because Redis is down. renew waits for Redis until ctx or the
-			// lease ends, so that returnLocks can succeed.
+			// The job may have failed because Redis is down, and returnLocks gives up after a few
+			// tries. So first wait out any outage: renew blocks until Redis answers, or until ctx
+			// or the lease ends.
 			_, _ = d.acquisition.renew(ctx, d.acquisition.members)
 		}
 		return d.returnLocks(ctx, d.LockSet)
-	case d.returned.Load(): // a failed HandOver restored our ticket, but the job still returned nil
+	// A failed HandOver has made our ticket valid again for a retry. But the job returned nil, so
+	// no retry will come, and the ticket must be discarded.
+	case d.returned.Load():
 		if err := d.acquisition.locker.Discard(ctx, d.ticket); !errors.Is(err, ErrTicketGone) {
 			return err
 		}

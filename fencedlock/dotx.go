@@ -20,10 +20,14 @@ import (
 // is lost. It never calls fn twice: after a serialization failure, call DoTx again.
 //
 // Choose it for a job that is one transaction. It sends the claim together with BEGIN, which saves
-// a round trip and a wait for the disk. DoTx is correct but no faster than Do if the lock has
-// another store, the pool is exhausted, the driver is not pgx or has a tracer below the wrapper,
-// the store has a ClaimDB, or there are more than 128 resources. With a synchronous standby, it saves
-// only the round trip.
+// a round trip and a wait for the disk. With a synchronous standby, it saves only the round trip.
+// DoTx is correct but no faster than Do if:
+//
+//   - the lock has another store, or more than 128 resources
+//   - the pool is exhausted, or the store has a ClaimDB
+//   - the driver is not pgx, or a tracer such as otelsql sits between fenced and the driver
+//
+// # Rules
 //
 // On pgx, the transaction already has its connection when Hooks.Claimed and Hooks.Acquired run. So
 // these hooks must not wait for a connection of the same pool.
@@ -31,14 +35,17 @@ import (
 // store is added to the lock's stores if it is missing there. The lock must not have a second store
 // on the same database.
 //
-// Send every statement through tx. With fn's context, a wrapped handle, a Repo and the store refuse
-// reads and writes, with an [ErrInvalidArgument] that also matches [fencedstore.ErrFenceReused]. A bare
-// pool or handle cannot notice that mistake, and runs the statement unguarded and outside the
-// transaction. The lock's other stores accept the context's fence as usual.
+// Send every statement through tx. If fn instead uses its context on a wrapped handle, a Repo or
+// the store, the read or write fails with an [ErrInvalidArgument] that also matches
+// [fencedstore.ErrFenceReused]. A bare pool or handle cannot notice that mistake, and runs the
+// statement unguarded and outside the transaction. The lock's other stores accept the context's
+// fence as usual.
 //
 // A lock that is taken inside fn guards the transaction too, from the first statement that has that
 // lock's context. [HandOver] is refused inside fn, and so is another DoTx on the same database:
 // lock all resources in one call.
+//
+// # Errors
 //
 // DoTx returns nil if the transaction was committed. Unlike Do, it returns nil even if the release
 // then fails or finds the lock lost, and tells only Options.Logger and Hooks.Lost. After an error
@@ -51,11 +58,13 @@ import (
 // If fn returns nil but the end of ctx prevents the commit, the error matches ctx.Err and
 // [fencedstore.Cause].
 //
-// With a synchronous standby, the claim waits for the standby as that of Do does. Without one, the
-// transaction's commit also makes the claim durable. So if the transaction changes no row and
-// the database crashes soon after, the previous holder can be accepted again. For the same reason,
-// fn must not lower synchronous_commit. If the session starts with a lower setting, DoTx flushes
-// the claim as Do does.
+// # Durability
+//
+// With a synchronous standby, the claim waits for the standby, as in Do. Without a standby, the
+// transaction's commit also makes the claim durable. So if the transaction changes no row and the
+// database crashes soon after, the previous holder can be accepted again. For the same reason, fn
+// must not lower synchronous_commit. If the session starts with a lower setting, DoTx flushes the
+// claim as Do does.
 func DoTx[T any](ctx context.Context, l *Locker, store fencedstore.TxStore[T], resources []string, opts *AcquireOptions, fn func(ctx context.Context, tx T) error) error {
 	if err := checkContext(ctx); err != nil {
 		return err
@@ -134,8 +143,8 @@ func (e notRunError) Error() string {
 	return fmt.Sprintf("%v, so nothing was committed: %s", errNotRun, withoutPackage(text))
 }
 
-// noAnswerMessage describes e as a request that got no answer, without mentioning an unknown
-// outcome.
+// noAnswerMessage rewords e as "no answer to the <operation>". e's own message speaks of an unknown
+// outcome, which would wrongly suggest that the transaction may have committed.
 func noAnswerMessage(e *fencedstore.UnknownOutcomeError) string {
 	if e.Err == nil {
 		return "no answer to the " + e.Op
@@ -143,12 +152,14 @@ func noAnswerMessage(e *fencedstore.UnknownOutcomeError) string {
 	return fmt.Sprintf("no answer to the %s: %s", e.Op, e.Err.Error())
 }
 
-// Is matches whatever the cause matches, except ErrUnknownOutcome.
+// Is delegates to errors.Is on the cause. It hides ErrUnknownOutcome, because the transaction has
+// certainly not committed.
 func (e notRunError) Is(target error) bool {
 	return target != fencedstore.ErrUnknownOutcome && errors.Is(e.cause, target)
 }
 
-// As finds any error in the cause, except an *UnknownOutcomeError.
+// As delegates to errors.As on the cause. It hides an *UnknownOutcomeError, which would wrongly
+// suggest that the transaction may have committed.
 func (e notRunError) As(target any) bool {
 	_, wantsUnknown := target.(**fencedstore.UnknownOutcomeError)
 	return !wantsUnknown && errors.As(e.cause, target)
@@ -166,17 +177,20 @@ func (l *Locker) withStore(opts *AcquireOptions, store fencedstore.Claimer) *Acq
 	return &o
 }
 
-// txClaim claims the fences of a DoTx at the transaction's store. It replaces each fence's Holder
-// with a secret value, so that only this transaction can write under the claim. The claim then
-// needs no flush to disk: a crash that undoes the claim also aborts the transaction.
+// txClaim claims the fences of a DoTx at the transaction's store.
+//
+// An ordinary claim must be flushed to disk, because its holder may go on writing after a database
+// crash. txClaim instead claims with a secret Holder that only this transaction uses. A crash that
+// undoes the claim also aborts its only writer, so the flush can be skipped.
 type txClaim struct {
 	store  fencedstore.Claimer
 	driver interface{ CanClaim() bool }
 	holder string
 	begin  func(ctx context.Context) (claimed bool)
 	cancel context.CancelFunc // cancels the context that was passed to begin
-	// acquired is set just before the callback of DoTx runs. From then on, if the store refuses the
-	// context's fence as reused, the callback has bypassed the transaction, and the error says so.
+	// acquired is set just before the callback of DoTx runs. The claim was made with the secret
+	// holder, which the callback's context lacks. So a query that bypasses the transaction fails
+	// with ErrFenceReused. If acquired is set, the store explains that mistake in its error.
 	acquired bool
 }
 
@@ -202,8 +216,9 @@ func (c *txClaim) claimAndBegin(ctx context.Context, a *acquisition) (claimed bo
 	for _, m := range a.members {
 		m.lock.tx = c
 	}
-	// With a second store, use ordinary claims. The combined claim is not flushed, so a database
-	// crash could undo it while fn's writes to the other store remain.
+	// With a second store, fall back to ordinary claims. A claim that is sent together with BEGIN
+	// is not flushed to disk. A database crash could undo that claim, while the callback's writes
+	// to the other store remain.
 	if len(first.lock.stores) > 1 {
 		return false, nil
 	}

@@ -23,9 +23,11 @@ import (
 // The lock is also lost if one of its stores no longer accepts its fence, as after "fenced raise",
 // "fenced forget" or a restore. When a write with that fence is refused, Elect waits a tenth of the
 // TTL, and then checks the fence at the lock's stores. If a store refuses the fence, the term ends
-// with the reason [Forced]. So fn may just log its errors. If fn returns an error that wraps a
-// refusal, it has resigned. Elect sees only the refusals that [fencedstore.Observe] sees: not those
-// of claims, or of a child process. List each store separately in Stores. If your own Claimer calls
+// with the reason [Forced]. Elect then campaigns for a new fence, so fn can simply log a refused
+// write and carry on. If fn returns the refusal instead, even wrapped, it has resigned.
+//
+// Elect learns of refused writes through [fencedstore.Observe], so it misses refused claims and the
+// writes of a child process. List each store separately in Stores. If your own Claimer calls
 // several stores and returns at the first refusal, Elect cannot check the remaining stores.
 //
 // All candidates must use the same Redis and Prefix. Otherwise each Redis has a leader, and the
@@ -33,9 +35,9 @@ import (
 //
 // Elect keeps trying, with a backoff, while Redis is unreachable or refuses a login that has worked
 // before, and while a store fails to claim, even for a missing schema. It reports the reason to
-// Options.Logger and Hooks.AcquireFailed. It returns at once if retries cannot help: on any other
-// [ErrConfig], and on [ErrInvalidArgument], [ErrUnexpectedReply] and [ErrClosed]. If ctx ends during
-// a campaign, the error matches ctx.Err.
+// Options.Logger and Hooks.AcquireFailed. It returns at once if retries cannot help: on an
+// [ErrConfig] other than that refused login, and on [ErrInvalidArgument], [ErrUnexpectedReply] and
+// [ErrClosed]. If ctx ends during a campaign, the error matches ctx.Err.
 func (l *Locker) Elect(ctx context.Context, resource string, opts *AcquireOptions, fn func(ctx context.Context, f fencedstore.Fence) error) error {
 	if fn == nil {
 		return invalid("fn", "is nil")
@@ -50,8 +52,8 @@ func (l *Locker) Elect(ctx context.Context, resource string, opts *AcquireOption
 				return err
 			}
 			refusedEarly := errors.Is(t.release, errClaimLost) && k.lease.Age() < k.lease.Terms().TTL
-			// Reset the backoff, unless a store refused this term within one TTL: the next term may
-			// be refused too.
+			// Reset the backoff, unless a store refused our fence within one TTL of the election:
+			// the next fence may be refused too.
 			if !refusedEarly {
 				try = 1
 			}
@@ -87,8 +89,9 @@ func (k *Lock) lead(ctx context.Context, fn func(ctx context.Context, f fencedst
 		return fn(ctx, f)
 	})
 	if refusals.Is(t.work) && errors.Is(t.release, errClaimLost) {
-		// By returning a store's refusal, fn resigns, even if the watcher has ended the term first.
-		// Hide the loss, or Elect would campaign again.
+		// fn returned a store's refusal, which must make Elect return. But watchTerm has already
+		// revoked the lease, so the release reports ErrLost. Drop that error, because Elect would
+		// react to ErrLost by acquiring the lock again.
 		t.release = nil
 	}
 	return t
@@ -101,9 +104,9 @@ type termWatcher struct {
 	// refusals buffers the error of one refused write until it is checked. Further errors are
 	// dropped while the buffer is full.
 	refusals chan error
-	// sameID is the latest refusal by a store whose mark equals our fence ID, or nil. Another
-	// holder may have claimed the same ID, and claimLost tests for that only if it gets this
-	// refusal. So it is kept outside the channel, which may drop it.
+	// sameID is the latest refusal by a store whose mark equals our fence ID, or nil. Only such a
+	// refusal makes claimLost test whether another holder has claimed our ID. The refusal has its
+	// own field, because the channel drops errors when full.
 	sameID atomic.Pointer[error]
 }
 
@@ -119,8 +122,9 @@ func watchTerm(ctx context.Context, k *Lock) (stop func()) {
 	}
 }
 
-// add queues a refused write for checking, if the write ran under the leader's lock. f may belong
-// to a nested lock, because a store reports only one of a write's fences.
+// add queues a refused write for checking, if the write ran under the leader's lock. A write under
+// nested locks has several fences, and the store reports only one of them as f. So add also looks
+// for the leader's fence in ctx.
 func (w *termWatcher) add(ctx context.Context, f fencedstore.Fence, refusal error) {
 	own := w.lock.fence
 	if f != own && fencedstore.LeaseOf(ctx, own) == nil {
@@ -146,9 +150,12 @@ func (w *termWatcher) run(ctx context.Context) {
 	}
 }
 
-// check asks the stores whether they still accept the leader's fence, and revokes the lease if not.
-// It retries until they answer. The pause before each attempt lets the leader resign first, and
-// limits the rate of checks if an unrelated store keeps refusing writes.
+// check asks the lock's stores whether they still accept the leader's fence, and revokes the lease
+// if not. It retries until they answer.
+//
+// It sleeps before each attempt, so that the callback of Elect has time to return the error by
+// itself. The sleep also limits the rate of checks if a store outside the lock's Stores keeps
+// refusing writes.
 func (w *termWatcher) check(ctx context.Context, refusal error) {
 	k := w.lock
 	for retry.Sleep(k.lease.Terms().TTL/10, ctx.Done(), nil) {
@@ -162,8 +169,9 @@ func (w *termWatcher) check(ctx context.Context, refusal error) {
 		case err != nil:
 			k.events().log(slog.LevelWarn, "a write was refused, and the leader's claim cannot be checked", k.fence.ID, slog.Any("err", err))
 		case lost:
-			// Do not wrap the refusal. fn may return its context's cause, and lead would mistake a
-			// wrapped refusal for a resignation.
+			// Include only the refusal's text (%s, not %w). Elect stops for good if its callback
+			// returns an error that wraps a refusal, and the callback may well return this error as
+			// its context's cause.
 			k.lease.Revoke(fmt.Errorf("%w: %s", errClaimLost, refusal.Error()))
 			return
 		default:

@@ -45,7 +45,7 @@ var (
 	ErrClosed = errors.New("fencedlock: Locker closed")
 )
 
-// HeldError is an [ErrHeld].
+// HeldError describes who holds a resource. It matches [ErrHeld].
 type HeldError struct {
 	// Resource is the name of the lock.
 	Resource string
@@ -81,8 +81,9 @@ func (e *HeldError) Error() string {
 // Is makes errors.Is(e, ErrHeld) true.
 func (e *HeldError) Is(target error) bool { return target == ErrHeld }
 
-// ReentrantError is an [ErrReentrant]. To make a goroutine wait until its parent releases the lock,
-// give it a context from [fencedstore.WithoutFences].
+// ReentrantError says that a call would wait for a lock that its own context holds. It matches
+// [ErrReentrant]. If the wait is intended, as in a goroutine that should get the lock after its
+// parent, use a context from [fencedstore.WithoutFences].
 type ReentrantError struct {
 	// Fence is the fence of the lock that the context already holds.
 	Fence fencedstore.Fence
@@ -97,7 +98,8 @@ func (e *ReentrantError) Is(target error) bool {
 	return target == ErrReentrant || target == ErrInvalidArgument
 }
 
-// LostError is an [ErrLost]. It is also the [context.Cause] of the lost lock's contexts.
+// LostError says why a lock was lost. It matches [ErrLost], and is the [context.Cause] of the lost
+// lock's contexts.
 type LostError struct {
 	// Fence is the fence of the lost lock.
 	Fence fencedstore.Fence
@@ -132,10 +134,10 @@ const (
 	// Expired says that the lease ran out, or that Redis has no such lock any
 	// more: the holder was paused for too long, or Redis lost its data.
 	Expired Reason = iota + 1
-	// Taken says that Redis names another holder.
+	// Taken says that another holder now has the lock in Redis.
 	Taken
-	// RenewFailed says that the lease ran out while renewals failed, or that a hand-over needed a
-	// node of a quorum that did not answer.
+	// RenewFailed says that the lease ran out while renewals were failing. In a quorum, it is also
+	// the reason if a hand-over misses its majority because a node does not answer.
 	RenewFailed
 	// HeldTooLong says that MaxHold was reached.
 	HeldTooLong
@@ -171,7 +173,7 @@ func (r Reason) String() string {
 	}
 }
 
-// UnavailableError is an [ErrUnavailable].
+// UnavailableError describes a call that Redis could not serve. It matches [ErrUnavailable].
 type UnavailableError struct {
 	// Op is what was tried, in words: acquire, renew, release, inspect, close, …
 	Op string
@@ -199,7 +201,7 @@ func (e *UnavailableError) Is(target error) bool { return target == ErrUnavailab
 // Unwrap returns Err.
 func (e *UnavailableError) Unwrap() error { return e.Err }
 
-// ConfigError is an [ErrConfig].
+// ConfigError says what is wrong with the configuration. It matches [ErrConfig].
 type ConfigError struct {
 	// Op is the operation that failed, and Resource is the name of the lock.
 	Op, Resource string
@@ -223,7 +225,7 @@ func (e *ConfigError) Is(target error) bool { return target == ErrConfig }
 // Unwrap returns the error from Redis.
 func (e *ConfigError) Unwrap() error { return e.Err }
 
-// ReplyError is an [ErrUnexpectedReply].
+// ReplyError describes an unexpected reply from Redis. It matches [ErrUnexpectedReply].
 type ReplyError struct {
 	// Op is the operation that failed, and Resource is the name of the lock.
 	Op, Resource string
@@ -238,7 +240,7 @@ func (e *ReplyError) Error() string {
 // Is makes errors.Is(e, ErrUnexpectedReply) true.
 func (e *ReplyError) Is(target error) bool { return target == ErrUnexpectedReply }
 
-// ArgumentError is an [ErrInvalidArgument].
+// ArgumentError says which argument is invalid, and why. It matches [ErrInvalidArgument].
 type ArgumentError = fencedstore.ArgumentError
 
 func invalid(name, reason string) error {

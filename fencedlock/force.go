@@ -13,7 +13,7 @@ import (
 // holder's. For details, use errors.As with *[FenceMismatchError].
 var ErrFenceMismatch = errors.New("fencedlock: another tenure")
 
-// FenceMismatchError is an [ErrFenceMismatch].
+// FenceMismatchError reports the expected and the actual fence ID. It matches [ErrFenceMismatch].
 type FenceMismatchError struct {
 	// Resource is the name of the lock.
 	Resource string
@@ -49,9 +49,10 @@ func (e *FenceMismatchError) Is(target error) bool { return target == ErrFenceMi
 // releases the lock to the next waiter. An [ErrFenceMismatch] says that the resource is free, or
 // that another tenure has begun. Other errors are those of [Locker.Acquire].
 //
-// Waiters of one Locker pass a lock to each other without asking Redis. ForceRelease treats those
-// turns as one tenure, and ends the current turn. For half a second, that Locker may begin further
-// turns. The stores refuse their writes too, and their locks end with reason Forced.
+// Waiters of one Locker pass a lock to each other without asking Redis, so fenceID covers all of
+// them. ForceRelease ends the lock of whichever waiter has it now. That Locker does not notice at
+// once, and may keep passing the lock on for half a second. The stores refuse those later holders
+// too, and their locks also end with reason Forced.
 //
 // If a store fails to claim, the lock is still released in Redis, but that store may go on
 // accepting the old holder. When the store is back, acquire and release the resource once.

@@ -40,8 +40,8 @@ func (k *Lock) HandOver(ctx context.Context, validFor time.Duration) (Ticket, er
 }
 
 // HandOver is [Lock.HandOver] for the set: one ticket covers all locks.
-// If any lock was lost, the others are released. A set whose ticket would be longer than [MaxTicket]
-// is an [ErrInvalidArgument].
+// If any lock was lost, the others are released. It returns [ErrInvalidArgument] if the ticket
+// would be longer than [MaxTicket].
 func (s *LockSet) HandOver(ctx context.Context, validFor time.Duration) (Ticket, error) {
 	if err := s.check(); err != nil {
 		return Ticket{}, err
@@ -49,15 +49,15 @@ func (s *LockSet) HandOver(ctx context.Context, validFor time.Duration) (Ticket,
 	return s.locks[0].locker.handOver(ctx, validFor, nil, s.locks...)
 }
 
-// HandOver is [Lock.HandOver] for the function of [Locker.Do] or a variant. It hands over the
-// innermost lock or set of ctx, and calls send to deliver the ticket. If send fails or panics, the
-// ticket is discarded. Inside [Locker.DoTicket], the lock of a discarded ticket goes back to the
-// worker's own ticket.
+// HandOver passes a lock to another process from inside the callback of [Locker.Do] or a variant.
+// It applies [Lock.HandOver] to the innermost lock or set of ctx, and calls send to deliver the
+// ticket. If send fails or panics, the ticket is discarded. Inside [Locker.DoTicket], the ticket
+// that the worker received then becomes valid again, so that the job can be retried.
 //
 // HandOver returns the error of the hand-over or of send, joined with the error of
-// [Locker.Discard]. After an [ErrTicketGone], the ticket may have arrived after all. After a
-// [fencedstore.ErrUnknownOutcome], as when the Locker was closed, the ticket may still lock the
-// resource.
+// [Locker.Discard]. If the error matches [ErrTicketGone], a receiver may have accepted the ticket
+// even though send failed. If it matches [fencedstore.ErrUnknownOutcome], as when the Locker was
+// closed, the ticket may still lock the resource.
 //
 // The lock's contexts last until send returns or the ticket expires, so send can commit a transaction
 // that began under the lock. send gets a child of ctx with the same fences: the stores refuse its
@@ -154,8 +154,10 @@ type handOver struct {
 	locks    []*Lock
 	validFor time.Duration
 	ticket   ticket.Ticket
-	members  []*member                 // one per lock, to request it for the ticket; their leases never start
-	cancels  []context.CancelCauseFunc // cancel the contexts of the sender's locks
+	// members[i] sends the request that passes locks[i] to the ticket. A ticket is not renewed, so
+	// the members' leases never start.
+	members []*member
+	cancels []context.CancelCauseFunc // cancel the contexts of the sender's locks
 }
 
 // run passes the locks to the ticket in Redis. The hooks see this step as the locks' release.
@@ -203,8 +205,9 @@ func (m *member) failedNodesError() error {
 	return publicCause(m.op, m.lock.fence.Resource, m.reply.Undecided)
 }
 
-// begin ends the leases but not their contexts. It leaves releaseMu locked, so that releases wait
-// until finish is called. It returns false, with the mutex unlocked, if a release has already begun.
+// begin ends the sender's leases, but leaves the locks' contexts alive. It returns with releaseMu
+// locked, so that a concurrent Release blocks until finish is called. If a release has already
+// begun, it unlocks the mutex and returns false.
 func (h *handOver) begin() bool {
 	first := h.locks[0]
 	first.releaseMu.Lock()

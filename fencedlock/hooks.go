@@ -29,8 +29,9 @@ type Hooks struct {
 	// Acquired is called when a lock was acquired and every store has claimed.
 	Acquired func(ctx context.Context, f fencedstore.Fence, a Acquisition)
 	// AcquireFailed is called when an acquire ends without the lock. err is what the caller gets,
-	// such as [ErrHeld] from TryAcquire, or the reason why [Locker.Elect] tries again. Calls that
-	// are refused before anything is sent, as for an invalid argument, are not reported.
+	// such as [ErrHeld] from TryAcquire, or the reason why [Locker.Elect] tries again. An acquire
+	// of several resources reports only one of them. Calls that are refused before anything is
+	// sent, as for an invalid argument, are not reported.
 	AcquireFailed func(ctx context.Context, resource string, err error)
 	// Contended is called once for every acquire that finds the resource held.
 	Contended func(ctx context.Context, err *HeldError)
@@ -53,24 +54,24 @@ type Hooks struct {
 	Renewed func(ctx context.Context, f fencedstore.Fence, remaining time.Duration)
 	// RenewFailed is called for every background renewal that fails while the lock is still held.
 	RenewFailed func(ctx context.Context, f fencedstore.Fence, err error)
-	// Acquiring is called first, for each resource. It returns ctx or a child of ctx, and the other
-	// hooks of that lock get the values of the result. If a set fails, AcquireFailed is called for
-	// only one of its resources.
+	// Acquiring is the first hook of an acquire, and is called for each resource. Return ctx, or a
+	// child of ctx with added values, such as a span. The lock's later hooks see those values.
 	Acquiring func(ctx context.Context, resource string) context.Context
 	// Waiting is called after Acquiring, for each resource, even if it is free. The returned done,
 	// unless nil, is called once when the wait ends, before Acquired or AcquireFailed. Use the pair
 	// for a gauge of waiters.
 	Waiting func(ctx context.Context, w Wait) (done func())
-	// Blocked is called whenever an acquire begins to wait for another holder of resource; a set waits
-	// for one lock at a time. The returned done, unless nil, is called when that wait ends.
+	// Blocked is called whenever an acquire begins to wait for another holder of resource. An
+	// acquire of several resources waits for one at a time. The returned done, unless nil, is
+	// called when that wait ends.
 	Blocked func(ctx context.Context, resource string) (done func())
 	// RequestFailed is called for every request of an acquire that finds Redis unavailable, even if the
 	// acquire goes on waiting. err matches [ErrUnavailable]. Waiters of one Locker for one resource
 	// share their requests.
 	RequestFailed func(ctx context.Context, resource string, err error)
-	// Answered is called for every round trip of an acquire that Redis answers with a grant or a
-	// refusal, also during a wait. It marks the end of an outage. For a set, it is called for one
-	// of the locks.
+	// Answered is called each time Redis grants or refuses an acquire request, including the
+	// requests of a waiter. After RequestFailed, it shows that Redis is reachable again. A round
+	// trip for several locks causes only one call.
 	Answered func(ctx context.Context, resource string)
 	// Interrupted is called before AcquireFailed if the caller's context had ended. pending is how
 	// long the acquire had been waiting for Redis or for the claims. It is 0 if the acquire was
@@ -78,11 +79,11 @@ type Hooks struct {
 	Interrupted func(ctx context.Context, resource string, pending time.Duration)
 	// Working is called whenever [Locker.Do], a variant of Do or [Lock.Context] creates a context
 	// for work. It returns parent or a child of parent, for example with a span, and the work's
-	// context derives from the result. For a set, it is called for the first lock only.
+	// context derives from the result. For a [LockSet], it is called for the first lock only.
 	Working func(ctx, parent context.Context) context.Context
 	// Worked is called when the function of [Locker.Do] or a variant has ended, before the release.
-	// err is the function's result, and is not nil after a panic. For a set, it is called for the
-	// first lock only.
+	// err is the function's result, and is not nil after a panic. For a [LockSet], it is called for
+	// the first lock only.
 	Worked func(ctx context.Context, f fencedstore.Fence, err error)
 }
 
@@ -296,7 +297,8 @@ func (e events) Lost(err error) {
 	}
 }
 
-// Renewed reports a renewal, and warns if the lock's fence was refused or its Lock was dropped.
+// Renewed logs a renewal, and calls the Renewed hook. It also warns if a store has refused the
+// fence, or if the caller's *Lock was garbage collected without a release.
 func (e events) Renewed(fenceID int64, remaining time.Duration) {
 	e.log(slog.LevelDebug, "renewed", fenceID, slog.Duration("remaining", remaining))
 	e.lock.warnIfRefused(fenceID)

@@ -12,7 +12,7 @@ import (
 
 // Status is what Redis knows about one resource at one instant.
 type Status struct {
-	// Resource is the name of the resource.
+	// Resource is the name of the lock, without Options.Prefix.
 	Resource string
 	// Held says that the resource is locked. Otherwise FenceID, Label, Since, Kept and TTL are
 	// zero.
@@ -33,8 +33,8 @@ type Status struct {
 	// TTL is how long the lock still lasts unless its holder renews it; negative
 	// if it has no end.
 	TTL time.Duration
-	// Queued is the length of the queue. Waiters of one Locker count as one; those that
-	// poll are not in it. It is 0 for a quorum.
+	// Queued is the length of the resource's wait queue in Redis. All waiters of one Locker count
+	// as one, and waiters with Options.Unfair are not counted. It is always 0 for a quorum.
 	Queued int
 	// Newest is the newest fence ID issued or reserved; 0 when Redis has
 	// forgotten it.
@@ -99,7 +99,7 @@ func (l *Locker) Inspect(ctx context.Context, resource string) (Status, error) {
 // name begins with start, which may be empty. It walks through all keys of Redis
 // with SCAN, on every primary of a Cluster, and blocks nobody. It may miss locks that change
 // meanwhile, and yields none twice. Errors are those of [Locker.Inspect], and end the sequence.
-// A wrapper around a Cluster's client, such as an AutoPipeliner, is an [ErrConfig].
+// List fails with [ErrConfig] if a Cluster's client is wrapped, for example in an AutoPipeliner.
 func (l *Locker) List(ctx context.Context, start string) iter.Seq2[Status, error] {
 	return func(yield func(Status, error) bool) {
 		if err := l.list(ctx, start, func(s Status) bool { return yield(s, nil) }); err != nil {

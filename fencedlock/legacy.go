@@ -33,11 +33,11 @@ const legacyPoll = 25 * time.Millisecond
 //
 // While the option is set:
 //
-//   - An old holder has no fence and claims none. So between an old holder and a new one, a pause
-//     beyond the lease can do the same harm as between two old ones.
+//   - An old holder has no fence, so the stores cannot order it against a new holder. If either
+//     pauses beyond its lease, both may write, just as with the old library alone.
 //   - A new holder that crashes blocks old holders for Options.TTL, so set that to the old expiry.
-//   - Old callers poll, so a busy resource is left free for a third of the time, in gaps of up to
-//     250 ms.
+//   - Old callers poll instead of queueing. To give them a chance, the Locker deliberately leaves a
+//     busy resource free for a third of the time, in gaps of up to 250 ms.
 //   - [Locker.Check] looks at the old servers too. Restart them one at a time, and wait for
 //     Options.RenewEvery in between: renewals copy the key back.
 //   - [Locker.Inspect], [Locker.List] and [Locker.ForceRelease] ignore the old key.
@@ -82,7 +82,8 @@ func (o *Options) withLegacy(b backend.Backend, checker health.Checker, now cloc
 		members = append(members, quorum.Member{Addr: addr, Voter: voter})
 		check.Servers = append(check.Servers, health.LegacyServer{Addr: addr, Node: voter.Node})
 	}
-	// NodesPersist lets a restarted server vote at once, as it does for the old library.
+	// The old library counts a restarted server's vote at once. Set NodesPersist to match that
+	// behavior.
 	check.Quorum = quorum.New(members, quorum.Config{TTL: o.TTL, NodesPersist: true, Timeouts: o.timeouts(), Clock: now, Logger: o.Logger})
 	return legacy.New(b, o.Prefix, check.Quorum, o.Legacy.Prefix, now), check
 }

@@ -34,13 +34,15 @@ type lockState struct {
 	leaseValue lease.Lease       // storage for *lease; inline to save an allocation
 	fence      fencedstore.Fence // the ID is final only once the acquire has finished
 	label      string
-	set        *LockSet  // the set that the lock belongs to, or nil
-	delivery   *delivery // the DoTicket call that holds the lock, or nil; set only on its first lock
-	tx         *txClaim  // nil unless a DoTx has begun to claim this lock
+	set        *LockSet // the set that the lock belongs to, or nil
+	// delivery is the DoTicket call that holds the lock, or nil. If the call holds several locks,
+	// only the first has this field set.
+	delivery   *delivery
+	tx         *txClaim // nil unless a DoTx has begun to claim this lock
 	stores     []fencedstore.Claimer
 	acquiredAt bridge.Moment
-	// observer receives the lock's events. If serveSlot acquired the lock in the background, the
-	// call that receives the lock overrides observer by setting adoptedBy.
+	// observer has the hooks for the lock's events. adoptedBy, if set, is used instead: it has the
+	// hooks of the AcquireAny call that was given this lock after a background acquire.
 	observer  observer
 	adoptedBy atomic.Pointer[observer]
 	// lateAcquire is set if an acquire request got no reply. That request may reach Redis after our
@@ -85,7 +87,8 @@ func (k *Lock) Fence() fencedstore.Fence {
 	return k.peekFence()
 }
 
-// peekFence returns the fence without silencing the warning "the lock guarded no write".
+// peekFence returns the fence for internal use, such as logging. Unlike Fence, it does not mark the
+// lock as used, which would suppress the warning "the lock guarded no write".
 func (k *Lock) peekFence() fencedstore.Fence {
 	if k.check() != nil {
 		return fencedstore.Fence{}
@@ -190,9 +193,12 @@ func noLockContext(parent context.Context) (context.Context, context.CancelFunc)
 	return ctx, func() {}
 }
 
-// asTenure returns the fence and lease to put into a context. The result points to k.own, not to
-// the caller's Lock. The lease and idle database connections retain contexts, and would otherwise
-// keep an abandoned Lock from being garbage collected and reported.
+// asTenure returns the fence and lease to put into a context.
+//
+// The result must not point to k, which may be the *Lock that Acquire returned. We detect a
+// forgotten Release by that *Lock being garbage collected, and a long-lived context (in the lease,
+// or in an idle database connection) would prevent that. So the result points to the internal copy,
+// k.own.
 func (k *Lock) asTenure() fencedstore.Tenure {
 	return fencedstore.Tenure{Fence: k.fence, Lease: lockLease{&k.own}}
 }
@@ -217,7 +223,7 @@ func (l lockLease) Stores() []fencedstore.Claimer { return l.lock.stores }
 // IsForOneTx reports whether the lock belongs to a DoTx that has finished acquiring.
 func (l lockLease) IsForOneTx() bool { return l.lock.tx != nil && l.lock.tx.acquired }
 
-// AcquiredAt returns when the lock was acquired, after all its claims.
+// AcquiredAt returns the moment at which the acquire, including its claims, was complete.
 func (l lockLease) AcquiredAt() bridge.Moment { return l.lock.acquiredAt }
 
 // checkReentry returns a *ReentrantError if ctx holds any of the sorted resources.

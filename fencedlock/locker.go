@@ -51,8 +51,9 @@ type Locker struct {
 	refusedWarnings quota.Names
 	// abandonedWarnings rate-limits the warning "the lock was never released".
 	abandonedWarnings quota.Names
-	// checkHooksAt is the monotonic time at which takeFromQueue must check again that no go-redis
-	// hook derives keys from the context.
+	// checkHooksAt is the monotonic time at which takeFromQueue next checks the go-redis hooks. A
+	// hook that puts a context value, such as a tenant, into Redis keys would make AcquireAny's
+	// background goroutines lock the wrong key.
 	checkHooksAt atomic.Int64
 }
 
@@ -76,18 +77,18 @@ type Locker struct {
 // A panic in a store's claim reaches the caller, and leaves no lock behind. A panic in a go-redis hook
 // of rdb can end the program, because renewals and other commands run on goroutines of the Locker.
 //
-// The Locker uses a *redis.Client through a copy that shares its connections. The copy honors
-// deadlines whatever ContextTimeoutEnabled says, and leaves retries to the Locker. A Sentinel client
-// of go-redis 9.22 or newer gets a dial hook that replaces a silent sentinel after 2.5 s plus the
-// client's ReadTimeout. Only new connections are delayed meanwhile. When a primary of a Cluster fails
-// or does not answer, the Locker reloads the hash slot map, at most twice a second.
+// # Connections and failover
 //
-// Concurrent calls share pipelines, except on a Ring, or with a hook that rewrites keys. Locks still
-// work there, but need more round trips.
+// When you tune the client, note that:
 //
-// If a renewal gets no reply through the client's pool, it is repeated on a short-lived connection.
-// That connection has the client's Dialer, TLSConfig and credentials, but not its dial hooks. It is
-// not opened if the client has MaxActiveConns.
+//   - The Locker shares a *redis.Client's connections, but does its own retries, and honors
+//     deadlines even without ContextTimeoutEnabled.
+//   - Concurrent calls share pipelines, except on a Ring or with a hook that rewrites keys.
+//   - An unanswered renewal is retried on a temporary connection, unless MaxActiveConns is set.
+//     That connection uses the client's Dialer, TLSConfig and credentials, but no dial hooks.
+//   - With go-redis 9.22 or newer, an added dial hook replaces a silent sentinel after 2.5 s plus
+//     ReadTimeout. Only new connections wait for that.
+//   - If a Cluster's primary fails or hangs, the hash slot map is reloaded, at most twice a second.
 //
 // [docs/internals/dependencies.md]: https://github.com/fenced-go/fenced/blob/main/docs/internals/dependencies.md
 func New(rdb redis.UniversalClient, opts *Options) (*Locker, error) {
@@ -135,15 +136,15 @@ func (l *Locker) onLoss(lost *lease.Lease, reason lease.Reason) {
 	l.waiters.Forget(lost)
 }
 
-// Close ends every lock that is still held, with reason [Closed], and releases it in Redis. Others
-// can then acquire a lock whose function under [Locker.Do] is still running. So cancel those calls
-// first, and wait until they return.
+// Close ends every lock that is still held, with reason [Closed], and releases it in Redis. It does
+// not wait for running callbacks of [Locker.Do], which could then overlap with the next holder. So
+// cancel those calls first, and wait until they return.
 //
 // Waiting and later calls of Acquire return [ErrClosed]. Close stops the Locker's
 // goroutines and leaves the client open. It also frees locks that canceled calls may have taken,
 // which can take a second. Close returns within a few seconds. An [ErrUnavailable] says that some
-// locks could not be released, and will expire. Further calls wait for the first call, and return
-// nil.
+// locks could not be released, and will expire. Repeated calls of Close wait for the first to
+// finish, and return nil.
 //
 // Close the Redis client only when running calls of Acquire and Release have returned too, because
 // they release their own locks.

@@ -16,8 +16,8 @@ import (
 const MaxResources = 10_000
 
 // AcquireMany is [Locker.Acquire] for several resources: it returns with all of them, or
-// with none. Duplicates are ignored. An empty list, a bad name and more than
-// [MaxResources] are an [ErrInvalidArgument] before anything is sent.
+// with none. Duplicates are ignored. For an empty list, a bad name or more than [MaxResources]
+// names, it returns [ErrInvalidArgument] and sends nothing.
 //
 // It asks for up to 256 locks in one round trip, and they may be on different servers. If a
 // resource is held, it gives back the other locks and waits for that resource, so a busy resource
@@ -123,8 +123,9 @@ func (s *LockSet) check() error {
 
 // Fences returns the fences of the locks, sorted by resource, in a new slice.
 //
-// As with [Lock.Fence], calling Fences silences the warning "the lock guarded no write", unless the
-// holder also calls [LockSet.Context].
+// Like [Lock.Fence], it silences the warning "the lock guarded no write", because the caller may
+// pass the fences to a store or to another process. A holder that also calls [LockSet.Context] can
+// still get the warning.
 func (s *LockSet) Fences() []fencedstore.Fence {
 	if s.check() == nil {
 		s.locks[0].usage.askedFence.Store(true)
@@ -132,7 +133,8 @@ func (s *LockSet) Fences() []fencedstore.Fence {
 	return s.peekFences()
 }
 
-// peekFences returns the fences without silencing the warning "the lock guarded no write".
+// peekFences returns the fences for internal use, such as logging. Unlike Fences, it does not mark
+// the locks as used, which would suppress the warning "the lock guarded no write".
 func (s *LockSet) peekFences() []fencedstore.Fence {
 	if s == nil {
 		return nil

@@ -49,14 +49,15 @@ const (
 // MaxHold, in two cases:
 //
 //   - The holder has asked for neither the lock's context nor its fence.
-//   - The holder has the context, a store is Postgres or MySQL, and this process has guarded no SQL
-//     statement with the fence. A read counts too. A store of your own type counts as Postgres or
-//     MySQL only if it embeds the pointer to that store.
+//   - The holder has the context, a store is Postgres or MySQL, and this process has run no guarded
+//     SQL statement with the fence, neither a read nor a write. A store of your own type counts as
+//     Postgres or MySQL only if it embeds the pointer to that store.
 //
-// The second case does not apply to a lock that is handed over, or to work that may have ended before
-// its first query. With Do and its variants, that is a function that returns an error, or whose
-// caller has canceled the context. With Acquire, it is a lock that was lost, or for which the parent
-// of [Lock.Context] has ended.
+// The second case is not reported if the holder may have had no chance to run a query:
+//
+//   - The lock was handed over.
+//   - The callback of Do or a variant returned an error, or its caller canceled the context.
+//   - A lock from Acquire was lost, or the context passed to [Lock.Context] has ended.
 //
 // A name gets the warning once a day. Names that differ in one word, such as order/1 and order/2,
 // get ten warnings a day together, and the Locker logs at most 200 a day.
@@ -86,17 +87,20 @@ type Options struct {
 	// and others get the resource after the release, or at most one TTL later. By default there is
 	// no limit.
 	MaxHold time.Duration
-	// MaxWait limits how long a call waits for other holders. The call then returns an [ErrHeld],
-	// and nothing stays locked or queued. For a set, it limits all waits together. [Locker.Elect]
-	// ignores it. By default there is no limit.
+	// MaxWait limits how long a call waits for other holders, in total over all its resources. The
+	// call then returns an [ErrHeld], and nothing stays locked or queued. [Locker.Elect] ignores
+	// it. By default there is no limit.
 	//
-	// Unlike a deadline, it never cancels a request to Redis, the claim or the work, so the call may
-	// take a few round trips longer. Once the Locker has noticed an outage of Redis, MaxOutage
-	// applies instead. With Legacy, a call may also pause once, to let users of the old library take the
-	// lock.
+	// Set it if your calls have deadlines, for example to 1 s for a timeout of 2 s. Otherwise,
+	// under overload, each call gets the lock just before its deadline, and has no time left for
+	// its work.
 	//
-	// Set it if your calls have deadlines, for example to half of their time. Otherwise an overloaded
-	// resource serves few calls, because each gets the lock just before its deadline.
+	// A call can take longer than MaxWait:
+	//
+	//   - Unlike a deadline, MaxWait never cancels a request to Redis, the claim or the work. That
+	//     can add a few round trips.
+	//   - Once the Locker has noticed an outage of Redis, MaxOutage applies instead.
+	//   - With Legacy, a call may pause once, to let users of the old library take the lock.
 	MaxWait time.Duration
 	// Prefix begins every key and channel in Redis; end it with a delimiter.
 	// It has at most 128 bytes, none of them a brace. The default is
@@ -120,9 +124,10 @@ type Options struct {
 	// or MySQL store that cannot evict, that is the holder's IdleTimeout. The default is
 	// DefaultClaimTimeout.
 	//
-	// If a store ignores its context, the lock is released a second after ClaimTimeout or the end of
-	// the caller's context. Acquire still waits for that store, and then fails. [Locker.DoTicket]
-	// gives up the lock of a ticket only after ClaimTimeout.
+	// A claim is canceled when ClaimTimeout passes or the caller's context ends. If the store still
+	// has not returned a second later, the lock is released. Acquire keeps waiting for that store, and
+	// then fails. In [Locker.DoTicket], such a release would destroy the ticket, so only ClaimTimeout
+	// triggers it there.
 	ClaimTimeout time.Duration
 	// Unfair makes waiters poll at random times instead of queueing. Any waiter may then overtake
 	// any other, but a waiter that has gone delays nobody. The default is a queue, first come,
@@ -154,21 +159,26 @@ type Options struct {
 	// warnings, and the rest are at debug level. The holder's secret is never logged. A handler must
 	// not call the Locker.
 	Logger *slog.Logger
-	// CommandTimeout is how long Redis may take to answer one command, from 1 ms to a minute.
-	// After it, the command is sent again. A Cluster or a Ring first looks for a new primary,
-	// for up to ConnectTimeout. The default is DefaultCommandTimeout.
+	// CommandTimeout is how long Redis may take to answer one command, from 1 ms to a minute. A
+	// command that times out is sent again. A Cluster or a Ring first looks for a new primary, for
+	// up to ConnectTimeout. The default is DefaultCommandTimeout.
 	//
-	// The defaults of both timeouts work up to a round trip of about 600 ms. Beyond 500 ms, a waiter
-	// may confirm its grant too late, and queue again. In a quorum, a node also gets only a fifth of
-	// the TTL to connect and answer.
+	// On a slow network, note these separate limits:
+	//
+	//   - The default CommandTimeout and ConnectTimeout allow round trips of up to about 600 ms.
+	//   - Redis reserves a released lock for the next waiter for 500 ms. With a longer round trip,
+	//     the waiter may miss its reservation, and queue again.
+	//   - In a quorum, a node gets only a fifth of the TTL to connect and answer.
 	CommandTimeout time.Duration
 	// ConnectTimeout is the further time that an attempt may take to get a connection: the
 	// wait for the pool, dialing, TLS and login. It is from 1 ms to a minute. The default is
 	// DefaultConnectTimeout.
 	ConnectTimeout time.Duration
 	// MaxOutage is how long Acquire and Do keep trying while Redis is unavailable, before they
-	// return ErrUnavailable. By default they wait until their context ends, but return ErrConfig
-	// once Redis has refused their login for 10 s. Set MaxOutage if a password rotation takes longer.
+	// return ErrUnavailable. By default they wait until their context ends.
+	//
+	// A refused login is by default retried for only 10 s, and then returns ErrConfig. MaxOutage
+	// replaces that limit too, so set it if a password rotation takes longer.
 	MaxOutage time.Duration
 	// Legacy makes every lock exclude the holders of redsync, redislock or a similar library, while
 	// a service moves from it. The default is to ignore them.
@@ -207,10 +217,12 @@ type AcquireOptions struct {
 	KeepFor time.Duration
 	// Stores replace those of Options; to have none, pass an empty slice.
 	Stores []fencedstore.Claimer
-	// MaxHold makes this a plain expiring lock, and replaces Options.MaxHold. That long after the
-	// acquisition, the lock ends with reason HeldTooLong and the resource is freed, without a call
-	// of Release. If the holder vanishes, Redis ends the lock at MaxHold too (after half a second
-	// at least), or after its TTL if that is sooner.
+	// MaxHold makes the lock expire at a fixed time after its acquisition. The lock then ends with
+	// reason HeldTooLong, and the resource is freed without a call of Release. It overrides
+	// Options.MaxHold.
+	//
+	// If the holder crashes, Redis frees the resource at that same time, or when the TTL runs out
+	// if that is sooner. In this case, a MaxHold below half a second counts as half a second.
 	//
 	// If such a lock must outlast its process, release it with KeepFor. Or set TTL to the same
 	// duration as MaxHold, and exit without Close.
@@ -219,7 +231,7 @@ type AcquireOptions struct {
 	MaxWait time.Duration
 }
 
-// terms are the options of one acquisition, checked and complete.
+// terms are the validated options of one acquisition, with defaults filled in.
 type terms struct {
 	lease.Terms
 	label   string
@@ -470,17 +482,18 @@ const (
 type Durability struct {
 	// Replicas is how many replicas must have received the lock (WAIT).
 	Replicas int
-	// AllReplicas waits for every connected replica, and for no fewer than Replicas or one. It
-	// costs one more round trip.
+	// AllReplicas waits for every connected replica. Replicas is then the minimum number, and at
+	// least one replica is always required. It costs one more round trip.
 	AllReplicas bool
 	// Local waits until the primary has synced the lock to its append-only file (WAITAOF, Redis 7.2
 	// or newer). The required replicas must then sync it too. All these servers need appendfsync
 	// always: with everysec, many acquires would fail with ErrNotReplicated, and the others would
-	// take half a second. A server without appendonly is an [ErrConfig].
+	// take half a second. A server without appendonly causes an [ErrConfig].
 	Local bool
 	// Timeout is how long to wait for the replicas and the disk, from 1 ms to
-	// MaxReplicationTimeout. The default is DefaultReplicationTimeout. While too few replicas
-	// answer, it also takes this long to learn that the resource is held.
+	// MaxReplicationTimeout. The default is DefaultReplicationTimeout. WAIT is sent along with each
+	// acquire request. So while too few replicas answer, even a request that finds the resource
+	// held takes this long.
 	Timeout time.Duration
 }
 
@@ -488,7 +501,7 @@ type Durability struct {
 // in time, and was released. For details, use errors.As with *[NotReplicatedError].
 var ErrNotReplicated = errors.New("fencedlock: not replicated")
 
-// NotReplicatedError is an [ErrNotReplicated].
+// NotReplicatedError says how far a new lock was replicated. It matches [ErrNotReplicated].
 type NotReplicatedError struct {
 	// Resource is the name of the lock.
 	Resource string

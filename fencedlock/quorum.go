@@ -18,9 +18,9 @@ const (
 	maxNodes = 64
 )
 
-// NewQuorum returns a Locker that keeps its locks at a majority of independent
-// Redis servers, from 3 to 64: none of them replicates to another, and any
-// minority of them may be down. opts may be nil. It sends nothing.
+// NewQuorum returns a Locker that keeps its locks at a majority of independent Redis servers,
+// called nodes. There must be 3 to 64 nodes, and none may replicate to another. Any minority of
+// them may be down. opts may be nil. NewQuorum sends nothing.
 //
 // The majority is that of the nodes given, whether or not they can be reached. All
 // Lockers of a resource must have the same nodes and the same Options.TTL, Lossy
@@ -30,12 +30,15 @@ const (
 // Calls do not wait for a node that is down. A Locker notices a dead node within
 // Options.CommandTimeout; until then, callers that split the remaining votes can be delayed.
 //
-// A Cluster, a Ring, a Sentinel client and a repeated address are an [ErrInvalidArgument]. Two
-// other mistakes show only when the nodes are used, as an [ErrConfig] from [Locker.Acquire]: two
-// names for the same server, and a copy of a client, such as the result of WithTimeout.
+// NewQuorum returns [ErrInvalidArgument] for a Cluster, a Ring, a Sentinel client or a repeated
+// address. Two other mistakes show only when the nodes are used, as an [ErrConfig] from
+// [Locker.Acquire]: two names for the same server, and a copy of a client, such as the result of
+// WithTimeout.
 //
 // Everything else is as with [New], except that waiters of several processes are ordered by
 // their clocks, and that Options.Durability is refused.
+//
+// # Restarting nodes
 //
 // Restart one node at a time, and wait until [Locker.Check] has no finding named "quorum". Renewals
 // copy held locks back to the node. Two kinds of lock are not renewed, and so can end early:
@@ -43,16 +46,20 @@ const (
 //   - A lock that [AcquireOptions.KeepFor] keeps ends once a majority has lost it, even if the
 //     restarts are minutes apart. To survive one restart, the release copies the lock to all nodes,
 //     and keeps trying for about a second. A node misses its copy if it is unreachable for that
-//     second, or still has the vote of a crashed host. If the releasing process dies in that
-//     second, only a bare majority may have the lock.
+//     second, or is still locked for a client that has crashed. If the releasing process dies in
+//     that second, only a bare majority may have the lock.
 //   - A [Ticket] is never copied to nodes that lack it, so nodes that restart or are down can end
 //     it. Receivers that race can split the vote, which also ends the ticket.
 //
+// # Tickets while a node is down
+//
 // A node that misses the [Locker.ForceRelease] of a ticket keeps the ticket, and blocks the
-// resource while another node is down. A hand-over is an [ErrLost] if only a bare majority has the
-// lock, and one of those nodes does not answer within Options.CommandTimeout. Its reason is then
-// [RenewFailed]. A receiver in the same situation gets an [ErrTicketGone]. Both errors wrap a
-// *[QuorumError] that names the node.
+// resource while another node is down.
+//
+// Suppose that only a bare majority has a lock, and one of those nodes does not answer within
+// Options.CommandTimeout. A hand-over then fails with [ErrLost] and the reason [RenewFailed], and
+// accepting a ticket fails with [ErrTicketGone]. Both errors wrap a *[QuorumError] that names the
+// node.
 func NewQuorum(nodes []redis.UniversalClient, opts *Options) (*Locker, error) {
 	o, err := opts.complete()
 	if err != nil {

@@ -176,7 +176,7 @@ func (m *member) waitsThroughOutage(elapsed time.Duration) bool {
 	return m.mode != noWait && m.locker.everAnswered.Load()
 }
 
-// clientClosedError is an ErrClosed.
+// clientClosedError says that the Redis client was closed. It matches ErrClosed.
 type clientClosedError struct{}
 
 func (clientClosedError) Error() string { return "the Redis client was closed" }
@@ -184,8 +184,9 @@ func (clientClosedError) Error() string { return "the Redis client was closed" }
 // Is makes errors.Is(e, ErrClosed) true.
 func (clientClosedError) Is(target error) bool { return target == ErrClosed }
 
-// retriesExhausted reports whether a call that does not wait should stop. It gets two attempts even
-// if they are slow, because a new client may spend the first on finding its server.
+// retriesExhausted reports whether a non-waiting call, such as TryAcquire, should stop retrying.
+// The call gets two attempts even if they are slow, because a new client may spend the first on
+// finding its server.
 func (l *Locker) retriesExhausted(attempts int, elapsed time.Duration) bool {
 	slow := attempts >= 2 && elapsed >= l.backend.Timeouts().Request()
 	return attempts >= maxAttempts || slow

@@ -23,8 +23,9 @@ var errStuckClaim = errors.New("the lock was released")
 func (a *acquisition) watchClaim(ctx context.Context) (stop func()) {
 	cancel := func() {}
 	if a.delivery != nil && !a.delivery.ticketExpiry.IsZero() {
-		// A canceled DoTicket must return the locks to its ticket, not release them. So ignore ctx,
-		// and release only after ClaimTimeout.
+		// If DoTicket is merely canceled, its ticket must survive for a retry, and releasing the
+		// locks would destroy the ticket. So ignore ctx, and treat the claim as stuck only after
+		// ClaimTimeout.
 		ctx, cancel = context.WithTimeoutCause(context.Background(), a.locker.opts.ClaimTimeout, lockerr.ErrLateClaim)
 	}
 	returned := make(chan struct{}) // unbuffered, so that stop waits for freeStuckLocks

@@ -12,11 +12,12 @@ import (
 )
 
 const (
-	// waitsBeforeKeeping is how many times a set releases all its other locks to wait for a held
-	// resource. In later waits it keeps some locks, to avoid starvation.
+	// waitsBeforeKeeping is how many times AcquireMany releases all the locks that it has before it
+	// waits for a busy resource. To avoid starvation, later waits keep the locks whose names sort
+	// before the busy resource.
 	waitsBeforeKeeping = 3
-	// initialKeepTime is the initial limit on how long a set keeps locks while it waits for
-	// another.
+	// initialKeepTime is the initial limit on how long AcquireMany keeps the locks that it already
+	// has, while it waits for a busy resource.
 	initialKeepTime = 250 * time.Millisecond
 )
 
@@ -142,10 +143,13 @@ func (a *acquisition) requestMissing(ctx context.Context) (*member, error) {
 	}
 }
 
-// requestBatch requests the locks of batch, and retries transient failures. After two failures, a
-// call that may wait releases its other locks, and retries only the lock that failed.
+// requestBatch requests the locks of batch, and retries transient failures. After two failures,
+// unless the mode is noWait, it releases the call's other locks, and retries only the lock that
+// failed.
 func (a *acquisition) requestBatch(ctx context.Context, batch []*member) (*member, error) {
-	if ctx.Err() != nil && a.members[0].attempts > 0 { // always send the first request, even if ctx has just ended
+	// Stop if ctx has ended, unless nothing was sent yet: even a call with a very short deadline
+	// gets one attempt.
+	if ctx.Err() != nil && a.members[0].attempts > 0 {
 		return batch[0], batch[0].joinErrors(contextError(ctx))
 	}
 	var failed *member
@@ -159,8 +163,8 @@ func (a *acquisition) requestBatch(ctx context.Context, batch []*member) (*membe
 			batch = []*member{failed}
 		}
 		if len(batch) == 0 {
-			// The failed request was for legacy keys, and their locks have been lost since. So
-			// there is nothing to retry.
+			// Nothing is left to retry. This happens with Options.Legacy: we got the locks, failed
+			// to get the old library's keys, and then lost the locks. isMissing skips lost locks.
 			return nil, nil
 		}
 		failed, err = a.locker.tryAll(ctx, batch, failures == 0)
@@ -183,8 +187,11 @@ func markUnconfirmed(members []*member) {
 	}
 }
 
-// tryAll requests the missing locks of batch once, and then their legacy keys. It returns a member
-// that failed, or nil. A member with a nil error means that somebody else holds its resource.
+// tryAll requests the missing locks of batch once. With Options.Legacy, it then requests the old
+// library's keys too. It returns:
+//   - (nil, nil) on success
+//   - (m, nil) if somebody else holds m's resource
+//   - (m, err) if the request for m failed
 func (l *Locker) tryAll(ctx context.Context, batch []*member, first bool) (*member, error) {
 	pending := filter(batch, func(m *member) bool { return !m.isGranted() })
 	l.request(batch[0].attemptContext(ctx, first), pending)
@@ -204,8 +211,8 @@ func (l *Locker) tryAll(ctx context.Context, batch []*member, first bool) (*memb
 	return failed, err
 }
 
-// firstFailure picks the failure of batch to report. It prefers a permanent error, then a held
-// resource (with a nil error), then a transient error.
+// firstFailure picks the failed member of batch to report. It prefers a permanent error, then a
+// held resource, then a transient error. For a held resource, it returns (member, nil).
 func firstFailure(batch []*member) (*member, error) {
 	var held, unavailable *member
 	for _, m := range batch {
@@ -241,8 +248,9 @@ func (l *Locker) requestAtServer(ctx context.Context, batch []*member) {
 	for i, m := range batch {
 		m.attempts++
 		m.req.Proposal = sent.Proposal()
-		// A hand-over must never retry with a lower fence, even if the clock goes back. A delayed
-		// earlier request could otherwise replace the granted fence.
+		// A hand-over must never retry with a lower fence, even if the clock goes back. Suppose
+		// that a request for fence 10 is delayed, and a retry is granted fence 9. The delayed
+		// request would then change the lock's fence to 10 without our knowledge.
 		if m.req.From != nil {
 			m.req.MinFence = max(m.req.MinFence, m.req.Proposal)
 		}

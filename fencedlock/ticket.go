@@ -17,11 +17,12 @@ const MaxTicket = 256 << 10
 // Ticket is a lock, or a set of locks, on its way to another process: see [Lock.HandOver]. It is a
 // secret, since whoever has it can take the lock. Package fmt and [Ticket.LogValue] hide the
 // secret; [Ticket.Text], [Ticket.Value] and the marshaling methods carry it. The JSON handler of
-// slog prints a Ticket that is inside a struct, so give a message that you log a LogValue method.
+// slog reveals the secret of a Ticket inside a struct. If you log such a struct, give it a LogValue
+// method.
 //
 // To send a Ticket, use [Ticket.Text] and [ParseTicket], or a field of this type in JSON or gob. In
-// SQL it can be an argument and a target of Scan, for text, varchar and bytea. The text for order/7
-// has 76 bytes.
+// SQL it can be an argument and a target of Scan, for text, varchar and bytea. The text is short:
+// for example, 76 bytes for a resource named "order/7".
 //
 // A Ticket is a value: copy it, compare it with ==, use it from several goroutines. The zero
 // Ticket is refused everywhere with an [ErrInvalidArgument].

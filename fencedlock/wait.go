@@ -71,8 +71,9 @@ func (m *member) waitInQueue(ctx context.Context, limit waitqueue.Limit) error {
 			m.leavePlaceToNext(w)
 		}
 		if overdue && m.footprint == footprint.Queued {
-			// MaxWait promises that nothing stays queued. Treat the queue entry as a possible lock,
-			// so that the call waits for its removal.
+			// After MaxWait, our queue entry must be gone when the call returns. The cleanup waits
+			// only for the release of locks, and removes mere queue entries in the background. So
+			// mark the entry as possibly granted.
 			m.footprint.Apply(footprint.OnMaybeGranted)
 		}
 		return err

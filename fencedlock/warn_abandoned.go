@@ -14,7 +14,8 @@ type abandonWatch struct {
 	active atomic.Bool
 }
 
-// handOut returns the caller's own handle for k (see newHandle), unless err is set.
+// handOut prepares the result of an acquire for the user. On success, it returns a new *Lock for k,
+// whose garbage collection reveals a forgotten Release (see newHandle).
 func handOut(k *Lock, err error) (*Lock, error) {
 	if err != nil {
 		return nil, err
@@ -22,8 +23,8 @@ func handOut(k *Lock, err error) (*Lock, error) {
 	return k.newHandle(), nil
 }
 
-// handOutSet returns a set with the caller's own handle for each lock (see newHandle), unless err
-// is set.
+// handOutSet prepares the result of an acquire for the user. On success, it returns a copy of set
+// with new *Lock values, whose garbage collection reveals a forgotten Release (see newHandle).
 func handOutSet(set *LockSet, err error) (*LockSet, error) {
 	if err != nil {
 		return nil, err

@@ -10,7 +10,7 @@ import (
 )
 
 // usage tracks whether the holder has used the lock's fence, for the warning "the lock guarded no
-// write". A set uses only the usage of its first lock.
+// write". In a LockSet, the first lock tracks this for all locks.
 type usage struct {
 	claimed    atomic.Bool // the lock was acquired, and has claimed at one or more stores
 	askedFence atomic.Bool
@@ -31,8 +31,8 @@ func (a *acquisition) trackUsage() {
 		return
 	}
 	first.usage.claimed.Store(true)
-	// Do not watch for guards under DoTx, whose transaction is always guarded, or if no store
-	// reports them.
+	// There is no need to watch for guarded statements under DoTx, whose transaction is always
+	// guarded. And watching works only if some store reports its guards.
 	if a.tx != nil || !bridge.AnyReportsGuards(first.stores) {
 		return
 	}
@@ -43,8 +43,8 @@ func (a *acquisition) trackUsage() {
 	first.usage.watch.Store(bridge.WatchGuards(fences))
 }
 
-// stopWatching stops watching for guards. From then on, a holder that has called Lock.Context gets
-// no warning about an unused lock.
+// stopWatching stops recording whether a store has guarded a statement with the fence. Without that
+// record, isUnused assumes that a holder that called Lock.Context has used the lock.
 func (u *usage) stopWatching() {
 	if w := u.watch.Swap(nil); w != nil {
 		w.Stop()
@@ -62,8 +62,9 @@ func (u *usage) isUnused() bool {
 	return w != nil && !w.Guarded()
 }
 
-// checkUsage warns if the holder's work has ended without using the lock. cutShort means that the
-// work failed or was canceled, perhaps before its first query, so a missing guard is not reported.
+// checkUsage logs "the lock guarded no write" if the holder's work has ended without using the
+// lock. cutShort means that the work failed or was canceled, perhaps before its first query. A
+// holder that called Lock.Context then gets no warning.
 func (k *Lock) checkUsage(cutShort bool) {
 	if cutShort {
 		k.usage.stopWatching()
@@ -75,16 +76,18 @@ func (k *Lock) checkUsage(cutShort bool) {
 	}
 }
 
-// checkUsageAtRelease warns if a released lock was never used. A missing guard is not reported if
-// the lock was lost, or the holder's context has ended.
+// checkUsageAtRelease logs "the lock guarded no write" if the holder never used the lock. A holder
+// that called Lock.Context is excused if the lock was lost or the parent context has ended, because
+// its work may have stopped before the first query.
 func (k *Lock) checkUsageAtRelease(wasLost bool) {
 	parent := k.usage.parent.Load()
 	wasCancelled := parent != nil && (*parent).Err() != nil
 	k.checkUsage(wasLost || wasCancelled)
 }
 
-// checkUsageAtLoss stops tracking the use of a lost lock, because its holder may never call
-// Release. It can log "the lock guarded no write" only if the lock has reached MaxHold.
+// checkUsageAtLoss ends the usage tracking of a lost lock, whose holder may never call Release.
+// Reaching MaxHold counts as a normal end, so an unused lock gets the warning "the lock guarded no
+// write". Any other loss may have interrupted the work, so it causes no warning here.
 func (k *Lock) checkUsageAtLoss(reason Reason) {
 	switch {
 	case k.usage.inFunction.Load(): // workUnder checks the usage when the caller's function returns
