@@ -13,9 +13,9 @@ var (
 	// ErrInvalidKey says that a key is empty or longer than MaxKey. Nothing
 	// happened. For details, use errors.As with *[InvalidKeyError].
 	ErrInvalidKey = errors.New("memstore: invalid key")
-	// ErrConflict says that a transaction has read a key which another write changed
-	// before the transaction ended. Nothing of it took effect, and it may be repeated.
-	// For details, use errors.As with *[ConflictError].
+	// ErrConflict says that a transaction has read a key which another write changed before the
+	// commit. The transaction had no effect, and can be retried. For details, use errors.As with
+	// *[ConflictError].
 	ErrConflict = errors.New("memstore: transaction conflict")
 	// ErrTxDone says that a transaction was used after its function returned.
 	ErrTxDone = errors.New("memstore: transaction is over")

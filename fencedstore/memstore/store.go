@@ -90,8 +90,8 @@ func (st *state) guard(f fencedstore.Fence) error {
 	return nil
 }
 
-// Write implements [fencedstore.Store]. It copies val. A key that is empty or
-// longer than MaxKey is an [ErrInvalidKey].
+// Write implements [fencedstore.Store]. It copies val. It returns [ErrInvalidKey] if key is empty
+// or longer than MaxKey.
 func (s *Store) Write(ctx context.Context, f fencedstore.Fence, key string, val []byte) error {
 	if err := checkCall(ctx, "write", f); err != nil {
 		return err

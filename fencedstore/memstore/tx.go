@@ -56,8 +56,8 @@ func (tx *Tx) begin() error {
 // transaction has not written returns a *[fencedstore.StaleError]: a transaction never sees its
 // successor's data.
 //
-// After the transaction has ended, Read returns [ErrTxDone]. A key that is empty or longer than
-// MaxKey is an [ErrInvalidKey], and then nothing of the transaction takes effect.
+// After the transaction has ended, Read returns [ErrTxDone]. If key is empty or longer than MaxKey,
+// Read returns [ErrInvalidKey], and the transaction can no longer commit.
 func (tx *Tx) Read(key string) ([]byte, error) {
 	if err := tx.checkUse(key); err != nil {
 		return nil, err
