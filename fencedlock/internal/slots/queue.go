@@ -18,8 +18,9 @@ const maxPendingReplies = 16
 // final requests for its slots.
 const refreshPoll = 2 * time.Millisecond
 
-// requeueInterval limits the load on Redis if MaxWait is very short. On average, at most one slot
-// of a queue leaves and rejoins Redis' queue in each interval.
+// requeueInterval limits the load on Redis if MaxWait is very short. Each time MaxWait passes, a
+// slot's goroutine leaves and rejoins Redis' queue. With N slots, each goroutine waits at least N
+// times this interval before it rejoins.
 const requeueInterval = 10 * time.Millisecond
 
 // Request describes the slots and options that a call waits for. Calls share a queue if their
@@ -118,8 +119,8 @@ func (q *queue[L]) goroutineDone() {
 	}
 }
 
-// awaitStopping waits up to limit for the stopping queues that use any of names. Until its
-// goroutines exit, such a queue may hold a slot that nobody needs.
+// awaitStopping waits up to limit for queues that have lost their last waiter, and use any of
+// names. Until its goroutines exit, such a queue may hold a slot that nobody needs.
 func (s *Slots[L]) awaitStopping(ctx context.Context, names []string, limit time.Duration) {
 	s.mu.Lock()
 	stopping := slices.Clone(s.stopping)
@@ -172,9 +173,12 @@ type Slot[L any] struct {
 	index int
 }
 
-// MaxWait returns how long the slot's goroutine may wait in Redis' queue before it must rejoin at
-// the end. That is at least the longest MaxWait of the waiters, or 0 (no limit) if any waiter has
-// no limit. Without rejoining, busy processes would always be ahead of those that rarely call.
+// MaxWait returns how long the slot's goroutine may keep its position in Redis' queue before it
+// must rejoin at the end. The result is at least the longest timeout of the waiting calls, or 0 (no
+// limit) if any call has no timeout.
+//
+// Rejoining is for fairness. A busy process always has waiting calls, so it would keep its
+// position, while a process that rarely calls starts at the end each time.
 func (s Slot[L]) MaxWait() time.Duration {
 	longest := time.Duration(len(s.queue.Names)) * requeueInterval
 	s.queue.mu.Lock()
@@ -224,12 +228,12 @@ func (s Slot[L]) Deliver(lock L, fenceID int64) bool {
 	return true
 }
 
-// Fail makes all waiters of the queue fail with err. After an outage, they keep waiting as long as
-// any other slot is reachable.
+// Fail reports that acquiring the slot failed, and makes all waiters of the queue return err. If
+// isOutage is true, the waiters fail only if all other slots are unreachable too.
 func (s Slot[L]) Fail(err error, isOutage bool) {
 	q := s.queue
-	// q.states alone can miss an outage: if two queues share a slot, only one of them sends the
-	// requests.
+	// If two queues share a slot, only one of them sends requests to Redis and sees them fail.
+	// currentStates includes the outages that the other queue has seen, which q.states lacks.
 	states := q.currentStates()
 	q.mu.Lock()
 	defer q.mu.Unlock()

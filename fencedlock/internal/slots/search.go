@@ -31,13 +31,14 @@ type Seeker interface {
 	// Try requests the current slot once. It returns the slot's holder, or nil and nil if the slot
 	// was granted.
 	Try(ctx context.Context) (*Held, error)
-	// Retry runs attempt, and retries it after transient errors. A call that can wait may stop
-	// early and return nil, to wait out the outage in the queue.
+	// Retry runs attempt, and retries it after transient errors. A nil result does not imply
+	// success: for AcquireAny, unlike TryAcquireAny, Retry may give up and return nil, so that
+	// AcquireAny waits out the outage in the queue.
 	Retry(ctx context.Context, attempt func(failures int) error) error
 }
 
-// search requests one slot at a time: taking several and giving back the rest would turn other
-// callers away from free slots.
+// search is the state of one call's search for a free slot. It requests one slot at a time. If it
+// took several and released the extras, other callers would find those slots held meanwhile.
 type search[L any] struct {
 	*Slots[L]
 	seeker      Seeker
@@ -110,9 +111,9 @@ func (f *search[L]) tryCandidates(ctx context.Context) error {
 	}
 }
 
-// switchAfterFailure looks for a free slot to request in place of the slot whose request has
-// failed. It returns false if the search should stop, and the call should queue until the outage is
-// over.
+// switchAfterFailure moves the search to another free slot, if there is one, after a request has
+// failed. It reports whether to continue the search. If not, the caller waits out the outage in the
+// queue.
 func (f *search[L]) switchAfterFailure(ctx context.Context) bool {
 	if f.dropHeld(ctx) {
 		f.candidates = append(f.candidates, f.current)
@@ -124,7 +125,8 @@ func (f *search[L]) switchAfterFailure(ctx context.Context) bool {
 
 // confirmAllHeld scans again until it gets a slot, or two scans in a row find the same fence in
 // every slot. One scan can mislead: a rival that moves from slot 1 to slot 2 between our reads
-// makes both look held. This Locker may also still be releasing a slot.
+// makes both look held. A slot that this Locker is still releasing looks held too, so
+// confirmAllHeld first waits for such releases.
 func (f *search[L]) confirmAllHeld(ctx context.Context) error {
 	f.awaitStopping(ctx, f.names, f.readTimeout)
 	for range maxScans - 1 {
@@ -184,7 +186,7 @@ func (f *search[L]) popCandidates(n int) (taken []int) {
 	return taken
 }
 
-// next makes the next candidate the slot to request.
+// next pops a candidate slot, and makes it the target of the following Seeker.Try.
 func (f *search[L]) next() {
 	f.current = f.popCandidates(1)[0]
 	f.seeker.MoveTo(f.names[f.current])
