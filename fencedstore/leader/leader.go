@@ -92,22 +92,24 @@ func New(resource string, stores []fencedstore.Claimer, opts *Options) (*Fencer,
 }
 
 // Do gets a fence as [Fencer.Claim] does, and calls fn with a context that carries it. ctx should
-// end with the leadership. Resign whenever Do returns. Otherwise the elector keeps a leader that
-// does not work.
+// end with the leadership. Resign whenever Do returns, or this process stays the leader while
+// nobody does the work.
 //
 // Do retries a failure of confirm or of a store's claim until [Options.ClaimTimeout], with the
 // exceptions that Claim lists. It returns [ErrDeposed] if confirm returns false.
 //
 // A store can refuse the real leader, because a deposed leader with a fast clock can land one late
-// claim. So if fn returns a refusal of its fence and the elector still confirms the leader, Do
-// calls fn again with a new fence, up to three times. fn must then read its data anew. If the
-// leader was deposed, the error matches both the refusal and ErrDeposed. These errors are refusals:
+// claim. So Do calls fn again with a new fence, up to three times, if fn returns one of these
+// errors for its fence:
 //
-//   - [fencedstore.ErrStale] and [fencedstore.ErrFenceReused].
-//   - [fencedstore.ErrNotClaimed], if one of the Fencer's stores has lost the claim. Otherwise the
-//     store that refused is missing from the Fencer, and Do returns the error.
+//   - [fencedstore.ErrStale] or [fencedstore.ErrFenceReused]
+//   - [fencedstore.ErrNotClaimed], if one of the Fencer's stores has lost the claim
 //
-// Do returns any other result of fn. The context of fn ends only with ctx, so fn must stop its own goroutines.
+// fn must then read its data anew. Before each retry, Do confirms the leadership. If the leader was
+// deposed, the error matches both fn's error and ErrDeposed.
+//
+// Do returns any other result of fn, including an ErrNotClaimed from a store that was not passed to
+// [New]. The context of fn ends only with ctx, so fn must stop its own goroutines.
 func (l *Fencer) Do(ctx context.Context, confirm ConfirmFunc, fn func(ctx context.Context, f fencedstore.Fence) error) error {
 	if fn == nil {
 		return pkg.Invalid("fn", "is nil")
@@ -127,7 +129,8 @@ func (l *Fencer) Do(ctx context.Context, confirm ConfirmFunc, fn func(ctx contex
 			if err != nil {
 				return errors.Join(result, err)
 			}
-			// The refusal came from a store that is not in l.stores, so a new fence cannot help.
+			// None of l.stores has lost the claim, so the ErrNotClaimed came from some other store.
+			// We never claim there, so a new fence would be refused too.
 			if !lost {
 				return result
 			}
@@ -138,8 +141,8 @@ func (l *Fencer) Do(ctx context.Context, confirm ConfirmFunc, fn func(ctx contex
 	}
 }
 
-// Claim returns a new fence that all stores have claimed, or [ErrDeposed]. Stores may evict older
-// holders for it. A leader whose fence is refused must claim again or resign, which [Fencer.Do]
+// Claim returns a new fence that all stores have claimed, or [ErrDeposed]. The claim may evict
+// older holders. A leader whose fence is refused must claim again or resign, which [Fencer.Do]
 // takes care of.
 //
 // A failure of confirm or of a store is retried, unless it is a [fencedstore.ErrInvalidArgument], a
