@@ -13,8 +13,8 @@ type State uint8
 // The states of a holder.
 const (
 	Nothing        State = iota
-	Queued               // Redis may have a queue entry; a failed call removes it in the background
-	MaybeLocked          // Redis may have granted the lock; a failed call waits for the release
+	Queued               // Redis may have a queue entry; if the acquire fails, it dequeues in the background
+	MaybeLocked          // Redis may have granted the lock; if the acquire fails, it releases before returning
 	QueuedOrLocked       // Redis may have a queue entry, or may have granted the lock to that entry
 	Locked               // Redis has granted the lock, and the lease has started
 )
