@@ -66,7 +66,8 @@ func invalid(reason string) error {
 
 var errDamaged = invalid("is damaged or incomplete")
 
-// Decode accepts only what Encode returns, within the limits. Its errors never quote the text.
+// Decode parses the output of Encode. It rejects any other text, and a ticket that exceeds maxBytes
+// or maxResources. Its errors never quote the text, which is a secret.
 func Decode(text string, maxBytes, maxResources int) (Ticket, error) {
 	body, known := strings.CutPrefix(text, TextPrefix)
 	switch {
@@ -120,9 +121,12 @@ func LockIn(s backend.Snapshot) (lock backend.LockInfo, ok bool) {
 	return lock, ok
 }
 
-// MayHaveWinner reports whether another receiver may have accepted a ticket that we failed to
-// accept, or may still accept it. lock is the state of the ticket's first resource, for which
-// receivers race. A wrong answer can make that receiver fail, but never lets two receivers win.
+// MayHaveWinner is called after we have failed to accept a ticket. It reports whether another
+// receiver may have won the ticket, or still can. lock is the state of the ticket's first resource,
+// for which receivers race.
+//
+// On false, the caller releases the ticket's other locks at once. So a wrong answer can make the
+// winner fail, but never lets two receivers win.
 func MayHaveWinner(lock backend.Result[backend.Snapshot]) bool {
 	undecided := func(n backend.NodeSnapshot) bool { return n.Err != nil || Holds(n.Reply.LockInfo) }
 	return lock.Err != nil || lock.Reply.Held || slices.ContainsFunc(lock.Reply.Nodes, undecided)
