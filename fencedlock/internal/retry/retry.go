@@ -8,7 +8,8 @@ import (
 
 const maxBackoff = time.Second
 
-// Backoff is the pause after that many failed attempts: about 50, 100, 200 ms, up to 1 s.
+// Backoff returns how long to sleep after the given number of failed attempts: about 50, 100, 200
+// ms, up to 1 s.
 func Backoff(attempts int) time.Duration {
 	d := 25 * time.Millisecond << min(attempts, 10)
 	return min(d/2+Jitter(d), maxBackoff)
