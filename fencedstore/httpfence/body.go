@@ -6,8 +6,9 @@ import (
 	"sync/atomic"
 )
 
-// writeBody is the body of the response to a write. [Require] aborts a response whose handler
-// fails late, so a body that breaks off is an unknown outcome.
+// writeBody wraps the response body of a fenced write. If a handler fails after it has begun to
+// respond, [Require] aborts the response. So if the body breaks off, the write may have failed
+// despite the successful status.
 type writeBody struct {
 	io.ReadCloser
 	unknown func(cause error) error
@@ -15,7 +16,7 @@ type writeBody struct {
 	err     error
 }
 
-// Read turns an error other than io.EOF into an unknown outcome.
+// Read wraps any error other than io.EOF in an UnknownOutcomeError.
 func (b *writeBody) Read(p []byte) (int, error) {
 	if b.err != nil {
 		return 0, b.err
@@ -28,7 +29,8 @@ func (b *writeBody) Read(p []byte) (int, error) {
 	return n, b.err
 }
 
-// Close closes the body. Later read errors are not unknown outcomes.
+// Close closes the body. From then on Read returns errors unchanged, because they result from the
+// Close, and do not mean that the server aborted the response.
 func (b *writeBody) Close() error {
 	b.closed.Store(true)
 	return b.ReadCloser.Close()

@@ -12,9 +12,11 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/remote"
 )
 
-// Check returns an error unless the claim URL is a claim endpoint. It posts a request without a
-// fence, so it claims nothing, and reaches neither the authorizer nor the service's stores. A URL
-// behind [Require] is a [fencedstore.ErrNoFence], any other answer a *[StatusError].
+// Check verifies that the claim URL leads to a [NewClaimHandler]. It posts a request without a
+// fence, so it claims nothing, and reaches neither the authorizer nor the service's stores.
+//
+// If the URL is mistakenly mounted behind [Require], the error matches [fencedstore.ErrNoFence].
+// For any other unexpected response, the error wraps a *[StatusError].
 func (c *Claimer) Check(ctx context.Context) error {
 	if err := pkg.CheckContext(ctx); err != nil {
 		return err

@@ -10,7 +10,7 @@ import (
 // ClientOptions configure a [Transport].
 type ClientOptions struct {
 	// RequireAck makes a successful fenced write fail unless the response acknowledges the fences.
-	// The acknowledgment is missing if the route lacks [Require], or if the service runs release
+	// The acknowledgment is missing if the route lacks [Require], or if the service uses fenced
 	// 0.2.0. The error matches [remote.ErrNotAcknowledged] and [fencedstore.ErrUnknownOutcome], and
 	// wraps a *[StatusError].
 	//

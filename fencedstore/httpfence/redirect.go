@@ -13,8 +13,8 @@ func is307Or308(resp *http.Response) bool {
 	return resp.StatusCode == http.StatusTemporaryRedirect || resp.StatusCode == http.StatusPermanentRedirect
 }
 
-// followsWriteRedirect reports whether the redirects that led to req include a response to a fenced
-// write for which matches returns true.
+// followsWriteRedirect walks back through the redirect responses that led to req. It calls matches
+// on each response to a fenced write, and reports whether any call returned true.
 func followsWriteRedirect(req *http.Request, matches func(*http.Response) bool) bool {
 	for resp := req.Response; resp != nil && resp.Request != nil; resp = resp.Request.Response {
 		if isWrite(resp.Request) && resp.Request.Header.Get(remote.FenceHeader) != "" && matches(resp) {
@@ -24,15 +24,17 @@ func followsWriteRedirect(req *http.Request, matches func(*http.Response) bool) 
 	return false
 }
 
-// mayFollowAppliedWrite reports whether req follows the redirect of a fenced write that the server
-// may already have applied. We can rule that out only for a 307 or 308 without AckHeader: such a
-// response did not come from a handler behind [Require].
+// mayFollowAppliedWrite reports whether a server may have applied a fenced write before it
+// redirected the client to req, as with a POST that is answered with 303.
+//
+// We assume so for every redirect of a write, with one exception: a 307 or 308 that lacks
+// AckHeader. [Require] sets that header, so such a write never reached the handler.
 func mayFollowAppliedWrite(req *http.Request) bool {
 	return followsWriteRedirect(req, func(resp *http.Response) bool { return !is307Or308(resp) || resp.Header.Get(remote.AckHeader) != "" })
 }
 
-// unknownAfterRedirect returns an unknown outcome for a write that was redirected to req, which
-// failed with err. If err is a refusal, only its message is kept, so that errors.Is does not
+// unknownAfterRedirect returns an ErrUnknownOutcome for a redirected write whose follow-up request,
+// req, failed with err. If err is a refusal, only its message is kept, so that errors.Is does not
 // suggest that the write itself was refused.
 func unknownAfterRedirect(req *http.Request, err error) error {
 	if errors.Is(err, fencedstore.ErrUnknownOutcome) {

@@ -43,23 +43,25 @@ const (
 )
 
 // response wraps a ResponseWriter, so that [WriteError] works even after the handler has begun its
-// response. A short response is buffered, and the error replaces it. Of a longer response only the
-// end is buffered, and the error leaves the body incomplete.
+// response. A short response is buffered whole, and the error replaces it. A longer response is
+// sent except for its last bytes, which an error discards, so the client sees an incomplete body.
 //
-// Middleware may wrap this writer, so the error is detected through remote.ErrorHeader in the
-// shared header map.
+// WriteError cannot notify this type directly, because middleware may have wrapped the writer
+// again. Instead, response watches the shared header map for remote.ErrorHeader, which WriteError
+// sets.
 type response struct {
 	http.ResponseWriter
 	state  responseState
 	status int
 	header http.Header // a snapshot from when the status was set
 	body   []byte      // buffered, not yet sent
-	room   int64       // how many more bytes the server would accept
-	// returned says that the handler has returned. Echo, for one, writes its errors after that.
+	room   int64       // how many more body bytes the status and Content-Length allow
+	// returned is true once the handler has returned. Later writes bypass the buffer, because
+	// nothing would flush it. The Echo web framework, for example, writes its errors that late.
 	returned bool
 }
 
-// writer returns r with the optional interfaces of the server's writer.
+// writer returns r, extended with http.Hijacker and http.Pusher if the underlying writer has them.
 func (r *response) writer() http.ResponseWriter {
 	_, hijacks := r.ResponseWriter.(http.Hijacker)
 	pusher, pushes := r.ResponseWriter.(http.Pusher)

@@ -15,20 +15,20 @@ const (
 	claimedHeader = "Fence-Claimed" // the ID that was claimed
 	timeoutHeader = "Fence-Timeout" // how long the claimer waits, in milliseconds
 
-	// badTimeoutMessage must not change: [Claimer.Check] recognizes a claim handler of any release
-	// by it.
+	// badTimeoutMessage must never change. [Claimer.Check] looks for this text to recognize a claim
+	// handler, which may run another version of fenced.
 	badTimeoutMessage = timeoutHeader + " must be a positive number of milliseconds"
 )
 
 // Require runs next with the request's fences in its context. resource returns the name of what the
 // request changes, and [fencedstore.FromContext] then returns the fence for that name. If the
-// request lacks that fence, Require answers 428. If its header is malformed, ambiguous or
+// request lacks that fence, Require answers 428. If the Fence header is malformed, ambiguous or
 // oversized, Require answers 400. In both cases next does not run.
 //
 // If the resource depends on the body, pass a nil resource and call [remote.For] in next.
 //
-// The response acknowledges the fences. That shows that next had them, not that it used a guarded
-// store.
+// A response header tells the client that next received the fences. It does not prove that next
+// used a guarded store.
 //
 // # Late errors
 //
@@ -36,19 +36,21 @@ const (
 // holds back the last output until next flushes or returns. The effect of [WriteError] depends on
 // what next has done before:
 //
-//   - After up to 4 KiB, the caller gets the error in place of the response.
-//   - After more, the caller gets an ErrUnknownOutcome, from the request or from the body. At least
-//     the last 512 bytes are missing, so a decoder fails too.
-//   - After a flush the error is the same, but all that was flushed arrives. So callers must read a
-//     streamed body to its end. A body that was flushed up to its Content-Length cannot be taken
-//     back.
+//   - If next has written at most 4 KiB, the caller gets the error in place of the response.
+//   - If next has written more, the request or the reading of its response fails with
+//     ErrUnknownOutcome. At least the last 512 bytes are missing, so a decoder fails too.
+//   - If next has flushed, the caller gets all flushed bytes, and then ErrUnknownOutcome. So
+//     callers must read a streamed body to its end. A body that was flushed up to its
+//     Content-Length cannot be taken back.
 //
-// next must write to that writer, and call WriteError before Require returns. In chi, Require is an
-// ordinary middleware. With gin and echo, let a ServeMux send the writing routes through Require to
-// the router: gin's middleware keeps the outer writer, and echo handles errors after all middleware.
+// next must write to the wrapped writer, and call WriteError before Require returns. So Require
+// works as middleware in the chi router, but not in gin or echo: gin keeps using the original
+// writer, and echo handles errors after all middleware has returned. With those two, put a ServeMux
+// in front, and register Require(resource, router) for the routes that write.
 //
-// The writer does not use sendfile, and does not close the connection at the limit of a
-// http.MaxBytesReader. Put http.MaxBytesHandler around Require for that.
+// The wrapped writer does not use sendfile. It also keeps http.MaxBytesReader from closing the
+// connection after an oversized request. To have the connection closed, put http.MaxBytesHandler
+// around Require.
 func Require(resource func(*http.Request) string, next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		ctx, err := remote.NewContext(r.Context(), r.Header[remote.FenceHeader])
@@ -75,11 +77,12 @@ var statusOf = map[remote.Reason]int{
 	remote.UnknownOutcome: http.StatusServiceUnavailable,
 }
 
-// WriteError answers with err if it is a refusal, an unknown outcome, or a missing or invalid
-// fence, and reports whether it did. For nil and for other errors it writes nothing.
+// WriteError sends err as the response if err is a refusal, an unknown outcome, or a missing or
+// invalid fence. It reports whether it sent err. For nil and for other errors it writes nothing.
 //
-// Behind [Require], the error replaces what the handler has written so far. If that was already
-// sent, the response is aborted when the handler returns. Elsewhere, call WriteError first.
+// Behind [Require], the error replaces the handler's earlier output. If some output has already
+// gone to the client, the response is aborted instead. A handler that is not behind Require must
+// call WriteError before it writes anything else.
 func WriteError(w http.ResponseWriter, err error) bool {
 	reason, header := remote.EncodeError(err)
 	if reason == "" {
@@ -92,9 +95,11 @@ func WriteError(w http.ResponseWriter, err error) bool {
 	return true
 }
 
-// NewClaimHandler returns the endpoint at which a [Claimer] claims fences at all stores.
-// authorize is required, because a claim shuts out the resource's current holder. Any error from
-// it is answered with 403. opts may be nil. Mount it outside [Require].
+// NewClaimHandler returns the handler that a [Claimer] calls. It claims the caller's fence at all
+// stores. Do not wrap the handler in [Require]. opts may be nil.
+//
+// authorize is required, because a claim shuts out the resource's current holder. If authorize
+// returns an error, the handler answers 403.
 func NewClaimHandler(stores []fencedstore.Claimer, opts *remote.Options, authorize func(r *http.Request, resource string) error) (http.Handler, error) {
 	if authorize == nil {
 		return nil, pkg.Invalid("authorize", "is nil")
