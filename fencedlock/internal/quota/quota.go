@@ -22,7 +22,8 @@ type Names struct {
 	mu        sync.Mutex
 	periodEnd time.Duration
 	warned    map[string]bool
-	// nextWords counts, for each prefix of the warned names, the different words that follow it.
+	// nextWords enforces maxPerPrefix. It counts the distinct name segments seen after each prefix:
+	// after warnings for "order/1" and "order/2", nextWords["order/"] is 2.
 	nextWords map[string]int
 }
 
@@ -40,8 +41,9 @@ func (n *Names) Allow(name string, now time.Duration) bool {
 	}
 	name = strings.Clone(name) // do not retain a large string of which name is a substring
 
-	// Charge the name to its longest known prefix, and to its new prefixes. After "a/b/1", the name
-	// "a/b/2" counts only against "a/b/", while "a/c/1" counts against "a/" and "a/c/".
+	// Find the prefixes that name continues with a new word, because only their counts grow. If
+	// "a/b/1" has had a warning, then "a/b/2" adds nothing new after "a/", but adds "2" after
+	// "a/b/".
 	grown := prefixes(name)
 	for len(grown) > 1 && n.nextWords[grown[1]] > 0 {
 		grown = grown[1:]
