@@ -17,8 +17,10 @@ type lazyContext struct {
 	detached bool // ignores the parent's cancellation
 
 	mu     sync.Mutex
-	polled bool            // Done was called
-	timer  context.Context // made by the second call of Done
+	polled bool // Done was called
+	// timer enforces the deadline. It is created lazily by the second call of Done, which go-redis
+	// makes only if it must wait for a connection.
+	timer context.Context
 }
 
 // Within returns ctx with a deadline at most d from now.
