@@ -23,8 +23,8 @@ type Call struct {
 	maxID  int64
 }
 
-// NewCall is [NewSplitCall] for a transport that sends [Call.Header] as one value. It refuses
-// fences of more than [MaxHeader] bytes.
+// NewCall prepares a request as [NewSplitCall] does, for a transport that sends all fences in one
+// header value, [Call.Header]. It fails if the fences need more than [MaxHeader] bytes.
 func NewCall(ctx context.Context, isThere func(fencedstore.Claimer) bool) (Call, error) {
 	c, err := NewSplitCall(ctx, isThere)
 	if len(c.values) > 1 {
@@ -108,9 +108,12 @@ func (c Call) Unknown(cause error) error {
 	return e
 }
 
-// DecodeError returns the error that a value of [ErrorHeader] stands for. An answer that does not
-// fit the call is an unknown outcome. It returns nil if header is empty. For a call without a
-// fence, it also returns nil unless header reports the missing fence.
+// DecodeError converts the [ErrorHeader] of a response to an error, or to nil if header is empty.
+// If header is malformed or implausible, such as a refusal of a fence that was not sent, the error
+// is a [fencedstore.ErrUnknownOutcome].
+//
+// For a call without fences, the only possible error is [fencedstore.ErrNoFence]; other headers are
+// ignored.
 func (c Call) DecodeError(header string) error {
 	if header == "" {
 		return nil

@@ -58,12 +58,12 @@ func Ack(ctx context.Context) string {
 
 func ack(f fencedstore.Fence) string { return strconv.FormatInt(f.ID, 10) }
 
-// For returns a child of ctx in which the fence for resource is the one that
-// [fencedstore.FromContext] returns. The other fences stay. If the caller sent none for that
-// resource, the error is a [fencedstore.ErrNoFence].
+// For selects the fence for resource among the fences in ctx. It returns a child of ctx on which
+// [fencedstore.FromContext] returns that fence. The other fences stay in the context. If the caller
+// sent no fence for resource, the error is a [fencedstore.ErrNoFence].
 //
-// A handler calls For with the resource that it is about to change. Otherwise a valid fence for
-// any other resource would pass the store's check.
+// A handler calls For with the resource that it is about to change. Otherwise a valid fence for any
+// other resource would pass the store's check.
 func For(ctx context.Context, resource string) (context.Context, error) {
 	if ctx == nil {
 		return nil, errNilContext()
@@ -81,16 +81,16 @@ func For(ctx context.Context, resource string) (context.Context, error) {
 	return fencedstore.WithTenures(ctx, append(slices.DeleteFunc(inner, isWanted), all[i])...), nil
 }
 
-// Only returns a child of ctx in which the fences for resources replace those of the innermost
-// set of locks. The fences of enclosing locks stay. If ctx has no fence for one of the resources,
-// the error is a [fencedstore.ErrNoFence].
+// Only returns a child of ctx that narrows the innermost set of locks, such as those of one DoMany,
+// to the fences for the given resources. The fences of enclosing locks stay. If ctx has no fence
+// for one of the resources, the error is a [fencedstore.ErrNoFence].
 //
 // A caller that holds a large set uses Only to send just the fences that a request depends on.
 //
 // Each fence costs the service's store a check, and headers are limited. With names as long as a
 // UUID, one header line holds 91 fences. nginx's default large_client_header_buffers hold about
 // 350, and beyond that it answers 400. [MaxParts] lines hold about 10,900, and beyond that the call
-// is a [fencedstore.ErrInvalidFence].
+// fails with [fencedstore.ErrInvalidFence].
 func Only(ctx context.Context, resources ...string) (context.Context, error) {
 	if ctx == nil {
 		return nil, errNilContext()

@@ -11,19 +11,20 @@ import (
 const (
 	// FenceHeader carries the fences of a request. Its value is a secret.
 	FenceHeader = "Fence"
-	// ErrorHeader carries the result of [EncodeError] in a response.
+	// ErrorHeader carries a fencing error in a response, as encoded by [EncodeError].
 	ErrorHeader = "Fence-Error"
-	// AckHeader carries the result of [Ack] in a response.
+	// AckHeader confirms in a response that the service has received the fences. See [Ack].
 	AckHeader = "Fence-Ack"
-	// ProcessHeader carries [ProcessID] beside ErrorHeader.
+	// ProcessHeader carries the service's [ProcessID] in an error response. It lets [Report] avoid
+	// reporting a refusal twice when the client and the service run in one process.
 	ProcessHeader = "Fence-Process"
 )
 
 // MaxHeader is the longest value of [FenceHeader], in bytes. It fits nginx's default limit.
 const MaxHeader = 8000
 
-// MaxParts is the most values of [FenceHeader] in a request. They hold 10,000 fences whose names
-// are UUIDs, and fit the default limit of net/http's server.
+// MaxParts is the maximum number of [FenceHeader] lines in a request. That is enough for 10,000
+// fences whose resource names are UUIDs, and fits the default header limit of net/http's server.
 const MaxParts = 120
 
 const (
@@ -53,8 +54,8 @@ func singleValue(values []string) (string, error) {
 	return values[0], nil
 }
 
-// split packs items into values of FenceHeader. Several values are numbered, so that the service
-// notices if a proxy drops one.
+// split packs items into values of FenceHeader. If it needs more than one value, it numbers them,
+// so that the service notices if a proxy drops one.
 func split(items []string) ([]string, error) {
 	header := strings.Join(items, ",")
 	if len(header) <= MaxHeader {

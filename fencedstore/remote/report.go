@@ -17,7 +17,9 @@ var processID = sync.OnceValue(rand.Text)
 func ProcessID() string { return processID() }
 
 // Report passes a request's refusal or unknown outcome to [fencedstore.ReportWrite], and returns
-// err. Under [OneWrite] it may return an unknown outcome in place of a refusal.
+// the error to give to the user, normally err. The exception is a refusal under [OneWrite] after an
+// earlier attempt had an unknown outcome. That attempt may have written, so Report returns a
+// [fencedstore.ErrUnknownOutcome] instead.
 //
 // process is the response's [ProcessHeader], and may be empty. If the service runs in the caller's
 // own process, its store has already reported a refusal, so Report does not repeat it.
