@@ -20,9 +20,11 @@ const claimService = "fenced.v1.Fence"
 // the claimed ID as a google.protobuf.Int64Value.
 const ClaimMethod = "/" + claimService + "/Claim"
 
-// RegisterClaimService adds the call with which a [Claimer] claims fences at all stores.
-// authorize is required, because a claim shuts out the resource's current holder. It runs after
-// the server's interceptors, and any error from it is answered with PermissionDenied. opts may be nil.
+// RegisterClaimService registers the gRPC method that a [Claimer] calls. The method claims the
+// caller's fence at all stores. opts may be nil.
+//
+// authorize is required, because a claim shuts out the resource's current holder. It runs after the
+// server's interceptors. If it returns an error, the caller gets PermissionDenied.
 func RegisterClaimService(server grpc.ServiceRegistrar, stores []fencedstore.Claimer, opts *remote.Options, authorize func(ctx context.Context, resource string) error) error {
 	if server == nil || authorize == nil {
 		return &fencedstore.ArgumentError{Package: "grpcfence", Name: "server or authorize", Reason: "is nil"}

@@ -23,7 +23,7 @@ type ClientOptions struct {
 	// never selected.
 	//
 	// The acknowledgment is missing if the service's [ServerOptions] leave the method out, or if
-	// the service runs release 0.2.0. A successful call with fences then fails with an error that
+	// the service uses fenced 0.2.0. A successful call with fences then fails with an error that
 	// matches [remote.ErrNotAcknowledged] and [fencedstore.ErrUnknownOutcome]. A stream fails at
 	// its first reply.
 	RequireAck func(fullMethod string) bool
@@ -38,8 +38,8 @@ type ClientOptions struct {
 // own ResourceExhausted is returned as it is. Refusals and unknown outcomes also reach
 // [fencedstore.Observe] in the caller's process.
 //
-// A retry policy still repeats a call whose connection broke, so list only idempotent methods in
-// it.
+// If a connection breaks, a gRPC retry policy can repeat a call that has already written. So enable
+// retries only for idempotent methods.
 func DialOptions() []grpc.DialOption { return DialOptionsWith(nil) }
 
 // DialOptionsWith is [DialOptions] with options, which may be nil.

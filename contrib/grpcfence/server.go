@@ -14,8 +14,9 @@ import (
 
 // ServerOptions returns interceptors that put a call's fences into the handler's context, and
 // send the handler's fencing errors to the caller. A call with missing, malformed, ambiguous or
-// oversized fences is refused before the handler runs; other calls are acknowledged. After an
-// unknown outcome, a trailer tells the client's retry policy not to repeat the call.
+// oversized fences is refused before the handler runs. Otherwise a response trailer confirms to the
+// client that the fences arrived; see [ClientOptions.RequireAck]. After an unknown outcome, a
+// trailer tells the client's retry policy not to repeat the call.
 //
 // isFenced selects the methods, by names such as /ledger.v1.Ledger/Close; the others are left
 // alone. nil selects all. Claims, health checks and reflection are never fenced.

@@ -79,8 +79,10 @@ var uncertainCodes = []codes.Code{
 	codes.Canceled, codes.DataLoss, codes.DeadlineExceeded, codes.Internal, codes.ResourceExhausted, codes.Unavailable, codes.Unknown,
 }
 
-// fromStatus converts the gRPC error of a sent call to the fencing error in its trailer, or to an
-// unknown outcome if the handler may have written. Other errors are returned unchanged.
+// fromStatus converts the gRPC error of a call that was sent. It returns:
+//   - the fencing error that the server put in the trailer, if there is one
+//   - an ErrUnknownOutcome, if the call had fences and the handler may have written
+//   - otherwise, err unchanged
 func fromStatus(call remote.Call, err error, trailer metadata.MD) error {
 	st := status.Convert(err)
 	if decoded := call.DecodeError(strings.Join(trailer.Get(remote.ErrorHeader), "&")); decoded != nil {
@@ -93,8 +95,8 @@ func fromStatus(call remote.Call, err error, trailer metadata.MD) error {
 	return err
 }
 
-// unknownStatus returns an unknown outcome with a gRPC status, for a cause that the client has
-// detected itself.
+// unknownStatus wraps cause in an UnknownOutcomeError that has the gRPC code Unknown. The client
+// uses it for problems that it detects itself, such as a missing acknowledgment.
 func unknownStatus(call remote.Call, cause error) error {
 	err := call.Unknown(cause)
 	return &statusError{err, status.New(codeOf[remote.UnknownOutcome], err.Error())}

@@ -10,9 +10,9 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/remote"
 )
 
-// ackInHeader is the value of remote.AckHeader with which a stream asks to be acknowledged in the
-// response header, not only in the trailer. It is opt-in, because gRPC stops retrying a call once
-// headers have arrived.
+// ackInHeader is a value for remote.AckHeader in a stream's request. It asks the server to
+// acknowledge the fences in the response header, not only in the trailer. This is opt-in, because
+// gRPC stops retrying a call once headers have arrived.
 const ackInHeader = "header"
 
 type clientStream struct {
