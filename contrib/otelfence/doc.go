@@ -83,17 +83,12 @@
 // "stale", "reused", "timeout", "unknown_outcome" or "_OTHER".
 //
 // An acquire does not count as an error if another holder has the lock, if the caller cancels, or
-// if the ticket is gone. An acquire that reaches its caller's deadline counts as an error in only
-// two cases:
+// if the ticket is gone. Reaching the caller's deadline is an error only if Redis was unavailable
+// during the acquire, or if Redis or a store seems frozen.
 //
-//   - Redis was unavailable during the acquire.
-//   - Redis or a store seems to be frozen.
-//
-// To detect a frozen server, this package measures how long each acquire had been waiting for a
-// server's answer when the deadline came. It adds up these times for each group. A successful
-// acquire resets the group's sum. When the sum reaches 1 s, deadlines count as errors. If the
-// process has not yet acquired any lock in the group, a sum of 100 ms is enough. So a frozen server
-// fires an alert even if every caller has a short deadline.
+// A server seems frozen once a group's timed-out acquires have waited for it for 1 s in total, with
+// no success in between (100 ms before the group's first success). So even short deadlines add up
+// to an alert.
 //
 // # Spans
 //
@@ -139,15 +134,10 @@
 //
 // # Dashboard
 //
-// The dashboard shows traffic, latency, errors and saturation.
-//
-// Prometheus's rate function misses the events that are already counted in the first sample of a
-// series. Examples are the first job or the first error of a process, and everything that a short
-// job pushes to a Pushgateway. The dashboard adds these events to its rates, as if they were spread
-// evenly over 5 minutes.
-//
-// If Prometheus itself was down for more than 5 minutes, the dashboard treats every series as new.
-// The rates then show a false peak.
+// The dashboard shows traffic, latency, errors and saturation. Unlike Prometheus's rate function,
+// it includes the events in a series' first sample, such as a short job's push, and spreads them
+// over 5 minutes. If Prometheus was down for longer than that, every series looks new, and the
+// rates show a false peak.
 //
 // # Processes that exit
 //

@@ -11,11 +11,11 @@ import (
 )
 
 const (
-	// maxStall is the total time that timed-out acquires may have waited for a server before
-	// further timeouts count as errors. See stallDetector.
+	// maxStall is how long a server may be unresponsive before acquire timeouts count as errors.
+	// The time is summed over the acquires that timed out; see stallDetector.
 	maxStall = time.Second
-	// maxFirstStall replaces maxStall until a group's first successful acquire. It is lower,
-	// because a short job may try only once.
+	// maxFirstStall applies instead of maxStall until the first successful acquire in a group of
+	// resources. It is lower, because a short job may try only once.
 	maxFirstStall = 100 * time.Millisecond
 )
 
@@ -76,7 +76,9 @@ func (t *Telemetry) onAcquireFailed(ctx context.Context, resource string, err er
 	excused := k.interrupted
 	switch {
 	case errors.Is(err, fencedlock.ErrHeld):
-		if !k.wait.Election { // in an election, ErrHeld only means that a standby is shutting down
+		// A candidate in an election waits indefinitely, so it gets ErrHeld only when it is shut
+		// down while waiting. Do not record that as a failure to get the lock.
+		if !k.wait.Election {
 			t.lastEvents.record(eventKey{event: "held", group: t.groupOf(resource)})
 		}
 		t.recordWait(ctx, f, took, "held", nil)

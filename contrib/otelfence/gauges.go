@@ -68,8 +68,8 @@ type lastEvents struct {
 	mu    sync.Mutex
 	times map[eventKey]time.Time
 
-	uncollected chan struct{} // made by recordIncident; the next metrics collection closes and clears it
-	collected   time.Time     // when uncollected was last closed
+	uncollected chan struct{} // non-nil while an incident awaits the next metrics collection, which closes it
+	collected   time.Time     // when a metrics collection last picked up new incidents
 }
 
 func (l *lastEvents) record(key eventKey) {
@@ -115,8 +115,8 @@ func (l *lastEvents) collect() map[eventKey]time.Time {
 // gauges holds the state that the observable instruments report at each metrics collection.
 type gauges struct {
 	waits, holds phases
-	// blockers feeds fenced.lock.wait.age. Unlike waits, it tracks a multi-lock acquire only under
-	// the lock that currently blocks it.
+	// blockers feeds fenced.lock.wait.age. A multi-lock acquire has an entry in waits for each of
+	// its locks, but in blockers only for the lock that currently blocks it.
 	blockers   phases
 	lastEvents lastEvents
 }

@@ -102,8 +102,9 @@ func (t *Telemetry) onWaiting(ctx context.Context, w fencedlock.Wait) (done func
 	return func() { endWait(); endBlock() }
 }
 
-// onBlocked reports the whole wait of a multi-lock acquire under the group of the lock that now
-// blocks it. onWaiting handles single locks.
+// onBlocked adds a multi-lock acquire to the wait.age gauge while one of its locks blocks it. The
+// fenced.group attribute comes from that lock, but the age counts from the start of the whole
+// acquire. onWaiting handles single locks.
 func (t *Telemetry) onBlocked(ctx context.Context, _ string) (done func()) {
 	if k := t.lockOf(ctx); k != nil && k.wait.Size > 1 {
 		return t.blockers.begin(t.phaseOf(k.wait), k.began)
@@ -128,15 +129,17 @@ func (t *Telemetry) onAcquired(ctx context.Context, f fencedstore.Fence, a fence
 }
 
 // recordWait records the duration and the span of a finished wait. The span is created only now,
-// and backdated: if a multi-lock acquire fails, only one lock gets AcquireFailed, so open spans of
-// the others would get no result.
+// and backdated. Starting it earlier would leave spans without a result: if a multi-lock acquire
+// fails, the AcquireFailed hook runs for only one of the locks.
 func (t *Telemetry) recordWait(ctx context.Context, f fencedstore.Fence, took time.Duration, outcome string, err error) {
 	attrs := append(errorType(err), outcomeKey.String(outcome))
 	if t.waitOf(ctx).Election {
 		attrs = append(attrs, electionKey.Bool(true))
 	}
 	t.waitTime.Record(ctx, took.Seconds(), t.labels(f.Resource, attrs...))
-	// A multi-lock acquire reports only one failure, so failures are exempt from maxTracedLocks.
+	// startLockSpan traces only the first maxTracedLocks locks of a multi-lock acquire. A failure
+	// is reported for just one lock and must not be dropped, so it uses startSpan, which has no
+	// limit.
 	start := t.startSpan
 	if outcome == "acquired" {
 		start = t.startLockSpan

@@ -35,7 +35,7 @@ func (t *Telemetry) lockOf(ctx context.Context) *lockState {
 	return k
 }
 
-// waitOf returns what the Waiting hook was told, or the zero value.
+// waitOf returns the details of the acquire that onWaiting has saved, or the zero value.
 func (t *Telemetry) waitOf(ctx context.Context) fencedlock.Wait {
 	if k := t.lockOf(ctx); k != nil {
 		return k.wait
@@ -56,8 +56,9 @@ func (t *Telemetry) beginHold(ctx context.Context, k *lockState, f fencedstore.F
 	}
 }
 
-// beginWork adds a lock with MaxHold to the hold.age gauge once work starts under it. Until then
-// the lock is left out, because it may have been acquired only to expire, as for rate limiting.
+// beginWork adds the lock to the hold.age gauge, unless beginHold already has. beginHold skips
+// locks with MaxHold, because a user may take such a lock as a rate limit, and deliberately leave
+// it held until it expires. Once work starts under the lock, its age matters.
 func (t *Telemetry) beginWork(k *lockState) {
 	if k == nil {
 		return
@@ -69,9 +70,9 @@ func (t *Telemetry) beginWork(k *lockState) {
 	}
 }
 
-// meantToExpire reports whether the lock has a MaxHold, and the Working hook (from Do or
-// Lock.Context) never ran for it. Such a lock does not count as lost when it reaches MaxHold. k may
-// be nil.
+// meantToExpire reports whether the user seems to be letting the lock expire on purpose, as for
+// rate limiting. We assume so if the lock has a MaxHold, and no work was started under it with Do
+// or Lock.Context. Reaching MaxHold then does not count as a loss. k may be nil.
 func (k *lockState) meantToExpire() bool {
 	if k == nil {
 		return false

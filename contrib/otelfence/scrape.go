@@ -8,14 +8,16 @@ import (
 // exportGracePeriod is how long WaitForScrape gives an exporter to send the collected metrics.
 const exportGracePeriod = time.Second
 
-// WaitForScrape keeps a process that is about to exit from losing its last events, such as the
-// refused write that ends it. It returns one second after those events were collected. If that time
-// has passed, or there were no events, it returns at once. Keep serving the metrics meanwhile, and
-// give ctx a deadline above the scrape interval. If ctx ends first, it returns ctx.Err. It also
-// works after Close.
+// WaitForScrape blocks until the latest events, such as a refused write, have been scraped. Call it
+// before the process exits, so that those events are not lost. It returns one second after the
+// scrape, which gives the exporter time to send them. If there were no events, or they were scraped
+// over a second ago, it returns at once.
+//
+// Keep serving the metrics meanwhile, and give ctx a timeout above the scrape interval. If ctx ends
+// first, WaitForScrape returns ctx.Err. It also works after Close.
 //
 // log.Fatal and os.Exit skip deferred calls, so call WaitForScrape before them. Any request for the
-// metrics ends the wait, so of two Prometheus servers only one may see the events.
+// metrics ends the wait, so a second Prometheus server may miss the events.
 func (t *Telemetry) WaitForScrape(ctx context.Context) error {
 	next, collected := t.lastEvents.collection()
 	if next != nil {

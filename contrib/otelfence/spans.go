@@ -90,13 +90,15 @@ func spanAttributes(f fencedstore.Fence, more ...attribute.KeyValue) trace.SpanS
 	return trace.WithAttributes(append(more, resource)...)
 }
 
-// outerKey is the context key of the caller's context from before the fenced.hold span was added.
-// addEvent falls back to that context's span.
+// outerKey is the key under which onWorking saves the caller's original context. It lets addEvent
+// find the caller's span after the fenced.hold span has ended.
 type outerKey struct{}
 
-// onWorking adds the fenced.hold span to parent, so that the spans of the user's work become its
-// children. If the user has started another span since the acquire, that span stays current. ctx is
-// the context of the lock's hooks.
+// onWorking returns the context for the user's work, derived from the context parent. It makes
+// fenced.hold the current span, so that the user's spans nest under it. But if the user has started
+// another span since the acquire, that span stays current.
+//
+// ctx comes from the acquire, and carries the lock's state.
 func (t *Telemetry) onWorking(ctx, parent context.Context) context.Context {
 	k := t.lockOf(ctx)
 	t.beginWork(k)
@@ -106,8 +108,8 @@ func (t *Telemetry) onWorking(ctx, parent context.Context) context.Context {
 	switch {
 	case hold == nil, current.IsValid() && !current.Equal(caller):
 		return parent
-	// As children of hold, all spans of a leader's term would form one trace, which is sampled or
-	// dropped as a whole.
+	// Do not nest a leader's work under the fenced.hold span. The whole term would become one
+	// trace, which a sampler keeps or drops as a whole.
 	case k.wait.Election:
 		return parent
 	// A no-op TracerProvider returns a span with its parent's IDs. That span records nothing, and

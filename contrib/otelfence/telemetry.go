@@ -17,7 +17,7 @@ import (
 
 const scope = "github.com/fenced-go/fenced/contrib/otelfence"
 
-// MaxGroups is the most entries in [Options.Groups].
+// MaxGroups is the maximum number of entries in [Options.Groups].
 const MaxGroups = 100
 
 // DefaultLongHold is the default of [Options.LongHold].
