@@ -144,8 +144,8 @@ func (b *Batch) Delete(key string) error {
 	return nil
 }
 
-// Clear removes every key, including those put earlier in this batch. It works even if pages of the
-// resource are lost.
+// Clear removes every key, including those put earlier in this batch. It works even if the bucket
+// has lost pages of the resource's key index.
 func (b *Batch) Clear() error {
 	if err := b.checkCall(); err != nil {
 		return err

@@ -13,6 +13,11 @@
 //   - [Store.Put] and [Store.Update] write values in a private layout, which you read through this
 //     package. In the private layout, several keys can change in one step.
 //
+// [docs/s3.md] is the manual. [docs/internals/s3-layout.md] describes everything that is stored in
+// the bucket.
+//
+// # How it works
+//
 // For each resource, the Store keeps one object called the register. The register's content
 // includes the mark and a random ID of the latest write. The Store changes the register only with
 // small conditional PUTs, and never deletes the register. Each such change is called a commit.
@@ -33,8 +38,10 @@
 // an object whose name is never used again. The value becomes visible when a commit makes the
 // register refer to that object.
 //
-// [docs/s3.md] is the manual. [docs/internals/s3-layout.md] describes everything that is stored in
-// the bucket.
+// If a resource has more than a few hundred keys, its index of keys moves from the register to a
+// tree of immutable objects, called pages. A Store caches the pages. When a commit replaces a page,
+// the old page stays in the bucket until [Store.GC] deletes it. The tests cover a resource with
+// 100,000 keys. List, Clear and GC take time in proportion to the number of keys.
 //
 // # Guarantees
 //
@@ -52,18 +59,9 @@
 //   - PUT with If-Match
 //   - reads that return the latest write
 //
-// The Store does not mistake a lost reply for a refusal. The SDK's retries would make that mistake:
-// if a conditional PUT succeeds and its reply is lost, the retry fails its condition. So the Store
-// turns the SDK's retries off, and handles a lost reply in two steps:
-//
-//  1. The Store resends the PUT until the register has a new ETag. Every copy of the PUT demands
-//     the old ETag, so no copy that is still on its way can succeed after that change.
-//  2. The Store looks for the ID of its write in the register, which lists the last 65 writes. If
-//     the ID is there, one of the copies has succeeded.
-//
-// Uploads of values in the private layout are retried differently. If a value fits into one
-// request, each retry uploads the value under a new object name. So a late copy cannot replace the
-// object.
+// The Store does not mistake a lost reply for a refusal, as the SDK's retries would. It turns those
+// retries off, resends the PUT itself, and looks for its write among the last 65 that the register
+// lists.
 //
 // # What it does not do
 //
@@ -81,10 +79,11 @@
 // A write is atomic within one resource only. The commits of one resource run one after another. A
 // Store combines concurrent calls for the same resource into one commit.
 //
-// If a resource has more than a few hundred keys, its index of keys moves from the register to a
-// tree of immutable objects, called pages. A Store caches the pages. When a commit replaces a page,
-// the old page stays in the bucket until [Store.GC] deletes it. The tests cover a resource with
-// 100,000 keys. List, Clear and GC take time in proportion to the number of keys.
+// Open cannot detect every faulty provider. A provider can pass the tests of Open although its
+// conditional writes are atomic only most of the time, or only within one of its servers. So run
+// package storetest against your provider.
+//
+// # Lost or restored registers
 //
 // If the bucket loses a register, or an older register is restored, the resource's mark is lost
 // too. A Store that has seen the newer register then returns [ErrRegisterGone]. A Store that has
@@ -94,9 +93,7 @@
 // After such a loss, the bucket can have values that the register no longer lists. GC can delete
 // those values. So after every restore, follow "Recover lost objects" in [docs/s3.md] before GC runs.
 //
-// Open cannot detect every faulty provider. A provider can pass the tests of Open although its
-// conditional writes are atomic only most of the time, or only within one of its servers. So run
-// package storetest against your provider.
+// # Checksums
 //
 // Checksums protect the data as follows:
 //

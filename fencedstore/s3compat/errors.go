@@ -18,15 +18,15 @@ var (
 	// ErrConditionsUnsupported says that the store refuses conditional writes,
 	// or that their conditions never match.
 	ErrConditionsUnsupported = s3err.ErrConditionsUnsupported
-	// ErrStaleReads says that a read did not show what was written before.
+	// ErrStaleReads says that the store has answered a read without reflecting an earlier write.
 	ErrStaleReads = s3err.ErrStaleReads
 	// ErrRegisterGone says that a register was deleted, or replaced by an older copy. A Store that
-	// has seen the newer register does not recreate it, because that would let stale holders in.
-	// Such a Store refuses every call until the replacement has as many commits as the lost
-	// register.
+	// has seen the lost register does not recreate it, because that would let stale holders in.
+	// Such a Store refuses every call until the bucket has a register with at least as many commits
+	// as the lost register.
 	//
-	// In a new process only [Store.GC] returns this error, when it finds values that the register
-	// does not know of. See [Store.Repair].
+	// A new process has never seen the lost register. There, only [Store.GC] returns this error,
+	// when it finds values that the current register does not know of. See [Store.Repair].
 	ErrRegisterGone = s3err.ErrRegisterGone
 	// ErrCorrupt says that what was read is not what was written. If objects are lost, see
 	// [Store.Repair].
@@ -34,10 +34,11 @@ var (
 	// ErrVersion says that a register was written by a later release in a
 	// format that this one cannot read. For details, use errors.As with *[VersionError].
 	ErrVersion = s3err.ErrVersion
-	// ErrTooLarge says that a value has too many parts, or that the entries of a resource would take
-	// more than MaxManifest under Options.MaxVersion 2. From [Store.Publish] it can also say that too
-	// many writes of the resource are unfinished at once: there is room for a few hundred, with about
-	// 12,000 parts in all.
+	// ErrTooLarge says that a write exceeds one of these limits:
+	//   - A value needs more than 10,000 parts.
+	//   - Options.MaxVersion is 2, and the resource's index of keys would exceed MaxManifest.
+	//   - Too many [Store.Publish] calls on the resource are unfinished at once. There is room for
+	//     a few hundred, with about 12,000 parts in total.
 	ErrTooLarge = register.ErrTooLarge
 	// ErrContended says that a claim or commit lost too many races to other writers, or that
 	// another process wrote the same key during a [Store.Publish]. The failed call had no effect.
@@ -57,15 +58,16 @@ var (
 type Error struct {
 	// Op is what was asked for: "claim", "put", "get", …
 	Op string
-	// Bucket and Key name the object, which is the register or the data. With
-	// [fencedstore.ErrNotFound], Key is the caller's key or upload name that is absent.
+	// Bucket and Key name the S3 object concerned, such as the resource's register or a value's
+	// object. If Err is [fencedstore.ErrNotFound], Key is instead the key or upload name that the
+	// caller asked for.
 	Bucket, Key string
 	// Fence is the call's fence, or zero for a call that takes none.
 	Fence fencedstore.Fence
-	// Err is what went wrong.
+	// Err is the cause, such as [fencedstore.ErrStale] or an error of the SDK.
 	Err error
 
-	resource string // set only for ErrNotFound, where Key does not include the resource
+	resource string // the resource in which Key was looked up; set only for ErrNotFound
 }
 
 func (e *Error) Error() string {
@@ -75,7 +77,7 @@ func (e *Error) Error() string {
 	return fmt.Sprintf("s3compat: %s, bucket %q, key %q: %v", e.Op, e.Bucket, e.Key, e.Err)
 }
 
-// Unwrap returns what went wrong.
+// Unwrap returns e.Err.
 func (e *Error) Unwrap() error { return e.Err }
 
 // InvalidKeyError is an [ErrInvalidKey].

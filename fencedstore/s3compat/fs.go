@@ -16,8 +16,8 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/s3err"
 )
 
-// ErrSnapshotExpired says that a file system of [Store.FS] needs data that was replaced since,
-// and removed by GC. Call FS again.
+// ErrSnapshotExpired says that a file system from [Store.FS] is too old: data that it needs was
+// replaced, and GC has removed the old data. Call FS again.
 var ErrSnapshotExpired = errors.New("s3compat: the snapshot has expired")
 
 // FS returns the keys of a resource as a read-only file system, as of this moment: later writes

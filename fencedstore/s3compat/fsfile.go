@@ -57,7 +57,7 @@ func (i fileInfo) Sys() any {
 // Stat implements [fs.File] for the types that embed a fileInfo.
 func (i fileInfo) Stat() (fs.FileInfo, error) { return i, nil }
 
-// file is an open value. It sends no request before it is read.
+// file is an [fs.File] that reads the value of one key. The download starts only at the first read.
 type file struct {
 	fileInfo
 

@@ -33,31 +33,35 @@ type Collected struct {
 // uncommitted uploads of older fences. Both are kept for Options.Grace, for readers. Uncommitted
 // uploads of f's own tenure stay, since one of its writers may be about to commit them.
 //
-// GC reads all pages of the resource. It also rewrites the pages whose keys have changed recently,
-// so that a later GC removes replaced and deleted small values from the bucket.
+// GC ignores the objects of [Store.Publish]. A claim removes the abandoned uploads of Publish.
 //
-// Under Options.MaxVersion 2, a register lists only 256 replaced or deleted objects. Objects that
-// overflow the list are collected under a later fence, once the list has not overflowed for Grace.
+// Any holder may collect, at any time. If GC fails, the result still counts what it has removed,
+// and the next GC continues from there.
+//
+// GC reads all pages of the resource's key index. It also rewrites the pages whose keys have
+// changed recently, so that a later GC removes replaced and deleted small values from the bucket.
+//
+// If Options.MaxVersion is 2, the register tracks only the last 256 replaced or deleted objects,
+// and forgets older ones. Only a later holder can collect a forgotten object, and only when Grace
+// has passed since the register last forgot one.
+//
+// # After data loss or a restore
 //
 // GC removes nothing if it cannot tell what is in use. It returns an [ErrCorrupt] if a page of keys
 // is lost, and an [ErrRegisterGone] if objects show that the register was deleted or replaced by an
 // older one. Then call [Store.Repair].
 //
-// After a register was copied or restored, or a Repair has seen damage, some earlier objects may be
-// values that have lost their keys. GC keeps these objects and counts them as Waiting:
+// After a register was copied or restored, or a Repair has seen damage, the register may be missing
+// keys. What looks like garbage may then be the value of such a key. So GC keeps the following
+// objects from before that event, and counts them as Waiting:
 //   - uploads that appear uncommitted
 //   - the copies that PresignGet has made
-//   - under MaxVersion 2, objects that overflowed the list of 256
+//   - if MaxVersion is 2, the objects that the register has forgotten
 //
-// To remove them, call Repair under a new fence and delete what it finds.
+// To remove them, call Repair under a new fence and delete the keys that it creates.
 //
 // GC cannot recognize every restore, and may then delete values that the register lacks. So call
 // Repair after every restore, before GC runs.
-//
-// GC ignores the objects of [Store.Publish]. A claim removes the abandoned uploads of Publish.
-//
-// Any holder may collect, at any time. If GC fails, the result still counts what it has removed,
-// and the next GC continues from there.
 func (s *Store) GC(ctx context.Context, f fencedstore.Fence) (Collected, error) {
 	const op = "gc"
 	if err := s.checkWritable(ctx, f); err != nil {

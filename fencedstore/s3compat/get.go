@@ -13,11 +13,11 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
 )
 
-// Info describes a value.
+// Info describes the value stored under one key.
 type Info struct {
-	// Key is its key in its resource.
+	// Key identifies the value within its resource.
 	Key string
-	// Size is its number of bytes.
+	// Size is the value's length in bytes.
 	Size int64
 	// SHA256 is the value's checksum, in hexadecimal. It is empty for a presigned upload whose
 	// checksum was not given, and may be empty for a value that [Store.Repair] has found.
@@ -27,7 +27,7 @@ type Info struct {
 	Metadata    map[string]string
 	// FenceID is the ID of the fence that wrote the value.
 	FenceID int64
-	// Modified is when it was written, by the store's clock, to within a minute.
+	// Modified is when the value was written, by the store's clock, to within a minute.
 	Modified time.Time
 }
 
@@ -58,10 +58,12 @@ type GetOptions struct {
 	Length int64
 }
 
-// Get reads a key of a resource, or returns [fencedstore.ErrNotFound]. It needs no fence, because
-// no older holder can change a value after the reader's claim. A small value takes one request, a
-// larger one two. In a resource of more than a few hundred keys, Get also reads a few pages, unless
-// they are cached.
+// Get reads a key of a resource, or returns [fencedstore.ErrNotFound]. Get takes no fence, so
+// anybody can call it. If the caller holds the lock, its claim already keeps older holders from
+// changing the value.
+//
+// A small value takes one request, a larger one two. If the resource has more than a few hundred
+// keys, Get also downloads a few pages of the key index, unless they are cached.
 func (s *Store) Get(ctx context.Context, resource, key string, opts *GetOptions) (*Object, error) {
 	opts = cmp.Or(opts, new(GetOptions))
 	if opts.Offset < 0 || opts.Length < 0 {
@@ -140,8 +142,8 @@ func (s *Store) Head(ctx context.Context, resource, key string) (Info, error) {
 	return info, s.wrapError("head", s.layout.Key(resource), fencedstore.Fence{}, err)
 }
 
-// List describes the keys of a resource that begin with prefix, sorted, as of
-// one moment. It reads only the pages that hold such keys.
+// List describes the keys of a resource that begin with prefix, sorted, as of one moment. It
+// downloads only the part of the key index that covers prefix.
 func (s *Store) List(ctx context.Context, resource, prefix string) ([]Info, error) {
 	var list []Info
 	err := s.view(ctx, resource, func(st commit.State) error {

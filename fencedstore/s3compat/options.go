@@ -27,16 +27,16 @@ const (
 	DefaultCacheSize      = 32 << 20
 	// MaxRegister is the size of the largest register: 1 MiB.
 	MaxRegister = register.MaxSize
-	// MaxManifest is how much the entries and inline values of a resource may take under
-	// Options.MaxVersion 2: 16 MiB. An entry takes about 300 bytes.
+	// MaxManifest (16 MiB) limits the size of a resource's key index, including its inline values.
+	// It applies only if Options.MaxVersion is 2. Each key takes about 300 bytes.
 	MaxManifest = register.MaxPageSize
 	// MaxKey is the length of the longest key: 1,024 bytes.
 	MaxKey = register.MaxKey
 )
 
 const (
-	// inlineTotal bounds the inline values of one register: each commit sends all
-	// of them again.
+	// inlineTotal limits the total bytes of the values inside one register, because each commit
+	// uploads all of them again.
 	inlineTotal = 256 << 10
 	// tinyValue is the largest value, in bytes, that is still stored inline after a resource has
 	// outgrown its register or used up inlineTotal. Larger inline values would bloat the pages that
@@ -46,18 +46,21 @@ const (
 
 // Options change a [Store]. A nil *Options and the zero value mean the defaults.
 type Options struct {
-	// Prefix, followed by a slash, begins the keys of all objects except those of [Store.Publish].
-	// It is UTF-8 of at most 400 bytes, without a slash at its ends. Empty means DefaultPrefix.
+	// Prefix is the folder in the bucket for all objects except those of [Store.Publish]. It is
+	// UTF-8 of at most 400 bytes, without a slash at its ends. Empty means DefaultPrefix.
 	Prefix string
-	// InlineLimit is the size of the largest value that is kept in the register itself, in bytes,
-	// 256 KiB at most. Zero means DefaultInlineLimit; negative means none. The limit drops to 512
-	// bytes once the inline values of a resource take 256 KiB, or its entries have moved to pages.
-	// Under MaxVersion 2, it instead drops to zero once the inline values take 256 KiB.
+	// InlineLimit is the size in bytes up to which a value is stored inline: in the register
+	// itself, instead of in an object of its own. Zero means DefaultInlineLimit, a negative number
+	// disables inline values, and the maximum is 256 KiB.
+	//
+	// Large resources get a lower limit:
+	//   - By default, the limit drops to 512 bytes once a resource's inline values add up to
+	//     256 KiB, or its key index outgrows the register.
+	//   - If MaxVersion is 2, the limit drops to zero once the inline values add up to 256 KiB.
 	InlineLimit int
-	// PartSize is the size of a part of a multipart upload, in bytes. A Put or an
-	// Update needs up to five times as much memory. S3 allows 10 000 parts, so it bounds
-	// the size of a value of unknown length. Zero means DefaultPartSize; the least is
-	// MinPartSize.
+	// PartSize is the size of a part of a multipart upload, in bytes. A Put or an Update keeps up
+	// to five parts in memory. S3 allows 10,000 parts, so a value of unknown length is limited to
+	// 10,000 times PartSize. Zero means DefaultPartSize; the minimum is MinPartSize.
 	PartSize int
 	// AttemptTimeout bounds one request, after which it is sent again. A request that transfers a
 	// value or a page, or writes a register, gets one more second for each 64 KiB. A retry after a
@@ -77,13 +80,17 @@ type Options struct {
 	// Presigner signs uploads and, if it is a [GetPresigner], downloads. Without one,
 	// [Store.PresignPut] and [Store.PresignGet] fail.
 	Presigner Presigner
-	// CacheSize bounds the cache of manifest pages, in bytes as they are stored; in memory they
-	// take more. Zero means DefaultCacheSize; negative means none.
+	// CacheSize limits the cache for the key indexes of large resources. It counts bytes as stored
+	// in the bucket; the cache takes more in memory. Zero means DefaultCacheSize; negative means no
+	// cache.
 	CacheSize int
-	// MaxVersion is the newest register format that is written: 2 or 3. Zero means 3. Set it to 2
-	// while programs of 0.1.0 use the same resources, because they refuse format 3. Each commit
-	// then sends all entries, and a write to a register of format 3 converts it back. Whatever
-	// MaxVersion says, a register has format 4 while a [Store.Publish] is unfinished.
+	// MaxVersion limits the register format in which keys are stored: 2 or 3. Zero means 3.
+	//
+	// Set it to 2 while programs built with fenced 0.1.0 use the same resources, because they
+	// refuse format 3. With MaxVersion 2, each commit uploads the whole key index, and a write
+	// converts a register of format 3 back to an older format.
+	//
+	// [Store.Publish] ignores this limit: a register has format 4 while a Publish is unfinished.
 	MaxVersion int
 	// ReadOnly opens a Store for credentials that cannot write. Open does not probe the
 	// store, and claims and writes fail with [ErrReadOnly].

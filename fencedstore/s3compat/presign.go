@@ -24,7 +24,7 @@ var ErrNoPresigner = errors.New("s3compat: no presigner in the options")
 // Upload lets a client without credentials upload one value, which nobody can see until
 // [Store.CommitUpload].
 type Upload struct {
-	// Method, URL and Header are the request to send, with the value as its body. Every
+	// Method and URL, with Header, are the request to send, with the value as its body. Every
 	// header has to be sent as it is. The request cannot overwrite its object, so it works only
 	// once; see [Store.PresignPut].
 	Method, URL string
@@ -33,9 +33,10 @@ type Upload struct {
 	Name string
 }
 
-// PresignPut returns an [Upload] to f's resource, which must begin within expires. Its check of f
-// may use an outdated register; [Store.CommitUpload] makes the binding check. Nothing is
-// recorded, and an upload that is never committed is garbage of f's tenure.
+// PresignPut returns an [Upload] to f's resource. The client must start the upload before expires
+// has elapsed. PresignPut may check f against a cached register, and so miss that f is stale;
+// [Store.CommitUpload] always refuses a stale fence. PresignPut writes nothing. If the upload is
+// never committed, a later holder's GC removes it.
 //
 // On a bucket with Object Lock, the client that uploads must add Content-MD5.
 //
@@ -106,7 +107,7 @@ func (o *UploadOptions) validate() error {
 // The error is a [fencedstore.ErrNotFound] in these cases:
 //   - Nothing was uploaded.
 //   - The upload was already committed, and its key has since been replaced or deleted.
-//   - Under Options.MaxVersion 2, more than 256 other objects were replaced or deleted while the
+//   - Options.MaxVersion is 2, and more than 256 other objects were replaced or deleted while the
 //     upload was uncommitted. Presign a new upload.
 //
 // Other errors are those of [Store.Update].
@@ -123,9 +124,9 @@ func (s *Store) CommitUpload(ctx context.Context, f fencedstore.Fence, key, name
 		if register.DataFence(name) != f.ID {
 			return pkg.Invalid("name", "is not an upload of this fence")
 		}
-		// Check that the upload exists in Prepare, which runs again if the commit retries on a
-		// newer register. Between two tries, another writer may have committed and deleted the
-		// value, and GC may have removed its object.
+		// Use Prepare to check that the upload exists, so that the check is repeated if the commit
+		// retries on a newer register. Between two tries, another writer may have committed and
+		// deleted the value, and GC may have removed its object.
 		var head bucket.Info
 		var headErr error
 		b.write.Prepare = func(ctx context.Context) { head, headErr = s.headUpload(ctx, f, name) }

@@ -16,7 +16,8 @@ import (
 // Download lets a client without credentials read one value.
 type Download struct {
 	Info
-	// URL answers a plain GET with the value. The client can compare it with Info.SHA256.
+	// URL serves the value to a plain GET. The client can verify the downloaded bytes against
+	// Info.SHA256.
 	URL string
 }
 

@@ -21,14 +21,15 @@ import (
 type PublishOptions struct {
 	// ContentType is the media type. Empty means application/octet-stream, as in the SDK.
 	ContentType string
-	// ContentEncoding, ContentDisposition and CacheControl are the headers of these names. Empty
-	// means none.
+	// ContentEncoding sets the HTTP header of that name, as do ContentDisposition and CacheControl.
+	// Empty means no header.
 	ContentEncoding, ContentDisposition, CacheControl string
 	// Metadata becomes the x-amz-meta- headers, and has at most 2,000 bytes in all. Publish adds
 	// or replaces the name "fenced-write".
 	Metadata map[string]string
-	// Size is as in [PutOptions]: only a body of more than 10 000 times Options.PartSize needs it.
-	// Such a size makes the parts larger.
+	// Size is the body's length in bytes, or zero if unknown, as in [PutOptions]. It is required
+	// only if the body exceeds 10,000 times Options.PartSize. Publish then uses larger parts,
+	// because S3 allows only 10,000.
 	Size int64
 }
 
@@ -44,24 +45,24 @@ type PublishOptions struct {
 // Concurrent calls for one key run one at a time. Under one fence, 128 calls run at once and the
 // others wait.
 //
-// Fencing has one exception: a provider that needs more than 3 to 13 minutes, depending on the
-// size, to join an upload: see [docs/s3.md]. The old holder's object can then appear after a newer
-// claim, although its Publish never returns nil. It can even replace the successor's object, in two
-// cases:
+// Fencing has one exception (see [docs/s3.md]). If the provider is still assembling an old holder's
+// object from its parts, a claim waits for 3 to 13 minutes, depending on the object's size. If the
+// provider takes even longer, the object can appear after the claim, although the old holder's
+// Publish never returns nil. The late object can even replace the successor's object, in two cases:
 //
-//   - The provider ignores If-Match and If-None-Match on a completion.
+//   - The provider ignores If-Match and If-None-Match on CompleteMultipartUpload.
 //   - The successor has written the same bytes that the object had before, so that If-Match sees no
 //     change.
 //
-// The object is a multipart upload, so its ETag is not the MD5 of its content. The first call of a
-// Store tests in about ten requests that the store completes an upload only once.
+// The object is a multipart upload, so its ETag is not the MD5 of its content. A Store's first
+// Publish sends about ten extra requests, to test that the provider completes an upload only once.
 //
 // Errors are those of [Store.Update], and:
 //   - [ErrInvalidKey] for a key below Options.Prefix, with a control character, or with a segment
 //     that is empty, "." or "..".
 //   - [ErrContended] if another process has written the key during the call.
-//   - [ErrConditionsUnsupported] or [ErrStaleReads] if the store fails the test, or refuses a
-//     condition that holds.
+//   - [ErrConditionsUnsupported] or [ErrStaleReads] if the provider fails that test, or reports a
+//     failed precondition although the object has not changed.
 //
 // After a [fencedstore.ErrUnknownOutcome] the object may have changed, or may still change until
 // the next claim or the next Publish of the key returns. After any other error it has not changed.
@@ -97,7 +98,8 @@ func (s *Store) validateObjectKey(key string) error {
 	return nil
 }
 
-// maxObjectMetadata leaves room for the write ID in S3's 2 KiB.
+// maxObjectMetadata is a little below S3's limit of 2 KiB, because Publish adds its write ID to the
+// metadata.
 const maxObjectMetadata = 2000
 
 func (o *PublishOptions) validate() error {

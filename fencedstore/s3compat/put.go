@@ -23,9 +23,9 @@ type PutOptions struct {
 	ContentType string
 	// Metadata is kept with the value: UTF-8, at most 2 KiB together with ContentType.
 	Metadata map[string]string
-	// Size is the number of bytes of the body, if known. Values of more than 10 000 times
-	// Options.PartSize need it, to get larger parts. The body is read to its end whatever
-	// Size says. Zero means not known.
+	// Size is the body's length in bytes, or zero if unknown. It is required only if the body
+	// exceeds 10,000 times Options.PartSize, so that Put can choose larger parts. The body is read
+	// to its end whatever Size says.
 	Size int64
 }
 
@@ -96,7 +96,7 @@ func (b *Batch) stage(ctx context.Context, key string, body io.Reader, opts *Put
 }
 
 // inlineRoom returns how many bytes are left of inlineTotal, the resource's budget for inline
-// values. A resource whose entries are in a tree of pages has no budget.
+// values. It returns 0 if the resource's entries have moved to a tree of pages.
 func (s *Store) inlineRoom(ctx context.Context, resource string, st commit.State) (int64, error) {
 	if st.Register.Manifest == nil {
 		return inlineTotal - st.Register.InlineSize(), nil

@@ -11,11 +11,11 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/repair"
 )
 
-// LostAndFound is the prefix of the keys that [Store.Repair] gives to values that have lost their
-// key.
+// LostAndFound is the prefix of the keys under which [Store.Repair] puts the values that it
+// recovers.
 const LostAndFound = "lost+found/"
 
-// Repaired is what a [Store.Repair] has found, or would find.
+// Repaired is the report of [Store.Repair], or of its dry run, [Store.PreviewRepair].
 type Repaired struct {
 	// Unreadable are the ranges of keys whose pages are missing or corrupt. The keys themselves are
 	// lost, but some of their values may be in Found.
@@ -33,16 +33,22 @@ type Repaired struct {
 // KeyRange is a range of keys that includes From and excludes To. An empty To means no end.
 type KeyRange struct{ From, To string }
 
-// Found is a value that had no key. It may have lost its key in the accident. It may also have been
-// replaced, deleted, or refused as a stale write. It may lack its Metadata and its checksum. An
-// inline value that was only in a lost register or page cannot be found.
+// Found describes a value that [Store.Repair] has recovered: the value was still in the bucket, but
+// no key referred to it. Either its key was in a lost register or page, or the value is just
+// garbage that was replaced, deleted, or refused as a stale write.
+//
+// A recovered value may lack its Metadata and its checksum. A small value that was stored only
+// inside a lost register or page cannot be recovered.
 type Found struct {
 	// Key is the value's new key: [LostAndFound] + ID + "/" + Was. The slash and Was are omitted if
 	// Was is empty, or would make the key too long or a duplicate.
 	Key string
-	// Was is the key under which the value was originally put, even if it was later copied to
-	// another key. Was is empty for a presigned upload, and for most values written by release
-	// 0.2.0 or older. If Was is too long to be part of Key, only the first Repair reports it.
+	// Was holds the value's original key: the key that was given to Put, even if the value was
+	// later copied. The field is empty for a presigned upload, and for most values written by
+	// release 0.2.0 or older.
+	//
+	// Later repairs read the original key from the end of Key. If it was too long to be included
+	// there, only the first Repair reports it.
 	Was string
 }
 
@@ -50,11 +56,12 @@ type Found struct {
 // deleted or replaced by an older one. In one commit it keeps every readable key, and removes the
 // other keys. It deletes no object.
 //
-// Once Repair has seen damage, it gives every unreferenced value a key below [LostAndFound],
-// including replaced, deleted and refused values. An uncommitted upload of an older fence counts as
-// damage, since a value that has lost its key looks the same. Copy the found values that you want,
-// and delete their keys. Uncommitted uploads of f are left alone, unless a page was lost or the
-// register was restored during f's tenure. Objects of fences newer than f are never found.
+// Once Repair has seen damage, it recovers every value that no key refers to, by giving the value a
+// key below [LostAndFound]. This includes replaced, deleted and refused values. An uncommitted
+// upload of an older fence counts as damage, since it looks the same as a value whose key was lost.
+// Copy the recovered values that you want, and delete their keys. Uncommitted uploads of f are left
+// alone, unless a page was lost or the register was restored during f's tenure. Objects of fences
+// newer than f are never recovered.
 //
 // First stop all programs that write or run GC, restore what you can from a backup, and see
 // [Store.PreviewRepair]. [docs/s3.md] has the steps. Repair lists all objects of the resource, and
@@ -62,14 +69,14 @@ type Found struct {
 // those of [Store.Update].
 //
 // Special cases:
-//   - Repair compares sizes, not checksums. If reading a value is an [ErrCorrupt] that the report
-//     does not list, and you cannot restore the value, delete its object: $data in the shell recipe
-//     of [docs/internals/s3-layout.md]. Repair then reports the key as missing, and finds its
-//     earlier values.
+//   - Repair compares sizes, not checksums, so it can overlook a value whose reads fail with
+//     [ErrCorrupt]. If you cannot restore such a value, delete its object. The script in
+//     [docs/internals/s3-layout.md] looks up the object's name, in its variable $data. Repair then
+//     reports the key as missing, and recovers its earlier values.
 //   - If you restore a missing object later, acquire the lock anew and call Repair again. GC keeps the
 //     object until then.
-//   - A second Repair brings back the found values that you have deleted, unless a GC after
-//     Options.Grace has run in between.
+//   - If you delete a recovered value, a second Repair brings it back. To prevent that, wait for
+//     Options.Grace and run GC first.
 //   - GC removes a key's earlier values even if the current value is missing. A GC that is already
 //     running can still delete what Repair recovers.
 //   - To start over, call Repair and then [Batch.Clear]. If only pages are lost, Clear is enough.

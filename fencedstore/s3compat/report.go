@@ -16,8 +16,9 @@ type Report struct {
 	Bucket, Key string
 	// Checks are the tests that fencing needs, in order. They end at the first failure.
 	Checks []Check
-	// Features are the tests of what only some calls need, such as listing for GC. A store that
-	// fails such a test still fences, so Open succeeds. They are skipped with Options.ReadOnly.
+	// Features are the tests of optional features, such as the listing that GC needs. A store that
+	// fails such a test still fences, so Open succeeds. These tests are skipped with
+	// Options.ReadOnly.
 	Features []Check
 	// Unquoted says that the store matches an ETag only without its quotes; ETags
 	// are then sent to it without them.
@@ -28,8 +29,8 @@ type Report struct {
 	// Versioned says that the bucket keeps versions. Registers are written
 	// often: let a lifecycle rule expire the versions that are not current.
 	Versioned bool
-	// PlainChecksums says that the endpoint is not AWS's own, so that only the
-	// checksums that every store understands are sent and asked for.
+	// PlainChecksums says that the endpoint is outside AWS. The Store then uses only the checksums
+	// that every provider understands.
 	PlainChecksums bool
 	// Requests is how many requests the probe took.
 	Requests int

@@ -12,8 +12,9 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
 )
 
-// Resources returns the names of the resources that begin with prefix and were ever claimed
-// here, sorted. It takes one request for each, 16 at once, besides the listing.
+// Resources returns the sorted names of all resources that begin with prefix and were ever claimed
+// in this store. It lists the bucket, and then sends one request per resource, up to 16 in
+// parallel.
 func (s *Store) Resources(ctx context.Context, prefix string) ([]string, error) {
 	names, err := s.resources(ctx, prefix)
 	return names, s.wrapError("resources", s.layout.Root(), fencedstore.Fence{}, err)

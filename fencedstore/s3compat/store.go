@@ -30,11 +30,11 @@ type Store struct {
 
 var _ fencedstore.Claimer = (*Store)(nil)
 
-// Open returns a Store on an existing bucket. First it tests in about fifty requests, with scratch
-// objects, whether the store honors conditional writes; [Store.Report] has the results. If nothing
-// can be fenced there, Open fails with [ErrConditionsIgnored], [ErrConditionsUnsupported] or
-// [ErrStaleReads]. A bad argument is a [fencedstore.ErrInvalidArgument]. With Options.ReadOnly it
-// sends one read, and writes nothing.
+// Open returns a Store on an existing bucket. First it sends about fifty requests for scratch
+// objects, to test whether the store honors conditional writes; [Store.Report] has the results. If
+// nothing can be fenced there, Open fails with [ErrConditionsIgnored], [ErrConditionsUnsupported]
+// or [ErrStaleReads]. A bad argument is a [fencedstore.ErrInvalidArgument]. With Options.ReadOnly
+// it sends one read, and writes nothing.
 //
 // Open a Store once per process, not per call. The caller keeps ownership of api.
 func Open(ctx context.Context, api API, bucket string, opts *Options) (*Store, error) {
@@ -86,11 +86,11 @@ func newStore(api API, name string, opts *Options) (*Store, error) {
 // Report is what [Open] found out about the store.
 func (s *Store) Report() Report { return s.report }
 
-// Claim implements [fencedstore.Claimer]. It reads the register and writes it again under
-// f. Commits of older holders are conditional on an earlier version, so that none
-// succeeds once Claim has returned. It does not wait for writes in flight. If older holders keep
-// committing first, Claim asks them to pause, and tries again until it succeeds, ctx ends, or it
-// has lost a thousand times: an [ErrContended].
+// Claim implements [fencedstore.Claimer]. It reads the register and writes it again under f.
+// Commits of older holders are conditional on an earlier version, so that none succeeds once Claim
+// has returned. It does not wait for writes in flight. If older holders keep committing first,
+// Claim asks them to pause, and tries again until it succeeds or ctx ends. After a thousand failed
+// tries, it returns [ErrContended].
 //
 // Claim also ends each unfinished [Store.Publish] of the resource. It completes an upload that was
 // committed, waits for its object, and aborts the other uploads of older holders. If that fails,
