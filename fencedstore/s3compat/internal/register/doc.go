@@ -1,12 +1,15 @@
 // Package register implements the format that s3compat stores. docs/internals/s3-layout.md
 // specifies the bytes. The terms are:
-//   - register: the object that holds a resource's mark and decides which values are visible. Each
-//     claim or commit writes a new version, numbered by Seq.
-//   - entry: describes the value of one key. An inline value is stored with its entry.
-//   - manifest: a tree of immutable objects, called pages, for entries that outgrow the register.
-//   - dropped: listed for GC, after losing a reference. The list overflows into pages called the log.
-//   - orphan: an object that is neither referenced nor listed as dropped.
-//   - copy: an object that PresignGet makes of an inline value.
+//   - The register is the object that holds a resource's mark and decides which values are
+//     visible. Each claim or commit writes a new version, numbered by Seq.
+//   - An entry describes the value of one key. An inline value is stored with its entry.
+//   - The manifest is a tree of immutable objects, called pages, for entries that outgrow the
+//     register.
+//   - An object is dropped when a commit removes a reference to it. The register lists dropped
+//     objects for GC.
+//   - The log is a chain of pages that lists the dropped objects that do not fit in the register.
+//   - An orphan is an object that is neither referenced nor listed as dropped.
+//   - A copy is an object that PresignGet makes of an inline value.
 //
 // A [View] reads one version, and a [Draft] makes the next. The package does no I/O: pages come
 // from a [Loader], and new ones are handed to the caller.

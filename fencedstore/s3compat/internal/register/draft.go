@@ -13,8 +13,8 @@ import (
 
 // Size limits, in bytes, above which entries move from the register to the manifest's pages.
 const (
-	// smallEntries and smallValues limit the entries and the inline values of a register without a
-	// manifest, which is read or written in a single request.
+	// A register without a manifest holds up to smallEntries bytes of entries and smallValues bytes
+	// of inline values. Such a small resource is read or written in a single request.
 	smallEntries = 64 << 10
 	smallValues  = 512 << 10
 	// maxRecent limits the recent changes that a register with a manifest buffers. Thanks to this
@@ -26,11 +26,11 @@ const (
 type Draft struct {
 	View
 
-	shadowing map[string]*Entry // set of keys new to reg.Entries, which may override keys in the manifest
+	shadowing map[string]*Entry // keys added to reg.Entries that the manifest may also have; the values are unused
 	released  []string          // names of values and pages that lost a reference, to be listed for GC
 	changed   bool
 	compact   bool
-	lostOwn   bool // set by Salvage if values of the draft's own fence may have lost their keys
+	lostOwn   bool // set by Salvage if entries committed under the current fence may be lost
 	written   map[Ref]NewPage
 }
 
@@ -61,7 +61,7 @@ func (d *Draft) Put(key string, en *Entry) {
 	d.set(key, &stamped)
 }
 
-// Delete removes key.
+// Delete removes key from the draft. The value's object stays in the bucket until GC.
 func (d *Draft) Delete(key string) { d.set(key, nil) }
 
 func (d *Draft) set(key string, en *Entry) {

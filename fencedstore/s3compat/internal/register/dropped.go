@@ -16,9 +16,9 @@ const (
 	maxLogged = 1024
 )
 
-// Dropped records for GC that the object Data lost a reference at time At. In formats 1 and 2, no
-// reference remains. In format 3, another key may still refer to the object, because ruling that
-// out would mean reading every page.
+// Dropped is a note for GC: at time At, a commit removed a reference to the object named Data. In
+// formats 1 and 2, no reference remains. In format 3, another key may still refer to the object,
+// because ruling that out would mean reading every page.
 type Dropped struct {
 	Data string `json:"data"`
 	At   string `json:"at"`
@@ -60,7 +60,8 @@ func decodeLog(b []byte, fence int64) (*Page, error) {
 }
 
 // dropReleased appends the objects in d.released to the register's Dropped list. If the list gets
-// too long, it moves to log pages where possible, and otherwise loses its oldest records.
+// too long, dropReleased moves its records to separate pages (Register.Log) where possible, and
+// otherwise discards the oldest records.
 func (d *Draft) dropReleased(maxVersion int) {
 	r := d.reg
 	slices.Sort(d.released)
@@ -106,17 +107,17 @@ func (r *Register) raiseLapsed(at string) {
 	}
 }
 
-// mayHaveLapsed reports whether an object may have been dropped although no Dropped record says so.
-// That is possible if records were lost, and the object was written no later than the newest of
-// them.
+// mayHaveLapsed reports whether an object with the given modification time may be garbage whose
+// Dropped record was lost. r.Lapsed is the time of the newest lost record, so objects written after
+// that time are not affected.
 func (r *Register) mayHaveLapsed(modified time.Time) bool {
 	at := parseTime(r.Lapsed)
 	return r.Lapsed != "" && (at.IsZero() || !modified.After(at))
 }
 
-// walkLog visits the log of dropped objects, newest page first. It covers only pages with a Seq
-// above since that GC has not finished with. If a page is missing or corrupt, walkLog stops and
-// returns that page as lost.
+// walkLog visits the log of dropped objects, newest page first. It stops before the first page that
+// has Seq <= since, or that GC has already processed. If a page is missing or corrupt, walkLog
+// stops and returns that page as lost.
 func (v View) walkLog(ctx context.Context, since int64, visit func(LogRef, []Dropped)) (lost *LogRef, err error) {
 	for ref := v.reg.Log; ref != nil && ref.Seq > max(since, v.reg.Collected); {
 		pages, err := v.pages.Load(ctx, []Ref{ref.Ref})
@@ -132,8 +133,8 @@ func (v View) walkLog(ctx context.Context, since int64, visit func(LogRef, []Dro
 	return nil, nil //nolint:nilnil // no page is lost
 }
 
-// Doomed reports whether a GC may be deleting the object name, which was written at modified.
-// Such an object must not get a new reference.
+// Doomed reports whether a GC may be deleting the named object, in which case no key may be pointed
+// at it. modified is the object's Last-Modified.
 func (v View) Doomed(ctx context.Context, name string, modified time.Time) (bool, error) {
 	isName := func(d Dropped) bool { return d.Data == name }
 	dropped := v.reg.mayHaveLapsed(modified) || slices.ContainsFunc(v.reg.Dropped, isName)

@@ -14,9 +14,10 @@ import (
 const (
 	// maxTakeovers is how many takeovers a register lists.
 	maxTakeovers = 16
-	// recentTakeovers is how many of the newest records always stay in Register.Takeovers. The rest
-	// of the list keeps the takeovers that skipped the most fence IDs: the first claim on a
-	// rolled-back register skips every fence that the register has lost.
+	// recentTakeovers is how many of the newest records always stay in Register.Takeovers. Of the
+	// older records, those with the largest jump in fence ID stay, as the likeliest evidence of a
+	// rollback. For example, if a register at fence 90 is rolled back to fence 5, the next claim
+	// jumps from 5 to 91.
 	recentTakeovers = 8
 )
 
@@ -44,23 +45,26 @@ func (r *Register) recordTakeover(from int64) {
 	r.Takeovers = list
 }
 
-// contradicts reports whether r's history rules out that an older holder with this fence wrote an
-// object at register version seq. For example, a takeover from fence 5 to 9 rules out fence 7.
+// contradicts reports whether an object written under an older fence, at register version seq, is
+// impossible according to r's history. For example, suppose that fence 9 took over from fence 5 at
+// version 20. Then fence 7 never wrote, and fence 5 never wrote at version 21.
 func (r *Register) contradicts(fence, seq int64) bool {
 	return fence < r.Origin || seq > r.Seq || slices.ContainsFunc(r.Takeovers, func(t Takeover) bool {
 		return fence < t.To && (fence > t.From || seq > t.Seq)
 	})
 }
 
-// Forgotten returns, oldest first, the unreferenced objects that prove that the register was
-// deleted or rolled back: the fence and version in their names do not fit its history. names must
-// list all objects of the resource.
+// Forgotten looks for proof that the register was deleted or rolled back. Each object's name
+// contains a fence ID and a register version. Forgotten returns, oldest first, the unreferenced
+// objects for which this pair is impossible in the register's history. The caller must pass the
+// names of all objects of the resource.
 func (s *Sweep) Forgotten(names []string) (forgotten []string) {
-	// Visit the names from the newest fence to the oldest. Versions only grow, so an object with a
-	// higher version than a newer fence's object proves a rollback.
+	// Each name contains a fence ID and a register version, and normally both grow together. If
+	// fence 5 wrote at version 90 but fence 6 at version 40, the register was rolled back. To find
+	// such pairs, visit the newest fence first.
 	var fence int64
-	var leastSeen int64 = math.MaxInt64    // lowest register version in the names visited
-	var leastOfNewer int64 = math.MaxInt64 // lowest register version in the names of newer fences
+	var leastSeen int64 = math.MaxInt64    // lowest dataSeq of all objects visited so far
+	var leastOfNewer int64 = math.MaxInt64 // lowest dataSeq of the objects with DataFence > fence
 	for _, name := range slices.Backward(slices.Sorted(slices.Values(names))) {
 		seq := dataSeq(name)
 		if DataFence(name) == 0 {
@@ -82,16 +86,19 @@ func (s *Sweep) Forgotten(names []string) (forgotten []string) {
 }
 
 // PredatesOrigin reports whether fenceID is older than the start of the register's known history.
-// An orphaned object of such a fence proves that a register was lost, so GC fails until a repair.
+// An unknown object from such a fence must belong to an earlier, lost register, so GC refuses to
+// run until a repair.
 func (v View) PredatesOrigin(fenceID int64) bool { return fenceID < v.reg.Origin }
 
-// RaiseOriginAbove records that the register's history up to fenceID was lost, so that GC keeps
-// failing on those fences' orphaned objects until a repair. Takeovers alone cannot preserve that
-// evidence, because later claims displace its records.
+// RaiseOriginAbove records that the register has lost its history up to fenceID. GC calls it on
+// detecting a rollback, so that later GCs also refuse to run, instead of deleting values that a
+// repair could recover. They might not detect the rollback themselves, because new claims push the
+// evidence out of the Register.Takeovers list.
 func (d *Draft) RaiseOriginAbove(fenceID int64) {
 	d.reg.Origin = max(d.reg.Origin, min(fenceID, math.MaxInt64-1)+1)
 }
 
-// RaiseDoubt records that orphaned objects of fences up to fenceID may be values that have lost
-// their keys. GC keeps those objects, and still collects other garbage.
+// RaiseDoubt makes GC keep the objects that the register does not mention, if their writer's fence
+// ID is at most fenceID. They may be committed values that a repair can recover. GC still collects
+// other garbage.
 func (d *Draft) RaiseDoubt(fenceID int64) { d.reg.Doubt = max(d.reg.Doubt, fenceID) }

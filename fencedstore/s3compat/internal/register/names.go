@@ -18,8 +18,8 @@ const maxSegment = 200
 // truncatedLen is how many bytes of an escaped name are kept if it exceeds maxSegment.
 const truncatedLen = 100
 
-// Segment is a resource's name as one path segment. A long name is cut and
-// ends in a hash of the whole; "~" separates them and is escaped elsewhere.
+// Segment encodes a resource's name as one path segment. A long name is truncated, and followed by
+// "~" and a hash of the full name. Any other "~" is escaped.
 func Segment(resource string) string {
 	name := Escape(resource)
 	if len(name) <= maxSegment {
@@ -34,7 +34,7 @@ func SegmentPrefix(prefix string) string {
 	return name[:min(len(name), truncatedLen)]
 }
 
-// Unescape is the inverse of [Escape]. It returns false for what Escape does not write.
+// Unescape is the inverse of [Escape]. It returns false if Escape could not have produced name.
 func Unescape(name string) (string, bool) {
 	s, err := url.PathUnescape(name)
 	return s, err == nil && Escape(s) == name
@@ -94,8 +94,9 @@ func DataFence(name string) int64 {
 	return fence
 }
 
-// dataSeq returns the register version in an object's name, or 0 for a [CopyName]. It is the
-// version that the writer had last seen or was writing, so no earlier version refers to the object.
+// dataSeq returns the register version in an object's name, or 0 for a [CopyName]. A writer names
+// an object after the version that it last saw, or the next one. Earlier versions predate the
+// object, so they cannot refer to it.
 func dataSeq(name string) int64 {
 	digits, _, _ := strings.Cut(name[strings.LastIndex(name, "/")+1:], "-")
 	seq, _ := strconv.ParseInt(digits, 10, 64)

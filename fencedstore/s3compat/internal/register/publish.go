@@ -90,8 +90,9 @@ func (r *Register) storedVersion() int {
 	return r.version
 }
 
-// checkRecords validates r.Publishing after decoding. If r.version is VersionPublishing, which says
-// nothing about the entries' layout, checkRecords replaces it with the underlying format, 1 to 3.
+// checkRecords validates r.Publishing after decoding. It also undoes storedVersion: a register with
+// an unfinished Publish is stored as format 4, so checkRecords infers from the content whether
+// r.version was 1, 2 or 3.
 func (r *Register) checkRecords() error {
 	if (r.version == VersionPublishing) != (len(r.Publishing) > 0) {
 		return Corrupt("its version is not that of its content")

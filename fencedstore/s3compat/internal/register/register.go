@@ -16,14 +16,16 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
-// The versions of the format. The lowest that can hold a register is written.
+// The versions of the format. A register is written in the oldest format that can represent its
+// content.
 const (
 	// VersionInline has all entries in the register.
 	VersionInline = 1
 	// VersionManifest has all entries in one page.
 	VersionManifest = 2
-	// VersionPaged has a tree of pages with recent changes in the register, or a log of
-	// dropped data, or both.
+	// VersionPaged has one or both of these:
+	//   - a tree of pages for the entries, with only recent changes kept in the register
+	//   - a log of dropped objects
 	VersionPaged = 3
 	// VersionPublishing has the layout of format 1, 2 or 3, plus records of unfinished Publish
 	// calls.
@@ -36,8 +38,9 @@ const (
 	MaxSize = 1 << 20
 	// MaxPageSize is the size of the largest page, in bytes.
 	MaxPageSize = 16 << 20
-	// MaxHistory is how many write IDs before the current one a register remembers. After
-	// more commits of others, the outcome of a write can no longer be found out.
+	// MaxHistory is how many earlier write IDs a register lists. A writer whose reply was lost
+	// looks for its ID there. If more than MaxHistory commits have followed, it cannot tell whether
+	// its write succeeded.
 	MaxHistory = 64
 )
 
@@ -46,17 +49,17 @@ const magic = "fenced-register"
 
 // Register is one version of a register. It is not changed once it is shared.
 type Register struct {
-	Resource string `json:"resource"` // escaped
+	Resource string `json:"resource"` // the name, percent-encoded by Escape
 	Fence    int64  `json:"fence,string"`
 	Holder   string `json:"holder"` // see HolderHash
 	Seq      int64  `json:"seq,string"`
 	Write    string `json:"write"` // ID of the write that made this version
 	At       string `json:"at"`
-	// History holds the IDs of the writes before, oldest first and without
-	// gaps: the last one made version Seq-1.
+	// History holds the IDs of the preceding writes, oldest first and without gaps. The last ID is
+	// that of version Seq-1.
 	History []string `json:"history"`
-	// Entries take precedence over those in the Manifest. A nil entry is a tombstone for a key
-	// there.
+	// Entries override the entries in the Manifest. A nil entry is a tombstone: it hides the
+	// Manifest's entry for that key.
 	Entries  map[string]*Entry `json:"entries,omitzero"`
 	Manifest *Ref              `json:"manifest,omitempty"`
 	Dropped  []Dropped         `json:"dropped,omitempty"`
@@ -65,21 +68,25 @@ type Register struct {
 	// Collected is the Seq of the newest log page that GC has finished with. That page and older
 	// ones may be gone.
 	Collected int64 `json:"collected,omitempty,string"`
-	// Lapsed is the latest time of any Dropped record that was lost before GC processed it, as when
-	// the list overflows without a log, or a log page is missing.
+	// Lapsed is set if Dropped records were lost before GC processed them. No lost record is newer
+	// than this timestamp. Records are lost if a log page is missing, or if Dropped is full and
+	// cannot be moved to the log.
 	Lapsed string `json:"lapsed,omitempty"`
-	// Origin is the fence at which the register's known history begins, or 0 if unknown. An
-	// orphaned object of an older fence shows that a register was lost.
+	// Origin is the fence ID at which the register's known history begins, or 0 if unknown.
+	// Normally this fence created the register. So if GC finds an unknown object from an older
+	// fence, an earlier register must have existed, and was lost.
 	Origin int64 `json:"origin,omitempty,string"`
-	// Doubt is a fence ID, set after a restore or repair. Orphaned objects of fences up to Doubt
-	// may be values that have lost their keys, so GC keeps them for a repair.
+	// Doubt is a fence ID, set after a restore or repair. The register may be missing values that
+	// were committed under this fence or an older one. So GC keeps those fences' objects for a
+	// repair, even if the register does not mention them.
 	Doubt int64 `json:"doubt,omitempty,string"`
-	// Takeovers are some of the claims that changed the fence, oldest first.
+	// Takeovers lists up to maxTakeovers claims that raised the mark, oldest first. GC uses the
+	// list to detect a rollback of the register. See recentTakeovers for which claims are kept.
 	Takeovers []Takeover `json:"takeovers,omitempty"`
-	// Publishing has the unfinished writes of ordinary objects, by their keys in the bucket.
+	// Publishing has the records of unfinished Publish calls, by S3 object key.
 	Publishing map[string]*Record `json:"publishing,omitempty"`
 
-	version int // format 1, 2 or 3; stored as format 4 while Publishing is not empty
+	version int // the format, ignoring Publishing: 1, 2 or 3; see storedVersion
 	size    int64
 }
 

@@ -68,12 +68,13 @@ func (d *Draft) takeSubtree(ctx context.Context, items []item, end string, all m
 // rebuilt. It returns the key ranges of unreadable pages.
 func (d *Draft) Salvage(ctx context.Context) (lost []KeyRange, err error) {
 	d.changed = true
-	// GC fails if it finds an orphaned object of a fence below Origin. After the repair, GC should
-	// run and merely keep such objects, which is what Doubt means.
+	// GC refuses to run while there are unknown objects from fences below Origin. Move that bound
+	// from Origin to Doubt, so that GC runs again but still keeps those objects.
 	d.RaiseDoubt(d.reg.Origin - 1)
-	// Find out whether the register was restored from a backup under the current fence. A restore
-	// raises Doubt to that fence. An earlier repair of damage raises Doubt too, but also clears
-	// Origin and Takeovers.
+	// Find out whether the register was restored from a backup during the current tenure. Doubt
+	// reaches the current fence in two ways: by such a restore, or by an earlier repair that found
+	// damage. That repair would have cleared Origin and Takeovers, so if either field is set, the
+	// cause was a restore.
 	restored := d.reg.Doubt >= d.reg.Fence && (d.reg.Origin != 0 || len(d.reg.Takeovers) > 0)
 	d.reg.Origin = 0
 	err = d.unpage(ctx, &lost)
@@ -82,14 +83,14 @@ func (d *Draft) Salvage(ctx context.Context) (lost []KeyRange, err error) {
 }
 
 // Keyless returns the objects that no key refers to, oldest first, for a repair to examine. Call it
-// after Salvage, with the names of all objects. It is a no-op unless damaged is true or Keyless
-// itself finds signs of damage.
+// after Salvage, with the names of all objects.
 //
-// Keyless empties the Dropped list and the log, so the caller must Put or Release each returned
-// object.
+// If damaged is false and Keyless finds no damage either, it returns nil. Otherwise it also empties
+// the draft's lists of garbage, so the caller must Put or Release each returned object.
 //
-// Uncommitted uploads of the current fence are left out, because a writer may yet commit them. They
-// are included if Salvage found a lost page, or a restore under the current fence.
+// Keyless normally omits uploads of the current fence that look uncommitted, because a writer may
+// yet commit them. But if a page was lost, or the register was restored during this tenure, they
+// may be committed values, and Keyless returns them too.
 func (d *Draft) Keyless(ctx context.Context, names []string, damaged bool) ([]string, error) {
 	s, err := d.NewSweep(ctx, time.Time{})
 	if err != nil {
@@ -120,7 +121,7 @@ func (d *Draft) Keyless(ctx context.Context, names []string, damaged bool) ([]st
 }
 
 // showsDamage reports whether a repair has work to do: a log page is missing or corrupt, or one of
-// the named objects may be a value that has lost its key.
+// the named objects may be a committed value that the register no longer lists.
 func (s *Sweep) showsDamage(names []string) bool {
 	return s.lostLog != nil || len(s.Forgotten(names)) > 0 || slices.ContainsFunc(names, func(name string) bool {
 		_, isCopy := parseCopyName(name)

@@ -9,11 +9,12 @@ import (
 // Verdict is what a GC does with an object.
 type Verdict int
 
-// The verdicts.
+// GC deletes an object only on Remove. Wait differs from Keep in that GC reports the object as
+// waiting.
 const (
-	Keep   Verdict = iota // it is in use, or may be about to be
-	Wait                  // it is left for a later GC, or for a repair
-	Remove                // it is garbage whose grace period has passed
+	Keep   Verdict = iota // the object is in use, or may soon be
+	Wait                  // the object is left for a later GC, or for a repair
+	Remove                // the object is garbage, and its grace period has passed
 )
 
 // Sweep decides which objects are garbage, based on one version of the register. Later commits
@@ -23,7 +24,7 @@ type Sweep struct {
 	cutoff       time.Time
 	used         map[string]bool
 	expired      map[string]bool // for each dropped object, whether it was last dropped before cutoff
-	expiredLog   []LogRef        // the oldest log pages, as long as all their records are older than cutoff
+	expiredLog   []LogRef        // the pages at the old end of the log that have only records from before cutoff
 	lostLog      *LogRef         // the missing or corrupt page at which the log breaks off, or nil
 	unusedCopies []string        // PresignGet's copies of deleted or replaced values, to be listed as dropped
 }
@@ -118,9 +119,11 @@ func (s *Sweep) NeedsCommit() bool {
 		slices.ContainsFunc(s.reg.Dropped, func(d Dropped) bool { return d.Before(s.cutoff) })
 }
 
-// Forget records a finished GC run in the draft. It removes expired records from the Dropped list
-// and its overflow log. It also lists PresignGet's unused copies as dropped, which starts their
-// grace period. The caller must have deleted every object for which s gave the verdict Remove.
+// Forget updates the draft's lists of garbage (Dropped and the log) after a GC run:
+//   - It removes the records whose grace period has passed.
+//   - It adds the objects that PresignGet made and that are no longer needed, for a later GC.
+//
+// The caller must already have deleted every object for which s.Judge returned Remove.
 func (d *Draft) Forget(s *Sweep) {
 	d.released = append(d.released, s.unusedCopies...)
 	done := map[Dropped]bool{}

@@ -119,8 +119,12 @@ func (v View) References(ctx context.Context) (map[string]bool, error) {
 	return v.references(ctx, false)
 }
 
-// references returns the set of object names in use. If copies is true, it adds each inline value's
-// [CopyName] and checksum, by which GC recognizes the copies that presigned URLs may still need.
+// references returns the set of object names in use.
+//
+// PresignGet copies inline values to objects, which no entry refers to. If copies is true, the set
+// has two more strings per inline value, so that GC keeps those objects:
+//   - the value's [CopyName]
+//   - the value's checksum, to match a copy of the same bytes under another fence
 func (v View) references(ctx context.Context, copies bool) (map[string]bool, error) {
 	names := map[string]bool{}
 	s := &scan{View: v, onPage: func(ref Ref) { names[ref.Data] = true }, yield: func(_ string, en *Entry) bool {
