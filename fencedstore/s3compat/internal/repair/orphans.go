@@ -14,8 +14,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
 )
 
-// orphan is an object that no key refers to. Unlike in package register, the term includes objects
-// that were listed as dropped.
+// orphan is an object that no key refers to, whether or not the register had listed it as garbage.
 type orphan struct {
 	name    string
 	value   *register.Entry            // nil for a page
@@ -58,8 +57,9 @@ func (r *repairer) adopt(ctx context.Context, names []string) error {
 	if err != nil {
 		return err
 	}
-	// A leaf page's entry says more about a value than the value's object does, so collect the
-	// entries and their keys by object name.
+	// An unreferenced leaf page may still have a value's entry. The entry includes the checksum and
+	// the user's metadata, which the value's object lacks. So index these entries and their keys by
+	// object name.
 	described := map[string]*register.Entry{}
 	keyOf := map[string]string{}
 	for _, o := range objects {
@@ -99,8 +99,9 @@ func (r *repairer) adoptInline(ctx context.Context, leaves []orphan) error {
 	return nil
 }
 
-// putFound adds en to the draft under a lost+found key. The key is built from name, the object in
-// which en was found, and from the value's old key if possible.
+// putFound adds en to the draft under a new lost+found key. The key begins with the name of the
+// object in which en was found. If possible, it ends with the value's original key (the argument
+// was).
 func (r *repairer) putFound(name, was string, en *register.Entry) {
 	id := r.prefix + strings.ReplaceAll(strings.TrimPrefix(name, register.DataPrefix), "/", "-")
 	was = r.oldKey(was)
@@ -112,7 +113,8 @@ func (r *repairer) putFound(name, was string, en *register.Entry) {
 	r.oldKeys[key] = was
 }
 
-// oldKey returns key without the prefixes and IDs that repairs have put before it.
+// oldKey returns the original key inside a lost+found key: "lost+found/ID/a/b" becomes "a/b". Other
+// keys are returned unchanged.
 func (r *repairer) oldKey(key string) string {
 	for strings.HasPrefix(key, r.prefix) {
 		_, key, _ = strings.Cut(key[len(r.prefix):], "/")

@@ -1,4 +1,6 @@
-// Package repair brings the next version of a register in line with the objects that exist.
+// Package repair implements Store.Repair of s3compat. It removes the keys whose objects are gone,
+// and gives new keys to unreferenced values. It changes only a draft of the register, which the
+// caller commits.
 package repair
 
 import (
@@ -65,7 +67,7 @@ type repairer struct {
 	draft   *register.Draft
 	prefix  string
 	report  Report
-	oldKeys map[string]string // the old keys, by new key
+	oldKeys map[string]string // maps each new lost+found key to the value's original key
 }
 
 // checkValues compares each key's entry with the object sizes from a listing. It deletes a key whose
