@@ -85,8 +85,8 @@ func (b *Bucket) Foreign() bool { return b.foreign.Load() }
 // Requests is how many requests were made.
 func (b *Bucket) Requests() int { return int(b.requests.Load()) }
 
-// MarkReached records that the endpoint exists. From then on, a request without a response counts
-// as an outage.
+// MarkReached records that the endpoint has answered. From then on, a request without a response is
+// retried as an outage, instead of being blamed on a wrong address.
 func (b *Bucket) MarkReached() { b.reached.Store(true) }
 
 // IsDirectory reports whether the bucket's name has a suffix that AWS reserves for directory
@@ -95,7 +95,7 @@ func (b *Bucket) IsDirectory() bool {
 	return strings.HasSuffix(b.Name, "--x-s3") || strings.HasSuffix(b.Name, "--xa-s3")
 }
 
-// operation is a method of [API].
+// operation is the signature that all methods of [API] share.
 type operation[In, Out any] func(context.Context, In, ...func(*s3.Options)) (Out, error)
 
 // send makes one request. Every call of the SDK goes through here.

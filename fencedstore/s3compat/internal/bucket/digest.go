@@ -24,7 +24,7 @@ type Payload struct {
 	SHA256 func() string
 }
 
-// NewPayload returns a Payload of body.
+// NewPayload returns a Payload that hashes body only when the checksum is first needed.
 func NewPayload(body []byte) Payload {
 	return Payload{body, sync.OnceValue(func() string {
 		sum := sha256.Sum256(body)

@@ -13,7 +13,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
 )
 
-// Span is Length bytes from Offset on, of an object of Size bytes.
+// Span is a byte range of an object. Size is the size of the whole object.
 type Span struct{ Offset, Length, Size int64 }
 
 // Whole reports whether the span is all of its object.

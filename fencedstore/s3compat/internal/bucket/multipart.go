@@ -67,10 +67,11 @@ func partNumber(index int) *int32 {
 	return new(int32(index + 1)) //nolint:gosec // at most MaxParts
 }
 
-// CompleteUpload completes an upload whose parts total size bytes, and returns the object's ETag.
-// It checks the object with a HEAD request in two cases:
-//   - It got no ETag. After a lost reply, for example, the retry fails with NoSuchUpload.
-//   - The store has not yet been seen to reply with the object's real ETag. Some stores do not.
+// CompleteUpload completes an upload, and returns the object's ETag. size is the object's expected
+// length. CompleteUpload checks the object with a HEAD request in two cases:
+//   - The reply has no ETag. After a lost reply, for example, the retry fails with NoSuchUpload.
+//   - The reply's ETag is not trusted yet. Some stores return a wrong ETag here, so every upload is
+//     checked until a reply and its HEAD agree.
 func (b *Bucket) CompleteUpload(ctx context.Context, u Upload, partETags []string, size int64) (string, error) {
 	in := b.newCompletion(u, partETags)
 	if b.Traits.NeedsCondition {
@@ -117,7 +118,8 @@ func (b *Bucket) AbortUpload(ctx context.Context, u Upload) error {
 }
 
 // AbortIfOpen aborts an upload, and reports whether the store found it. An upload that was not
-// found may still produce an object: versitygw hides an upload while it joins the parts.
+// found may still produce an object: the S3 gateway versitygw hides an upload while assembling its
+// parts.
 func (b *Bucket) AbortIfOpen(ctx context.Context, u Upload) (found bool, err error) {
 	_, err = sendWithRetry(ctx, b, b.api.AbortMultipartUpload, &s3.AbortMultipartUploadInput{Bucket: &b.Name, Key: &u.Key, UploadId: &u.ID})
 	if IsAbsent(err) {

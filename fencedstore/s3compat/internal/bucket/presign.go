@@ -9,7 +9,8 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 )
 
-// Signer is a method of *s3.PresignClient.
+// Signer presigns a request. Callers pass PresignPutObject or PresignGetObject of an
+// *s3.PresignClient.
 type Signer[In any] func(context.Context, In, ...func(*s3.PresignOptions)) (*v4.PresignedHTTPRequest, error)
 
 // PresignPut signs a request that creates o, and cannot overwrite it.

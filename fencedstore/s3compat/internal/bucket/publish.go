@@ -40,8 +40,8 @@ func (b *Bucket) Published(ctx context.Context, key string) (Shown, error) {
 }
 
 // Complete sends one request to complete the upload that r describes. A nil error does not prove
-// that the object is visible: some stores also report success if the parts are still being joined,
-// or the upload is gone.
+// that the object is visible. Some stores report success for an upload that they are still
+// assembling, and even for an upload that no longer exists.
 func (b *Bucket) Complete(ctx context.Context, key string, r *register.Record) error {
 	in := b.newCompletion(Upload{key, r.Upload}, r.Parts)
 	switch {
@@ -60,7 +60,8 @@ func (b *Bucket) Complete(ctx context.Context, key string, r *register.Record) e
 	return err
 }
 
-// refusalCodes are the codes with which a store declines a completion for lack of room or rights, or for its size.
+// refusalCodes are the error codes with which a store refuses CompleteMultipartUpload: out of
+// space, no permission, or an invalid size.
 var refusalCodes = map[string]bool{
 	"AccessDenied":        true,
 	"EntityTooLarge":      true,
@@ -78,7 +79,8 @@ func isRefusalIn5xx(err error) bool {
 	return hasStoreError(err) && (status == http.StatusInsufficientStorage || refusalCodes[code])
 }
 
-// CompletionTimeout returns the timeout for completing an upload whose parts total size bytes.
+// CompletionTimeout returns the timeout of a CompleteMultipartUpload request for an object of the
+// given size.
 func (b *Bucket) CompletionTimeout(size int64) time.Duration {
 	return b.timeoutFor(min(size, maxJoinSize))
 }

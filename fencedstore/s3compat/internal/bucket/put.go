@@ -15,7 +15,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/s3err"
 )
 
-// Object describes an object that is written.
+// Object holds the key and the headers for a write.
 type Object struct {
 	Key         string
 	ContentType string
@@ -29,7 +29,9 @@ type Object struct {
 func (b *Bucket) Put(ctx context.Context, o Object, p Payload) (string, error) {
 	etag, err := b.put(ctx, o, p, "")
 	if b.Traits.NeedsCondition && Classify(err) == Lost {
-		err = &transientError{err} // the key is new, so a proxy must have sent the request twice
+		// If-None-Match failed, so the object exists. Nobody else uses this new key, so a proxy
+		// must have sent our request twice.
+		err = &transientError{err}
 	}
 	return etag, err
 }
@@ -91,8 +93,9 @@ func (b *Bucket) PutIf(ctx context.Context, o Object, body []byte, etag string, 
 	return StrongETag(aws.ToString(out.ETag))
 }
 
-// StreamIf sends a conditional PUT like PutIf, but reads the bytes from stream, which must yield
-// body. The payload is not signed, since signing would read the whole stream first.
+// StreamIf sends a conditional PUT like PutIf, but reads the bytes from stream, so that the caller
+// can stall the upload. body must hold the same bytes; it supplies only the length and the MD5. The
+// payload is not signed, since signing would read the whole stream first.
 func (b *Bucket) StreamIf(ctx context.Context, o Object, body []byte, stream io.Reader, etag string) error {
 	in := b.newPut(o, body)
 	in.Body = stream
@@ -159,7 +162,7 @@ func StrongETag(etag string) (string, error) {
 	return bare, nil
 }
 
-// quote writes an ETag the way the store wants it back.
+// quote formats an ETag for a conditional header: in quotes, unless the store needs it bare.
 func (b *Bucket) quote(etag string) string {
 	if b.Traits.Unquoted {
 		return etag

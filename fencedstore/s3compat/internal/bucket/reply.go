@@ -27,9 +27,9 @@ func findErrorIn200(o *s3.Options) {
 	})
 }
 
-// storeErrorHeader is a header that checkBody adds to a 200 or 507 whose body is an S3 error.
-// Without it, a full store would look the same as a proxy's 507: versitygw sends the code
-// InsufficientStorage, and the SDK makes up the same code for the proxy's response.
+// storeErrorHeader is a header that checkBody adds to an HTTP 200 or 507 whose body is an S3 error.
+// It distinguishes a 507 from the store (out of space) from a 507 from a proxy. The error code
+// cannot do that, because the SDK may report InsufficientStorage for both.
 const storeErrorHeader = "Fenced-Store-Error"
 
 // hasStoreError reports whether err comes from a 200 or 507 whose body is an S3 error.

@@ -16,14 +16,15 @@ const (
 	// MaxTries limits how often a request is tried, except during an outage. The pauses between the
 	// tries add up to about a second.
 	MaxTries = 8
-	// minRate is the lowest throughput that timeouts allow for, in bytes per second, shared among
-	// all slow transfers. Below it, a connection is assumed to be dead.
+	// minRate is the bandwidth of the slowest network link that timeouts allow for, in bytes per
+	// second. Concurrent slow transfers only have to reach this rate together.
 	minRate = 64 << 10
 	// maxSlowdown caps the factor by which a transfer's timeout grows when other slow transfers
 	// share the link.
 	maxSlowdown = 64
-	// maxJoinSize caps the upload size that CompletionTimeout allows for, so that the size adds at
-	// most ten minutes. AWS says that completing an upload can take minutes.
+	// maxJoinSize is the upload size beyond which CompletionTimeout stops growing. At this size,
+	// the timeout is AttemptTimeout plus ten minutes. AWS says that completing an upload can take
+	// minutes.
 	maxJoinSize = 600 * minRate
 )
 
@@ -94,9 +95,9 @@ func (b *Bucket) RetryWithTimeout(ctx context.Context, size int64, try func(ctx 
 	})
 }
 
-// tryWithTimeout calls try once, with a timeout for size bytes. A dead connection and a slow,
-// shared link look the same at first. So a try gets extra time for a shared link only if lastErr,
-// the error of the previous try, is a timeout.
+// tryWithTimeout calls try once, with a timeout for size bytes. Normally the timeout assumes that
+// the transfer has the network link to itself, so that a dead connection is noticed early. If the
+// previous try timed out (lastErr), the link may just be congested, and this try gets more time.
 func (b *Bucket) tryWithTimeout(ctx context.Context, size int64, lastErr error, try func(ctx context.Context) error) error {
 	limit := b.timeoutFor(size)
 	if errors.Is(lastErr, context.DeadlineExceeded) {
@@ -112,7 +113,7 @@ func (b *Bucket) tryWithTimeout(ctx context.Context, size int64, lastErr error, 
 }
 
 // transfer calls try, and cancels it if it is too slow. try gets AttemptTimeout, plus the time to
-// move size bytes at its share of minRate.
+// move size bytes at minRate. That extra time grows while other slow transfers are running.
 func (b *Bucket) transfer(ctx context.Context, size int64, try func(ctx context.Context) error) error {
 	transferCtx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -128,11 +129,12 @@ func (b *Bucket) transfer(ctx context.Context, size int64, try func(ctx context.
 	return err
 }
 
-// waitAtSharedRate sleeps for as long as a transfer of size bytes may take, or until ctx ends.
-// Concurrent callers share minRate equally: with two, each sleeps twice as long.
+// waitAtSharedRate is the timer of a slow transfer: when it returns, the caller cancels the
+// transfer. It waits as long as size bytes take at minRate, or until ctx ends. Slow transfers share
+// the network link, so with two concurrent calls, each waits twice as long.
 //
-// Only transfers that have outlasted AttemptTimeout call it, so fast transfers do not delay the
-// detection of a dead connection.
+// A transfer counts as slow only after AttemptTimeout. Otherwise many fast transfers would stretch
+// the timeout of a dead connection.
 func (b *Bucket) waitAtSharedRate(ctx context.Context, size int64) {
 	const ticksPerSecond = 10
 	b.slowTransfers.Add(1)

@@ -80,7 +80,8 @@ func conditionFailed(status int, code string) bool {
 // disconnected.
 const statusClientClosed = 499
 
-// isInterrupted reports whether the store stopped waiting for the client, at an unknown point.
+// isInterrupted reports whether the store gave up on a request because the client was too slow or
+// disconnected. The write may still have taken effect.
 func isInterrupted(status int, code string) bool {
 	return status == http.StatusRequestTimeout || status == statusClientClosed || code == "RequestTimeout" || code == "ClientDisconnect"
 }
@@ -145,7 +146,6 @@ func isUnsent(err error) bool {
 // or to get credentials can be temporary; a malformed request is not.
 func maySendLater(err error) bool { return isDialError(err) || !isMalformed(err) }
 
-// isDialError reports whether err is a failure to connect.
 func isDialError(err error) bool {
 	op, ok := errors.AsType[*net.OpError](err)
 	return ok && op.Op == "dial"
@@ -163,9 +163,9 @@ func isMalformed(err error) bool {
 	return ok
 }
 
-// IsAbsent reports whether an object or a multipart upload does not exist, by the store's
-// own error code. A 404 without that code comes from a proxy before the store; the SDK
-// gives it the code NotFound.
+// IsAbsent reports whether the store has answered that an object or a multipart upload does not
+// exist. A bare 404, for which the SDK reports the code NotFound, does not count: it comes from a
+// proxy in front of the store.
 func IsAbsent(err error) bool {
 	status, code := Status(err)
 	return status == http.StatusNotFound && (code == "NoSuchKey" || code == "NoSuchUpload")
