@@ -36,7 +36,7 @@ func (b *buffers) put(buf []byte) {
 	b.spare = append(b.spare, buf)
 }
 
-// close leaves the spare buffers to other batches.
+// close returns the spare buffers to the shared pool, for other batches to reuse.
 func (b *buffers) close() {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -7,8 +7,8 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/parallel"
 )
 
-// Discard deletes the named objects, which must be certain never to become visible, and aborts
-// failedUploads. Whatever it cannot delete is left to GC.
+// Discard deletes the named objects, and aborts failedUploads. The caller must be sure that no
+// commit refers to the objects, or ever will. Whatever Discard cannot delete is left to GC.
 func (s *Store) Discard(ctx context.Context, resource string, names []string, failedUploads ...bucket.Upload) {
 	if len(names) == 0 {
 		return

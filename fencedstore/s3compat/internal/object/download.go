@@ -23,7 +23,8 @@ const (
 // version identifies one version of an object's content.
 type version struct{ key, etag string }
 
-// Open opens n bytes of the value of en, from offset on. They must lie within the value.
+// Open returns a reader for n bytes of en's value, starting at offset. The range must lie within
+// the value.
 func (s *Store) Open(ctx context.Context, resource string, en *register.Entry, offset, n int64) (io.ReadCloser, error) {
 	switch {
 	case en.Inline():

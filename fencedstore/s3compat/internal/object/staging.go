@@ -46,7 +46,7 @@ func (s *Store) Stage(ctx context.Context, f fencedstore.Fence, seq int64) *Stag
 	return &Staging{store: s, f: f, seq: seq, ctx: ctx, background: background, cancel: cancel, running: parallel.New(MaxParallel)}
 }
 
-// Value is a value to be stored by [Staging.Add].
+// Value holds the arguments of [Staging.Add] for one key.
 type Value struct {
 	Key  string
 	Body io.Reader
@@ -69,7 +69,7 @@ func (u *Staging) Add(ctx context.Context, en *register.Entry, v Value) (inline 
 	if src.size > v.InlineLimit {
 		return 0, storekit.WithCause(ctx, u.upload(ctx, en, v, prefix, src))
 	}
-	en.Value = bytes.Clone(prefix) // without the buffer's spare room
+	en.Value = bytes.Clone(prefix) // clone, so that the entry does not retain the larger buffer
 	en.Size = src.size
 	en.SHA256 = bucket.NewPayload(prefix).SHA256()
 	return en.Size, nil

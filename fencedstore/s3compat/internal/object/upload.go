@@ -85,7 +85,8 @@ func (u *Staging) putInParts(ctx context.Context, key string, en *register.Entry
 	return err
 }
 
-// PutParts sends body as the parts of an upload, and returns their ETags and their size in all.
+// PutParts sends body as the parts of an upload. It returns the parts' ETags and the total number
+// of bytes.
 func (s *Store) PutParts(ctx context.Context, upload bucket.Upload, body io.Reader, sizeHint int64) (etags []string, size int64, err error) {
 	u := s.Stage(ctx, fencedstore.Fence{}, 0) // the fence only serves to name new objects, and upload already has a key
 	defer u.Close(true)
