@@ -133,7 +133,7 @@ func (p *prober) writeParts(ctx context.Context) (string, error) {
 // detectSignatureCheck uploads a part and an object, each signed with a wrong SHA-256. A store that
 // refuses both verifies signed bodies, so uploads need no MD5.
 func (p *prober) detectSignatureCheck(ctx context.Context, u bucket.Upload) {
-	if p.bucket.IsDirectory() { // directory buckets use a CRC32 instead
+	if p.bucket.IsDirectory() { // uploads to directory buckets use a CRC32, so there is no MD5 to save
 		return
 	}
 	p.bucket.Traits.ChecksSignature.Store(true)

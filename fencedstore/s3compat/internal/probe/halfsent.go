@@ -16,8 +16,8 @@ import (
 )
 
 const (
-	// slowSize is the body size of the half-sent write. It exceeds what is buffered on the way to
-	// the store's front end.
+	// slowSize is the body size of the write that checkHalfSent stalls halfway. A small body could
+	// sit in buffers without reaching the store.
 	slowSize = 256 << 10
 	// minHold is the minimum time that the half-sent write waits for the competing write's response
 	// before it sends its second half. It cannot wait forever: a store that locks the key, as MinIO

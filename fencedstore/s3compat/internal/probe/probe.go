@@ -31,7 +31,7 @@ func newCheck(name, detail string, err error) Check {
 	return Check{Name: name, OK: err == nil, Detail: detail}
 }
 
-// Findings are what the probe has seen.
+// Findings are the results of [Run]. s3compat.Report documents the fields.
 type Findings struct {
 	Key                   string // the scratch object's key
 	Checks, Features      []Check

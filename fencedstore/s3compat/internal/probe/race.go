@@ -10,8 +10,8 @@ import (
 	"github.com/fenced-go/fenced/internal/panics"
 )
 
-// raceRounds is how often the probe lets two writers race. That catches a store that always accepts
-// both writes, but only by luck a store that does so occasionally.
+// raceRounds is how often the probe lets two writers race. A few rounds catch a store that always
+// accepts both writes. They can miss a store that has this fault only occasionally.
 const raceRounds = 3
 
 // createRace has two writers create one key at once, several times.

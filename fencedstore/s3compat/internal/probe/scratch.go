@@ -112,7 +112,8 @@ func (p *prober) diagnose(err error) error {
 	return fmt.Errorf("%w: %s", err, hintRead) // If-Match needs the right to read
 }
 
-// badHeaderCodes are the codes of a 400 that may be about a condition.
+// badHeaderCodes are the error codes of an HTTP 400 that may mean that the store does not support
+// If-Match or If-None-Match.
 var badHeaderCodes = map[string]bool{
 	"BadRequest": true, "InvalidArgument": true, "InvalidRequest": true,
 	"NotImplemented": true, "UnsupportedArgument": true, "UnsupportedHeader": true,

@@ -26,9 +26,9 @@ func Uploads(ctx context.Context, b *bucket.Bucket, layout register.Layout) (con
 	if err != nil {
 		return false, err
 	}
-	// Complete the older upload again; the newer object must survive. Use an If-Match that holds,
-	// because fencing cannot rely on that condition: an object that is rewritten with earlier bytes
-	// can get its earlier ETag back.
+	// Complete the older upload again; the newer object must survive. Send the current ETag in
+	// If-Match, to test that the object survives even if the condition passes. A stale holder's
+	// If-Match can pass too, if a successor has rewritten the object with its earlier bytes.
 	older.Over = p.etag
 	err = b.Retry(ctx, func() error {
 		answer := b.Complete(ctx, p.key, older)
