@@ -14,15 +14,16 @@ import (
 	"github.com/fenced-go/fenced/internal/completion"
 )
 
-// visibilityMargin is added to CompletionTimeout when waiting for an ended upload's object to become
-// visible. It allows for clocks that are each off by a minute.
+// visibilityMargin is how much longer than CompletionTimeout a claim waits for an object to appear.
+// It allows for clocks that are each off by a minute.
 const visibilityMargin = 3 * time.Minute
 
-// cephInProgress is in the message of Ceph's InternalError while another request joins the parts. That
-// request may be the writer's own, if a load balancer has sent it twice.
+// cephInProgress appears in Ceph's InternalError message if another request is already completing
+// the upload. That request may be our own, duplicated by a load balancer.
 const cephInProgress = "already in progress"
 
-// completer sends completions for a committed upload until the object is visible, or never will be.
+// completer retries CompleteMultipartUpload for one committed upload. It is done when the object is
+// visible, or can no longer appear.
 type completer struct {
 	*Publisher
 	target
@@ -34,7 +35,7 @@ type completer struct {
 
 	facts          completion.Facts
 	answer         error // the result of the last CompleteMultipartUpload request
-	unconditional  bool  // omit If-None-Match, because the store failed it although the key has no object
+	unconditional  bool  // omit If-None-Match, because that condition failed although the key has no object
 	internalErrors int
 	refusal        error // set if the upload was withdrawn because the store refused every completion
 }
@@ -157,9 +158,11 @@ func (c *completer) try(ctx context.Context) error {
 	return nil
 }
 
-// abort aborts a withdrawn upload. If the upload is not found, an earlier refusal no longer proves
-// that the write failed: a load balancer may have duplicated the completion, and the other copy may
-// be joining the parts.
+// abort aborts an upload that its record marks as withdrawn.
+//
+// If the store no longer finds the upload, the object may yet appear. For example, a load balancer
+// sent our CompleteMultipartUpload twice, and the store refused one copy but is executing the
+// other. So abort clears c.refusal, which would tell the caller that nothing was written.
 func (c *completer) abort(ctx context.Context) error {
 	found, err := c.Bucket.AbortIfOpen(ctx, c.upload())
 	if !found && c.facts.Answer != completion.Invalid {
@@ -168,14 +171,16 @@ func (c *completer) abort(ctx context.Context) error {
 	return err
 }
 
-// isWaitOver reports whether to stop waiting for an ended upload's object: every completion was
-// refused, or the record's deadline has passed.
+// isWaitOver reports whether to stop waiting for the object to appear. Waiting is pointless if the
+// store has refused every request to complete the upload, and otherwise ends at the record's
+// deadline.
 func (c *completer) isWaitOver(current *register.Record) bool {
 	return c.refusal != nil || (!current.Until.IsZero() && c.Now().After(current.Until))
 }
 
-// complete sends one CompleteMultipartUpload request. If the store may still be joining the parts
-// afterwards, an abort is unsafe, and complete records that by clearing c.facts.Alone.
+// complete sends one CompleteMultipartUpload request. After some results, such as a timeout, the
+// store may still be assembling the object, and an abort could destroy it. complete then clears
+// c.facts.Alone, the flag that lets the writer abort after a failure.
 func (c *completer) complete(ctx context.Context) error {
 	sent := *c.record
 	if c.unconditional {
@@ -195,8 +200,9 @@ func (c *completer) complete(ctx context.Context) error {
 	return c.answer
 }
 
-// withAdvice adds to err how long claims will keep waiting, or the command with which an operator
-// can abort the upload.
+// withAdvice adds a hint for operators to err, because an unfinished upload blocks claims. If the
+// upload is still open, the hint is the command that aborts it. Otherwise the hint says when claims
+// will stop waiting for the object.
 func (c *completer) withAdvice(err error) error {
 	switch {
 	case err == nil, isFenceRefusal(err):

@@ -24,7 +24,7 @@ func (p *Publisher) FinishAll(ctx context.Context, f fencedstore.Fence, records 
 		switch {
 		case r.Committed():
 			return p.finish(ctx, t, r)
-		case r.Fence == f.ID: // a repeated claim has found its own holder's upload, which may still be running
+		case r.Fence == f.ID: // f has claimed before, and this is its own upload, which may still be running
 			return nil
 		}
 		p.abortStrayUploads(ctx, t, r)
@@ -41,7 +41,7 @@ func (p *Publisher) FinishAll(ctx context.Context, f fencedstore.Fence, records 
 func (p *Publisher) abortStrayUploads(ctx context.Context, t target, r *register.Record) {
 	ids, _ := p.Bucket.UploadsOf(ctx, t.key)
 	if r.Upload != "" && !slices.Contains(ids, r.Upload) {
-		return // the store may list the upload of r under another ID
+		return // the store may list r's upload under another ID, and we would abort it by mistake
 	}
 	// If r is gone from the register, a later write may have begun, and ids may include its upload.
 	if current, _ := p.rereadRecord(ctx, t, r); current == nil {
@@ -54,8 +54,8 @@ func (p *Publisher) abortStrayUploads(ctx context.Context, t target, r *register
 	}
 }
 
-// finish drives an upload that another call has committed until its object is visible, or never
-// will be. It then removes the upload's record from the register.
+// finish completes an upload that another call has committed to the register. Once the object is
+// visible, or can no longer appear, finish removes the upload's record.
 func (p *Publisher) finish(ctx context.Context, t target, r *register.Record) error {
 	shown, err := p.Bucket.Published(ctx, t.key)
 	if err == nil && shown.Write != r.Write {

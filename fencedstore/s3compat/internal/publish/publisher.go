@@ -1,13 +1,18 @@
 // Package publish fences ordinary objects, which other programs read directly by their S3 keys. A
-// store completes a multipart upload only once, so the register fences the upload: an upload is
-// completed only after it was committed in the register, and a claim finishes the committed uploads
-// that it finds. docs/internals/s3-layout.md describes the protocol.
+// write has three main steps:
 //
-// Terms:
+//  1. Send the data as a multipart upload, which readers cannot see yet.
+//  2. Commit: store the upload's ID in the register. This step refuses a stale fence.
+//  3. Complete: send CompleteMultipartUpload (a "completion"), which makes the object visible.
+//
+// If a holder stalls after step 2, the next claim does step 3 for it. A store completes an upload
+// only once, so the old holder's late request has no effect. docs/internals/s3-layout.md describes
+// the protocol.
+//
+// Other terms:
 //   - A record describes an unfinished write in the register.
-//   - A completion is a CompleteMultipartUpload request.
 //   - An upload has ended once it is no longer open, even if its object is not visible.
-//   - To withdraw an upload is to forbid further completions in its record.
+//   - To withdraw an upload is to note in its record that nobody may complete it.
 package publish
 
 import (

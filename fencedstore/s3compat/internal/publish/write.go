@@ -30,8 +30,9 @@ type write struct {
 	mayHaveStrays bool            // the key may have abandoned uploads
 }
 
-// Write sends body as a multipart upload of o, commits the upload in the register, and completes
-// it. It modifies o.Metadata.
+// Write sends body as a multipart upload of o, and records the upload in the register, which
+// refuses a stale fence. It then makes the object visible with CompleteMultipartUpload. Write
+// modifies o.Metadata.
 func (p *Publisher) Write(ctx context.Context, f fencedstore.Fence, o bucket.Object, body io.Reader, sizeHint int64) error {
 	conditional, err := p.probe(ctx)
 	if err != nil {
@@ -77,8 +78,11 @@ type unfinishedError struct{ record *register.Record }
 func (*unfinishedError) Error() string { return "s3compat: an earlier write is unfinished" }
 
 // announce adds the write's record to the register, so that a successor knows where to look for an
-// abandoned upload. An earlier write of the key is finished first if it is committed, and otherwise
-// replaced.
+// abandoned upload.
+//
+// The key may still have the record of an earlier write. If that write got as far as committing its
+// upload, its object may appear at any time, so announce first completes that upload. Otherwise
+// announce overwrites the record.
 func (w *write) announce(ctx context.Context) error {
 	announced := w.record
 	for {
@@ -172,8 +176,9 @@ func (w *write) abandon(ctx context.Context) {
 	_ = w.removeRecord(ctx, w.target, &w.record)
 }
 
-// complete completes the committed upload and removes its record. Success requires both: only the
-// removal proves that no successor has taken over and stopped waiting for the object.
+// complete makes the committed upload visible, and removes its record from the register. It
+// succeeds only if the removal does too, because the removal checks the fence again. Without that
+// check, the object might have appeared only after a successor had taken over and begun its work.
 func (w *write) complete(ctx context.Context) error {
 	c := &completer{Publisher: w.Publisher, target: w.target, record: &w.record, maxWait: w.Bucket.SettleTimeout}
 	c.facts.Alone = true
