@@ -6,7 +6,7 @@ package completion
 // Answer classifies the store's response to a request to complete an upload.
 type Answer int
 
-// The answers.
+// Only Busy and Broken are errors that [Next] treats as retryable.
 const (
 	Ended   Answer = iota // the request succeeded, or the upload is no longer open
 	Busy                  // no response, or a retryable error such as a rate limit
@@ -21,31 +21,33 @@ type Facts struct {
 	Shown         bool // readers see the upload's object
 	RecordRemoved bool // the register no longer has the record
 	Replaced      bool // an unfenced program has changed or deleted the previous object
-	DeleteMarker  bool // If-None-Match failed although the key has no object; versitygw counts a delete marker as one
-	Alone         bool // the caller began the upload, and no response suggests that the store is still completing it
+	DeleteMarker  bool // If-None-Match failed on an absent key: the S3 gateway versitygw takes a delete marker for an object
+	Alone         bool // aborting is safe: the caller began the upload, and none of its requests seems to be still running
 	OutOfRetries  bool
-	WaitIsOver    bool // the caller need no longer wait for the object to appear
+	WaitIsOver    bool // the deadline for the object to appear has passed, or the store refused every request
 }
 
 // Action is the caller's next step.
 type Action int
 
-// The actions.
+// Done and Leave are final. After any other action, the caller updates its Facts and calls [Next]
+// again.
 const (
 	Done          Action = iota // stop: the object has become visible, or never will
 	Retry                       // send the completion again
-	DropCondition               // send it again without its condition
+	DropCondition               // retry without If-None-Match
 	Withdraw                    // forbid further completions in the register, then abort the upload
 	Leave                       // fail, and leave the upload to the next claim
 	WaitForObject               // wait, because a completion may still be running
 )
 
-// Next returns the action that follows from f. It returns Withdraw only if no completion can be
-// joining the parts, because an abort at that moment destroys the object on some stores.
+// Next returns the action that follows from f. Withdraw leads to an abort of the upload, and on
+// some stores an abort destroys an object that is being assembled. So Next returns Withdraw only if
+// the store cannot be assembling the object.
 func Next(f Facts) Action {
 	retryable := f.Answer == Busy || f.Answer == Broken
-	// Ended does not count as a failure: on versitygw, an upload also looks ended while its parts
-	// are being joined.
+	// Ended does not count as a failure: the S3 gateway versitygw also reports an upload as gone
+	// while it is still assembling the object.
 	failed := f.Answer == Broken || f.Answer == Denied
 	switch {
 	case f.Shown, f.RecordRemoved:
