@@ -34,8 +34,8 @@ func (s *SQLStore) Evict(ctx context.Context, resource string) ([]int32, error) 
 	return admin.Evict(ctx, admin.SQL(s.pool), resource)
 }
 
-// DefaultForgetMax is the default of [ForgetOptions].Max.
-const DefaultForgetMax = admin.MaxForget // 1000
+// DefaultForgetMax is the default of [ForgetOptions].Max: 1000 resources per call.
+const DefaultForgetMax = admin.MaxForget
 
 // ErrNumbering says that [Store.Forget] or [Store.Raise] expected fence IDs to be timestamps, like
 // those of package fencedlock, but found a mark that is not. That mark is kept. See
@@ -45,9 +45,8 @@ var ErrNumbering = pgerr.ErrNumbering
 // ForgetOptions change [Store.Forget]. A nil *ForgetOptions and the zero value
 // mean the defaults.
 type ForgetOptions struct {
-	// Max is how many resources a call forgets at most. Zero means
-	// DefaultForgetMax, which is also the limit, because each resource takes a lock until the call
-	// ends.
+	// Max is how many resources a call forgets at most. Zero means DefaultForgetMax. Values above
+	// that default are rejected, because the call holds a server lock for each resource.
 	Max int
 	// OneCounter says that fence IDs do not come from a clock but from one
 	// counter that numbers the tenures of all resources.
@@ -58,9 +57,8 @@ type ForgetOptions struct {
 // returns how many it deleted. age is at least an hour. Call Forget periodically to keep the table
 // of marks small, and repeat it until it returns less than ForgetOptions.Max.
 //
-// Each call resumes where the last call stopped, so the whole loop reads the table about three
-// times. If a call finds only marks that are in use, it keeps searching for up to two more seconds.
-// After an error the count is a lower bound.
+// Such a loop costs about three scans of the table, and a call may spend two seconds skipping marks
+// that are in use. After an error the count is a lower bound.
 //
 // Older holders stay locked out. All forgotten resources share one mark, the floor: the
 // highest fence that was forgotten. On a resource without a mark of its own, a fence that
@@ -70,9 +68,9 @@ type ForgetOptions struct {
 //
 // A shared floor works only if the fence IDs of all resources grow together. Otherwise it would
 // refuse new holders of a resource whose IDs lag behind. Fences of package fencedlock qualify: they
-// are microseconds since 1970, and a Locker goes above the mark of a store that refuses its fence.
-// Other fences, and those ahead of the server's clock, are an [ErrNumbering] unless OneCounter is
-// set.
+// are microseconds since 1970, and if a store refuses a fence, the Locker retries with one above
+// the store's mark. Other fences, and those ahead of the server's clock, are an [ErrNumbering]
+// unless OneCounter is set.
 //
 // Without EXECUTE on fencedstore.forget, which holders do not need, the error is an [ErrRights].
 // Other errors are a [fencedstore.ErrInvalidArgument], and an ErrUnknownOutcome if the answer to
@@ -93,14 +91,18 @@ func forget(ctx context.Context, db admin.Client, age time.Duration, opts *Forge
 }
 
 // Raise makes every fence below id stale, on all resources, and returns how many marks it raised.
-// Call it after the database was restored, or lost commits in a failover. An id of 0 means an hour
-// above both the clock and the newest mark. That needs fences that come from clocks, and is
-// otherwise an [ErrNumbering]. Tables in row mode are not changed.
+// Call it after the database was restored, or lost commits in a failover. Tables in row mode are
+// not changed.
 //
-// It waits up to a minute for guarded transactions, and then rewrites all marks, which takes minutes
-// for millions of them. Claims and new transactions wait for both steps. Raise resets the age of every
-// mark, so call [Store.Forget] first. The role needs EXECUTE on fencedstore.raise. After an unknown
-// outcome, call it again.
+// If your fence IDs are timestamps, as those of package fencedlock are, you can pass an id of 0.
+// Raise then takes the later of the server's clock and the newest mark, and adds an hour. With an
+// id of 0, it returns an [ErrNumbering] if any mark is not a timestamp.
+//
+// Raise waits up to a minute for guarded transactions, and then rewrites the marks, which takes
+// minutes for millions of them. Claims and new transactions wait for both steps. Call
+// [Store.Forget] first: Forget deletes only old marks, and a raised mark counts as newly claimed.
+//
+// The role needs EXECUTE on fencedstore.raise. After an unknown outcome, call Raise again.
 func (s *Store) Raise(ctx context.Context, id int64) (int64, error) {
 	return admin.Raise(ctx, admin.Pgx(s.db), id)
 }

@@ -38,10 +38,12 @@ func (s *Store) Check(ctx context.Context) error {
 	return nil
 }
 
-// CheckEviction reports whether claims can end the transactions of paused holders. It returns
-// a *[SchemaError] if a migration is missing, and a *[RightsError] with the missing grants if the
-// sessions of some role that may guard cannot be ended. Only a superuser can end a superuser's
-// sessions.
+// CheckEviction returns nil if claims can end the transactions of paused holders. It returns a
+// *[SchemaError] if a migration is missing.
+//
+// A holder may connect as any role that is allowed to guard. If claims cannot end the sessions of
+// one of those roles, the error is a *[RightsError] with the missing grants. Only a superuser can
+// end a superuser's sessions.
 //
 // A Store is safe without eviction, but a successor then waits for Options.IdleTimeout.
 // [Store.Check] therefore logs this error as a warning, and does not return it.
@@ -64,14 +66,19 @@ type Finding struct {
 //   - replicas: a standby or subscriber is connected and synchronous_standby_names is empty, so a
 //     failover can lose claims. A disconnected standby is not seen.
 //
-// A failover can lose jobs even if there is no finding. If the server has a synchronous standby and
-// the store's sessions have synchronous_commit = local or off, claims wait for the standby, but a
-// job's own commits do not. And if synchronous_standby_names has *, a backup tool can confirm a
-// commit in place of a standby. CheckDurability logs both as warnings, even without Options.Logger.
+// Even with a synchronous standby, two settings let a failover lose committed work. They are not
+// returned as findings, but are logged as warnings, even without Options.Logger:
 //
-// It needs no schema and no grant. An error means that the settings could not be read: an
-// [ErrRights] where pg_stat_replication was revoked. If Options.Logger is set, [Store.Check] logs
-// the findings and the error as warnings. It returns neither.
+//   - The store's sessions have synchronous_commit = local or off. Claims still wait for the
+//     standby, but your own commits do not.
+//   - synchronous_standby_names contains *. A backup tool can then confirm a commit in place of a
+//     standby.
+//
+// CheckDurability needs no schema and no grant. An error means that the settings could not be read.
+// It is an [ErrRights] if access to pg_stat_replication was revoked.
+//
+// If Options.Logger is set, [Store.Check] runs this check too, but only logs the findings or the
+// error.
 func (s *Store) CheckDurability(ctx context.Context) ([]Finding, error) {
 	return s.opts.checkDurability(ctx, admin.Pgx(s.claimDB()), admin.Pgx(s.db))
 }
@@ -103,8 +110,9 @@ func (s *SQLStore) CheckDurability(ctx context.Context) ([]Finding, error) {
 	return s.opts.checkDurability(ctx, admin.SQL(s.pool), admin.SQL(s.pool))
 }
 
-// checkDurability returns the findings for claims, the DB that makes the claims. It also logs
-// replication warnings for jobs, the DB that runs the application's work.
+// checkDurability implements CheckDurability for both kinds of store. The findings come from the
+// client that makes the claims. The replication warnings, which are only logged, come from the
+// client that runs the application's jobs.
 func (opts *Options) checkDurability(ctx context.Context, claims, jobs admin.Client) ([]Finding, error) {
 	findings, err := admin.CheckDurability[Finding](ctx, claims)
 	if err != nil {

@@ -32,7 +32,8 @@ func (s *Store) WithTxOptions(opts pgx.TxOptions) fencedstore.TxStore[pgx.Tx] {
 	return onetx.NewBase(pgxDriver{s, opts})
 }
 
-// WithTxOptions returns s as an argument for fencedlock.DoTx, whose transaction then has opts.
+// WithTxOptions returns s as an argument for fencedlock.DoTx, which then begins its transaction
+// with opts.
 func (s *SQLStore) WithTxOptions(opts sql.TxOptions) fencedstore.TxStore[*sql.Tx] {
 	return onetx.NewBase(sqlDriver{s, opts})
 }

@@ -206,9 +206,9 @@ func (e *CallbackError) Unwrap() error { return e.Err }
 // FencesError says that a list of fences cannot be guarded together. It matches
 // [fencedstore.ErrInvalidFence]: nothing was sent.
 type FencesError struct {
-	// Resource is the one that is named twice; "" when the list is empty.
+	// Resource is the resource that appears twice in the list, or "" if the list is empty.
 	Resource string
-	// Reason says what is wrong.
+	// Reason is the explanation in the error message, such as "the list is empty".
 	Reason string
 }
 

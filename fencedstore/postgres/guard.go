@@ -15,44 +15,49 @@ import (
 )
 
 // Guard guards the caller's open transaction with f, until the transaction ends. Call it before any
-// read or write, because earlier statements are not guarded. Guard does not notice if a COMMIT sent
-// as SQL text has already ended tx.
+// read or write. Guard is for advanced use: most code needs only [Store.RepoWith] or [Store.InTx].
+//
+// If f is refused, the errors are those of [Store.InTx]. After any error the transaction can only
+// be rolled back. The caller commits, and should pass the result to [CommitOutcome]. Guard does not
+// notice if a COMMIT sent as SQL text has already ended tx.
 //
 // At repeatable read and serializable, Guard fails with SQLSTATE 40001 if a claim came after the
 // transaction's first statement. Then run the whole transaction again.
-//
-// Inside a savepoint, such as a nested transaction of pgx or an ORM, Guard returns an
-// [ErrSavepoint]. That includes the time after a nested transaction was rolled back, because its
-// savepoint stays in place. Guard detects savepoints by calling pg_export_snapshot. As a side
-// effect, the first snapshot is held until the transaction ends, and PREPARE TRANSACTION is
-// refused.
-//
-// Refusals are those of [Store.InTx]. After any error the transaction can only be rolled
-// back. The caller commits, and should pass the result to [CommitOutcome].
-//
-// Guard lowers the transaction's idle_in_transaction_session_timeout to the time that ctx has left.
-// Under a lock whose stores cannot evict, the timeout is also at most DefaultIdleTimeout or the
-// rest of the lease, whichever is longer.
 //
 // For several resources, call [GuardMany] once. Several calls of Guard are safe, too, but while
 // claims queue, two transactions that guard in different orders block each other for
 // deadlock_timeout.
 //
-// A Guard right before COMMIT protects the writes just as well, and a paused holder then delays no
-// claim. But a stale holder goes on reading, and keeps its row locks, until it is refused. That is
-// why this package guards first.
+// # Savepoints
 //
-// Guard cannot be replaced by a SELECT of the mark before the UPDATE, which lets a stale write
+// Inside a savepoint, such as a nested transaction of pgx or an ORM, Guard returns an
+// [ErrSavepoint]. That includes the time after a nested transaction was rolled back, because its
+// savepoint stays in place.
+//
+// Guard detects savepoints by calling pg_export_snapshot. As a side effect, the first snapshot is
+// held until the transaction ends, and PREPARE TRANSACTION is refused.
+//
+// # Idle timeout
+//
+// Guard lowers the transaction's idle_in_transaction_session_timeout to the time that ctx has left.
+// Under a lock whose stores cannot evict, the timeout is also capped at the rest of the lease. That
+// cap is never less than DefaultIdleTimeout.
+//
+// # Why to guard first
+//
+// If you called Guard only right before COMMIT, a stale holder's writes would still be rolled back,
+// and a paused holder would delay no claim. But until that call, a stale holder could read data and
+// hold row locks.
+//
+// Do not replace Guard with your own SELECT of the mark before an UPDATE. That lets a stale write
 // through at any isolation level.
-//
-// Advanced use: most code needs only [Store.RepoWith] or [Store.InTx].
 func Guard(ctx context.Context, tx pgx.Tx, f fencedstore.Fence) error {
 	return guardTx(ctx, tx, f)
 }
 
 // GuardSQL is [Guard] for database/sql, with pgx's driver, lib/pq or bun's pgdriver.
 //
-// Advanced use: [OpenSQL] guards transactions without a call in each.
+// GuardSQL is for advanced use. Prefer [OpenSQL], which guards transactions automatically.
 func GuardSQL(ctx context.Context, tx *sql.Tx, f fencedstore.Fence) error {
 	return guardSQLTx(ctx, tx, f)
 }

@@ -12,7 +12,7 @@ type Mark struct {
 	// ID is the newest fence that was claimed. Resources without a mark of their own share one
 	// mark, the floor, which is 0 until [Store.Forget] or [Store.Raise] raises it.
 	ID int64 `json:"id"`
-	// ClaimedAt is when ID was claimed. It is zero for the floor.
+	// ClaimedAt is when ID was claimed. It is zero if the resource has no mark of its own.
 	ClaimedAt time.Time `json:"claimed_at,omitzero"`
 	// Sessions are the open transactions that a claim would wait for, oldest first.
 	Sessions []Session `json:"sessions,omitempty"`
@@ -48,7 +48,8 @@ func (s *SQLStore) Inspect(ctx context.Context, resources ...string) ([]Mark, er
 type ProtectedTable struct {
 	// Name is qualified and quoted as SQL needs it.
 	Name string
-	// OnTrial says that unguarded writes are only recorded.
+	// OnTrial says that unguarded writes are recorded instead of refused: see
+	// [ProtectOptions].WarnOnly.
 	OnTrial bool
 	// Disabled says that a trigger of the table, or of a partition or child table below it, does not
 	// fire in ordinary sessions.

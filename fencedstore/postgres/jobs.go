@@ -59,8 +59,8 @@ func RunOnce(ctx context.Context, db DB, key string, fn func(tx pgx.Tx) error) (
 // transaction can only be rolled back.
 //
 // Once lowers the transaction's idle_in_transaction_session_timeout to the time that ctx has left.
-// So pass the context of the whole work, not a short one for the wait. Under a lock, the timeout is
-// also at most DefaultIdleTimeout or the rest of the lease, whichever is longer.
+// So the deadline of ctx must cover the whole transaction, not just this call. Under a lock, the
+// timeout is also capped at the rest of the lease. That cap is never less than DefaultIdleTimeout.
 //
 // Rolling back a nested transaction, which is a savepoint, also rolls back a key that was recorded
 // in it. So call Once and do the work in the same savepoint.
@@ -99,7 +99,7 @@ type QueueOptions struct {
 	MaxAttempts int
 }
 
-// Job is one attempt at a row of a [Queue], as [Queue.Take] returns it.
+// Job identifies a job in a [Queue] and one attempt to run it. [Queue.Take] returns Jobs.
 type Job struct {
 	// ID is the value of the row's id column.
 	ID int64
@@ -149,9 +149,9 @@ func (q *Queue) Take(ctx context.Context, n int, lease time.Duration) ([]Job, er
 // job.
 var ErrJobDone = pgerr.ErrJobDone
 
-// Finish runs fn in a transaction and records in the same transaction that the job
-// is done. It first checks that j is the job's latest attempt, and nobody can take the job until
-// the transaction ends. So the work of fn is committed at most once for a job.
+// Finish runs fn in a transaction and records in the same transaction that the job is done. It
+// first checks that j is the job's latest attempt. It also locks the job's row, so that nobody can
+// take the job until the transaction ends. So the work of fn is committed at most once for a job.
 //
 // In these cases fn is not called, and the result is:
 //
@@ -163,9 +163,11 @@ var ErrJobDone = pgerr.ErrJobDone
 //     ErrUnknownOutcome
 //
 // An error of fn is returned as it is, and nothing is committed. The job is due again when its
-// lease ends; [Queue.Postpone] gives it back sooner. A 40001 of fn or of COMMIT is returned: repeat
-// the call. fn may be nil; otherwise the rules for the function of [RunOnce] apply to it. A job
-// whose Attempt is below 1 was never taken, and is a [fencedstore.ErrInvalidArgument].
+// lease ends; [Queue.Postpone] gives it back sooner. If fn or COMMIT fails with a serialization
+// failure (SQLSTATE 40001), call Finish again.
+//
+// fn may be nil; otherwise the rules for the function of [RunOnce] apply to it. A job whose Attempt
+// is below 1 was never taken, and is a [fencedstore.ErrInvalidArgument].
 //
 // If fn takes a lock, pass a [Repo] to [NewQueue]: a bare pool cannot guard the transaction.
 // Unless ctx already has a fence, that Repo needs [RepoOptions].AllowUnfenced.

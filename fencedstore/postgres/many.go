@@ -21,7 +21,8 @@ import (
 // names the first of fs. The server's lock table bounds the fences of all open transactions
 // together: see [ErrLockTableFull].
 //
-// Advanced use: [Store.RepoWith] and [OpenSQL] take all fences from the context.
+// This call is for advanced use. Prefer [Store.RepoWith] or [OpenSQL], which take all fences from
+// the context.
 func (s *Store) InTxMany(ctx context.Context, fs []fencedstore.Fence, fn func(tx pgx.Tx) error) error {
 	return s.InTxManyOptions(ctx, fs, pgx.TxOptions{}, fn)
 }
@@ -29,7 +30,8 @@ func (s *Store) InTxMany(ctx context.Context, fs []fencedstore.Fence, fn func(tx
 // InTxManyOptions is [Store.InTxMany] with an isolation level and access mode,
 // as in [Store.InTxOptions].
 //
-// Advanced use: [Store.RepoWith] and [OpenSQL] take all fences from the context.
+// This call is for advanced use. Prefer [Store.RepoWith] or [OpenSQL], which take all fences from
+// the context.
 func (s *Store) InTxManyOptions(ctx context.Context, fs []fencedstore.Fence, opts pgx.TxOptions, fn func(tx pgx.Tx) error) error {
 	all, err := newFences(fs)
 	if err != nil {
@@ -41,7 +43,8 @@ func (s *Store) InTxManyOptions(ctx context.Context, fs []fencedstore.Fence, opt
 // SendBatchMany is [Store.SendBatch] under the guard of several fences, with
 // the rules of [Store.InTxMany].
 //
-// Advanced use: [Store.RepoWith] and [OpenSQL] take all fences from the context.
+// This call is for advanced use. Prefer [Store.RepoWith] or [OpenSQL], which take all fences from
+// the context.
 func (s *Store) SendBatchMany(ctx context.Context, fs []fencedstore.Fence, b *pgx.Batch) error {
 	all, err := newFences(fs)
 	if err != nil {
@@ -54,7 +57,8 @@ func (s *Store) SendBatchMany(ctx context.Context, fs []fencedstore.Fence, b *pg
 // [Store.InTxMany]. Pass all fences of the transaction in one call, because GuardMany cannot
 // reorder the locks of earlier guards.
 //
-// Advanced use: [Store.RepoWith] and [OpenSQL] take all fences from the context.
+// This call is for advanced use. Prefer [Store.RepoWith] or [OpenSQL], which take all fences from
+// the context.
 func GuardMany(ctx context.Context, tx pgx.Tx, fs []fencedstore.Fence) error {
 	all, err := newFences(fs)
 	if err != nil {
@@ -65,7 +69,8 @@ func GuardMany(ctx context.Context, tx pgx.Tx, fs []fencedstore.Fence) error {
 
 // GuardManySQL is [GuardMany] for database/sql, see [GuardSQL].
 //
-// Advanced use: [Store.RepoWith] and [OpenSQL] take all fences from the context.
+// This call is for advanced use. Prefer [Store.RepoWith] or [OpenSQL], which take all fences from
+// the context.
 func GuardManySQL(ctx context.Context, tx *sql.Tx, fs []fencedstore.Fence) error {
 	all, err := newFences(fs)
 	if err != nil {

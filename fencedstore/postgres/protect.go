@@ -28,17 +28,22 @@ const DefaultProtectTimeout = 5 * time.Second
 // ProtectOptions change [Protect], [ProtectBy], [Unprotect] and [FenceRows]. A nil
 // *ProtectOptions and the zero value mean the defaults.
 type ProtectOptions struct {
-	// WarnOnly refuses nothing, and counts what would be refused, by role, table and reason, in the
-	// view fencedstore.warnings. Use it to roll out protection. Names of resources are cut to 500
-	// characters. At repeatable read and above, each such transaction adds a row to the table
-	// fencedstore.warned.
-	WarnOnly bool
-	// Always also refuses sessions in which session_replication_role is replica. Leave it off on a
-	// table that receives logical replication, whose first copy and TRUNCATE would be refused.
+	// WarnOnly lets all writes through, and records those that would have been refused. Use it to
+	// roll out protection. The view fencedstore.warnings counts them by role, table and reason,
+	// with resource names cut to 500 characters.
 	//
-	// Even with Always, a replica session can write to later partitions until Protect is called
-	// again. Under ProtectBy, it can also MERGE rows into another partition. ALTER TABLE … DISABLE
-	// TRIGGER followed by ENABLE TRIGGER turns Always off, so call Protect again afterwards.
+	// The view reads the table fencedstore.warned. At repeatable read and serializable, that table
+	// grows with every offending transaction.
+	WarnOnly bool
+	// Always makes the checks apply even to sessions with session_replication_role = replica, which
+	// normally skip triggers. Leave it off on a table that receives logical replication, or the
+	// initial copy and TRUNCATE would be refused.
+	//
+	// Such a session can still write to partitions that were attached after the last call of
+	// Protect. Under ProtectBy, it can also MERGE rows into another partition.
+	//
+	// ALTER TABLE … DISABLE TRIGGER followed by ENABLE TRIGGER turns this option off, so call
+	// Protect again afterwards.
 	Always bool
 	// LockTimeout is how long the call waits for the transactions that use the table. New
 	// transactions queue behind the call. ProtectBy also waits this long for other open
@@ -48,20 +53,24 @@ type ProtectOptions struct {
 	// The wait also ends after the session's lock_timeout, or after three quarters of the session's
 	// statement_timeout.
 	LockTimeout time.Duration
-	// ExemptInserts lets new rows into a table of ProtectBy without a fence, for resources that nobody
-	// has locked yet. That covers INSERT, COPY, ON CONFLICT DO NOTHING, and the rows that an upsert or
-	// a MERGE inserts, and WarnOnly records none of them. Updates, deletes and moves to another
-	// partition are still checked, even for a row that the transaction has just inserted.
+	// ExemptInserts makes ProtectBy accept new rows without a fence, so that you can create
+	// resources that nobody has locked yet. That covers INSERT, COPY, ON CONFLICT DO NOTHING, and
+	// the rows that an upsert or a MERGE inserts. WarnOnly records none of them. Updates, deletes
+	// and moves to another partition are still checked, even for a row that the transaction has
+	// just inserted.
 	//
 	// Anyone can then add rows to a locked resource, so a holder cannot rely on a row staying
-	// absent. Do not exempt a table whose rows are summed. A stale holder that uses its guard is
-	// still refused by that guard.
+	// absent. For example, do not exempt a ledger whose rows add up to a balance: an insert would
+	// change the balance without the lock. A stale holder's guarded transaction is still refused.
 	//
-	// In two cases a row can move to another resource with only the old resource's fence, because
-	// the triggers see a delete and an insert. One is a MERGE where the column is generated. The
-	// other is a move below a partition that was added later and has a partition key of its own.
+	// Moving a row to another resource normally needs the fences of both resources. In two cases
+	// the triggers see a delete and an exempt insert, so the old resource's fence is enough:
 	//
-	// The exemption covers all partitions, also later ones, until the table is protected again
+	//   - A MERGE moves the row, and the column given to ProtectBy is generated.
+	//   - The row moves between the subpartitions of a partition that was added after ProtectBy and
+	//     has its own partition key.
+	//
+	// The exemption covers all present and future partitions, until the table is protected again
 	// without it. It needs schema 7 ([ErrSchema]). Calls other than ProtectBy refuse it with a
 	// [fencedstore.ErrInvalidArgument].
 	ExemptInserts bool
@@ -76,7 +85,7 @@ type ProtectOptions struct {
 // earlier settings. Partitions that are attached later are checked row by row, until you call
 // Protect again.
 //
-// A protected partitioned table cannot be attached to another table (42710). To attach it,
+// A protected partitioned table cannot be attached to another table (SQLSTATE 42710). To attach it,
 // unprotect it, attach it and protect its new parent, all in one transaction. A partition or child
 // table cannot be protected without its parent (55000), because it could be changed through the
 // parent.
@@ -91,9 +100,9 @@ type ProtectOptions struct {
 //
 // # Other clients
 //
-// A guard shows its fence to the triggers in a setting of the transaction. Other clients do the
-// same with the text of [fencedstore.Fence.String]. Bind the text as a parameter, because it
-// contains the holder's secret:
+// A guard stores its fence in a transaction-local setting, which the table's triggers check. Other
+// clients set it by passing the text of [fencedstore.Fence.String] to fencedstore.enter. Bind the
+// text as a parameter, because it contains the holder's secret:
 //
 //	BEGIN;
 //	SELECT fencedstore.enter($1);
@@ -111,7 +120,8 @@ type ProtectOptions struct {
 //
 //   - The table's owner can drop the triggers, or rewrite rows with ALTER TABLE. Run the service
 //     under another role.
-//   - A role with the right TRIGGER, which GRANT ALL includes, can replace the triggers. Revoke it.
+//   - A role with the TRIGGER privilege, which GRANT ALL includes, can replace the triggers. Revoke
+//     it.
 //   - A role that may set session_replication_role can switch triggers off. See
 //     [ProtectOptions].Always.
 //   - Anyone can TRUNCATE a partition that was attached later, by its name. Call Protect again, or
@@ -120,11 +130,13 @@ type ProtectOptions struct {
 //     again.
 //   - If the table was attached to an unprotected parent, anyone can write through the parent.
 //     Protect the root.
-//   - Under [ProtectBy], anyone can MERGE rows across partitions if a BEFORE UPDATE trigger changes
-//     the key and its name sorts after zz_fence_move. Rename that trigger.
+//   - [ProtectBy] checks moves between partitions in a trigger named zz_fence_move, and triggers
+//     fire in name order. If a later BEFORE UPDATE trigger of yours changes the partition key,
+//     anyone can MERGE rows across partitions. Rename your trigger.
 //
-// BEFORE STATEMENT triggers whose names sort before a_fence run before the check. They must have no
-// effects outside the database, which a refusal could not roll back.
+// Protect checks the fence in a trigger named a_fence. Your BEFORE STATEMENT triggers run before
+// that check if their names sort earlier. They must have no effects outside the database, which a
+// refusal could not roll back.
 //
 // The protection survives logical replication, pg_upgrade, pg_repack and a restore of the whole
 // database. A table that was swapped for a copy, or restored without the schema fencedstore, must be
@@ -150,11 +162,12 @@ func Protect(ctx context.Context, db Execer, table, resource string, opts *Prote
 // before and after the change. TRUNCATE is always refused. A statement that matches no row always
 // passes. [ProtectOptions].ExemptInserts lets new rows in without a fence.
 //
-// Rows that move to another partition are checked one by one, before the move. If the
-// partition key has a type with operators of its own, every updated row is checked in
-// this way. If column is generated, every changed row of a partitioned table is checked,
-// after the change. Call ProtectBy again after adding partitions that are partitioned by
-// further columns.
+// The check normally runs once per statement. In a partitioned table, it also runs once for each
+// row that moves to another partition, before the move. This slower check applies to every updated
+// row if the partition key has a custom equality operator. If column is generated, it applies to
+// every changed row, and runs after the change.
+//
+// Call ProtectBy again after adding partitions that are partitioned by further columns.
 //
 // A statement searches all fences of its transaction for each resource that it changes, so changing
 // 10,000 resources takes seconds.

@@ -33,10 +33,10 @@ type RepoOptions struct {
 // It guards every call by the fences of its context: see [fencedstore.Tenures]. It is safe
 // for concurrent use if its Store is.
 //
-// Each call is a transaction of its own. What would escape the guard is a
-// [fencedstore.ErrInvalidArgument] before anything is sent: transaction control as SQL text, and
-// commands such as VACUUM that cannot run in a transaction. The server refuses a COMMIT in a
-// procedure (SQLSTATE 2D000). Other errors are those of [Store.SendBatch].
+// Each call is a transaction of its own. SQL that cannot be guarded fails with a
+// [fencedstore.ErrInvalidArgument] before anything is sent. That means transaction control such as
+// COMMIT, and commands such as VACUUM that cannot run in a transaction. The server refuses a COMMIT
+// in a procedure (SQLSTATE 2D000). Other errors are those of [Store.SendBatch].
 //
 // Reads are guarded too: a stale holder gets an error instead of data. Check Rows.Err after the
 // last Next or Close, or the error of Row.Scan: it reports a refusal, and whether a query that
@@ -65,8 +65,9 @@ type RepoOptions struct {
 //   - If the context ends during a batch, the error is an ErrUnknownOutcome.
 //   - If a callback of a batch fails and the batch was committed, the error is a *[CallbackError].
 //   - Rollback on a lost connection returns nil.
-//   - On a single connection, a Repo does not close the connection after it has refused a call.
-//     Reset that session's settings on the connection itself.
+//   - A Repo refuses even a stale holder's cleanup, such as a deferred RESET. If the Store's DB is
+//     a single connection, it stays open and keeps whatever the holder has SET. So send the RESET
+//     directly on the connection.
 type Repo struct{ repo *pgxtx.Repo }
 
 // Repo returns a *[Repo] with default options, which refuses every call without a fence.
@@ -119,8 +120,9 @@ func (r *Repo) QueryRow(ctx context.Context, sql string, args ...any) pgx.Row {
 	return r.repo.QueryRow(ctx, sql, args...)
 }
 
-// SendBatch implements DBTX. A batch that calls BeginTx begins a transaction as
-// [Repo.BeginTx] does, in one more round trip; its CommitQuery is not used.
+// SendBatch implements DBTX. If you have called b.BeginTx, SendBatch first begins a transaction as
+// [Repo.BeginTx] does, which costs one more round trip. It ignores the CommitQuery in the options
+// that you gave to b.BeginTx.
 func (r *Repo) SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResults {
 	return r.repo.SendBatch(ctx, b)
 }
@@ -137,9 +139,10 @@ func (r *Repo) Begin(ctx context.Context) (pgx.Tx, error) { return r.BeginTx(ctx
 // ends it with Commit or Rollback. Its rules and errors are those of [Store.InTx].
 //
 // If the context of a statement carries further fences, they guard the transaction from that
-// statement on. If they are refused, the transaction is rolled back. A Repo cannot see the contexts
-// of calls on tx.Conn and tx.LargeObjects. After such a call, the fences of Commit's context guard
-// the transaction instead.
+// statement on. If they are refused, the transaction is rolled back.
+//
+// Calls on tx.Conn and tx.LargeObjects bypass the Repo, so their contexts add no fences. If you
+// have used either, Commit also guards with the fences of its own context.
 func (r *Repo) BeginTx(ctx context.Context, opts pgx.TxOptions) (pgx.Tx, error) {
 	return r.repo.BeginTx(ctx, opts)
 }

@@ -18,8 +18,10 @@ import (
 // use, and has the limits below. [Fencing in SQL] has a whole program.
 //
 // Every call is one transaction and one round trip; for several writes in one transaction, use SQL.
-// The fence's Resource is the caller's name for the row, and is not sent. If ctx carries the fence,
-// the fences of its other locks that have this Store in their Stores guard the call too.
+// The fence's Resource is the caller's name for the row, and is not sent.
+//
+// Under nested locks, ctx may carry both the row's fence and the fences of other locks. Each of
+// those locks then guards the call too, if it lists this Store in its Stores.
 //
 // A returned bool says whether the row was changed. The errors are:
 //
@@ -40,8 +42,9 @@ import (
 //   - Reads are protected only after [RowTable.Claim].
 //   - An older holder can insert a row that a newer holder found missing.
 //   - Writes that leave the mark's columns alone pass, as do writes to child tables created later.
-//   - A Locker does not see the marks of rows, so it cannot go above them. If a row's mark is ahead
-//     of Redis and of the holder's clock, new holders get ErrStale until the clock has passed it.
+//   - A Locker does not see the marks of rows, so it cannot pick a fence that exceeds them. If a
+//     row's mark is ahead of Redis and of the holder's clock, new holders get ErrStale until the
+//     clock has passed it.
 //   - Where the session has synchronous_commit off, a crash of the server can undo the last writes
 //     together with their marks. Older holders may then write to those rows again. Call
 //     RowTable.Claim for a mark that survives a crash.
@@ -77,8 +80,9 @@ type RowTable struct {
 	table *rowmode.Table
 }
 
-// Rows returns a table in row mode, which [FenceRows] must have prepared. key names the columns
-// that identify a row; together they must be unique, and never NULL. It sends nothing.
+// Rows returns a [RowTable] for table, without contacting the server. Prepare the table with
+// [FenceRows] first. key names the columns that identify a row; together they must be unique, and
+// never NULL.
 func (s *Store) Rows(table pgx.Identifier, key ...string) (*RowTable, error) {
 	t, err := rowmode.New(s.db, s.database, table, key)
 	if err != nil {
@@ -96,9 +100,8 @@ func (t *RowTable) Claim(ctx context.Context, f fencedstore.Fence, key ...any) e
 	return t.table.Claim(ctx, f, key)
 }
 
-// Update sets columns of a row to values. It returns false when the database left the row
-// as it was, which a trigger or a rule of the table can do. A trigger or rule that writes
-// the row itself and suppresses the statement looks the same.
+// Update sets the row's columns to the values in set. It returns false if a trigger or rule of the
+// table suppressed the UPDATE, even if that trigger or rule wrote the row itself.
 func (t *RowTable) Update(ctx context.Context, f fencedstore.Fence, set map[string]any, key ...any) (bool, error) {
 	return t.table.Update(ctx, f, set, key)
 }
@@ -117,9 +120,9 @@ func (t *RowTable) Upsert(ctx context.Context, f fencedstore.Fence, set map[stri
 	return t.table.Upsert(ctx, f, set, key)
 }
 
-// Delete marks a row as deleted but keeps it, and so its mark: otherwise an older holder
-// could insert it again. Readers have to leave out rows whose fence_deleted is set. It
-// returns false when the row was deleted already.
+// Delete soft-deletes a row by setting its column fence_deleted, so readers must filter on that
+// column. Removing the row would lose its mark, and an older holder could then insert it again.
+// Delete returns false if the row was already deleted.
 func (t *RowTable) Delete(ctx context.Context, f fencedstore.Fence, key ...any) (bool, error) {
 	return t.table.Delete(ctx, f, key)
 }
@@ -127,13 +130,19 @@ func (t *RowTable) Delete(ctx context.Context, f fencedstore.Fence, key ...any) 
 // FenceRows prepares a table for row mode. It adds a constraint and the columns fence_id (the row's
 // mark, or 0), fence_holder (the SHA-256 of the holder's secret) and fence_deleted. It also adds
 // triggers that stop every client from lowering a mark, sharing a mark with another holder, or
-// removing a row. It may be called again. If columns of these names exist with other types, the
-// server's error is 42804.
+// removing a row. It reads and rewrites no rows, and may be called again.
+//
+// Call FenceRows as the table's owner, in a migration; in SQL it is fencedstore.fence_rows. It
+// waits up to opts.LockTimeout for transactions that use the table. No other option may be set.
+// Errors are those of [Protect], and SQLSTATE 42804 if one of the columns exists with another type.
+//
+// # Adopting an existing fence_id column
 //
 // If the table already has values in its own fence_id of type bigint NOT NULL, FenceRows succeeds,
-// but those rows have no fence_holder. Updates that do not set it then fail with 23514. To adopt a
-// column of any integer type, stop the writers that set only fence_id, and run this script, in place
-// of FenceRows or after it. Leave out BEGIN and COMMIT only if your migration tool sends them.
+// but those rows have no fence_holder. Updates that do not set it then fail with a check violation
+// (23514). To adopt a column of any integer type, stop the writers that set only fence_id, and run
+// this script, in place of FenceRows or after it. Leave out BEGIN and COMMIT only if your migration
+// tool sends them.
 //
 //	BEGIN;
 //	DROP TRIGGER IF EXISTS a_fence_mark ON account;
@@ -151,10 +160,12 @@ func (t *RowTable) Delete(ctx context.Context, f fencedstore.Fence, key ...any) 
 // again before COMMIT. Each row keeps its mark, and accepts only higher fences.
 // If your old IDs are above the new ones, rename the old column before FenceRows instead.
 //
+// # Partitions and inheritance
+//
 // For a partitioned table:
 //
-//   - Later partitions are covered too, but their TRUNCATE is refused only after another call of
-//     FenceRows. A detached partition loses the triggers.
+//   - Partitions that are added later are covered too, but their TRUNCATE is refused only after
+//     another call of FenceRows. A detached partition loses the triggers.
 //   - The table cannot be attached to another table (42710). To attach it, drop its triggers
 //     a_fence_mark_all and a_fence_keep_all in the same transaction.
 //   - A row cannot move to another partition (23001), because that removes it from the old
@@ -163,10 +174,6 @@ func (t *RowTable) Delete(ctx context.Context, f fencedstore.Fence, key ...any) 
 //
 // A table from which others inherit is refused (55000), because its triggers do not apply
 // to their rows. If a child table is added later, the marks of the child's rows are not enforced.
-//
-// Call FenceRows as the table's owner, in a migration; in SQL it is fencedstore.fence_rows. It
-// waits for the transactions that use the table for at most opts.LockTimeout, the only
-// option that may be set. No row is read or rewritten. Errors are those of [Protect].
 func FenceRows(ctx context.Context, db Execer, table string, opts *ProtectOptions) error {
 	wait, err := opts.lockTimeoutOnly(db, table)
 	if err != nil {

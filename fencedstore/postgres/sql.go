@@ -28,9 +28,9 @@ type ConnectorOptions struct {
 	// IdleTimeout is [Options].IdleTimeout for guarded transactions. Zero means no limit if all
 	// Postgres stores of the fence's lock can evict, and DefaultIdleTimeout otherwise.
 	IdleTimeout time.Duration
-	// BareDriver makes sql.DB.Driver return the underlying driver, for code that asserts its type.
-	// bun's listener does not need it. Handles that are built on that driver are not guarded. By
-	// default sql.DB.Driver returns a guarded driver.
+	// BareDriver makes sql.DB.Driver return the underlying driver instead of a guarded one, for
+	// code that asserts the driver's type. A handle that you build on the underlying driver is not
+	// guarded. bun's pgdriver.NewListener works without this option.
 	BareDriver bool
 }
 
@@ -63,8 +63,8 @@ func OpenSQL(driverName, dataSourceName string, opts *ConnectorOptions) (*sql.DB
 // back. [Store.InTx] has the rules for nested locks.
 //
 // Refusals are those of [Store.InTx], and SQL that would escape the guard is refused as by a
-// [Repo]. Other errors of statements stay the driver's. A COMMIT whose reply is lost is an
-// ErrUnknownOutcome, which database/sql does not retry.
+// [Repo]. Other errors of statements are returned as the driver reports them. A COMMIT whose reply
+// is lost is an ErrUnknownOutcome, which database/sql does not retry.
 //
 // # Differences from the bare driver
 //
@@ -89,8 +89,9 @@ func OpenSQL(driverName, dataSourceName string, opts *ConnectorOptions) (*sql.DB
 //
 // Errors:
 //
-//   - A lost reply to a commit is an ErrUnknownOutcome, and is never retried. That includes a
-//     SELECT, which can call a function that writes, but metrics and alerts leave a SELECT out.
+//   - A lost reply to a commit is an ErrUnknownOutcome, and is never retried. That applies even to
+//     a SELECT, which can call a function that writes. A SELECT's unknown outcome is not counted in
+//     metrics, though, and raises no alert.
 //   - A commit that succeeds after its context has ended is an ErrUnknownOutcome too, because the
 //     driver may have cancelled its wait for a synchronous standby. A query outside a transaction
 //     keeps its result, unless it calls a function that might write. With pgdriver, which never
@@ -108,7 +109,8 @@ func OpenSQL(driverName, dataSourceName string, opts *ConnectorOptions) (*sql.DB
 //     is. If new sessions are read-only too, the error is an [ErrReadOnly], and those sessions are
 //     not replaced for a second.
 //   - Only the wrapper's own guard causes an ErrStale. If the caller's SQL fails with ZF001 to
-//     ZF003, as fencedstore.row_guard can, the error is about another fence and stays the driver's.
+//     ZF003, as fencedstore.row_guard can, the error is about another fence, and is returned
+//     unchanged.
 //
 // # Round trips and tracers
 //
@@ -133,12 +135,14 @@ func OpenSQL(driverName, dataSourceName string, opts *ConnectorOptions) (*sql.DB
 // or times up to four times as much. With the default GOGC, the process can grow by twice its buffer.
 //
 // A read of more than 16 MiB is streamed, and its transaction stays open meanwhile. Once the server
-// has sent the last rows, it counts the time that you spend reading them as idle. So the session's
-// idle_in_transaction_session_timeout does not apply to a SELECT from tables that you send outside
-// a transaction. It still applies to queries that may lock rows: those with FOR UPDATE or FOR
-// SHARE, without FROM, or with a function directly after FROM or JOIN. The limit of
-// [ConnectorOptions].IdleTimeout always applies, and the loop fails with SQLSTATE 25P03 if its last
-// few MiB take longer.
+// has sent the last rows, it counts the time that you spend reading them as idle. The session's
+// idle_in_transaction_session_timeout could then cut off a slow reader. So the wrapper overrides
+// that setting for a SELECT from tables that you send outside a transaction.
+//
+// The setting still applies to queries that may lock rows: those with FOR UPDATE or FOR SHARE,
+// without FROM, or with a function directly after FROM or JOIN. The limit of
+// [ConnectorOptions].IdleTimeout always applies, and the query fails with SQLSTATE 25P03 if you
+// take longer to read its last few MiB.
 //
 // # Scanning
 //
@@ -230,19 +234,20 @@ var (
 // bad argument is a [fencedstore.ErrInvalidArgument].
 //
 // If db is from OpenSQL or [NewConnector], claims open spare connections when its pool is
-// exhausted, as [Options].ClaimDB describes. If another wrapper such as a tracer lies above the
-// connector, or with BareDriver, call Check once to enable them. To give claims a pool of their
-// own, pass a separate db.
+// exhausted, as [Options].ClaimDB describes. If you wrap the connector, as with a tracer, or set
+// BareDriver, spare connections work only after a call of [SQLStore.Check]. To give claims a pool
+// of their own, pass a separate db.
 //
 // A store on a separate db has two limits:
 //
 //   - fencedlock.DoTx runs its transaction on its store's db, so it refuses a store whose db is not
-//     wrapped. Make a second store from the wrapped handle. Pass it to DoTx, and as the only entry of
-//     AcquireOptions.Stores. Those calls claim through the service's pool, so do not make them inside
-//     another transaction.
-//   - The wrapper cannot tell that the store claims in its database. So the innermost of nested locks
-//     must have the store, or queries fail with [fencedstore.ErrNotClaimed]. An outer lock that was
-//     overtaken is still refused, but the wrapper does not notice if a restore has lost its claim.
+//     wrapped. For DoTx, make a second store from the wrapped handle, and list only that store in
+//     AcquireOptions.Stores. Such DoTx calls claim through the service's pool, so do not make them
+//     inside another transaction.
+//   - The wrapped handle cannot tell that it and the store use the same database. So under nested
+//     locks, the innermost lock must list the store in its Stores, or queries fail with
+//     [fencedstore.ErrNotClaimed]. An outer lock that was overtaken is still refused, but the
+//     wrapper does not notice if a restore has lost its claim.
 //
 // If db is not wrapped, each claim first asks the server whether a transaction is open. That costs
 // a round trip, except on pgx's driver. While the database is read-only, a bare
@@ -267,8 +272,8 @@ func NewSQL(db *sql.DB, opts *Options) (*SQLStore, error) {
 func (s *SQLStore) evicts() bool { return s.claimer.Evicts() }
 
 // Claim makes f the newest fence of its resource, as [Store.Claim] does. It takes one round trip,
-// or two on lib/pq without binary_parameters=yes. If default_transaction_isolation is not read
-// committed, it takes four and six respectively.
+// or four if default_transaction_isolation is not read committed. On lib/pq without
+// binary_parameters=yes, it takes two instead of one, and six instead of four.
 func (s *SQLStore) Claim(ctx context.Context, f fencedstore.Fence) error {
 	return s.claimer.Claim(ctx, f)
 }

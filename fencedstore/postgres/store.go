@@ -53,34 +53,48 @@ type Options struct {
 	// three quarters of the session's statement_timeout.
 	LockTimeout time.Duration
 	// IdleTimeout is how long a guarded transaction may wait for its holder's next statement before
-	// the server ends it. It is the backstop for a paused holder that nobody evicts. The deadline of
-	// InTx shortens it. The session's idle_in_transaction_session_timeout shortens it too, except
-	// for a query outside a transaction that locks no row. The least is a millisecond.
+	// the server ends it. It is the backstop for a paused holder that nobody evicts. The minimum is
+	// a millisecond.
 	//
-	// Zero means no limit once the store has made a Locker's claim and can evict, and
-	// DefaultIdleTimeout otherwise. The store checks whether it can evict when a Locker claims, at
-	// most once a minute. A transaction with only this package's statements has a limit of 5 s.
+	// Zero means DefaultIdleTimeout until the store knows that it can evict, and no limit while it
+	// can. The store checks that at a Locker's first claim, and at later claims at most once a
+	// minute.
+	//
+	// Two limits can shorten the timeout:
+	//
+	//   - the deadline of the context given to InTx
+	//   - the session's idle_in_transaction_session_timeout, except for a query that you send
+	//     outside a transaction and that locks no row
 	//
 	// A session is not idle while it runs a statement, sends rows that the holder does not read, or
 	// waits for the rest of a COPY or a large batch. On Postgres 17 and newer, the setting
 	// transaction_timeout bounds those too.
+	//
+	// IdleTimeout does not affect this package's own transactions, such as claims, which may be
+	// idle for 5 s.
 	IdleTimeout time.Duration
-	// EvictAfter is how long a lock holder's claim waits for the transactions of older holders before
-	// it ends their sessions. A claim with a short deadline evicts sooner, but only holders that
-	// claimed at least EvictAfter ago. Zero means DefaultEvictAfter; the least is a millisecond.
+	// EvictAfter is how long a lock holder's claim waits for the transactions of older holders
+	// before it ends their sessions. Zero means DefaultEvictAfter; the minimum is a millisecond.
+	//
+	// If the claim's deadline leaves no time for the full wait, the claim evicts early. In that
+	// case it spares a holder that claimed the resource less than EvictAfter ago.
 	EvictAfter time.Duration
 	// DisableEviction stops claims from ending the sessions of older holders. Claims then only
 	// wait.
 	DisableEviction bool
-	// ClaimDB is a pool for claims, on the same database; it stays the caller's. By default
-	// claims use the Store's DB. If that is a *pgxpool.Pool and stays exhausted for 100 ms,
-	// they open up to two spare connections, and close them after a second without use. To
-	// forbid that, set ClaimDB to the same pool. Claims that get no connection of ClaimDB wait,
-	// and fail with ErrPoolExhausted when their context ends. Set ClaimDB if DB is a wrapper around
-	// a pool, because claims through such a wrapper get no spares and never share a commit.
+	// ClaimDB is an optional pool for claims, on the same database as the Store's DB. The caller
+	// closes it. If all its connections are in use, a claim waits, and fails with ErrPoolExhausted
+	// when its context ends.
+	//
+	// By default claims use the Store's DB. If that is a *pgxpool.Pool and stays exhausted for 100
+	// ms, claims open up to two spare connections, which close after a second without use. To
+	// forbid spare connections, pass the Store's own pool as ClaimDB.
+	//
+	// Set ClaimDB if the Store's DB is a wrapper around a pool. Through a wrapper, claims get no
+	// spare connections, and concurrent claims are not batched into one transaction.
 	ClaimDB DB
 	// Logger gets a warning for each eviction, and when an eviction is not possible. Nil means
-	// slog.Default(). Check logs the findings of CheckDurability only if Logger is set.
+	// slog.Default(), except that [Store.Check] then does not log the findings of CheckDurability.
 	Logger *slog.Logger
 	// Hooks are called on events. The default is none.
 	Hooks *Hooks
@@ -108,7 +122,7 @@ func (e Eviction) LogValue() slog.Value {
 	return slog.GroupValue(slog.Any("fence", e.Fence), slog.Int64("older_id", e.OlderID), slog.Any("pids", e.PIDs))
 }
 
-// withDefaults returns opts with the defaults filled in, or what is wrong with them.
+// withDefaults validates opts, and returns a copy with the defaults filled in.
 func (opts *Options) withDefaults() (Options, error) {
 	c := *cmp.Or(opts, &Options{})
 	err := cmp.Or(pkg.CheckDuration("LockTimeout", c.LockTimeout), pkg.CheckDuration("IdleTimeout", c.IdleTimeout), pkg.CheckDuration("EvictAfter", c.EvictAfter))
@@ -188,11 +202,12 @@ var (
 // needs a connection even if its caller has a transaction open. Up to 128 concurrent claims share
 // one statement and commit.
 //
-// A claim that waits for an older holder occupies a connection. A Locker's waiting claims take at
-// most half of the pool. They may take two connections of a pool with fewer than four, and 16 of a
-// *sql.DB without a limit. Further claims try again within about a second, and still evict after
-// EvictAfter. The limit does not apply to claims without a lease, or behind a wrapper around a
-// pool.
+// A claim that waits for an older holder occupies a connection. So a Locker's waiting claims are
+// limited to half of the pool, or two connections if that is more. Claims over the limit poll about
+// once a second or faster, and still evict after EvictAfter.
+//
+// There is no such limit for claims without a lease, or if db is a wrapper around a pool. For an
+// [SQLStore] whose *sql.DB has no maximum size, the limit is 16 connections.
 func New(db DB, opts *Options) (*Store, error) {
 	if storekit.IsNil(db) {
 		return nil, pkg.Invalid("db", "is nil")
@@ -226,33 +241,39 @@ func (s *Store) claimDB() DB {
 // transaction guarded by an older fence has ended, committed or not, and none
 // can begin. Claim before the first read.
 //
-// A Locker's claim carries the lease of f in ctx. Such a claim ends the transactions of older
-// holders after Options.EvictAfter, and retries until the deadline of ctx. Any other claim waits
-// for at most Options.LockTimeout. If older transactions are still open then, Claim fails with a
-// *[BusyError]. Other errors are a *[fencedstore.StaleError], a *[fencedstore.FenceReusedError], an
-// ErrInvalidFence, an [ErrSchema], an [ErrRights], an [ErrReadOnly], an [ErrPoolExhausted], or an
-// ErrUnknownOutcome when the answer did not arrive. Repeating a claim is safe, and waits for no
-// transaction.
+// Claim returns a *[BusyError] if it gives up waiting for older transactions. Other errors are a
+// *[fencedstore.StaleError], a *[fencedstore.FenceReusedError], an ErrInvalidFence, an [ErrSchema],
+// an [ErrRights], an [ErrReadOnly], an [ErrPoolExhausted], or an ErrUnknownOutcome when the answer
+// did not arrive. Repeating a claim is safe.
 //
-// A claim waits only for transactions that were already guarded when it began to wait. If the
-// resource's own mark already refuses the fence, the claim does not wait for them.
+// A claim is at least as durable as with synchronous_commit = on, even if the session has it off.
+//
+// # Waiting and eviction
+//
+// A claim waits for the transactions that older fences already guard, including the caller's own.
+// It does not wait if f is already claimed, or if the resource's own mark refuses f.
+//
+// If ctx carries the lease of f, as in a Locker's claim, Claim evicts those transactions after
+// Options.EvictAfter, and retries until the deadline of ctx. Any other claim waits for at most
+// Options.LockTimeout.
 //
 // A claim evicts only while its lease is valid, and only transactions that guard its resource with
 // an older fence. But Postgres can signal only whole sessions: if a session starts other work
 // between the last check and the signal, that work is ended instead.
 //
-// A claim takes one round trip, or three where default_transaction_isolation is not read
-// committed. Concurrent claims on a *pgxpool.Pool share a round trip; the pool's hooks and tracers
-// then see the context values of only one claim.
+// # Round trips
 //
-// A claim is at least as durable as with synchronous_commit = on, even if the session has it off.
-// It also waits for a transaction that the same caller has left open under an older fence.
+// A claim takes one round trip, or three if default_transaction_isolation is not read committed.
+// Concurrent claims on a *pgxpool.Pool share a round trip; the pool's hooks and tracers then see
+// the context values of only one claim.
 //
 // # Names
 //
 // A resource name may be any bytes, and the schema stores it as text. Valid UTF-8 stays as it is,
 // except that a backslash is doubled. A NUL or an invalid byte becomes \xNN. No two names have the
 // same text. Names beyond ASCII need the database encoding UTF8.
+//
+// # Advisory locks and hash collisions
 //
 // Claims and guards take advisory locks with the class 1179538243 and a 32-bit hash of the name. Do
 // not use that class for other locks. If two names have the same hash, a claim of one also waits

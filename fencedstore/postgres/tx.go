@@ -31,8 +31,10 @@ import (
 // transaction back. Sent through tx.Conn(), they are noticed only afterwards, as an
 // ErrUnknownOutcome.
 //
-// If f is refused, fn is not called. The error is a *[fencedstore.StaleError] if f is
-// stale, a *[fencedstore.FenceReusedError] if another holder claimed its ID, and a
+// # Errors
+//
+// If f is refused, fn is not called. The error is a *[fencedstore.StaleError] if f is stale, a
+// *[fencedstore.FenceReusedError] if another holder claimed its ID, and a
 // *[fencedstore.NotClaimedError] if f was never claimed here.
 //
 // An error of fn is returned as it is, except that:
@@ -46,9 +48,9 @@ import (
 // [fencedstore.ErrUnknownOutcome]. Apart from an unknown outcome and a CallbackError, every error
 // means that nothing was committed. errors.As finds the server's error as a *pgconn.PgError.
 //
-// If a statement of fn is refused for a row's fence or another resource's, the error stays the
-// server's, and is not an ErrStale. After SQLSTATE 40001, fn is not run again. A nil fn is a
-// [fencedstore.ErrInvalidArgument].
+// fn's own SQL may check some other fence, as with fencedstore.row_guard. If that check fails, InTx
+// returns the server's error and not an ErrStale, because f is still valid. InTx does not retry fn
+// after a serialization failure (SQLSTATE 40001). A nil fn is a [fencedstore.ErrInvalidArgument].
 //
 // # Nested locks
 //
@@ -56,19 +58,22 @@ import (
 // ErrStale if the database has a newer claim for any of them. What happens to a fence that the
 // database does not know depends on whether the fence is required:
 //
-//   - A fence is required if its lock's Stores has the store that was made from this handle. If no
-//     lock has that store, the fences of the innermost lock or set are required. An unknown
-//     required fence is an ErrNotClaimed.
+//   - A fence is required if its lock's Stores include a store on the pool or *sql.DB that runs the
+//     call. If no lock has that store, the fences of the innermost lock or set are required. An
+//     unknown required fence is an ErrNotClaimed.
 //   - All other fences are optional, and cost one more statement. An unknown optional fence is
 //     skipped, even if the database has lost or forgotten its mark.
 //
 // # Locks inside a transaction
 //
 // A lock that is taken inside a transaction guards it from the first statement that has the lock's
-// context. The guard lasts until the transaction ends, even if the lock is released sooner. InTx
-// ignores all other fences in a statement's context: those of earlier locks, of released locks, and
-// of locks without a Postgres store. A [Repo], a handle from [OpenSQL] and DoTx guard with those
-// fences too.
+// context. The guard lasts until the transaction ends, even if the lock is released sooner.
+//
+// Once the transaction has begun, InTx adds guards only for such new locks. It adds none for a lock
+// in a statement's context that was taken before the transaction, is already released, or has no
+// Postgres store. A [Repo], a handle from [OpenSQL] and DoTx add guards for those locks too.
+//
+// These rules apply to a lock that is taken inside a transaction:
 //
 //   - The lock's next holder waits for the transaction, and may evict it. So commit soon after the
 //     release.
@@ -97,7 +102,7 @@ func (s *Store) InTx(ctx context.Context, f fencedstore.Fence, fn func(tx pgx.Tx
 
 // InTxOptions is [Store.InTx] with an isolation level and access mode. Every level is guarded.
 //
-// Advanced use: most code needs only [Store.RepoWith] or [Store.InTx].
+// This call is for advanced use: most code needs only [Store.RepoWith] or [Store.InTx].
 //
 // # Isolation levels
 //
@@ -145,7 +150,7 @@ func (s *Store) InTxOptions(ctx context.Context, f fencedstore.Fence, opts pgx.T
 // SendBatch cannot check a statement that the application has prepared under a name, or one that a
 // query rewriter substitutes. b is copied and left unchanged.
 //
-// Advanced use: most code needs only [Store.RepoWith] or [Store.InTx].
+// This call is for advanced use: most code needs only [Store.RepoWith] or [Store.InTx].
 func (s *Store) SendBatch(ctx context.Context, f fencedstore.Fence, b *pgx.Batch) error {
 	return s.runner.SendBatch(ctx, s.database.Given(ctx, f), b)
 }
@@ -157,7 +162,7 @@ func (s *Store) SendBatch(ctx context.Context, f fencedstore.Fence, b *pgx.Batch
 // than named arguments. It also takes three without args, unless the pool has the mode exec or
 // simple_protocol.
 //
-// Advanced use: most code needs only [Store.RepoWith] or [Store.InTx].
+// This call is for advanced use: most code needs only [Store.RepoWith] or [Store.InTx].
 func (s *Store) Exec(ctx context.Context, f fencedstore.Fence, sql string, args ...any) (pgconn.CommandTag, error) {
 	return s.runner.Exec(ctx, s.database.Given(ctx, f), sql, args...)
 }
