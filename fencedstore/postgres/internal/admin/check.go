@@ -24,7 +24,7 @@ var baseFunctions = []string{"version", "claim", "guard", "guard_many", "holders
 // adds them grants them to every role that may claim.
 var takeoverFunctions = []string{"claim_many", "take_over", "evict_older", "terminate"}
 
-// Check reports whether the schema, the rights and the session allow claims and guards.
+// Check returns an error unless the schema, the rights and the session allow claims and guards.
 func Check(ctx context.Context, db Client) error {
 	if err := pgerr.Package.CheckContext(ctx); err != nil {
 		return checkCall.Wrap(ctx, err)
@@ -46,7 +46,7 @@ func Check(ctx context.Context, db Client) error {
 	return nil
 }
 
-// CheckEviction reports whether claims can end the transactions of paused holders.
+// CheckEviction returns an error unless claims can end the transactions of paused holders.
 func CheckEviction(ctx context.Context, db Client) error {
 	if err := pgerr.Package.CheckContext(ctx); err != nil {
 		return checkCall.Wrap(ctx, err)
@@ -117,8 +117,9 @@ func (c *catalogue) schemaError(want int) error {
 	return pgerr.New.Schema(0, want)
 }
 
-// explainRights returns an error that names the rights which the role lacks for function. It returns
-// err if err is about something else, or if no GRANT would help.
+// explainRights turns a permission error from calling the given SQL function into an error that
+// names the missing grants. It returns err unchanged if it is another kind of error, or if no GRANT
+// would help.
 func explainRights(ctx context.Context, db querier, function string, err error) error {
 	var c catalogue
 	if !pgerr.HasCode(err, pgerr.CodePrivilege) || c.read(ctx, db) != nil {

@@ -17,7 +17,7 @@ type Client interface {
 }
 
 type querier interface {
-	// query calls each for every row of st, and reads to the end of the reply.
+	// query runs st, and calls the callback once per row. It reads the server's whole reply.
 	query(ctx context.Context, st pgsql.Statement, each func(row) error) error
 }
 
@@ -55,7 +55,8 @@ func queryAll[T any](ctx context.Context, q querier, st pgsql.Statement, scan fu
 	return all, nil
 }
 
-// scanJSON decodes a row with a single JSON column. Every driver can read JSON, but not arrays.
+// scanJSON decodes a row with a single JSON column. Queries return lists as JSON because some
+// drivers cannot scan Postgres arrays.
 func scanJSON[T any](r row, dest *T) error {
 	var text string
 	if err := r.Scan(&text); err != nil {

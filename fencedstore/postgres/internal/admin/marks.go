@@ -22,9 +22,9 @@ func Forget(ctx context.Context, db Client, age time.Duration, limit int, oneCou
 	case limit < 1 || limit > MaxForget:
 		return 0, pgerr.Package.Invalid("Max", fmt.Sprintf("is %d, not between 1 and %d", limit, MaxForget))
 	}
-	// fencedstore.forget silently skips locked marks, so a batch may delete nothing although old
-	// marks remain. Keep sending batches as long as all marks that the empty batches visited could
-	// have been locked.
+	// fencedstore.forget silently skips locked marks. So if a batch deletes nothing, either no old
+	// marks remain, or all marks that it visited were locked. To tell which, count the server's
+	// locked resources, and go on only if there are enough to explain the empty batches.
 	cutoff := time.Now().Add(-age) // fixed, so that marks that reach the age meanwhile do not prolong the call
 	var total int64
 	lastDeletion := time.Now()
@@ -57,7 +57,7 @@ func Forget(ctx context.Context, db Client, age time.Duration, limit int, oneCou
 // can be slow: if there is no old mark, it reads the whole table.
 const maxEmptyBatchTime = 2 * time.Second
 
-// countLocked returns how many resources are locked, or 0 if a hardened database hides its locks.
+// countLocked returns how many resources are locked, or 0 if the role may not read pg_locks.
 func countLocked(ctx context.Context, db Client) (locked int, err error) {
 	const call pgerr.Call = "forget"
 	conn, err := acquire(ctx, db)
@@ -72,8 +72,9 @@ func countLocked(ctx context.Context, db Client) (locked int, err error) {
 	return locked, nil
 }
 
-// Raise sets all marks below id to id, and returns how many it changed. An id of 0 means an hour
-// above both the server's clock and the newest mark.
+// Raise raises every mark to at least id, and returns how many it changed. If id is 0, fence IDs
+// must be timestamps: the new mark is the later of the server's clock and the newest mark, plus an
+// hour.
 func Raise(ctx context.Context, db Client, id int64) (int64, error) {
 	if id < 0 || id >= 1<<62 {
 		return 0, pgerr.Package.Invalid("id", "must be from 0 to 2^62 - 1")

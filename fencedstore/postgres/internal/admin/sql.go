@@ -132,8 +132,9 @@ func querySQL(ctx context.Context, q sqlQuerier, st pgsql.Statement, each func(r
 	return withContextErr(ctx, rows.Err())
 }
 
-// withContextErr makes err, which may be nil, match the error of a context that has ended, as pgx
-// does. lib/pq reports only the server's cancellation, and pgdriver a timeout of its socket.
+// withContextErr makes a non-nil err also match ctx.Err() if ctx has ended. pgx's errors already
+// do. But lib/pq reports only that the server canceled the query, and pgdriver reports only a
+// socket timeout.
 func withContextErr(ctx context.Context, err error) error {
 	if err == nil {
 		return nil
