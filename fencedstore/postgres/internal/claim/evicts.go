@@ -68,9 +68,9 @@ func (c *Claimer) queryCanEvict(ctx context.Context) {
 	c.eviction.Store(&evictionState{possible, time.Now()})
 }
 
-// checkOwnTransaction returns an error if an open transaction of this process still guards an
-// older, released lock on f's resource. That transaction is probably waiting for this claim, and
-// must not be evicted.
+// checkOwnTransaction returns an error if evicting could end the caller's own transaction. Suppose
+// that the caller locks a resource inside a transaction, releases it, and locks it again. The first
+// lock's guard lasts until the transaction ends, so the second claim is blocked by its own caller.
 func checkOwnTransaction(f fencedstore.Fence) error {
 	if !txguard.OutlivesOlderLock(f) {
 		return nil

@@ -12,7 +12,8 @@ import (
 )
 
 const (
-	// maxGroupSize bounds the advisory locks of one transaction.
+	// maxGroupSize is the most claims that share one transaction. It is limited because each claim
+	// holds an advisory lock until the commit.
 	maxGroupSize = 128
 	// maxGroupDelay is how long a group waits for the previous request before it is sent anyway.
 	// That request may be stuck on an older holder or a dead connection.

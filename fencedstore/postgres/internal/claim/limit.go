@@ -12,18 +12,19 @@ const (
 	probeWait = time.Millisecond
 	// maxProbePause is the longest pause between two attempts of a blocked claim that has to poll.
 	maxProbePause = time.Second
-	// probeExitWait is how long a polling claim waits for the sessions that it evicts to exit. Do
-	// not lower it: before evicting, fencedstore.take_over gives short transactions a grace period
-	// of 50 ms, or a quarter of this value if that is less.
+	// probeExitWait is how long a polling claim waits for the sessions that it evicts to exit.
+	// Below 200 ms, fencedstore.take_over would also shorten the 50 ms that it gives transactions
+	// to finish before it evicts them: it caps that grace period at a quarter of this value.
 	probeExitWait = 200 * time.Millisecond
 )
 
-// limiter keeps lock holders' claims that are blocked by older transactions from filling the pool.
-// They get half of its connections, but at least two.
+// limiter keeps blocked claims from using up the pool. A claim occupies a connection while it waits
+// for an older holder's transaction. So lock holders' waiting claims are limited to half of the
+// pool, or two connections if that is more.
 //
 // Only a claim with a wait permit may block on the server. The others poll with probes, which are
-// attempts with a minimal lock_timeout. A probe can evict too, so long waits never delay another
-// claim's eviction.
+// attempts with a minimal lock_timeout. A probe can evict too, so a claim evicts on time even if
+// all wait permits are taken.
 type limiter struct{ current atomic.Pointer[semaphores] }
 
 type semaphores struct {
@@ -52,10 +53,13 @@ func (l *limiter) forSize(poolSize int) *semaphores {
 	return l.current.Load()
 }
 
-// acquire waits for a permit for t's next attempt. It returns false if ctx ends, or if a retry
-// reaches t.GiveUpAt. A poolSize of 0 means unknown, and sets no limit.
+// acquire waits until the claim t may use a pool connection for its next attempt. It returns false
+// if ctx ends first. If an earlier attempt was blocked, it also gives up at t.GiveUpAt. A poolSize
+// of 0 means unknown, and sets no limit.
 func (l *limiter) acquire(ctx context.Context, poolSize int, t *pendingClaim) (s permit, ok bool) {
-	if poolSize == 0 || t.Lease == nil { // a claim without a lease never retries, so it cannot poll
+	// A claim without a lease is exempt from the limit. It gets only one attempt, so it must wait
+	// on the server instead of polling.
+	if poolSize == 0 || t.Lease == nil {
 		return permit{}, true
 	}
 	sem := l.forSize(poolSize)

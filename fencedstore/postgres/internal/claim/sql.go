@@ -36,8 +36,8 @@ func (p sqlPool) acquire(ctx context.Context, lane claimpool.Lane) (conn, func()
 	return sqlConn{SQLConn: c}, release, err
 }
 
-// underlyingPool returns the pgx pool from which the DB takes its connections, or nil. The connector of
-// stdlib.GetPoolConnector does not export it.
+// underlyingPool returns the pgx pool from which the sql.DB takes its connections, or nil. It uses
+// reflection, because stdlib.GetPoolConnector keeps the pool in an unexported field.
 func (p sqlPool) underlyingPool() *pgxpool.Pool {
 	wrapper := p.handle.Connector()
 	if wrapper == nil {
@@ -85,8 +85,9 @@ func (sqlPool) shared() bool { return true }
 
 type sqlConn struct {
 	*claimpool.SQLConn
-	// pgxPoolSize is the connection limit if the sql.DB is on top of a pgx pool, and otherwise 0.
-	// The DB's statistics miss that pool's idle sessions.
+	// pgxPoolSize is the connection limit if the sql.DB takes its connections from a pgx pool, and
+	// otherwise 0. It serves as an upper bound on the open sessions, because sql.DB.Stats does not
+	// count those that are idle in the pgx pool.
 	pgxPoolSize int
 }
 
@@ -110,9 +111,13 @@ func (c sqlConn) query(ctx context.Context, st pgsql.Statement, explicit bool) (
 		if !c.isReadOnly(ctx, err) {
 			return value, err
 		}
-		// The session is read-only, so replace it. Replacements are normally limited to the pool's
-		// size. But a DB that keeps no idle connections may sit on another pool of unknown size,
-		// full of sessions to a former primary. In that case, discard every read-only session.
+		// The session is read-only, probably after a failover, so retry on another connection.
+		// Normally at most one pool's worth of connections is replaced, in case new ones are
+		// read-only too.
+		//
+		// But a sql.DB that keeps no idle connections may be borrowing them from a pool that we
+		// cannot see, such as a pgxpool. That pool's size is unknown, so discard read-only sessions
+		// without a limit.
 		mayHidePool := c.pgxPoolSize == 0 && c.KeepsNoIdle()
 		retry := others > 0 && (mayHidePool || c.AllowReplacement(c.maxSessions()))
 		if retry || mayHidePool {

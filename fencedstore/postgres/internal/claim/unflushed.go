@@ -13,15 +13,18 @@ import (
 const unflushedWait = 100 * time.Millisecond
 
 // PrefersUnflushed reports whether DoTx should try its fast path, [Claimer.Unflushed], before
-// Claim. It should not if the pool is exhausted, where grouped claims are cheaper, or if the
-// eviction check is due, which only Claim runs.
+// Claim. It returns false in two cases:
+//   - The pool is exhausted. Claim is then cheaper, because it batches concurrent claims.
+//   - It is time to check whether eviction is possible, which only Claim does.
 func (c *Claimer) PrefersUnflushed() bool {
 	return !c.pool.Exhausted() && !c.isEvictionCheckDue()
 }
 
-// Unflushed returns the claim statement that DoTx sends with its BEGIN, and whose commit may skip
-// the disk flush. It covers the fences of the innermost lock or set in ctx. The result is false if
-// one statement cannot claim them all.
+// Unflushed returns the claim statement that DoTx sends in the same round trip as BEGIN. The claim
+// may commit without a disk flush, because committing DoTx's writes flushes the claim too.
+//
+// The statement claims the fences of the innermost lock or set in ctx. The result is false if one
+// statement cannot claim them all.
 func (c *Claimer) Unflushed(ctx context.Context) (pgsql.Statement, bool) {
 	inner, _ := fencedstore.Tenures(ctx)
 	if len(inner) == 1 {
