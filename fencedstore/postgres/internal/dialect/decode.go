@@ -59,7 +59,8 @@ func errNeedsTransaction(typeName string, dest any) error {
 // `type P *P`.
 const maxPointers = 8
 
-// isScannedByPgx reports whether pgx's driver fills dest itself, and not through database/sql.
+// isScannedByPgx reports whether pgx's driver scans into dest itself, instead of leaving the
+// conversion to database/sql.
 func isScannedByPgx(dest any) bool {
 	if dest == nil {
 		return false

@@ -40,16 +40,19 @@ func (*session) PreparesArgs() bool { return false }
 // abandonTimeout limits Abandon, which blocks the caller that is releasing the connection.
 const abandonTimeout = 250 * time.Millisecond
 
-// Abandon implements [sqlwrap.Session]. With stdlib.GetPoolConnector, a discarded connection goes
-// back to pgx's pool. Abandon closes the connection or leaves it in a transaction, so that the pool
-// does not reuse it.
+// Abandon implements [sqlwrap.Session]. With stdlib.GetPoolConnector, a connection that
+// database/sql discards goes back to pgx's pool, and could be reused. That pool destroys
+// connections that are closed or inside a transaction, so Abandon puts the connection into one of
+// those states.
 func (s *session) Abandon(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, abandonTimeout)
 	defer cancel()
 	if conn := pgxconn.FromDriver(s.conn.Driver()); conn != nil {
 		_ = conn.Close(ctx)
 	} else if name := s.conn.Package(); name != sqldriver.LibPQ && name != sqldriver.Pgdriver {
-		// An unknown driver may wrap pgx, whose pool drops a connection with an open transaction.
+		// An unknown driver may hide a pgx connection, which we cannot close directly. Leave a
+		// transaction open on purpose, so that pgx's pool destroys the connection instead of
+		// reusing it.
 		_ = s.conn.Run(ctx, "begin")
 	}
 }
@@ -117,7 +120,8 @@ func (s *session) Begin(ctx context.Context, fs txguard.Fences, opts sqlwrap.TxO
 	return t, nil
 }
 
-// wrapBeginError wraps err of BEGIN or of the guard of fs.
+// wrapBeginError converts the driver's error from a failed BEGIN or guard into the error for the
+// application, such as a StaleError or an ErrReadOnly.
 func (s *session) wrapBeginError(ctx context.Context, fs txguard.Fences, err error) error {
 	err = pgguard.AsGuardError(fs, s.checkReadOnly(ctx, err))
 	if errors.Is(err, driver.ErrBadConn) && errors.Is(err, fencedstore.ErrNotClaimed) {

@@ -53,8 +53,8 @@ func (t *tx) Guard(ctx context.Context, fs txguard.Fences, at txguard.Position) 
 	return err
 }
 
-// isRefusedBySession reports whether err is a read-only error that the session caused, and not the
-// caller's own READ ONLY.
+// isRefusedBySession reports whether err says that the session is read-only. It returns false if
+// the caller asked for a READ ONLY transaction, which causes the same error.
 func (t *tx) isRefusedBySession(err error) bool {
 	return pgerr.HasCode(err, pgerr.CodeReadOnly) && !t.CallerSetReadOnly()
 }
@@ -81,7 +81,8 @@ func (t *tx) Classify(ctx context.Context, err error) error {
 // Verify implements [sqlwrap.Tx]. If the transaction may have failed or been ended, Verify tests it
 // with a query, because the result of COMMIT would mislead:
 //   - pgdriver reports the COMMIT of a failed transaction as a success.
-//   - An eviction looks like a lost reply. On lib/pq, so does an idle timeout.
+//   - If the session was evicted, COMMIT finds the connection broken. We would have to report an
+//     unknown outcome, although nothing was committed. On lib/pq, an idle timeout has the same effect.
 func (t *tx) Verify(ctx context.Context) error {
 	idle := cmp.Or(t.Idle(t.lease), pgsql.DefaultIdle)
 	if !t.maybeFailed && !txguard.LeaseOver(ctx) && time.Since(t.lastSent) <= idle/2 {
@@ -116,8 +117,9 @@ func (t *tx) Commit() (unknown bool, err error) {
 }
 
 // maySucceedLate reports whether to trust a commit that succeeded after its context had ended.
-// Normally the driver may have canceled the wait for a standby. But pgdriver never cancels, and a
-// pure read has nothing to replicate.
+// Normally we do not, because the driver may have canceled the server's wait for a synchronous
+// standby. The exceptions are pgdriver, which never cancels, and a pure read, which has nothing to
+// replicate.
 func (t *tx) maySucceedLate() bool {
 	return t.session.conn.Package() == sqldriver.Pgdriver || sqlscan.WritesNothing(t.implicitText)
 }
