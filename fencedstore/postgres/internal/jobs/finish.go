@@ -43,7 +43,7 @@ func (q *Queue) Finish(ctx context.Context, j Job, fn func(tx pgx.Tx) error) err
 	return err
 }
 
-// beginFinish sends BEGIN and the UPDATE that finishes the job together.
+// beginFinish begins a transaction and marks the job as done in it, in one round trip.
 func (q *Queue) beginFinish(ctx context.Context, conn *pgxconn.Conn, j Job) (tx pgx.Tx, state *jobState, err error) {
 	err = conn.Retry(ctx, func() error {
 		b := &pgx.Batch{}

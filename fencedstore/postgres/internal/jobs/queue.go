@@ -29,7 +29,7 @@ type Queue struct {
 	needsExplicitTx atomic.Bool
 }
 
-// Job is one attempt at a row.
+// Job identifies a row in the table of jobs, and one attempt to run that job.
 type Job struct{ ID, Attempt int64 }
 
 // validate rejects a Job that Take cannot have returned. Otherwise a Job with attempt 0 could
@@ -108,7 +108,8 @@ func (q *Queue) take(ctx context.Context, conn *pgxconn.Conn, n int, lease time.
 
 // takeStatement returns the UPDATE that leases up to n due jobs.
 //   - It compares due with now(), because clock_timestamp() cannot use the index.
-//   - Postgres never inlines a CTE that locks rows. Inlined, it might take more than n jobs.
+//   - It picks the jobs in a CTE, because Postgres evaluates a CTE with FOR UPDATE only once. A
+//     subquery could run repeatedly, and take more than n jobs.
 //   - The casts in RETURNING are for tables with other column types. A value that is not a valid
 //     int8 fails the statement, so no job is taken that the client cannot scan.
 func (q *Queue) takeStatement(n int, lease time.Duration) pgsql.Statement {
