@@ -17,8 +17,9 @@ import (
 //
 // The functions in wrap.go then name the call, and decide whether its outcome is known.
 
-// refusal is an error with the message of verdict that matches both verdict and cause. It has its
-// own type so that the functions in wrap.go can recognize a refused call.
+// refusal pairs the error for the caller (verdict), such as a StaleError, with the driver's error
+// (cause). It prints only verdict, but errors.Is matches both. The functions in wrap.go recognize a
+// refused call by this type.
 type refusal struct{ verdict, cause error }
 
 func (e *refusal) Error() string   { return e.verdict.Error() }
@@ -48,8 +49,9 @@ func AsFenceError(f fencedstore.Fence, err error) error {
 	return err
 }
 
-// AsSetupError converts err of a statement that only calls a function of the schema. A missing
-// schema or function becomes an ErrSchema, and a missing right an ErrRights.
+// AsSetupError returns an ErrSchema if err reports a missing schema or function, and an ErrRights
+// if it reports a missing privilege. Use it only for calls of the fencedstore SQL functions: from
+// other SQL, the same errors could be about the application's own objects.
 func AsSetupError(err error) error {
 	switch code, _ := SQLState(err); code {
 	case CodeNoSchema:
@@ -83,8 +85,8 @@ func AsUnfencedError(err error) error {
 // AsReadOnly makes err an ErrReadOnly.
 func AsReadOnly(err error) error { return fmt.Errorf("%w: %w", ErrReadOnly, err) }
 
-// AsBadConn makes err a driver.ErrBadConn, and keeps its text. database/sql repeats such a call on
-// other connections, the last time on a new connection.
+// AsBadConn makes err match driver.ErrBadConn, and keeps its message. database/sql then retries the
+// call on other connections, and opens a new connection for its last attempt.
 func AsBadConn(err error) error { return &refusal{err, driver.ErrBadConn} }
 
 // asLockTableError wraps err in ErrLockTableFull if the server's lock table is full. Other memory

@@ -67,7 +67,8 @@ type Constructors struct {
 	Unfenced func(resource string, err error) error
 }
 
-// Busy has the fields of a BusyError.
+// Busy mirrors postgres.BusyError for the internal packages, which cannot import package postgres.
+// New.Busy converts it to that error.
 type Busy struct {
 	Fence    fencedstore.Fence
 	PIDs     []int32

@@ -92,8 +92,8 @@ func hint(err error) string {
 	return field(err, 'H')
 }
 
-// Constraint returns the error's field for a constraint, in which guard_many names the resource
-// that it refused.
+// Constraint returns the constraint name field of a server error. fencedstore.guard_many uses that
+// field to say which resource it refused.
 func Constraint(err error) string {
 	if pg, ok := errors.AsType[*pgconn.PgError](err); ok {
 		return pg.ConstraintName
@@ -119,10 +119,12 @@ func MayBeFormerPrimary(err error) bool {
 	return err != nil && (MayBeReadOnly(err) || HasCode(err, CodeNotClaimed))
 }
 
-// MayBeOutdatedClaim reports whether err says that another holder has claimed the same fence ID. An
-// elected leader provokes this error to confirm that its own claim still exists. But a read-only
-// former primary gives the same answer from outdated data, so callers must check that the session
-// is writable.
+// MayBeOutdatedClaim reports whether err is a "fence reused" error, which callers should trust only
+// if the session is writable.
+//
+// An elected leader checks that its claim still exists by claiming the same ID with a different
+// holder secret, and expects this error. A read-only former primary would give that answer from
+// outdated data, even if there is a new leader.
 func MayBeOutdatedClaim(err error) bool { return err != nil && HasCode(err, CodeReused) }
 
 // maxAttempts bounds Retry.
@@ -159,8 +161,9 @@ func NotCommitted(err error, sent bool) bool {
 	return !sent || errors.As(err, &before) || errors.Is(err, pgx.ErrTxCommitRollback) || pgconn.SafeToRetry(err)
 }
 
-// onlyFailedToConnect reports whether err says that pgx could not connect, and nothing else. Another
-// part of a joined error may come from a wrapper's other attempt, which may have committed.
+// onlyFailedToConnect reports whether err says that pgx could not connect, and nothing else.
+// errors.As would not be enough: an application's DB wrapper may retry a call, and join the errors
+// of all attempts. One attempt may then have committed, although another could not connect.
 //
 //nolint:errorlint // it walks the tree itself
 func onlyFailedToConnect(err error) bool {
@@ -208,8 +211,9 @@ func isConnectionException(code string) bool { return strings.HasPrefix(code, "0
 // connections, timeouts, exhausted resources, shutdowns, I/O and internal errors.
 var fatalCodePrefixes = []string{"08", "25P04", "53", "57P", "58", "XX"}
 
-// endedSession reports whether err is a fatal error that the server may have sent after committing.
-// An idle-in-transaction timeout does not count, because it can only occur before COMMIT.
+// endedSession reports whether the server ended the session with err, as in a shutdown. That can
+// happen just after a commit, so such an error does not prove a rollback. It returns false for an
+// idle-in-transaction timeout, which can only occur before COMMIT.
 func endedSession(err error) bool {
 	code, _ := SQLState(err)
 	severity := cmp.Or(field(err, 'V'), field(err, 'S'))
