@@ -8,8 +8,8 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgerr"
 )
 
-// CheckAutocommit checks SQL that the caller sends outside a transaction. Guarding adds a
-// transaction around it, so statements such as BEGIN, COMMIT and VACUUM are refused.
+// CheckAutocommit checks SQL that the caller sends outside a transaction. To guard such SQL, we
+// wrap it in a transaction, so statements such as BEGIN, COMMIT and VACUUM are refused.
 func CheckAutocommit(text sqltext.Text) error {
 	if command := text.Find(sqltext.Begin | sqltext.End | sqltext.Savepoint); command != "" {
 		return pgerr.Package.Invalid("sql", fmt.Sprintf("has a statement %s, which may end the guard with its transaction: use BeginTx or InTx", command))

@@ -66,15 +66,16 @@ func GuardOpen(ctx context.Context, run RunFunc, fs txguard.Fences, idle time.Du
 type Guarder struct {
 	Client Client
 	Idle   IdleFunc
-	// ReadOnly says that the caller began the transaction read-only. Above read committed the guard
-	// locks a row, so the transaction must be writable until its guard has run.
+	// ReadOnly says that the caller asked for a read-only transaction. That mode must take effect
+	// only after the guard, which locks a row at REPEATABLE READ and SERIALIZABLE.
 	ReadOnly bool
 	// PlainQuery says that the transaction was added only to guard one query that locks no row. The
 	// guard then overrides the session's idle timeout, which could fire while the caller slowly
 	// reads the last rows.
 	PlainQuery bool
-	// ForcedReadWrite says that the driver may have overridden the session's default access mode. The
-	// guard restores that default, so that a read-only former primary acknowledges no write.
+	// ForcedReadWrite says that the driver may have sent BEGIN READ WRITE unasked, as lib/pq does.
+	// That overrides default_transaction_read_only, which may be all that stops writes to a former
+	// primary after a switchover. So the guard restores the session's default.
 	ForcedReadWrite bool
 
 	access    sqltext.Access // the modes that the caller's statements have set; a rollback may have undone one
@@ -87,8 +88,9 @@ var (
 	setReadWrite = pgsql.Statement{SQL: "set transaction read write"}
 )
 
-// Opening returns the guard's statements, to be sent right after BEGIN. BEGIN must not say READ
-// ONLY: if g.ReadOnly is set, the last statement does that.
+// Opening returns the guard's statements, to be sent right after BEGIN. The guard may lock a row,
+// so do not begin with READ ONLY. Set g.ReadOnly instead, and Opening appends SET TRANSACTION READ
+// ONLY.
 func (g *Guarder) Opening(fs txguard.Fences) []pgsql.Statement {
 	idle := g.Idle(fs.Lease)
 	statements := g.withDefaultAccess(pgsql.Guard(fs, idle))
@@ -107,8 +109,9 @@ func (g *Guarder) NoteAccess(modes sqltext.Access) { g.access |= modes }
 // CallerSetReadOnly reports whether the caller may have made the transaction read-only.
 func (g *Guarder) CallerSetReadOnly() bool { return g.ReadOnly || g.access&sqltext.ReadOnly != 0 }
 
-// withDefaultAccess makes guard also restore the session's default access mode, if the driver may
-// have forced READ WRITE. A mode that the caller chose is left alone.
+// withDefaultAccess extends the guard's first statement to restore the session's default access
+// mode, which lib/pq overrides by sending BEGIN READ WRITE. It changes nothing if the driver keeps
+// the default, or if the caller chose a mode.
 func (g *Guarder) withDefaultAccess(guard []pgsql.Statement) []pgsql.Statement {
 	if g.ForcedReadWrite && !g.ReadOnly && g.access&sqltext.ReadWrite == 0 {
 		guard[0] = pgsql.ThenDefaultAccess(guard[0])
@@ -155,9 +158,9 @@ func (g *Guarder) guardAtStart(ctx context.Context, fs txguard.Fences) error {
 		return err
 	}
 	if readOnly {
-		// Above read committed the guard locks a row, so it needs READ WRITE for a moment. At read
-		// committed, skip that switch: it is not needed, and would fail if an earlier Prepare has
-		// taken the snapshot.
+		// At REPEATABLE READ and SERIALIZABLE, the guard locks a row, so switch to READ WRITE while
+		// it runs. At READ COMMITTED, the switch is unnecessary and could fail: Postgres allows it
+		// only before the first snapshot, and even preparing a query takes a snapshot.
 		isolation, err := g.Client.QueryText(ctx, showIsolation)
 		if err != nil {
 			return err

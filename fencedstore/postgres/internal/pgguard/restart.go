@@ -17,9 +17,11 @@ type restart struct {
 	madeWritable bool   // makeWritable has lifted READ ONLY, so the guard must restore it
 }
 
-// Restart implements [txguard.Tx]. A restart is needed because the guard's query takes the
-// transaction's snapshot. From then on the server refuses to change the transaction's modes, and
-// reads after a table lock miss the commits that the lock waited for.
+// Restart implements [txguard.Tx]. It rolls back and begins again if next must run before the
+// transaction takes its snapshot, which the guard's query has already done. That applies to:
+//   - SET TRANSACTION, which the server refuses after the first query.
+//   - LOCK TABLE at REPEATABLE READ or SERIALIZABLE. The old snapshot would hide whatever other
+//     transactions commit during the wait for the lock.
 func (g *Guarder) Restart(ctx context.Context, next sqltext.Prologue, replay []txguard.Statement, inSavepoint bool) (restarted bool, err error) {
 	if needed, err := g.needsRestart(ctx, next, inSavepoint); pgerr.HasCode(err, pgerr.CodeFailedTransaction) {
 		return false, nil
@@ -49,9 +51,10 @@ func (g *Guarder) needsRestart(ctx context.Context, next sqltext.Prologue, inSav
 	if err != nil || !inSavepoint || !locksLate {
 		return !inSavepoint && (next.SetsMode || locksLate), err
 	}
-	// next has a LOCK TABLE inside a savepoint, and the transaction's modes cannot change there. So
-	// do not restart if next also sets a mode. Nor restart a read-only transaction, which could not
-	// switch to READ WRITE for its new guard.
+	// next locks a table, which normally calls for a restart. But the restart would replay the open
+	// savepoint, and Postgres refuses mode changes inside a savepoint. So restart only if no such
+	// change is needed: next sets no mode, and the transaction is already writable, as the new
+	// guard requires.
 	readOnly, err := g.Client.QueryText(ctx, showReadOnly)
 	return readOnly == "off" && !next.SetsMode, err
 }
