@@ -2,11 +2,14 @@ package pgsql
 
 import "time"
 
-// Version returns the number of the newest migration.
+// Version is the query for the schema's version, the number of the newest applied migration.
 const Version = "select fencedstore.version()"
 
-// Catalogue returns the role, whether the session is read-only, whether the schema exists and may
-// be used, its functions, and those that the role may execute. It needs neither rights nor the schema.
+// Catalogue is a query that works without any grant, and even if the schema is missing. It selects:
+//   - the current role
+//   - whether the session is read-only
+//   - whether the schema exists, and whether the role may use it
+//   - the schema's functions, and those that the role may execute
 const Catalogue = `
 select format('%I', current_user),
        current_setting('transaction_read_only') = 'on',
@@ -30,7 +33,8 @@ select (table owner)::regrole::text, (table owner) in (select oid from actor), c
    and not exists (select from actor a where a.rolsuper
                        or not r.rolsuper and (pg_has_role(a.oid, r.oid, 'usage') or pg_has_role(a.oid, 'pg_signal_backend', 'usage')))`
 
-// Durability returns whether fsync is off, and whether there are standbys but none is synchronous.
+// Durability is a query for two booleans: whether fsync is off, and whether there are standbys but
+// none is synchronous.
 const Durability = `select current_setting('fsync') = 'off', current_setting('synchronous_standby_names') = '' and exists (select from pg_stat_replication)`
 
 // OwnModes sets the isolation level and access mode that changing marks requires, whatever the
@@ -63,6 +67,7 @@ select count(distinct objid) from pg_catalog.pg_locks
  where locktype = 'advisory' and classid = 1179538243::oid and objsubid = 2
    and database = (select oid from pg_catalog.pg_database where datname = current_database())`
 
-// Raise sets all marks below id to id, and returns how many it changed. An id of 0 means an hour
-// above both the server's clock and the newest mark.
+// Raise returns the statement that raises every mark to at least id, and counts the changed marks.
+// If id is 0, fence IDs must be timestamps: the new mark is the later of the server's clock and the
+// newest mark, plus an hour.
 func Raise(id int64) Statement { return statement("select fencedstore.raise(nullif($1::int8, 0))", id) }

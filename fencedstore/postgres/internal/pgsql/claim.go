@@ -11,9 +11,9 @@ func Claim(f fencedstore.Fence, wait time.Duration) Statement {
 	return Statement{"select fencedstore.claim($1::text, $2::int8, $3::bytea, $4::int8)", fenceArgs(f, wait)}
 }
 
-// ClaimMany claims fs without waiting for holders, and returns the 1-based positions of the fences
-// that it skipped, as JSON. It skips a fence if its resource is locked, or if the fence does not
-// exceed both its own mark and fencedstore.floor.
+// ClaimMany returns a statement that claims fs without waiting for holders. Its result is a JSON
+// array with the 1-based positions of the skipped fences. A fence is skipped if its resource is
+// locked, or unless it exceeds both the resource's mark and fencedstore.floor.
 func ClaimMany(fs []fencedstore.Fence) Statement {
 	return Statement{"select to_json(fencedstore.claim_many($1::text[], $2::int8[], $3::bytea[]))::text", arrayArgs(fs)}
 }
@@ -24,8 +24,9 @@ func ClaimMany(fs []fencedstore.Fence) Statement {
 //   - There is a synchronous standby. If the work writes nothing, its commit would not wait for
 //     the standby.
 //
-// The claim function itself changes synchronous_commit. Its first argument must therefore refer to
-// setting, so that the server reads the original value first.
+// The query must read synchronous_commit before the claim function changes it. To force that order,
+// callers make the function's first argument depend on the value read, whose SQL alias is
+// "setting".
 const unflushedPrefix = "select case when setting in ('on', 'remote_apply') and current_setting('synchronous_standby_names') = ''" +
 	" then set_config('synchronous_commit', 'off', true) end" +
 	" from current_setting('synchronous_commit') setting, "
@@ -51,8 +52,9 @@ func TakeOver(f fencedstore.Fence, wait, minAge time.Duration) Statement {
 	}
 }
 
-// CanEvict returns, as text, whether this role's claims can end the sessions of all roles that guard.
-// It fails with 42883 on a schema without eviction.
+// CanEvict is a query that yields "true" if this role's claims can evict a holder of any role that
+// may guard. It fails with SQLSTATE 42883 (undefined function) if the schema is too old for
+// eviction.
 const CanEvict = `select (unreachable = '' and (select bool_and(has_function_privilege(oid, 'execute')) from pg_proc
   where pronamespace = to_regnamespace('fencedstore') and proname in ('take_over', 'evict_older', 'terminate')))::text
   from (` + UnreachableRoles + `) r(owner, may_execute, unreachable)`

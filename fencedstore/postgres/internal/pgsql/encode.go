@@ -44,7 +44,6 @@ func hexByte(c byte) string {
 	return s
 }
 
-// fenceArgs returns four query parameters: the resource, ID and holder of f, and timeout.
 func fenceArgs(f fencedstore.Fence, timeout time.Duration) []any {
 	return []any{EncodeResource(f.Resource), f.ID, secret{[]byte(f.Holder)}, milliseconds(timeout)}
 }

@@ -38,9 +38,9 @@ func GuardOutsideSavepoints(fs txguard.Fences, idle time.Duration) []Statement {
 	return statements
 }
 
-// ThenDefaultAccess extends st, a SELECT without FROM, to make the transaction read-only if that is
-// the session's default, as on a former primary. lib/pq needs this, because it overrides the
-// default with BEGIN READ WRITE.
+// ThenDefaultAccess extends st, a SELECT without FROM, to reapply default_transaction_read_only.
+// lib/pq overrides that setting with BEGIN READ WRITE, and could otherwise write to a former
+// primary.
 func ThenDefaultAccess(st Statement) Statement {
 	st.SQL += ", case when current_setting('default_transaction_read_only')::bool then set_config('transaction_read_only', 'on', true) end"
 	return st

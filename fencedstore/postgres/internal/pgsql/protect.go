@@ -33,16 +33,19 @@ func FenceRows(table string, wait time.Duration) Statement {
 	return statement("select fencedstore.fence_rows($1::text::regclass, $2::int8)", table, milliseconds(wait))
 }
 
-// ProtectedTables lists the tables that have fencing statement triggers (tgtype & 1 = 0). A
-// trigger's last argument is its mode, such as "warn". Inserts are exempt if the table has no
-// unconditional INSERT trigger (tgtype & 4).
+// ProtectedTables is the query that lists the protected tables, which it recognizes by their
+// statement-level fencing triggers (tgtype & 1 = 0). A trigger's last argument is its mode, such as
+// "warn". Inserts are exempt if the table has no unconditional INSERT trigger (tgtype & 4).
 //
-// A disabled trigger also marks all ancestors of its table as disabled. That covers partitions
-// attached after Protect, which have only row triggers and are not listed.
+// A table counts as disabled if a fencing trigger is disabled on it, or on any table below it. That
+// covers partitions attached after Protect, which have only row triggers and are not listed.
 //
-// A disabled a_fence_row is ignored in partitions with statement triggers, where Protect itself
-// disables it. But it must stay enabled under ProtectBy on a generated column. Such tables are
-// recognized by having no zz_fence_move.
+// Protect and ProtectBy themselves disable the per-row check, the trigger a_fence_row, in
+// partitions where the statement triggers are enough. The CTE spares_rows finds those partitions,
+// so that this is not reported. They have statement triggers, and one of these:
+//   - a trigger that calls fencedstore.enforce, which Protect installs
+//   - the trigger zz_fence_move, which checks rows that move between partitions. ProtectBy installs
+//     it unless its column is generated.
 const ProtectedTables = `
 with recursive
   fence as (select t.tgrelid, t.tgname, t.tgtype, t.tgargs, t.tgenabled, t.tgqual, c.relkind, c.relowner, p.proname = 'enforce' as whole

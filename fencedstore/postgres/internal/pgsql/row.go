@@ -11,9 +11,9 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
-// Row is one row of a table in row mode, with the fence and the values to write. Each of its
-// statements returns how many rows it found, whether the row was deleted before, and how many
-// rows it changed.
+// Row builds the statements that write one row of a table in row mode. Each statement selects three
+// values: the number of rows found, whether fence_deleted was already set, and the number of rows
+// changed.
 type Row struct {
 	Table      string // quoted
 	KeyColumns []string
@@ -76,8 +76,8 @@ func (r *Row) statement(sql string) Statement {
 	return Statement{sql, slices.Concat([]any{r.Fence.ID, secret{[]byte(r.Fence.Holder)}}, r.Key, r.Values)}
 }
 
-// placeholder returns "$n" for the i-th element of Key followed by Values. $1 and $2 hold the
-// fence.
+// placeholder returns "$3" for i = 0, "$4" for i = 1, and so on. A statement's parameters are the
+// fence ($1 and $2), then r.Key, then r.Values.
 func (*Row) placeholder(i int) string { return "$" + strconv.Itoa(3+i) }
 
 func quote(column string) string { return pgx.Identifier{column}.Sanitize() }

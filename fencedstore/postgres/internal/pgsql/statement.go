@@ -1,5 +1,5 @@
-// Package pgsql has the text of every statement that uses the schema fencedstore, and encodes
-// the arguments. It sends nothing.
+// Package pgsql has the text of every statement that uses the schema fencedstore, and encodes the
+// arguments. It sends nothing. Throughout the package, a timeout of 0 means no timeout.
 //
 // Every parameter is cast, so that its type depends neither on the SQL around it nor on pgx's
 // execution mode. The holder is always a parameter, so that neither pg_stat_activity nor
@@ -21,7 +21,8 @@ const (
 	// MarkTx tags an unguarded transaction so that SameTx can recognize it. A guarded transaction
 	// needs no tag, because the guard sets fencedstore.shown.
 	MarkTx = "select set_config('fencedstore.marked', 'on', true)"
-	// SameTx is false once a marked or guarded transaction has been replaced by another.
+	// SameTx is a query that checks that the session is still in the transaction that ran the guard
+	// or MarkTx. Both leave a transaction-local setting, which a COMMIT or ROLLBACK clears.
 	SameTx = "select concat(current_setting('fencedstore.shown', true), current_setting('fencedstore.marked', true)) <> ''"
 	// InTransaction returns a row if an earlier statement has left a transaction open. It works
 	// only in the simple protocol, which every driver uses for an Exec without arguments.

@@ -7,8 +7,6 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
-// Throughout this package, a timeout of 0 means no timeout.
-
 // DefaultIdle is the default idle timeout of a transaction that runs the application's SQL.
 const DefaultIdle = 30 * time.Second
 
@@ -26,8 +24,8 @@ func Timeout(ctx context.Context, limit time.Duration) time.Duration {
 }
 
 // CallerIdle returns the idle timeout for a transaction that the application began itself: the time
-// until ctx ends. If ctx has a lease and limit is not 0, the result is capped at limit or the rest
-// of the lease, whichever is longer.
+// until ctx ends. If ctx has a lease and limit is not 0, the result is capped at max(remaining
+// lease, limit).
 func CallerIdle(ctx context.Context, limit time.Duration) time.Duration {
 	if lease, known := fencedstore.Remaining(ctx); known && limit != 0 {
 		return Timeout(ctx, max(lease, limit))
@@ -35,7 +33,7 @@ func CallerIdle(ctx context.Context, limit time.Duration) time.Duration {
 	return Timeout(ctx, 0)
 }
 
-// Shorten lowers timeout to d, but not below a millisecond.
+// Shorten lowers timeout to d, but not below a millisecond. A timeout of 0 counts as unlimited.
 func Shorten(timeout, d time.Duration) time.Duration {
 	d = max(d, time.Millisecond)
 	if timeout == 0 {
