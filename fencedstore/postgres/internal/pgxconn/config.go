@@ -27,8 +27,8 @@ func OpenSpare(pool *pgxpool.Pool) (*pgxpool.Pool, error) {
 	return pgxpool.NewWithConfig(context.Background(), config)
 }
 
-// NeverPrepares reports whether db is known to send even a batch without preparing it. It may read
-// files that the connection string names, so cache the result.
+// NeverPrepares reports whether db is a pool whose exec mode uses no prepared statements, even in
+// batches. It may read files that the connection string names, so cache the result.
 func NeverPrepares(db DB) bool {
 	pool, ok := db.(*pgxpool.Pool)
 	if !ok {
@@ -54,9 +54,9 @@ func execMode(config *pgx.ConnConfig) pgx.QueryExecMode {
 	return parsed.DefaultQueryExecMode
 }
 
-// hasDefaultContextWatcher reports whether conn handles an ended context in pgx's default way: it
-// stops reading, and the call fails. On such a connection, a successful reply arrived before the
-// context ended, even if the caller closes its batch much later.
+// hasDefaultContextWatcher reports whether conn uses pgx's default handling of a canceled context:
+// pgx stops reading, and the call fails. So if a call on such a connection succeeds, we know that
+// the reply arrived in time, even if the context has ended by the time we check.
 func hasDefaultContextWatcher(conn *pgx.Conn) bool {
 	config := conn.Config()
 	buildHandler := config.BuildContextWatcherHandler

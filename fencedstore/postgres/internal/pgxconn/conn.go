@@ -69,7 +69,7 @@ func connect(ctx context.Context, db DB) (*Conn, error) {
 	}
 }
 
-// Release gives a pool its connection back. Only the first call counts.
+// Release returns the connection to its pool, if it came from one. It is idempotent.
 func (c *Conn) Release() {
 	if pooled, ok := c.DB.(*pgxpool.Conn); ok && c.pool != nil {
 		pooled.Release()

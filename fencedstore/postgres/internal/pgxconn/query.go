@@ -9,7 +9,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgsql"
 )
 
-// Queue adds statements to b.
+// Queue adapts pgx.Batch.Queue to [pgsql.Statement] values.
 func Queue(b *pgx.Batch, statements ...pgsql.Statement) {
 	for _, st := range statements {
 		b.Queue(st.SQL, st.Args...)

@@ -17,7 +17,9 @@ const (
 	unreplicatedKey = "github.com/fenced-go/fenced/fencedstore/postgres: not replicated"
 )
 
-// WatchReplication makes connections of cfg note when the wait for a standby is cancelled.
+// WatchReplication adds a notice handler to cfg. If a commit is canceled while it waits for a
+// synchronous standby, Postgres reports success and only sends a warning. The handler records that
+// warning on the connection, for [CheckReplicated].
 func WatchReplication(cfg *pgx.ConnConfig) {
 	next := cfg.OnNotice
 	cfg.OnNotice = func(conn *pgconn.PgConn, n *pgconn.Notice) {
@@ -57,8 +59,11 @@ func (c *Conn) CheckReplicated(ctx context.Context) error {
 	return CheckReplicated(ctx, c.conn)
 }
 
-// SkipResult reads and discards the next result of a batch. If DB is a wrapper, it also saves the
-// result's connection, so that [Conn.CheckReplicated] can tell whether it sends cancel requests.
+// SkipResult reads and discards the next result of a batch.
+//
+// If c.DB is an application's wrapper that hides the pgx connection, SkipResult also saves the
+// connection from the result's rows. [Conn.CheckReplicated] needs the connection's configuration to
+// tell whether pgx may have canceled a commit's wait for a standby.
 func (c *Conn) SkipResult(results pgx.BatchResults) error {
 	if c.conn != nil {
 		_, err := results.Exec()
@@ -77,8 +82,8 @@ func (c *Conn) SkipResult(results pgx.BatchResults) error {
 // driver may then have sent a cancel request, which makes the server report success without waiting
 // for the standby.
 //
-// A pgx connection with the default context watcher is exempt. conn is nil unless the driver is
-// known to be pgx.
+// With pgx's default context watcher, an interrupted commit fails instead, so CheckLate returns nil
+// if conn has that watcher. Pass a nil conn if there is no access to a pgx connection.
 func CheckLate(ctx context.Context, conn *pgx.Conn) error {
 	if ctx.Err() == nil || (conn != nil && hasDefaultContextWatcher(conn)) {
 		return nil
