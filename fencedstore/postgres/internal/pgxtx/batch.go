@@ -17,7 +17,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/sqlscan"
 )
 
-// SendBatch runs the guard of fs and b as one transaction, in one round trip.
+// SendBatch runs b in a transaction guarded by fs, in one round trip.
 func (r *Runner) SendBatch(ctx context.Context, fs txguard.Fences, b *pgx.Batch) error {
 	if b == nil {
 		b = &pgx.Batch{}
@@ -57,9 +57,9 @@ func (r *Runner) exec(ctx context.Context, fs txguard.Fences, text sqltext.Text,
 }
 
 func (r *Runner) execOnce(ctx context.Context, fs txguard.Fences, text sqltext.Text, sql string, args []any) (pgconn.CommandTag, error) {
-	// pgx's Exec never prepares a statement without parameters, but a batch may prepare and cache
-	// it. To behave like Exec, batch such a statement with its guard only if the pool never
-	// prepares.
+	// Sending the statement in a batch with its guard must not change how pgx runs it. A statement
+	// without parameters runs unprepared in pgx's Exec, but may be prepared and cached in a batch.
+	// So it can go into a batch only if the pool does not use prepared statements.
 	preparedAlike := hasParameters(ctx, sql, args) || r.NeverPrepares()
 	runner := r
 	switch {
@@ -81,7 +81,7 @@ func (r *Runner) execOnce(ctx context.Context, fs txguard.Fences, text sqltext.T
 // same error as with plain pgx.
 var errNotPrepared = errors.New("postgres: the statement was not prepared")
 
-// execBatched sends the guard of fs and one statement together. It may return errNotPrepared.
+// execBatched sends one statement in the same batch as its guard. It may return errNotPrepared.
 func (r *Runner) execBatched(ctx context.Context, fs txguard.Fences, sql string, args []any) (pgconn.CommandTag, error) {
 	res := r.send(ctx, "exec", fs, []*pgx.QueuedQuery{{SQL: sql, Arguments: args}})
 	defer res.abandon()
@@ -105,8 +105,8 @@ func unwrapBatchError(err error) error {
 	return early.Unwrap()
 }
 
-// queryBatched sends the guard of fs and one query in a single batch. Any error is reported through
-// the returned rows.
+// queryBatched sends one query in the same batch as its guard. Any error is reported through the
+// returned rows.
 func (r *Runner) queryBatched(ctx context.Context, fs txguard.Fences, sql string, args []any) (result *rows) {
 	res := r.send(ctx, "query", fs, []*pgx.QueuedQuery{{SQL: sql, Arguments: args}})
 	if res.closed {
@@ -125,9 +125,9 @@ func (r *Runner) queryBatched(ctx context.Context, fs txguard.Fences, sql string
 	return result
 }
 
-// send sends the guard of fs and queries in one batch, and reads the guard's result. The caller has
-// validated fs and queries. If the guard fails, the returned results are already closed and hold
-// the error.
+// send sends one batch: first the guard for fs, then the queries. It reads only the guard's result.
+// If the guard fails, the returned results are already closed and hold the error. The caller must
+// have validated the fences and the queries.
 func (r *Runner) send(ctx context.Context, op string, fs txguard.Fences, queries []*pgx.QueuedQuery) (sent *results) {
 	conn, err := pgxconn.Acquire(ctx, r.DB)
 	if err != nil {
@@ -159,8 +159,9 @@ func (r *Runner) send(ctx context.Context, op string, fs txguard.Fences, queries
 	return res
 }
 
-// newBatch returns a batch of opening followed by queries. It copies the queries, because pgx
-// modifies them. It leaves out their callbacks, which results.Close runs itself.
+// newBatch returns a batch with the guard's statements (opening), and then the caller's queries. It
+// copies the queries, because pgx modifies them. It leaves out their callbacks, which results.Close
+// runs itself.
 func newBatch(opening []pgsql.Statement, queries []*pgx.QueuedQuery) *pgx.Batch {
 	b := &pgx.Batch{}
 	pgxconn.Queue(b, opening...)

@@ -16,8 +16,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/sqlscan"
 )
 
-// DBTX has the methods that a DB must implement so that a Repo can forward calls without a fence to
-// it.
+// DBTX has the methods that a Repo needs from its DB to run calls that have no fence.
 type DBTX interface {
 	Exec(ctx context.Context, sql string, args ...any) (pgconn.CommandTag, error)
 	Query(ctx context.Context, sql string, args ...any) (pgx.Rows, error)

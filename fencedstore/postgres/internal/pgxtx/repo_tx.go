@@ -101,7 +101,9 @@ func (r *Repo) beginBatch(ctx context.Context, fs txguard.Fences, b *pgx.Batch) 
 	opts := txOptions{TxOptions: pgx.TxOptions{BeginQuery: b.QueuedQueries[0].SQL}}
 	err := r.start(ctx, fs, opts, func(t *transaction) {
 		rest := &pgx.Batch{}
-		rest.Queue("select 1") // stands in for the result of BEGIN
+		// r.start has already sent the batch's BEGIN. The caller still expects one result per
+		// queued query, so send a dummy query in its place.
+		rest.Queue("select 1")
 		rest.QueuedQueries = append(rest.QueuedQueries, b.QueuedQueries[1:]...)
 		tx := t.handle()
 		result = txResults{tx.SendBatch(ctx, rest), tx}

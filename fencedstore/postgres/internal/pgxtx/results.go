@@ -97,9 +97,10 @@ func (r *results) finish(err error) error {
 	if err == nil {
 		err = r.checkReplicated()
 	}
-	// The guard has answered, so the batch was sent, and may have committed despite a client-side
-	// error. If the connection is gone, even an error with a SQLSTATE may come from a pooler that
-	// lost its server after the commit.
+	// Here, sent means that the batch may have committed despite err. There are two such cases:
+	//   - err has no SQLSTATE, so it arose in the client, after the server had received the batch.
+	//   - The connection is gone (conn.Sent). Even an error with a SQLSTATE may then come from a
+	//     pooler that lost its server after the commit.
 	code, _ := pgerr.SQLState(err)
 	sent := code == "" || r.conn.Sent()
 	return r.wrapError(r.conn.DropIfReadOnly(r.ctx, err), sent)

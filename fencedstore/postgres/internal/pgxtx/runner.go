@@ -28,7 +28,7 @@ type Runner struct {
 	// NeverPrepares returns the cached result of [pgxconn.NeverPrepares] for DB.
 	NeverPrepares func() bool
 
-	op string // names the call in the error of its commit; empty means "commit"
+	op string // operation name for error messages if COMMIT fails; defaults to "commit"
 }
 
 // InTx runs fn in a transaction guarded by fs, and commits if fn returns nil. Locks that fn
@@ -126,8 +126,8 @@ func resultInTx[T any](ctx context.Context, r *Runner, fs txguard.Fences, call f
 }
 
 // begin acquires a connection, and sends BEGIN together with the guard of fs. The transaction
-// releases the connection when it ends. follow picks the fences to guard from the contexts of later
-// statements.
+// releases the connection when it ends. The follow callback gets the context of a later statement,
+// and returns any further fences to guard.
 func (r *Runner) begin(ctx context.Context, fs txguard.Fences, opts pgx.TxOptions, g *pgguard.Guarder, follow txguard.Source) (t *transaction, err error) {
 	conn, err := pgxconn.Acquire(ctx, r.DB)
 	if err != nil {
@@ -155,7 +155,8 @@ func (r *Runner) begin(ctx context.Context, fs txguard.Fences, opts pgx.TxOption
 	return r.track(conn, tx, fs, g, follow), nil
 }
 
-// track returns a transaction that owns conn.
+// track wraps tx in a transaction that guards the new fences of later statements, and releases conn
+// when it ends.
 func (r *Runner) track(conn *pgxconn.Conn, tx pgx.Tx, fs txguard.Fences, g *pgguard.Guarder, follow txguard.Source) *transaction {
 	g.Client = pgguard.PgxClient{Tx: tx}
 	tracker := txguard.NewTracker(g, fs, r.Database, follow)

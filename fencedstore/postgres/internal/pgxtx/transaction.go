@@ -27,13 +27,15 @@ var (
 // transaction is the state behind the pgx.Tx that the application gets (see checkedTx). It refuses
 // statements once the guard has ended, and records the transaction's outcome.
 type transaction struct {
-	conn        *pgxconn.Conn
-	tx          pgx.Tx
-	wrapCommit  WrapCommitFunc
-	ownsConn    bool             // release conn when the transaction ends
-	tracker     *txguard.Tracker // nil if RunOnce or Queue.Finish runs without a Repo
-	isJob       bool             // RunOnce or Queue.Finish runs the transaction, so COMMIT as SQL is refused even without a fence
-	singleQuery sqltext.Text     // set if the transaction was begun only to guard this query
+	conn       *pgxconn.Conn
+	tx         pgx.Tx
+	wrapCommit WrapCommitFunc
+	ownsConn   bool             // release conn when the transaction ends
+	tracker    *txguard.Tracker // nil if RunOnce or Queue.Finish runs without a Repo
+	// isJob is set for RunOnce and Queue.Finish, whose work must commit atomically with the record
+	// that it is done. So a COMMIT in the application's SQL is refused even without a fence.
+	isJob       bool
+	singleQuery sqltext.Text // set if the transaction was begun only to guard this query
 
 	savepoints    int   // counts the nested transactions
 	uncheckedSQL  bool  // a COMMIT may have been sent unnoticed, as through Conn or a query rewriter
@@ -121,7 +123,9 @@ func (t *transaction) admit(ctx context.Context, text sqltext.Text, args ...any)
 	return t.abortOn(ctx, err)
 }
 
-// abortOn returns nil if err is nil. Otherwise it ends the transaction, and returns its result.
+// abortOn rolls the transaction back if err is not nil, and returns the error to report. That is
+// usually err, but is an unknown outcome if the application's own SQL had already ended the
+// transaction.
 func (t *transaction) abortOn(ctx context.Context, err error) error {
 	if err == nil {
 		return nil
@@ -173,7 +177,8 @@ func (t *transaction) verify(ctx context.Context) error {
 	return nil
 }
 
-// commit commits unless the transaction has ended, and returns its result.
+// commit commits unless the transaction has already ended. Either way, it returns nil only if the
+// transaction was committed.
 func (t *transaction) commit(ctx context.Context) error {
 	switch {
 	case t.ended:
