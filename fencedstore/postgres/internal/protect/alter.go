@@ -27,9 +27,9 @@ type beginner interface {
 	BeginTx(ctx context.Context, opts pgx.TxOptions) (pgx.Tx, error)
 }
 
-// Alter runs st, which changes a table. st refuses to run above READ COMMITTED, where it would miss
-// changes made while it waited for the table lock. Alter then retries in a READ COMMITTED
-// transaction, unless db is already a transaction.
+// Alter runs st, which changes a table. st fails at REPEATABLE READ and SERIALIZABLE, where it
+// would miss changes made while it waited for the table lock. Alter then retries in a READ
+// COMMITTED transaction, unless db is already a transaction.
 func Alter(ctx context.Context, db Execer, call pgerr.Call, st pgsql.Statement) error {
 	if err := pgerr.Package.CheckContext(ctx); err != nil {
 		return call.Wrap(ctx, err)
@@ -44,7 +44,9 @@ func Alter(ctx context.Context, db Execer, call pgerr.Call, st pgsql.Statement) 
 		defer conn.Release()
 		db = conn
 	}
-	_, inTx := db.(pgx.Tx) // if so, the caller commits, and no outcome is unknown here
+	// Inside the caller's transaction, Alter commits nothing, so it never reports an unknown
+	// outcome.
+	_, inTx := db.(pgx.Tx)
 	_, err := db.Exec(ctx, st.SQL, st.Args...)
 	if own, ok := db.(beginner); ok && pgerr.HasCode(err, pgerr.CodeIsolation) { // st had no effect, so a retry is safe
 		err = pgx.BeginTxFunc(ctx, own, pgx.TxOptions{IsoLevel: pgx.ReadCommitted}, func(tx pgx.Tx) error {
