@@ -51,9 +51,9 @@ func (t *Table) Claim(ctx context.Context, f fencedstore.Fence, key []any) error
 	r, err := t.run(ctx, "claim", f, row.Claim())
 	switch {
 	case err != nil:
-		// Record a refusal, so that the lock logs a warning when it is next renewed. Other refused
-		// claims need no warning, because the Locker retries them with a higher fence. But the
-		// Locker never sees the claim of a row.
+		// The application claims rows itself, so the Locker does not see a refusal, and cannot
+		// retry with a higher fence. Record the refusal, so that the lock at least logs a warning
+		// when it is next renewed.
 		bridge.ReportRefusal(err)
 		return err
 	case r.deleted:
@@ -116,8 +116,9 @@ func (t *Table) run(ctx context.Context, op string, f fencedstore.Fence, st pgsq
 		return result{}, pgerr.Wrap(ctx, op, f, err)
 	}
 	defer conn.Release()
-	// Of the other fences in ctx, guard only those whose lock has claimed in this store. A role
-	// that uses only row mode may lack the right to call the guard.
+	// ctx may carry the fences of other locks. Guard only those that were claimed in this store.
+	// Guarding the rest could fail with a permission error, because a role that uses only row mode
+	// need not have EXECUTE on fencedstore.guard.
 	others, _ := t.database.Others(ctx, f)
 	fs := txguard.Fences{All: others}
 	bridge.ReportGuard(f)
