@@ -133,8 +133,8 @@ func (s *lexer) skipPast(n int, end string) {
 	s.unterminated = !found
 }
 
-// countDigits returns the number of leading digits in text. The lexer ends a number there. So does
-// the server, unless the number goes on, as in 1.5 or 1e5.
+// countDigits returns the number of leading digits in text. The lexer treats those digits as a
+// whole token, so unlike the server, it splits numbers such as 1.5 and 1e5 into several tokens.
 func countDigits(text string) int {
 	return len(text) - len(strings.TrimLeft(text, "0123456789"))
 }

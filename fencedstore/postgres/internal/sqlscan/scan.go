@@ -245,9 +245,11 @@ func skipRoutineBody(l *lexer) {
 	}
 }
 
-// kinds classifies statements by their first two words or, failing that, their first. If only some
-// forms of a command cannot run in a transaction, as with REINDEX, it is MayCommit. Such a command
-// is allowed only in an explicit transaction, where the server refuses those forms.
+// kinds classifies statements by their first two words or, failing that, their first.
+//
+// MayCommit is for commands that can commit by themselves, such as CALL. It also covers commands
+// such as REINDEX, of which some forms need their own transaction. We run MayCommit commands only
+// between BEGIN and COMMIT, where the server refuses the unsafe forms.
 var kinds = map[[2]string]sqltext.Kind{
 	{"begin"}: sqltext.Begin, {"start"}: sqltext.Begin,
 	{"commit"}: sqltext.End, {"end"}: sqltext.End, {"rollback"}: sqltext.End, {"abort"}: sqltext.End, {"prepare", "transaction"}: sqltext.End,
