@@ -23,8 +23,8 @@ const (
 	// MaxFence bounds fence IDs, so that a store with an absurdly high mark cannot push a counter
 	// to the end of int64.
 	MaxFence = 1 << 62
-	// FirstLease is how long a lock granted from the queue lasts until its waiter extends
-	// it. The scripts have the same value.
+	// FirstLease is the initial TTL of a lock that Redis grants to a queued waiter. The waiter must
+	// extend the lock within that time. The Lua scripts hard-code the same value.
 	FirstLease = 500 * time.Millisecond
 	// RecheckAfter is the delay before a release is sent a second time. An acquire that got no
 	// reply may reach Redis after the first release, and take the lock.
@@ -41,8 +41,8 @@ type Backend interface {
 	Acquire(ctx context.Context, reqs []AcquireRequest) []Result[AcquireReply]
 	// NewSession returns the value for the Session field of a new Owner.
 	NewSession() Session
-	// ServerOf names the server of key without a round trip. It returns "" if there is
-	// only one, or it is unknown.
+	// ServerOf returns the address of the server that stores key, without a round trip. It returns
+	// "" if the backend has only one server, or the server is not known.
 	ServerOf(key string) string
 	// Capabilities never change.
 	Capabilities() Capabilities
@@ -94,8 +94,9 @@ type Voter interface {
 
 // Registry is a Voter that records which quorums use it.
 type Registry interface {
-	// Register stores line under key, in place of one with the same first word, and returns
-	// the most recent lines.
+	// Register adds line to the list under key, which has one line for each quorum. A line's first
+	// word is the quorum's ID, and an older line with that ID is replaced. Register returns the
+	// list's newest lines.
 	Register(ctx context.Context, key, line string, ttl time.Duration) ([]string, error)
 }
 

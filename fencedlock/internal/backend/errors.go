@@ -38,7 +38,7 @@ func (e *ConfigError) Error() string {
 
 func (e *ConfigError) Unwrap() error { return e.Err }
 
-// ErrFenceOverflow refuses a fence of MaxFence or more.
+// ErrFenceOverflow is returned if the next fence would be MaxFence or more.
 var ErrFenceOverflow error = &ConfigError{Need: "the fence to issue must be below 2^62; a clock or a store is far ahead"}
 
 // BadCounter is the error for a counter that cannot issue a fence.
@@ -46,7 +46,8 @@ func BadCounter(keys Keys) error {
 	return &ConfigError{Need: "the key " + strconv.Quote(keys.Counter) + " must hold a fence ID below 2^62, it holds something else"}
 }
 
-// ReplyError is a reply that no script returns.
+// ReplyError reports an unexpected reply from Redis, such as nil where a script should return a
+// string.
 type ReplyError struct{ Reply string }
 
 func (e *ReplyError) Error() string { return "unexpected reply: " + e.Reply }
@@ -95,13 +96,14 @@ func Replied(err error) bool {
 	return !ok || e.Replied
 }
 
-// Starting reports whether err is a *TransientError with that flag.
+// Starting reports whether err says that a quorum's servers started too recently to vote.
 func Starting(err error) bool {
 	e, ok := errors.AsType[*TransientError](err)
 	return ok && e.Starting
 }
 
-// ClientClosed reports whether err is a *TransientError with that flag.
+// ClientClosed reports whether err says that go-redis returned ErrClosed. See
+// [TransientError.ClientClosed].
 func ClientClosed(err error) bool {
 	e, ok := errors.AsType[*TransientError](err)
 	return ok && e.ClientClosed

@@ -50,7 +50,7 @@ func newOwner(prefix, resource, holder string) Owner {
 // Forced is the key that records a forced release.
 func (k Keys) Forced() string { return strings.TrimSuffix(k.Lock, "lock") + "forced" }
 
-// Waiters is the key of the waiters at a node of a quorum.
+// Waiters returns the key in which a quorum node lists the resource's waiters.
 func (k Keys) Waiters() string { return strings.TrimSuffix(k.Lock, "lock") + "waiters" }
 
 // Passed is the key in which a quorum node records the old fence when it passes a lock to another

@@ -9,11 +9,12 @@ const (
 	// PresenceCheck is the message that grant.lua publishes before a grant, to see whether the
 	// waiter is still subscribed.
 	PresenceCheck = "?"
-	// HintNow, followed by a waiter's holder ID, tells that waiter that the lock is free and
-	// reserved for it.
+	// HintNow tells a waiter that the lock is free and reserved for it. The waiter's holder ID
+	// follows.
 	HintNow = ":now "
-	// HintSoon, followed by a waiter's holder ID, tells that waiter to retry after FirstLease. If
-	// the waiter ahead of it is dead, the lock then becomes free without a further message.
+	// HintSoon tells a waiter, whose holder ID follows, to retry after FirstLease. Another waiter
+	// has that long to take the lock. If the other waiter is dead, the lock becomes free without a
+	// wake-up.
 	HintSoon = ":soon "
 	// PingInterval is how long a subscription may be silent before it is pinged, and how
 	// long the reply may take.
@@ -24,9 +25,10 @@ const (
 type PubSubMode uint8
 
 const (
-	// Disabled means that messages may not arrive at all.
+	// Disabled means that Pub/Sub is not usable with this client, so waiters only poll.
 	Disabled PubSubMode = iota
-	// Broadcast means that messages reach all servers, so the publisher cannot count subscribers.
+	// Broadcast means that messages reach subscribers on all servers. PUBLISH counts only those on
+	// its own server, so the publisher cannot tell whether a waiter is dead.
 	Broadcast
 	// Direct means that the publisher sees every subscriber, and can skip dead waiters.
 	Direct
@@ -41,14 +43,16 @@ type PubSub interface {
 
 // PubSubGroup is a Backend with several servers that each publish their own wake-ups: a quorum.
 type PubSubGroup interface {
-	// PubSubs returns the servers, and at how many of them a waiter has to listen.
+	// PubSubs returns the servers. A waiter can rely on wake-ups once it is subscribed on need of
+	// them.
 	PubSubs() (servers []PubSub, need int)
 }
 
 // ShardedPubSub is a Backend that may support sharded Pub/Sub, where a lock's channels are on the
 // same Cluster node as its key. The publisher can then count subscribers, as in [Direct] mode.
 type ShardedPubSub interface {
-	// ShardOf names the server of key. It returns false if channels cannot be sharded.
+	// ShardOf returns the address of the server that stores key, or false if sharded Pub/Sub is
+	// unavailable.
 	ShardOf(ctx context.Context, key string) (server string, ok bool)
 	// ConnectShard connects to the server of key.
 	ConnectShard(ctx context.Context, key string) (ShardConn, error)
@@ -64,8 +68,8 @@ type Subscription interface {
 	Close()
 }
 
-// ShardConn is a Subscription to any number of channels of one server. Receive confirms
-// each change.
+// ShardConn is a Subscription to any number of channels of one server. Subscribe and Unsubscribe
+// only send the command; the server's confirmation arrives as an Event from Receive.
 type ShardConn interface {
 	Subscription
 	Subscribe(ctx context.Context, channel string) error
@@ -78,7 +82,7 @@ type Event struct {
 	Channel, Payload string
 }
 
-// EventKind is the type of an Event.
+// EventKind tells a published message from a change in a subscription's state.
 type EventKind uint8
 
 // The kinds of Event.

@@ -72,11 +72,13 @@ func ParseGrant(text string) (Grant, bool) {
 
 // AcquireReply answers a request that may grant a lock.
 type AcquireReply struct {
-	Status   Status
-	Grant    Grant    // if Granted
-	Current  LockInfo // if Held or Queued
-	Position int      // number of waiters ahead, if Queued (from a quorum: if Held)
-	Counter  int64    // if Behind
+	Status  Status
+	Grant   Grant    // the new lock's fence; set if Status is Granted
+	Current LockInfo // the other owner's lock; set if Status is Held or Queued
+	// Position is the number of waiters ahead of the caller. It is set if Status is Queued. A
+	// quorum replies Held instead of Queued, and also sets Position.
+	Position int
+	Counter  int64 // the newest fence issued; set if Status is Behind
 	// SentAt is when a quorum began the round of voting that granted the lock. Other backends leave
 	// it zero.
 	SentAt clock.Instant

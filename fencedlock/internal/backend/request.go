@@ -65,7 +65,7 @@ func (e *QueueEntry) Update(waker string, ttl time.Duration) *QueueEntry {
 	return &QueueEntry{Waker: waker, TTL: ttl, Replaces: &QueueEntry{Waker: e.Waker, TTL: e.TTL}}
 }
 
-// Value is the element in the queue's list.
+// Value encodes e, the entry of owner o, as an element of the Redis list that stores the queue.
 func (e *QueueEntry) Value(o Owner) string {
 	return o.Holder + ":" + e.Waker + ":" + strconv.FormatInt(e.TTL.Milliseconds(), 10) + ":" + o.Label
 }
@@ -77,8 +77,8 @@ type AcquireRequest struct {
 	Proposal int64       // the client's clock in µs; becomes the fence if it is high enough
 	MinFence int64       // the lowest acceptable fence, such as a store's mark + 1; or 0
 	Entry    *QueueEntry // the entry to enqueue if the lock is held; may be nil
-	// From, if not nil, passes the lock from that holder to Owner. Such a request never takes a
-	// free lock. The new fence is max(Proposal, MinFence); only a quorum may choose a higher one.
+	// From is the holder whose lock is passed to Owner, or nil. Passing never takes a free lock.
+	// The new fence is max(Proposal, MinFence); only a quorum may choose a higher one.
 	From *Owner
 }
 
@@ -86,9 +86,9 @@ type AcquireRequest struct {
 type RenewRequest struct {
 	LockRef
 	TTL time.Duration
-	// OnRenewed, if not nil, reports success early, so that a slow request in the same batch does
-	// not delay this one. A backend may call it as soon as this request is Renewed, on the
-	// goroutine that called Renew.
+	// OnRenewed is an optional callback that reports success without waiting for the rest of the
+	// batch. A backend may call it as soon as this request is Renewed, on the goroutine that called
+	// Renew.
 	OnRenewed func()
 }
 
@@ -99,12 +99,13 @@ type ReleaseRequest struct {
 	Proposal int64         // the client's clock in µs, proposed as the next waiter's fence
 	KeepFor  time.Duration // if positive, the resource stays locked that long
 	Entry    *QueueEntry   // the owner's queue entry to remove; may be nil
-	// Foreign says that the lock was acquired elsewhere, as a hand-over ticket's is. A quorum then
-	// does not know which nodes have the lock, and asks them all.
+	// Foreign says that another process may have created the lock, for example for a hand-over
+	// ticket. A quorum then has no record of which nodes have the lock, and asks them all.
 	Foreign bool
 }
 
-// ForceRequest takes over the lock with the given fence.
+// ForceRequest takes a lock from its holder and gives it to Owner, but only if the lock's current
+// fence is FenceID.
 type ForceRequest struct {
 	Owner
 	TTL     time.Duration
@@ -122,8 +123,8 @@ type ProposeRequest struct {
 	From  *Owner // as in AcquireRequest
 }
 
-// AllFences, as WithdrawRequest.UpTo, removes the owner's lock whatever its fence. It also removes
-// the owner from the waiters.
+// AllFences is the WithdrawRequest.UpTo that removes the owner's lock whatever its fence. It also
+// removes the owner from the waiters.
 const AllFences = math.MaxInt64
 
 // WithdrawRequest removes the owner's lock from a Voter if its fence is at most UpTo.
@@ -133,7 +134,7 @@ type WithdrawRequest struct {
 	KeepFor time.Duration // as in ReleaseRequest
 }
 
-// RepairRequest copies a lock that a majority has to a Voter.
+// RepairRequest copies a lock to a Voter that lacks it. The lock must be held on a majority.
 type RepairRequest struct {
 	LockRef
 	TTL    time.Duration
