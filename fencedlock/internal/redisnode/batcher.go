@@ -46,7 +46,8 @@ var pendingPool = sync.Pool{New: func() any {
 	return &pendingCommand{ready: make(chan struct{}, 1), timer: t}
 }}
 
-// batcherFor returns the batcher of the server of key, or nil if that is unknown or failing.
+// batcherFor returns the batcher for the server that stores key. It returns nil if the server is
+// unknown, or the last command had a transient error.
 func (n *Node) batcherFor(ctx context.Context, key string) *batcher {
 	if !n.healthy.Load() {
 		return nil

@@ -25,8 +25,9 @@ func cloneClient(c *redis.Client, timeout time.Duration) *redis.Client {
 	return clone
 }
 
-// newDirectClient is like cloneClient, but has its own pool and no hooks. The caller closes it.
-// It copies only the options that reach the server and log in; others hold per-client state.
+// newDirectClient is like cloneClient, but the new client has its own pool and no hooks. The caller
+// must close it. Only the options needed to connect and log in are copied, because other options
+// hold per-client state.
 func newDirectClient(c *redis.Client, timeout time.Duration) *redis.Client {
 	o := c.Options()
 	direct := &redis.Options{

@@ -11,8 +11,8 @@ import (
 	"github.com/redis/go-redis/v9"
 )
 
-// perClient keeps one value for each live client. Hooks cannot be removed, so the state of a
-// hook is shared by all Nodes on its client.
+// perClient keeps one value for each live client. go-redis cannot remove hooks, so we add each hook
+// only once, and all Nodes on the client share its state.
 type perClient[T any] struct{ values sync.Map }
 
 func (p *perClient[T]) get(c *redis.Client) (value *T, first bool) {

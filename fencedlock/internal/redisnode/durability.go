@@ -62,8 +62,9 @@ func (n *Node) acquireAtPrimaries(ctx context.Context, reqs []backend.AcquireReq
 	return results
 }
 
-// acquireAndWait sends the scripts and WAIT on one connection. On another connection
-// WAIT would have nothing to wait for, and would report success.
+// acquireAndWait sends the acquire scripts and WAIT on one connection. WAIT covers only the writes
+// of its own connection, so on another connection it would report success without waiting for the
+// locks.
 func (n *Node) acquireAndWait(ctx context.Context, primary redis.UniversalClient, reqs []backend.AcquireRequest) acquireResults {
 	replicas, err := n.durability.replicasWanted(ctx, primary)
 	if err != nil {

@@ -219,7 +219,9 @@ func (n *Node) retryReadOnly(ctx context.Context, err error, pipelined bool, res
 	if !ok || !isReadOnly(err) {
 		return
 	}
-	// A batch uses the main pool with Sentinel (see newPipeline), or if hooks rule out pipelines.
+	// Newer go-redis versions have a second pool for pipelines, and pipelined selects which pool to
+	// count. Even a batch uses the main pool in two cases: the client uses Sentinel (see
+	// newPipeline), or hooks force us to send the commands one by one.
 	pipelined = pipelined && n.sentinel == nil && n.currentHooks().knownKeys().allowsPipelines()
 	for left := idleConns(c, pipelined); left > 0 && ctx.Err() == nil; left-- {
 		if !isReadOnly(resend()) || idleConns(c, pipelined) == 0 {

@@ -111,8 +111,8 @@ func noSentinel(err error) bool {
 	return strings.Contains(err.Error(), "all sentinels specified in configuration are unreachable")
 }
 
-// idleConns counts the idle connections of the pool that c uses for single commands, or
-// for pipelines. Only newer versions have a pipeline pool, and a field for it.
+// idleConns counts the idle connections in c's main pool, or in its pipeline pool if pipelined is
+// true. Only newer go-redis versions have a pipeline pool, so its stats are read by reflection.
 func idleConns(c *redis.Client, pipelined bool) uint32 {
 	stats := c.PoolStats()
 	if pool := reflect.ValueOf(*stats).FieldByName("PipelineStats"); pipelined && pool.IsValid() && !pool.IsNil() {
@@ -142,8 +142,8 @@ var (
 	// sharesSlotReloads says that concurrent reloads of a slot map wait for one query.
 	sharesSlotReloads = minorVersion() >= 24
 	// HangsOnSilentSentinel says that this go-redis version cannot switch away from an unresponsive
-	// sentinel: closing a pool clears the deadlines of pending reads, and then waits for those
-	// reads.
+	// sentinel. To switch, go-redis closes its connection pool for that sentinel. In this version,
+	// closing waits for pending reads after clearing their deadlines, and so hangs.
 	HangsOnSilentSentinel = minorVersion() == 19
 )
 

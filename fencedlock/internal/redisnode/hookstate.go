@@ -51,8 +51,8 @@ func (n *Node) client(h *hookState) redis.UniversalClient {
 	return n.rdb
 }
 
-// hooksOnServer counts the application's hooks on the client that a Cluster or a Ring has for
-// the server of key.
+// hooksOnServer counts the application's hooks for the server that stores key. A Cluster or Ring
+// has a separate client for each server, with its own hooks.
 func (n *Node) hooksOnServer(ctx context.Context, key string) int {
 	if n.cloned {
 		return 0

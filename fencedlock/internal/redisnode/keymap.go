@@ -21,7 +21,7 @@ type keyMap struct {
 	opaque    bool // a hook changes the "{name}:lock" part, so keys cannot be mapped
 	probed    bool // learned by asking Redis, not just from a command's arguments
 
-	serverHooks int // number of application hooks on the Cluster or Ring node when it was probed
+	serverHooks int // number of application hooks on the Cluster's or Ring's per-server client when we asked Redis
 }
 
 var errOpaqueKeys = &backend.ConfigError{Need: "a go-redis hook that rewrites keys must keep them intact from the first brace on"}
@@ -39,8 +39,8 @@ func newKeyMap(key, actual string) keyMap {
 	return keyMap{prefix: key[:tag], before: before, after: after, rewrites: true}
 }
 
-// allowsPipelines reports whether keys are rewritten in pipelines as in single commands, or not at
-// all.
+// allowsPipelines reports whether it is safe to pipeline commands. It is unsafe if hooks might
+// rewrite a key differently in a pipeline than in a single command.
 func (m keyMap) allowsPipelines() bool { return !m.rewrites || m.pipelines }
 
 // actualKey returns the name of key in Redis.
@@ -90,9 +90,9 @@ func (h *hookState) observeKey(key string, cmd *redis.Cmd) {
 // echoKey is a script that returns its key as Redis received it, after any hooks.
 const echoKey = "return KEYS[1]"
 
-// resolveKeys returns how the application's hooks rewrite keys. Unless that is already known, it
-// has Redis echo key, once in a single command and once in a pipeline. The caller must classify the
-// error.
+// resolveKeys returns how the application's hooks rewrite keys. If the answer is not cached, it
+// runs a script that returns key as Redis received it. The script runs both as a single command and
+// in a pipeline, since hooks may treat those differently. The caller must classify the error.
 func (n *Node) resolveKeys(ctx context.Context, key string) (keyMap, error) {
 	h := n.currentHooks()
 	onServer := n.hooksOnServer(ctx, key)

@@ -17,10 +17,12 @@ type Node struct {
 	rdb redis.UniversalClient
 	// cloned says that rdb came from cloneClient: it honors deadlines and never retries.
 	cloned bool
-	// source is the application's client, or nil if the hooks cannot change. See currentHooks.
+	// source is the application's client, which currentHooks watches for newly added hooks. It is
+	// nil in the short-lived Node that renewDirectly creates.
 	source redis.UniversalClient
 	hooks  atomic.Pointer[hookState]
-	// pools is the client for Subscribe and PoolStats, or nil. See withAllPools.
+	// pools is the client for Subscribe and PoolStats, which panic on a clone in some go-redis
+	// versions. It is nil if no client supports them.
 	pools       redis.UniversalClient
 	sentinel    *sentinelGuard // nil unless rdb is a failover client
 	timeouts    backend.Timeouts

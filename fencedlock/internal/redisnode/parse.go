@@ -10,8 +10,8 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
-// Scripts reply with strings such as "granted 42", so that a stray integer or nil reply cannot be
-// mistaken for a result.
+// This file parses the replies of the Lua scripts. Each reply is a string such as "granted 42", so
+// that a stray integer or nil reply cannot be mistaken for a result.
 
 const (
 	maxReplyTTL = 876_000 * time.Hour // a century, which fits a Duration

@@ -11,9 +11,12 @@ import (
 	"github.com/fenced-go/fenced/fencedlock/internal/backend"
 )
 
-// PubSubMode implements [backend.PubSub]. In a Cluster, PUBLISH reaches all nodes, but counts only
-// the publishing node's subscribers. In a Ring, it reaches one server, and the subscriber may be on
-// another.
+// PubSubMode implements [backend.PubSub]. The scripts detect dead waiters by the subscriber count
+// that PUBLISH returns, so the mode depends on the client:
+//
+//   - One server is Direct: the count is exact.
+//   - A Cluster is Broadcast: messages reach all nodes, but the count covers only one.
+//   - A Ring is Disabled: a message reaches one server, and the subscriber may be on another.
 func (n *Node) PubSubMode() backend.PubSubMode {
 	switch n.pools.(type) {
 	case *redis.Client:

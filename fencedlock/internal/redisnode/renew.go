@@ -20,9 +20,9 @@ var errPoolSilent = errors.New("no reply through the client's connection pool")
 
 type statusResults = []backend.Result[backend.Status]
 
-// Renew implements [backend.Locks]. If the pool gives no reply in time, it also sends the
-// renewals on a new connection: the application may have taken all pooled ones, or they may
-// have died silently, which costs a timeout for each.
+// Renew implements [backend.Locks]. If no reply comes through the connection pool in time, Renew
+// also sends the renewals on a new connection. The pool may be exhausted by the application, or
+// full of dead connections that each take a timeout to detect.
 func (n *Node) Renew(ctx context.Context, reqs []backend.RenewRequest) []backend.Result[backend.Status] {
 	if len(reqs) == 0 {
 		return nil

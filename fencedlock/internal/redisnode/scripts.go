@@ -16,9 +16,11 @@ type script struct {
 	sha, source any
 }
 
-// Each script's header lists its keys, arguments and replies. Some begin their writes with a
-// PEXPIRE that looks redundant: at maxmemory, Redis refuses a script only if its first write
-// needs memory.
+// Each script's header lists its keys, arguments and replies.
+//
+// Some scripts begin their writes with a PEXPIRE that looks redundant, but lets them run at
+// maxmemory. Redis then refuses a script only if its first write needs memory, and PEXPIRE needs
+// none.
 var (
 	// acquireScript takes a free lock and issues its fence, unless a live waiter is ahead and gets
 	// the lock instead. If the lock is held, it can enqueue the caller. If the caller is the

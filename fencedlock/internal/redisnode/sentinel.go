@@ -15,8 +15,8 @@ import (
 
 const (
 	// sentinelTimeout is how long a dial may take before we switch to another sentinel. It must be
-	// below go-redis' default ReadTimeout in every version. After a ReadTimeout, go-redis asks the
-	// sentinel again, this time holding a mutex that other dials need.
+	// below the default ReadTimeout of every go-redis version. If go-redis timed out first, it
+	// would retry the unresponsive sentinel while holding a mutex, and so block all other dials.
 	sentinelTimeout = 2500 * time.Millisecond
 	// detachedDialTimeout bounds a dial that continues after its caller has given up. It allows for
 	// several searches for a sentinel.
@@ -34,8 +34,9 @@ const (
 //   - That search holds a mutex for a whole ReadTimeout, and a dial whose context ends
 //     meanwhile discards the result. So sentinelGuard detaches dials from their callers.
 type sentinelGuard struct {
-	// epoch keeps a dial that replaceSentinel has slowed down from triggering another replacement.
-	// It is incremented when a replacement starts and ends, so it is odd during one.
+	// epoch is incremented when replaceSentinel starts and ends, so it is odd during a replacement.
+	// A replacement slows down concurrent dials. epoch identifies those dials, so that their
+	// slowness does not trigger another replacement.
 	epoch atomic.Uint64
 	dials atomic.Int64
 	// lastProbe is when a probe last succeeded, or nil.
@@ -95,9 +96,12 @@ func (g *sentinelGuard) probe(ctx context.Context, o *redis.Options) error {
 	return err
 }
 
-// awaitSentinel waits for a trial dial through the sentinelGuard if the pool has no idle
-// connection. Before go-redis 9.22, the pool's own dials bypass the sentinelGuard. If such a dial
-// timed out while go-redis was searching for a new sentinel, the search's result would be lost.
+// awaitSentinel waits until a sentinel answers, if the pool has no idle connection and so is about
+// to dial.
+//
+// This is needed before go-redis 9.22, where sentinelGuard cannot wrap the pool's dials. Such a
+// dial can time out while go-redis searches for a new sentinel, and go-redis then discards the
+// sentinel that it finds. So we first dial through sentinelGuard, which lets the search finish.
 func (n *Node) awaitSentinel(ctx context.Context) error {
 	c, ok := n.pools.(*redis.Client)
 	if n.sentinel == nil || CanHookLiveClients || !ok || !n.connected.Load() || idleConns(c, false) > 0 {

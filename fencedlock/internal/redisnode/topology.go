@@ -14,7 +14,9 @@ import (
 // ServerOf implements [backend.Backend].
 func (n *Node) ServerOf(key string) string {
 	if n.cloned || !n.connected.Load() {
-		return "" // there is only one server, or PrimaryFor could block on loading the slot map
+		// A cloned client has only one server. Any other client must have connected first, because
+		// PrimaryFor could block on loading the slot map.
+		return ""
 	}
 	primary, err := n.PrimaryFor(context.Background(), key)
 	if err != nil {
