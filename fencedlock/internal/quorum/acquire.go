@@ -168,7 +168,7 @@ func (r *round) conclude(ctx context.Context) (pause time.Duration, again bool) 
 			return 0, true
 		}
 		*r.result = backend.Result[backend.AcquireReply]{Err: errOvertaken}
-	case backend.Absent: // too few nodes have the lock that was to be passed; see passRound.decide
+	case backend.Absent: // a hand-over failed, because too few nodes have the old holder's lock
 		q.withdraw(req.Owner, req.TTL, r.proposal.LastID)
 		return 0, false
 	case backend.Held:
@@ -191,14 +191,14 @@ func (r *round) conclude(ctx context.Context) (pause time.Duration, again bool) 
 	if req.MinFence == 0 {
 		q.withdraw(req.Owner, req.TTL, r.proposal.LastID)
 	}
-	if r.number > 1 { // an earlier round may have left votes
+	if r.number > 1 { // an earlier round may have left our lock on some nodes
 		r.result.Err = backend.MarkMaybeApplied(r.result.Err)
 	}
 	return 0, false
 }
 
-// stopIfHeld gives up if the round's result is Held: it withdraws the round's votes and returns
-// true.
+// stopIfHeld reports whether the round found the lock held by another owner. If so, it deletes our
+// lock from the nodes that granted it.
 func (r *round) stopIfHeld() bool {
 	held := r.result.Reply.Status == backend.Held
 	if held {

@@ -39,7 +39,9 @@ type vote struct {
 	queuedDuringRelease bool // the node replied Queued while a release was in flight
 	severalWrites       bool // the release races with several writes, and may not undo them all
 	writeDuringRelease  bool // a write finished while a release was in flight
-	writeCancelled      bool // a release has undone the one write in flight
+	// writeCancelled says that a release has deleted the lock set by a write whose reply is still
+	// pending. That write needs no further cleanup.
+	writeCancelled bool
 }
 
 // undo says what to withdraw from a node.
@@ -141,9 +143,11 @@ func (v *vote) beginWrite() {
 	}
 }
 
-// followWrite returns a channel that is closed when a write in flight to the node finishes, or nil
-// if there is none. With a channel, it also registers a placeholder write, which holds back
-// withdrawals until the caller ends it with finishWrite.
+// followWrite returns a channel that is closed when the next of the owner's in-flight writes to the
+// node finishes. If no write is in flight, it does nothing and returns nil.
+//
+// It also counts a dummy write as in flight, because the owner's lock is not withdrawn from a node
+// during a write. The caller must end the dummy write with finishWrite.
 func (b *ballot) followWrite(node int) <-chan struct{} {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -180,7 +184,9 @@ func (b *ballot) finishWrite(node int, fence int64, e effect) (undo, bool) {
 	}
 	switch {
 	case !v.unwanted(b.withdrawUpTo):
-	case v.releaseDue: // leave it to the release, which would report a lost lock if a withdrawal came first
+	// If a release is about to be sent, let it delete the lock. If we deleted the lock first, the
+	// release would report it as lost.
+	case v.releaseDue:
 	case v.releases > 0:
 		v.writeDuringRelease = true // a release is in flight, so let finishRelease decide on the cleanup
 	case v.writeCancelled && e == writeAccepted:
@@ -203,8 +209,9 @@ func (v *vote) clear() (replyLost bool) {
 	return replyLost
 }
 
-// voidUpTo gives up the owner's fences up to id, and returns what to withdraw, by node index. It
-// omits nodes with writes in flight, which finishWrite handles later.
+// voidUpTo marks the owner's locks with a fence of at most id as unwanted. It returns the deletions
+// that the caller must send, by node index. A node with a write in flight is left out: finishWrite
+// returns its deletion later.
 func (b *ballot) voidUpTo(id int64) (undos map[int]undo) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -221,8 +228,11 @@ func (b *ballot) voidUpTo(id int64) (undos map[int]undo) {
 	return undos
 }
 
-// voidAll gives up all of the owner's fences, so that late grants are withdrawn. It returns how
-// many nodes have confirmed an earlier attempt to release.
+// voidAll marks all of the owner's locks as unwanted, so that a grant that arrives late is
+// withdrawn.
+//
+// Each attempt to release calls voidAll. The result is the number of nodes that have already
+// confirmed the release, which a retry counts toward its majority.
 func (b *ballot) voidAll(keepUntil time.Duration) (released int) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -244,7 +254,9 @@ func (b *ballot) finishQueueing(node int) bool {
 	defer b.mu.Unlock()
 	v := &b.votes[node]
 	if v.releases > 0 {
-		v.queuedDuringRelease = true // withdraw the entry later, when the release has finished
+		// The release in flight may miss the owner's new queue entry. This flag makes finishRelease
+		// ask for the entry's removal.
+		v.queuedDuringRelease = true
 		return false
 	}
 	return b.withdrawUpTo == backend.AllFences && !v.releaseDue
@@ -264,8 +276,9 @@ func (b *ballot) needsRelease(node int) bool {
 	return b.votes[node].needsRelease()
 }
 
-// announceRelease records that a release is about to be sent, so that no new withdrawal overtakes
-// it. Afterwards, call beginRelease or skipRelease for each node that needs the release.
+// announceRelease records that a release is about to be sent, so that background cleanup does not
+// delete the lock first. Afterwards, call beginRelease or skipRelease for each node that needs the
+// release.
 func (b *ballot) announceRelease() {
 	b.mu.Lock()
 	defer b.mu.Unlock()

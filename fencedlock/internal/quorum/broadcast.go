@@ -48,8 +48,8 @@ func (q *Quorum) nodeTimeout(ttl time.Duration) time.Duration {
 	return min(q.Timeouts().Request(), max(ttl/5, min(q.config.TTL/5, q.Timeouts().Command), time.Millisecond))
 }
 
-// broadcast sends reqs to all nodes at once. The requests outlive ctx, because the ballot
-// needs late replies too.
+// broadcast sends reqs to all nodes at once. Canceling ctx does not cancel the requests: a late
+// reply may show that a node has granted a lock, which must then be cleaned up.
 func (op *operation[Request, Reply]) broadcast(ctx context.Context, q *Quorum, timeout time.Duration, reqs ...Request) *responses[Reply] {
 	if end, ok := ctx.Deadline(); ok {
 		// Time out before ctx does, to leave time for deciding without the unresponsive nodes.

@@ -4,8 +4,9 @@ import "sync"
 
 const maxCachedCounters = 1000
 
-// counterCache remembers counters that are ahead of this host's clock, so that the next
-// proposal is high enough at once.
+// counterCache caches the fence counters that are ahead of this host's clock. We normally propose
+// the current time as the fence. Nodes with a higher counter refuse that proposal, so without the
+// cache each acquire would need a second round.
 type counterCache struct {
 	mu    sync.Mutex
 	byKey map[string]int64

@@ -41,8 +41,9 @@ func (p *forcePoll) add(n *node, result backend.Result[backend.AcquireReply]) {
 	}
 }
 
-// decide replies Held only if enough nodes agree on the other lock, because a single node may have
-// a leftover copy.
+// decide replies Granted if enough nodes gave us the lock. If the lock to be forced is gone, it
+// replies Held or Absent. Held requires that enough nodes report the same holder, because a lock on
+// a single node may be just a leftover.
 func (p *forcePoll) decide(pending int) (result backend.Result[backend.AcquireReply], ok bool) {
 	other, votes := mostCommon(p.others)
 	switch need := p.quorum.toKeep; {

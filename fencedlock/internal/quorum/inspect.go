@@ -93,7 +93,8 @@ func mergeSnapshots(nodes []backend.NodeSnapshot, need int) backend.Snapshot {
 	return s
 }
 
-// Scan implements [backend.Locks]. It fails only if the silent nodes could hide a held lock.
+// Scan implements [backend.Locks]. It ignores failed nodes, unless they are so many that a lock
+// could be held on them alone.
 func (q *Quorum) Scan(ctx context.Context, pattern string, yield func(keys []string) bool) error {
 	t := tally{quorum: q}
 	for _, n := range q.nodes {
@@ -130,7 +131,9 @@ func (q *Quorum) DependsOnContext(ctx context.Context, key string) (bool, error)
 		if result.Err == nil {
 			return result.Reply, nil
 		}
-		if !backend.IsTransient(failure) { // prefer a transient error, because a retry needs only one node
+		// Return a transient error if any node gave one. A single node's answer is enough, so a
+		// retry can succeed even if the other nodes fail permanently.
+		if !backend.IsTransient(failure) {
 			failure = result.Err
 		}
 	}

@@ -10,10 +10,11 @@ import (
 // passRound counts the votes on a proposal that passes the lock from one holder to another.
 type passRound struct{ *round }
 
-// decide replies Absent if a majority has answered, but too few nodes had the old holder's lock.
-// The caller then withdraws its votes, and the lock is lost, even if the failed nodes still have
-// it. The alternative is to retry until those nodes return, which would block the resource
-// meanwhile.
+// decide replies Absent if a majority has answered, but too few of those nodes had the old holder's
+// lock. The new holder's copies are then deleted, and the lock is lost.
+//
+// This applies even if unreachable nodes might still complete the majority. Retrying until they are
+// back would block the resource for the whole outage.
 func (r passRound) decide(pending int) (result backend.Result[backend.AcquireReply], ok bool) {
 	q := r.quorum
 	lacking := r.absent + r.taken
@@ -41,8 +42,9 @@ func (r passRound) decide(pending int) (result backend.Result[backend.AcquireRep
 // holders' acquires that are still in flight to n, since n has no lock to pass until they arrive.
 // Those locks are not withdrawn from n until done is called.
 //
-// The wait is shorter than RecheckAfter. Otherwise a hand-over's lock could reach n after the
-// receiver's last cleanup, and stay there.
+// The wait must be shorter than RecheckAfter. The delayed request may create a hand-over ticket's
+// lock on n after another process has already accepted the ticket. That process deletes such
+// leftovers one last time after RecheckAfter, so a lock that arrived later would stay.
 func (n *node) awaitOldHolders(reqs []backend.ProposeRequest) (done func()) {
 	var delayed []backend.ProposeRequest
 	var writes []<-chan struct{}
@@ -64,8 +66,8 @@ func (n *node) awaitOldHolders(reqs []backend.ProposeRequest) (done func()) {
 	}
 	return func() {
 		for _, req := range delayed {
-			// Allow withdrawals again, which followWrite has held back. The status Behind records
-			// that nothing was written.
+			// End the dummy write that followWrite began, so that the old holder's lock can be
+			// withdrawn again. finishWrite treats Behind as a refused write, which changes nothing.
 			n.finishWrite(*req.From, req.TTL, 0, backend.Behind, nil)
 		}
 	}

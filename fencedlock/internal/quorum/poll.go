@@ -82,8 +82,10 @@ func (t *tally) failure() error {
 	return err
 }
 
-// mostCommon returns the lock that most nodes report; compareLocks breaks ties. top.Kept is true if
-// any of those nodes reports it, since the release may not have reached the others yet.
+// mostCommon returns the lock that most nodes report; compareLocks breaks ties.
+//
+// A release with KeepFor sets Kept, but may not have reached all nodes yet. So top.Kept is true if
+// Kept is set on any copy of that lock.
 func mostCommon(locks []backend.LockInfo) (top backend.LockInfo, votes int) {
 	for _, lock := range locks {
 		n := 0

@@ -18,7 +18,8 @@ import (
 
 const (
 	registerEvery = 10 * time.Minute
-	// RegistrationTTL is how long a registration counts.
+	// RegistrationTTL is how long a quorum is considered in use after it last stored its member
+	// list on a node.
 	RegistrationTTL = time.Hour
 )
 

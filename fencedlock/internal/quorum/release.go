@@ -71,11 +71,12 @@ type releasePoll struct {
 	wasGranted bool
 }
 
-// decide replies Released if a majority confirms the release. Fewer confirmations are enough if
-// both of these hold:
+// decide replies Released if a majority confirms the release. If some nodes returned errors, fewer
+// confirmations are enough, provided that:
 //
-//   - The failed nodes are too few to block the next holder.
-//   - Counting the failed nodes, the lock may have been held until now.
+//   - The other nodes form a majority, so the next holder is not blocked.
+//   - Confirmations plus errors reach toKeep. With fewer, the lock was certainly lost before the
+//     release.
 func (p *releasePoll) decide(pending int) (result backend.Result[backend.Status], ok bool) {
 	switch q := p.quorum; {
 	case p.yes >= q.majority:

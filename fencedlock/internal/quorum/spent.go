@@ -14,8 +14,8 @@ import (
 // and reports whether it found any.
 //
 // If a node is down while a receiver accepts a ticket, that node keeps the ticket's lock for up to
-// a day. The lock is a leftover if another node has recorded its fence, or a later one, in
-// Keys.Passed.
+// a day. The nodes that were up record the ticket's fence in Keys.Passed. So a ticket is known to
+// be spent if any node's Keys.Passed has reached the ticket's fence.
 func (r *round) dropSpentTickets(ctx context.Context) (dropped bool) {
 	q := r.quorum
 	if r.yes == 0 || len(r.errs) == 0 || !slices.ContainsFunc(r.others, ticket.Holds) {

@@ -42,7 +42,8 @@ func newWithdrawer(n *node) *withdrawer {
 	return &withdrawer{node: n, added: make(chan struct{}, 1), pending: map[string]*withdrawal{}}
 }
 
-// withdraw takes back the votes for o up to a fence, in the background.
+// withdraw deletes o's lock, in the background, from each node where the lock's fence is at most
+// upTo.
 func (q *Quorum) withdraw(o backend.Owner, ttl time.Duration, upTo int64) {
 	for i, u := range ballotOf(o).voidUpTo(upTo) {
 		q.nodes[i].withdrawer.add(o, ttl, u)
