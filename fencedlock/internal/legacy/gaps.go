@@ -8,13 +8,13 @@ import (
 const (
 	// maxGap caps how long a legacy key is left free. It equals redsync's longest retry delay.
 	maxGap = 250 * time.Millisecond
-	// maxGaps bounds the resources that are remembered.
+	// maxGaps limits the size of gaps.byKey.
 	maxGaps = 1000
 )
 
-// gaps records how long to leave each legacy key free, so that users of the old library can get it:
-// half as long as this process last held it, up to maxGap. If all processes do so, a busy key is
-// free for up to a third of the time.
+// gaps records how long to leave each legacy key free, so that users of the old library can get it.
+// The gap is half the time for which this process last held the key, up to maxGap. If all processes
+// leave such gaps, a busy key is free for up to a third of the time.
 type gaps struct {
 	mu    sync.Mutex
 	byKey map[string]time.Duration
