@@ -6,7 +6,7 @@ import "context"
 // Severity has the values of the public type of the same name.
 type Severity int
 
-// The severities, from the least.
+// The severities, from least to most severe.
 const (
 	Unknown Severity = iota + 1
 	Notice
@@ -20,7 +20,8 @@ type Finding struct {
 	Name, Node, Text, Advice string
 }
 
-// Report collects findings.
+// Report is the result of a health check. Nodes counts the primaries or quorum nodes that were
+// checked.
 type Report struct {
 	Findings []Finding
 	Nodes    int
@@ -36,7 +37,8 @@ func (r *Report) AddRefusal(node, text string) {
 	r.Add(Critical, "rights", node, text, "see docs/redis.md for the rights that are needed")
 }
 
-// Checker checks one kind of backend.
+// Checker looks for settings and states that can make a backend lose or refuse locks. Each kind of
+// backend has its own implementation.
 type Checker interface {
 	// Check adds its findings to r. It calls selfTest for each primary, with a resource on that
 	// primary, or once for a whole quorum. An error says that the servers could not be listed or

@@ -21,7 +21,8 @@ type Legacy struct {
 	Prefix  string
 }
 
-// LegacyServer is one server or deployment of the other library.
+// LegacyServer is a Redis server or deployment on which another lock library stores its locks
+// (Options.Legacy).
 type LegacyServer struct {
 	Addr string
 	Node *redisnode.Node

@@ -24,7 +24,7 @@ const minVersion = "6.2"
 // probe is what is known about one server.
 type probe struct {
 	node        string
-	unreachable error             // why it does not answer at all
+	unreachable error             // the connection error or timeout, if the server did not answer
 	info        map[string]string // nil when INFO is denied
 	config      map[string]string // the settings that CONFIG GET returned
 	clusterInfo string            // the reply to CLUSTER INFO; empty outside a Cluster
