@@ -13,7 +13,7 @@ import (
 // endState records how a lease ended, and whom to notify when it ends.
 type endState struct {
 	err     error         // nil until the end
-	reason  Reason        // 0 unless it was lost
+	reason  Reason        // 0 unless the lease was lost
 	done    chan struct{} // made on demand
 	cancels map[uint64]context.CancelCauseFunc
 	lastID  uint64

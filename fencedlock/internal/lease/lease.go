@@ -23,9 +23,10 @@ type Terms struct {
 	FreeAtMaxHold bool
 }
 
-// LimitTTL caps the TTL near MaxHold (or a longer KeepFor) if FreeAtMaxHold is set, so that even a
-// crashed holder's lock expires on time. The cap is at least backend.FirstLease, to allow for slow
-// replies.
+// LimitTTL lowers the TTL so that the lock expires at MaxHold even if its holder crashes. It is a
+// no-op unless FreeAtMaxHold is set.
+//
+// The cap is the longest of MaxHold, KeepFor and backend.FirstLease, plus a margin for clock drift.
 func (t *Terms) LimitTTL() {
 	if ttl := t.ttlFor(t.longestHold()); ttl < t.TTL {
 		t.TTL = ttl
@@ -33,8 +34,9 @@ func (t *Terms) LimitTTL() {
 	}
 }
 
-// ttlFor returns the TTL to request for a lock that must last another d. The result is less than
-// t.TTL only with FreeAtMaxHold.
+// ttlFor returns the TTL to request, which is normally t.TTL. With FreeAtMaxHold, the lock should
+// expire once it is no longer needed, which is d from now. The TTL is then capped at d plus a
+// margin.
 func (t *Terms) ttlFor(d time.Duration) time.Duration {
 	if !t.FreeAtMaxHold || d >= t.TTL {
 		return t.TTL
@@ -43,12 +45,13 @@ func (t *Terms) ttlFor(d time.Duration) time.Duration {
 	return min(t.TTL, (d + margin).Truncate(time.Millisecond))
 }
 
-// longestHold is how long a lock with FreeAtMaxHold may have to last.
+// longestHold returns how long the backend must keep a lock if FreeAtMaxHold is set: until both
+// MaxHold and KeepFor have elapsed. The minimum, backend.FirstLease, allows for slow replies.
 func (t *Terms) longestHold() time.Duration { return max(t.MaxHold, t.KeepFor, backend.FirstLease) }
 
 // Observer receives the events of one Lease.
 type Observer interface {
-	// LossError builds the error of a lost lease. The mutex is held.
+	// LossError builds the error of a lost lease. It is called with Scheduler.mu held.
 	LossError(fenceID int64, reason Reason, renewErr error) error
 	// Lost is called in the background when the lease is lost, but only if it had reached Held.
 	Lost(err error)
@@ -63,13 +66,15 @@ type Lease struct {
 	observer  Observer
 	terms     Terms
 
-	state       State
-	grant       backend.Grant
-	ref         backend.LockRef // the lock as the backend knows it: an inherited lock keeps its first holder and fence
-	begun       bool            // Scheduler.Begin was called
-	begunAt     time.Duration
-	validity    Validity
-	shortened   bool // FreeAtMaxHold has cut a renewal's TTL, so validity holds only until MaxHold
+	state    State
+	grant    backend.Grant
+	ref      backend.LockRef // the lock as the backend knows it: an inherited lock keeps its first holder and fence
+	begun    bool            // Scheduler.Begin was called
+	begunAt  time.Duration
+	validity Validity
+	// shortened says that FreeAtMaxHold has reduced a renewal's TTL. validity still assumes the
+	// full TTL, so it cannot be trusted beyond MaxHold.
+	shortened   bool
 	keepDropped bool // a release ignores KeepFor
 	renewal     renewalState
 	end         endState
@@ -99,7 +104,8 @@ func (l *Lease) State() State {
 	return l.state
 }
 
-// Grant returns the lease's fence, or zero if it was never granted.
+// Grant returns the lease's fence ID and the number of fences reserved after it. Both are zero if
+// the lease was never granted.
 func (l *Lease) Grant() backend.Grant {
 	l.scheduler.mu.Lock()
 	defer l.scheduler.mu.Unlock()
@@ -202,8 +208,9 @@ func (l *Lease) isShort(v Validity, now clock.Instant) bool {
 	return v.ClockJumped(now) || v.Remaining(now) < l.terms.TTL/2
 }
 
-// BeginRefence suspends renewals until the next Start, while the caller gets a higher fence. A
-// renewal with the old fence would report the lock as taken.
+// BeginRefence suspends renewals until the next Start, while the caller replaces the lock's fence
+// with a higher one. A renewal with the old fence would no longer match, and would report the lock
+// as taken.
 func (l *Lease) BeginRefence() {
 	l.scheduler.mu.Lock()
 	defer l.scheduler.mu.Unlock()
@@ -228,8 +235,8 @@ func (s *Scheduler) Begin(leases ...*Lease) {
 	}
 }
 
-// Hold moves all leases from Granted to Held. If one has ended, it moves none, and returns
-// that one's index and error.
+// Hold moves all leases from Granted to Held. If any lease has ended, Hold changes nothing, and
+// returns the index and error of that lease.
 func (s *Scheduler) Hold(leases ...*Lease) (int, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

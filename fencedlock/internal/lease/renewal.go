@@ -55,8 +55,9 @@ func (s *Scheduler) Renew(ctx context.Context, leases ...*Lease) []error {
 		if ended != nil {
 			continue
 		}
-		// left is 0 after a clock jump. The lease then has up to TTL/3 to be renewed (see expire),
-		// so use that as the timeout.
+		// After a clock jump, the time left is unknown, and Remaining returns 0 although the lease
+		// has not ended. Such a lease gets a grace period of up to TTL/3 to be renewed, so use that
+		// as the timeout.
 		timeout = min(timeout, cmp.Or(left, l.terms.TTL/3))
 		s.mu.Lock()
 		attempts[i] = l.newAttempt(0, s.now())
@@ -178,8 +179,9 @@ func (l *Lease) extend(sent, now clock.Instant) {
 	l.dequeue()
 }
 
-// backOff plans the retry of a failed renewal. The pauses grow, and shrink again towards the
-// end of the lease, so that a server that returns late is still reached.
+// backOff schedules the retry of a failed renewal, with exponential backoff. Near the end of the
+// lease the delays shrink again, so that the lease survives if the server recovers at the last
+// moment.
 func (l *Lease) backOff(err error, now clock.Instant) {
 	r := &l.renewal
 	ttl := l.validity.TTL

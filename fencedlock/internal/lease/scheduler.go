@@ -13,7 +13,8 @@ const (
 	// MaxSleep is the Scheduler's longest sleep. On waking, it compares the wall and monotonic
 	// clocks to detect a system suspend.
 	MaxSleep = time.Second
-	// minSleepLimit is the Scheduler's shortest sleep, unless a lease is due sooner.
+	// minSleepLimit is the lowest value of Scheduler.sleepLimit. It bounds how often the timer
+	// fires while no lease is due.
 	minSleepLimit = 50 * time.Millisecond
 	// maxDrift is how far the wall clock may gain on the monotonic clock during one sleep. Beyond
 	// that, all leases are checked for a clock jump.
@@ -39,16 +40,18 @@ type Scheduler struct {
 	queues map[string]*serverQueue // by server
 	ended  []endedLease            // leases whose callbacks unlockAndNotify must run
 
-	running        bool
-	timer          *time.Timer
-	wakeAt         time.Duration // when timer fires
-	sleepLimit     time.Duration // caps each sleep, so that new leases rarely need to reset timer
-	keepSleepLimit bool          // a lease has needed a short sleep since the last runDue, so sleepLimit must not grow
+	running    bool
+	timer      *time.Timer
+	wakeAt     time.Duration // when timer fires
+	sleepLimit time.Duration // caps each sleep, so that new leases rarely need to reset timer
+	// keepSleepLimit stops the next runDue from doubling sleepLimit. It is set when a lease is due
+	// so soon that a longer sleep would have required a timer reset.
+	keepSleepLimit bool
 	clockOffset    time.Duration // wall clock minus monotonic clock, at the last runDue
 }
 
-// NewScheduler returns a Scheduler that renews at b. It calls onLoss for every lost lease,
-// without the mutex; onLoss must not block.
+// NewScheduler returns a Scheduler that sends its renewals to b. It calls onLoss for every lost
+// lease. onLoss runs without Scheduler.mu held, and must not block.
 func NewScheduler(b backend.Backend, now clock.Clock, onLoss func(*Lease, Reason)) *Scheduler {
 	return &Scheduler{
 		backend: b, timeouts: b.Timeouts(), now: now, onLoss: onLoss, renewEarly: b.Capabilities().RepairsOnRenew,
@@ -84,9 +87,9 @@ func (s *Scheduler) schedule(l *Lease, now clock.Instant) {
 	case !s.running:
 		s.start(due, now)
 	case due < s.wakeAt:
-		// Resetting a timer to an earlier time is costly: it wakes the network poller's thread. So
-		// also lower sleepLimit. The timer then fires often enough that further short leases need
-		// no reset.
+		// l is due before the timer fires, so reset the timer. That is costly, because it wakes the
+		// network poller's thread. More leases like l may follow, so also lower sleepLimit: the
+		// timer will then fire before they are due, without a reset.
 		s.wakeAt = due
 		s.keepSleepLimit = true
 		s.sleepLimit = min(s.sleepLimit, max(due-now.Mono, minSleepLimit))
