@@ -35,12 +35,13 @@ type Orphan struct {
 	Request  backend.ReleaseRequest
 	// Answered is true if no acquire request for the lock can still reach the backend.
 	Answered bool
-	// Duplicated says that several requests may each take the lock, so one release is not enough.
+	// Duplicated says that several acquire requests may be in flight. One of them could take the
+	// lock again even after a successful release.
 	Duplicated bool
 }
 
-// Releaser releases orphans in the background, with one goroutine for each server that has
-// any. It is safe for concurrent use.
+// Releaser releases orphans in the background, with one goroutine for each server that has pending
+// releases. It is safe for concurrent use.
 type Releaser struct {
 	backend backend.Backend
 	now     clock.Clock
@@ -112,7 +113,8 @@ func (r *Releaser) Err() error {
 // delayed acquire.
 func (r *Releaser) Release(o Orphan) { r.submit(r.newJob(o, releaseOnce)) }
 
-// Retry continues a release that has just failed, until the lock has expired.
+// Retry retries a failed release in the background. It gives up after expiresIn, when the lock has
+// expired anyway.
 func (r *Releaser) Retry(o Orphan, expiresIn time.Duration) {
 	j := r.newJob(o, releaseOnce)
 	now := r.now().Mono
@@ -141,8 +143,8 @@ func (r *Releaser) ReleaseAfter(delay time.Duration, orphans ...Orphan) {
 	r.submit(jobs...)
 }
 
-// ReleaseAll sends reqs now, each up to ReleaseAttempts times, and returns the error of one
-// that failed.
+// ReleaseAll sends reqs now, each up to ReleaseAttempts times. If any releases still fail, it
+// returns one of their errors.
 func (r *Releaser) ReleaseAll(reqs []backend.ReleaseRequest) error {
 	var once sync.Once
 	var failed error

@@ -152,7 +152,8 @@ func (w *worker) dropAll(batch []*job) []*job {
 	}
 	dropped := w.queue
 	w.setQueue(nil)
-	// A failed batch can contain jobs that have finished, and so need no warning.
+	// The caller logs a warning for each job that we return. Leave out the finished jobs, which
+	// stay in the queue until next removes them.
 	return slices.DeleteFunc(dropped, func(j *job) bool { return j.step == finished })
 }
 
