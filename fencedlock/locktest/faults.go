@@ -52,9 +52,9 @@ var _ redis.Hook = (*Faults)(nil)
 // NewFaults returns a Faults that does nothing yet.
 func NewFaults() *Faults { return &Faults{} }
 
-// ErrInjected matches every fault for which the test gave no error of its own. Such a fault also
-// matches the error of a broken network: ECONNREFUSED when the command was not sent, ECONNRESET
-// when its reply was lost.
+// ErrInjected identifies the errors that [Faults] injects, unless the test supplied its own error.
+// Check for it with errors.Is. These errors also wrap a network error: ECONNREFUSED if the command
+// was not sent, or ECONNRESET if its reply was lost.
 var ErrInjected = errors.New("locktest: injected fault")
 
 type injectedError struct{ net.OpError }
@@ -93,8 +93,8 @@ func (f *Faults) Only(names ...string) *Faults {
 	return f
 }
 
-// FailNext makes the next n commands fail with err; they are not sent. A nil
-// err is a refused connection and matches [ErrInjected].
+// FailNext makes the next n commands fail with err, without being sent. If err is nil, they fail
+// with a "connection refused" error that matches [ErrInjected].
 func (f *Faults) FailNext(n int, err error) {
 	if err == nil {
 		err = newInjectedError("dial", "connect", syscall.ECONNREFUSED)

@@ -79,9 +79,9 @@ func (s *Server) Client(tb testing.TB, hooks ...redis.Hook) *redis.Client {
 	return rdb
 }
 
-// Locker returns a new Locker over a client of its own with hooks, such as
-// [Faults]. Both are closed when the test ends. Options that fencedlock.New
-// refuses fail the test; opts may be nil.
+// Locker returns a new Locker on a new client that has the given hooks, such as [Faults]. The
+// Locker and the client are closed when the test ends. opts may be nil. If fencedlock.New rejects
+// opts, the test fails.
 func (s *Server) Locker(tb testing.TB, opts *fencedlock.Options, hooks ...redis.Hook) *fencedlock.Locker {
 	tb.Helper()
 	l, err := fencedlock.New(s.Client(tb, hooks...), opts)
@@ -92,12 +92,12 @@ func (s *Server) Locker(tb testing.TB, opts *fencedlock.Options, hooks ...redis.
 	return l
 }
 
-// Held reports whether somebody holds resource, under whatever prefix.
+// Held reports whether resource is locked, under any key prefix (fencedlock.Options.Prefix).
 func (s *Server) Held(resource string) bool { return len(s.lockKeys(resource)) > 0 }
 
-// Expire ends the lease on resource as if its TTL had run out, under whatever
-// prefix. The holder learns of it at its next renewal. Expire reports whether
-// there was a lock. It may take half a second, as [Server.Steal] does.
+// Expire ends the lease on resource as if its TTL had run out, and reports whether there was a
+// lock. It finds the lock under any key prefix. The holder notices the loss at its next renewal.
+// Expire may take half a second, as [Server.Steal] does.
 func (s *Server) Expire(resource string) bool {
 	expired := false
 	locks := s.lockKeys(resource)
@@ -159,14 +159,17 @@ local fence = redis.call('GET', KEYS[2])
 redis.call('SET', KEYS[1], ARGV[1] .. ':' .. fence .. ':locktest', 'PX', ARGV[3])
 return fence`
 
-// Steal lets another holder take resource, as happens when a lease runs out while
-// its holder is paused, and returns the other's fence. That fence is higher than the old one, and
-// no store has claimed it: claim it in the test if you need to. The other holder keeps the lock
-// until the test ends or the lock is stolen again, and waiters go on waiting. The prefix is that of
-// the existing lock, or else the default.
+// Steal gives resource to a new holder, as happens when a lease runs out while its holder is
+// paused, and returns the new holder's fence. That fence is higher than the old one, and no store
+// has claimed it: claim it in the test if you need to. The new holder keeps the lock until the test
+// ends or the lock is stolen again, and waiters go on waiting.
 //
-// If the holder had to wait for the lock, Steal may take half a second: during that time, the
-// Locker could pass the lock to its own waiters without asking Redis.
+// Steal finds the lock under any key prefix (fencedlock.Options.Prefix). If resource is not locked,
+// Steal uses the default prefix.
+//
+// If the old holder had to wait for the lock, its Locker may pass the lock to its own waiters for
+// half a second without asking Redis. Steal then sleeps for that long, so that this cannot happen
+// after Steal returns.
 func (s *Server) Steal(tb testing.TB, resource string) fencedstore.Fence {
 	tb.Helper()
 	lock := fencedlock.DefaultPrefix + "{" + tagEscaper.Replace(resource) + "}:lock"
