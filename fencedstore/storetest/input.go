@@ -100,8 +100,10 @@ func wantContextError(done context.Context, what string, err error) error {
 	return wantError(what+" with a context that is done", err, done.Err())
 }
 
-// endingContext gives writes timeouts from zero to about twice the usual duration. It measures that
-// duration again at each successful write, so that one slow write cannot make all timeouts too long.
+// endingContext checks that a write's result matches what was stored, even if its context expires
+// midway. It tries timeouts from zero to about twice the duration of a write. That duration is
+// measured again at each successful write, so that one slow write cannot make all timeouts too
+// long.
 func endingContext(ctx context.Context, e Env) error {
 	const tries = 20
 	s := e.New()

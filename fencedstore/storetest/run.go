@@ -51,9 +51,10 @@ type Harness struct {
 	// method, and returns its results. It enables the case "forgotten-holders-stay-refused", whose
 	// fence IDs are timestamps from two days ago, in Unix microseconds.
 	Forget func(tb testing.TB, s fencedstore.Store) (int64, error)
-	// Check sets up a backend and runs the store's checks on it. It returns an error if the checks
-	// fail or report a finding. If unsafe is true, the backend must have a setting that can readmit
-	// a stale holder. Check enables the case "unsafe-setting-reaches-check".
+	// Check must set up a backend, and run the store's health check on it. If unsafe is true, it
+	// must first misconfigure the backend so that a stale holder could be accepted again. It
+	// returns an error if the health check fails or reports a finding. This field enables the case
+	// "unsafe-setting-reaches-check".
 	Check func(tb testing.TB, unsafe bool) error
 }
 
@@ -68,11 +69,11 @@ type Env interface {
 	LoseReply(s fencedstore.Store) (fencedstore.Store, bool)
 }
 
-// ErrSkip is what a case returns when its Env cannot do what it needs.
+// ErrSkip is returned by a case that needs a feature which its [Env] lacks.
 var ErrSkip = errors.New("storetest: the harness cannot show this")
 
-// CaseTimeout bounds each case in [Run]: its context ends then. A store whose
-// calls go on for 10 s after that fails the case.
+// CaseTimeout is the timeout of each case's context in [Run]. A case fails if a call to the store
+// is still running 10 s after the timeout.
 const CaseTimeout = time.Minute
 
 const hangTimeout = 10 * time.Second

@@ -67,8 +67,8 @@ func unknownClaim(ctx context.Context, e Env) error {
 	)
 }
 
-// eventually repeats check for five seconds: a server may still be at work on
-// a call whose connection is gone.
+// eventually retries check until it succeeds, for up to five seconds. A server may still be
+// executing a call after the call's connection has closed.
 func eventually(ctx context.Context, check func() error) error {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
