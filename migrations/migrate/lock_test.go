@@ -1,6 +1,7 @@
 package migrate_test
 
 import (
+	"errors"
 	"net/url"
 	"strings"
 	"testing"
@@ -129,5 +130,40 @@ func TestStepsRunAtReadCommittedAndAreNotLeftIdle(t *testing.T) {
 		if err := db.QueryRowContext(t.Context(), "SELECT text FROM note").Scan(&got); err != nil || got != c.want {
 			t.Errorf("with %s = %s: a step ran at %q, %v, want %q", c.name, c.value, got, err, c.want)
 		}
+	}
+}
+
+// A wait inside the server would keep a transaction open, and LockTimeout would not end it.
+func TestRecordingInstalledVersionsPollsForTheLock(t *testing.T) {
+	t.Parallel()
+	address := testenv.Database(t)
+	db := open(t, address)
+	waiter := open(t, address)
+	mustUp(t, address)
+	recorded := count(t, db, "SELECT count(*) FROM fencedstore.goose_version")
+	if _, err := db.ExecContext(t.Context(), "DELETE FROM fencedstore.goose_version"); err != nil {
+		t.Fatal(err)
+	}
+	other, err := db.BeginTx(t.Context(), nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = other.Rollback() }()
+	if _, err := other.ExecContext(t.Context(), "SELECT pg_advisory_xact_lock($1)", migrate.LockID); err != nil {
+		t.Fatal(err)
+	}
+	done := make(chan error, 1)
+	go func() {
+		_, err := migrate.Up(t.Context(), waiter)
+		done <- err
+	}()
+
+	const idle = "SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND state = 'idle' AND query LIKE 'DO %'"
+	testenv.Eventually(t, within, "the waiter is idle between its attempts", func() bool { return count(t, db, idle) > 0 })
+	if err := errors.Join(other.Rollback(), <-done); err != nil {
+		t.Fatal(err)
+	}
+	if got := count(t, db, "SELECT count(*) FROM fencedstore.goose_version"); got != recorded {
+		t.Errorf("got %d recorded versions, want %d", got, recorded)
 	}
 }

@@ -91,14 +91,15 @@ func apply(ctx context.Context, db *sql.DB, files fs.FS) ([]Step, error) {
 	if err := errors.Join(checkOwner(ctx, db), checkTable(ctx, db)); err != nil {
 		return nil, err
 	}
-	if err := recordInstalled(ctx, db); err != nil {
+	until := time.Now().Add(LockTimeout)
+	if err := recordInstalled(ctx, db, until); err != nil {
 		return nil, fmt.Errorf("record installed versions: %w", err)
 	}
 	p, err := newProvider(db, files)
 	if err != nil {
 		return nil, err
 	}
-	done, err := retryWhileBusy(ctx, time.Now().Add(LockTimeout), func() ([]*goose.MigrationResult, error) {
+	done, err := retryWhileBusy(ctx, until, func() ([]*goose.MigrationResult, error) {
 		return p.Up(ctx) // takes no lock where nothing is pending
 	})
 	steps := make([]Step, 0, len(done))

@@ -8,6 +8,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/pressly/goose/v3"
+
 	"github.com/fenced-go/fenced/migrations"
 )
 
@@ -84,8 +86,9 @@ const (
 )
 
 // recordInstalled records the versions that are installed but missing from goose's table, as after
-// psql -f or a schema-only dump. It writes only if there are any.
-func recordInstalled(ctx context.Context, db *sql.DB) error {
+// psql -f or a schema-only dump. It writes only if there are any. until is the deadline for
+// getting the migration lock.
+func recordInstalled(ctx context.Context, db *sql.DB, until time.Time) error {
 	there, err := exists(ctx, db, tableExistsSQL, migrations.TableName)
 	if err != nil || !there {
 		return err
@@ -94,7 +97,10 @@ func recordInstalled(ctx context.Context, db *sql.DB) error {
 	if err := db.QueryRowContext(ctx, "SELECT EXISTS ("+unrecordedSQL+")").Scan(&missing); err != nil || !missing {
 		return err
 	}
-	_, err = db.ExecContext(ctx, fmt.Sprintf(recordInstalledSQL, LockID, migrations.TableName, unrecordedSQL))
+	_, err = retryWhileBusy(ctx, until, func() ([]*goose.MigrationResult, error) {
+		_, err := db.ExecContext(ctx, fmt.Sprintf(recordInstalledSQL, LockID, codeBusy, migrations.TableName, unrecordedSQL))
+		return nil, err
+	})
 	return err
 }
 
@@ -109,7 +115,12 @@ SELECT v, true FROM pg_catalog.pg_proc, generate_series(0, substring(prosrc FROM
    AND proname = 'version' AND pronargs = 0 AND pg_catalog.pg_get_userbyid(proowner) = current_user
    AND NOT EXISTS (SELECT FROM ` + migrations.TableName + ` WHERE version_id = v AND is_applied)
  ORDER BY v`
-	recordInstalledSQL = `DO $$ BEGIN PERFORM pg_advisory_xact_lock(%d); INSERT INTO %s (version_id, is_applied) %s; END $$`
+	recordInstalledSQL = `DO $$ BEGIN
+  IF NOT pg_try_advisory_xact_lock(%d) THEN
+    RAISE EXCEPTION 'another process migrates' USING ERRCODE = '%s';
+  END IF;
+  INSERT INTO %s (version_id, is_applied) %s;
+END $$`
 )
 
 // appliedVersions reads goose's version table directly, because goose would create the table if it
