@@ -29,10 +29,11 @@
 //     than all other users have.
 //   - Hard links, setuid and setgid bits, and extended attributes other than the ACL are lost.
 //
-// New records get the root directory's group, write permissions and ACL, unless it has the sticky
-// bit, as /tmp does. So all its writers can claim, whatever the umask is. They must trust each
-// other, because they can delete marks and replace unfinished files. To let fewer users claim,
-// create .fenced yourself, with narrower permissions.
+// New records get the root directory's group, write permissions and ACL. So every user who can
+// write to the root directory can claim, whatever the umask is. Those users must trust each other,
+// because they can delete marks and replace unfinished files. Records are not shared in this way if
+// the root directory has the sticky bit, as /tmp does. To let fewer users claim, create .fenced
+// yourself, with narrower permissions.
 //
 // To give a group access to the existing records, run:
 //
@@ -46,10 +47,10 @@
 //
 // # Clean-up jobs
 //
-// Jobs that delete old or empty files do no harm, such as "find -mtime +30 -delete", "find -empty
-// -delete" and systemd-tmpfiles. Marks are not empty and are dated years ahead, and a holder
-// replaces a deleted staging directory. tar may warn about those dates, and searches for recent
-// files should skip .fenced.
+// The store's records are safe from jobs that delete old or empty files and directories, such as
+// "find -mtime +30 -delete", "find -empty -delete" and systemd-tmpfiles. Marks are not empty and
+// are dated years ahead, and a holder replaces a deleted staging directory. tar may warn about
+// those dates, and searches for recent files should skip .fenced.
 //
 // Other jobs can delete marks. Exclude .fenced from jobs that:
 //

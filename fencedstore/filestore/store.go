@@ -43,7 +43,7 @@ type Options struct {
 	FileMode fs.FileMode
 	// DirMode is the permission of new directories; the default is 0o777. Regardless of DirMode,
 	// the store's own directories in .fenced are shared with all who can write to the root
-	// directory.
+	// directory. See "Permissions" in the package documentation for the exceptions.
 	DirMode fs.FileMode
 	// Logger gets the warnings of [Store.Check]. The default is slog.Default.
 	Logger *slog.Logger
