@@ -46,9 +46,10 @@ type PublishOptions struct {
 // others wait.
 //
 // Fencing has one exception (see [docs/s3.md]). If the provider is still assembling an old holder's
-// object from its parts, a claim waits for 3 to 13 minutes, depending on the object's size. If the
-// provider takes even longer, the object can appear after the claim, although the old holder's
-// Publish never returns nil. The late object can even replace the successor's object, in two cases:
+// object from its parts, a claim waits for the object. The wait is limited to between 3 and 13
+// minutes, depending on the object's size. If the provider takes even longer, the object can appear
+// after the claim, although the old holder's Publish never returns nil. The late object can even
+// replace the successor's object, in two cases:
 //
 //   - The provider ignores If-Match and If-None-Match on CompleteMultipartUpload.
 //   - The successor has written the same bytes that the object had before, so that If-Match sees no
