@@ -12,8 +12,8 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/internal/txguard"
 )
 
-// fences returns the fences that a write must check: f and, if ctx carries f, all other fences in
-// ctx.
+// fences returns the fences that a write must check: f and, if ctx carries f, the fences in ctx for
+// other resources.
 func (s *Store) fences(ctx context.Context, f fencedstore.Fence) txguard.Fences {
 	return txguard.Database{Package: pkg, IsHere: s.isHere}.Given(ctx, f)
 }
