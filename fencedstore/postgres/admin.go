@@ -57,8 +57,9 @@ type ForgetOptions struct {
 // returns how many it deleted. age is at least an hour. Call Forget periodically to keep the table
 // of marks small, and repeat it until it returns less than ForgetOptions.Max.
 //
-// Such a loop costs about three scans of the table, and a call may spend two seconds skipping marks
-// that are in use. After an error the count is a lower bound.
+// Each call resumes where the last call stopped, so such a loop costs about three scans of the
+// table. While a call finds only marks that are in use, it keeps searching for up to two seconds.
+// After an error the count is a lower bound.
 //
 // Older holders stay locked out. All forgotten resources share one mark, the floor: the
 // highest fence that was forgotten. On a resource without a mark of its own, a fence that

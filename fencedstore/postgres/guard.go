@@ -15,7 +15,8 @@ import (
 )
 
 // Guard guards the caller's open transaction with f, until the transaction ends. Call it before any
-// read or write. Guard is for advanced use: most code needs only [Store.RepoWith] or [Store.InTx].
+// read or write, because earlier statements run without a check of f. Guard is for advanced use:
+// most code needs only [Store.RepoWith] or [Store.InTx].
 //
 // If f is refused, the errors are those of [Store.InTx]. After any error the transaction can only
 // be rolled back. The caller commits, and should pass the result to [CommitOutcome]. Guard does not

@@ -164,8 +164,8 @@ func Protect(ctx context.Context, db Execer, table, resource string, opts *Prote
 //
 // The check normally runs once per statement. In a partitioned table, it also runs once for each
 // row that moves to another partition, before the move. This slower check applies to every updated
-// row if the partition key has a custom equality operator. If column is generated, it applies to
-// every changed row, and runs after the change.
+// row if the partition key has an expression or a custom equality operator. If column is generated,
+// the check applies to every changed row, and runs after the change.
 //
 // Call ProtectBy again after adding partitions that are partitioned by further columns.
 //

@@ -235,8 +235,8 @@ var (
 //
 // If db is from OpenSQL or [NewConnector], claims open spare connections when its pool is
 // exhausted, as [Options].ClaimDB describes. If you wrap the connector, as with a tracer, or set
-// BareDriver, spare connections work only after a call of [SQLStore.Check]. To give claims a pool
-// of their own, pass a separate db.
+// BareDriver, spare connections work only after the store has sent its first statement. So call
+// [SQLStore.Check] once at startup. To give claims a pool of their own, pass a separate db.
 //
 // A store on a separate db has two limits:
 //

@@ -251,7 +251,8 @@ func (s *Store) claimDB() DB {
 // # Waiting and eviction
 //
 // A claim waits for the transactions that older fences already guard, including the caller's own.
-// It does not wait if f is already claimed, or if the resource's own mark refuses f.
+// Transactions that ask for a guard during the wait queue behind the claim, and do not delay it. A
+// claim does not wait if f is already claimed, or if the resource's own mark refuses f.
 //
 // If ctx carries the lease of f, as in a Locker's claim, Claim evicts those transactions after
 // Options.EvictAfter, and retries until the deadline of ctx. Any other claim waits for at most
