@@ -52,7 +52,8 @@ func (s *LockSet) HandOver(ctx context.Context, validFor time.Duration) (Ticket,
 // HandOver passes a lock to another process from inside the callback of [Locker.Do] or a variant.
 // It applies [Lock.HandOver] to the innermost lock or set of ctx, and calls send to deliver the
 // ticket. If send fails or panics, the ticket is discarded. Inside [Locker.DoTicket], the ticket
-// that the worker received then becomes valid again, so that the job can be retried.
+// that the worker received then gets the lock back, so that the job can be retried. If that ticket
+// was already gone or has expired, the lock is released instead.
 //
 // HandOver returns the error of the hand-over or of send, joined with the error of
 // [Locker.Discard]. If the error matches [ErrTicketGone], a receiver may have accepted the ticket

@@ -177,8 +177,9 @@ type Options struct {
 	// MaxOutage is how long Acquire and Do keep trying while Redis is unavailable, before they
 	// return ErrUnavailable. By default they wait until their context ends.
 	//
-	// A refused login is by default retried for only 10 s, and then returns ErrConfig. MaxOutage
-	// replaces that limit too, so set it if a password rotation takes longer.
+	// If Redis refuses a login that has worked before, calls by default retry for only 10 s, and
+	// then return ErrConfig. MaxOutage replaces that limit too, so set it if a password rotation
+	// takes longer.
 	MaxOutage time.Duration
 	// Legacy makes every lock exclude the holders of redsync, redislock or a similar library, while
 	// a service moves from it. The default is to ignore them.
