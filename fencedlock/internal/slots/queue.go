@@ -18,9 +18,9 @@ const maxPendingReplies = 16
 // final requests for its slots.
 const refreshPoll = 2 * time.Millisecond
 
-// requeueInterval limits the load on Redis if MaxWait is very short. Each time MaxWait passes, a
-// slot's goroutine leaves and rejoins Redis' queue. With N slots, each goroutine waits at least N
-// times this interval before it rejoins.
+// requeueInterval limits the load on Redis if MaxWait is very short. When MaxWait passes, a slot's
+// goroutine moves to the end of Redis' queue. With N slots, each goroutine first keeps its position
+// for at least N times this interval.
 const requeueInterval = 10 * time.Millisecond
 
 // Request describes the slots and options that a call waits for. Calls share a queue if their
