@@ -42,7 +42,7 @@ type Backend interface {
 	// NewSession returns the value for the Session field of a new Owner.
 	NewSession() Session
 	// ServerOf returns the address of the server that stores key, without a round trip. It returns
-	// "" if the backend has only one server, or the server is not known.
+	// "" for a single server or a quorum, and if the server is not known.
 	ServerOf(key string) string
 	// Capabilities never change.
 	Capabilities() Capabilities
