@@ -94,7 +94,9 @@ func (r *report) checkRedis(ctx context.Context, s *servers) error {
 	}
 	found, err := s.locker.Check(ctx)
 	for _, f := range found.Findings {
-		if f.Name != "client" { // a "client" finding is about our Redis client, not the service's
+		// Skip findings about the Redis client's options. They describe this command's own client,
+		// not the one in the user's application.
+		if f.Name != "client" {
 			r.add(f.Node, f.Severity, f.Name, f.Text, f.Advice)
 		}
 	}
@@ -169,8 +171,8 @@ select setting
 // critical, because the standby may just be restarting.
 func (r *report) checkStandbys(ctx context.Context, pool *pgxpool.Pool) {
 	var names string
-	// Ignore errors: ErrNoRows means that no standby is missing, and checkDurability already
-	// reports if we may not read pg_stat_replication.
+	// Ignore errors. ErrNoRows means that no standby is missing, and checkDurability already
+	// reports a permission error on pg_stat_replication.
 	if err := pool.QueryRow(ctx, missingStandbys).Scan(&names); err != nil {
 		return
 	}
@@ -203,13 +205,10 @@ func (r *report) checkOptionalFunctions(ctx context.Context, store *postgres.Sto
 	}
 }
 
-// checkPausedHolders warns of two setups in which a frozen holder's open transaction keeps blocking
-// other Postgres clients:
-//   - The role may not evict that transaction.
+// checkPausedHolders warns if a frozen holder's open transaction could keep blocking other Postgres
+// clients. It looks for two causes:
+//   - The role lacks the privileges to evict that transaction.
 //   - The session has no idle-transaction timeout below 8 hours.
-//
-// If the role may not evict, the Go library sets its own timeout. The second warning is then only
-// about other clients, such as psql.
 func (r *report) checkPausedHolders(ctx context.Context, store *postgres.Store, pool *pgxpool.Pool) error {
 	idleText := noIdleLimit
 	alternative := "; or set IdleTimeout in the program, which this check cannot see"
@@ -217,6 +216,8 @@ func (r *report) checkPausedHolders(ctx context.Context, store *postgres.Store, 
 		text := fmt.Sprintf("a paused holder can delay its successor, and Go programs limit an idle transaction to %v: %v", postgres.DefaultIdleTimeout, err)
 		advice := explain.Remedy(err, runGrants)
 		r.add(inPostgres, fencedlock.Warning, "rights", strings.TrimSuffix(text, ": "+advice), advice)
+		// When the role cannot evict, the Go library sets its own idle timeout. So only other
+		// clients, such as psql, can lack one.
 		idleText = "psql and other jobs of fenced run have no idle limit below 8 hours, so a frozen job keeps its row locks"
 		alternative = ""
 	}

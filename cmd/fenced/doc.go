@@ -2,12 +2,15 @@
 // docs/command.md teaches the common uses, and "fenced COMMAND --help" lists the flags. This page
 // is the reference for everything else.
 //
+// A mark is the newest fence that the database knows for a lock. To evict a holder is to end its
+// database session, which rolls back its open transaction.
+//
 // # Addresses
 //
 // --redis takes these forms:
 //
 //	host:6379                                one server, or any node of a Cluster
-//	redis://user:password@host:6379/0        the same as a URL; valkey:// also works
+//	redis://user:password@host:6379/0        the same, in URL form; valkey:// also works
 //	rediss://host:6380                       TLS; see --redis-ca, --redis-cert, --redis-key
 //	a:6379?addr=b:6379&addr=c:6379           several nodes of a Cluster
 //	a:26379?master_name=main&addr=b:26379    Sentinel
@@ -105,8 +108,11 @@
 // lock.
 //
 // If that claim fails, fenced prints a warning. The failed claim does not change the exit code of
-// "fenced run". If the database does not answer, the claim can take a minute to fail. Before that,
-// fenced waits up to 15 s to learn whether the database still accepts the job's fence.
+// "fenced run". If the database does not answer, fenced first spends up to 15 s checking the job's
+// fence, and the claim can then take another minute to fail.
+//
+// With --postgres, fenced passes the fence to psql and other libpq clients in the environment
+// variable PGOPTIONS, unless you set --no-pgoptions.
 //
 // While fenced waits for the lock, it keeps no connection to the database.
 //
@@ -124,8 +130,8 @@
 //
 //   - TERM, INT and QUIT ask the job to end. fenced forwards each signal once. When the command has
 //     exited, fenced ends the job's remaining processes. fenced records the run as failed, even if
-//     the job exits with 0. Without a terminal, that also holds if the job sends TERM to its own
-//     parent.
+//     the job exits with 0. Without a terminal, the run also fails if the job sends TERM to its
+//     own parent.
 //   - HUP, USR1 and USR2 are only forwarded. They do not make the run fail. There is one exception:
 //     if the command has already exited, HUP ends the job's remaining processes, and the run fails.
 //

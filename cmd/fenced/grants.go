@@ -81,7 +81,9 @@ func oneRole(cmd *cobra.Command, args []string) error {
 		return fmt.Errorf("give the name of one role: %s", cmd.UseLine())
 	case args[0] == "public": // Postgres reads this name as the keyword PUBLIC, even in quotes
 		return errors.New("public means every role: name the role of your service")
-	case escape(args[0]) != args[0]: // after escaping or redaction, the GRANTs would name another role
+	// All output is escaped and redacted. If that changed the name, the printed GRANT statements
+	// would apply to a different role.
+	case escape(args[0]) != args[0]:
 		return errors.New("the role's name has an unprintable character or a password")
 	}
 	return nil

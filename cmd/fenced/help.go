@@ -7,7 +7,7 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// helpWidth is the most columns that a line of --help has.
+// helpWidth is the maximum line width of the --help output.
 const helpWidth = 79
 
 // fitHelp wraps cobra's generated help text to helpWidth. Call it after adding all subcommands to

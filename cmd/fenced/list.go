@@ -139,7 +139,8 @@ func (l *lister) eachPage(ctx context.Context, show func([]lockView) error) erro
 func (s *servers) completeName(cmd *cobra.Command, args []string, prefix string) (names []string, _ cobra.ShellCompDirective) {
 	ctx, cancel := context.WithTimeout(cmd.Context(), 2*time.Second)
 	defer cancel()
-	s.redis.addrs = slices.Compact(s.redis.addrs) // cobra parses flags twice when it completes
+	// During shell completion, cobra parses the flags twice, which duplicates --redis.
+	s.redis.addrs = slices.Compact(s.redis.addrs)
 	if len(args) == 0 && s.connectRedis(ctx) == nil {
 		for status, err := range s.locker.List(ctx, prefix) {
 			if err == nil && plainName.MatchString(status.Resource) {

@@ -38,7 +38,8 @@ type lockView struct {
 
 type milliseconds int64
 
-// String rounds ms to 100 ms. A negative value means "forever".
+// String formats the duration to the nearest tenth of a second, or returns "forever" if it is
+// negative.
 func (ms milliseconds) String() string {
 	if ms < 0 {
 		return "forever"
@@ -46,8 +47,8 @@ func (ms milliseconds) String() string {
 	return (time.Duration(ms) * time.Millisecond).Round(100 * time.Millisecond).String()
 }
 
-// withDetails returns the view of status with its mark and last run. An error means that the mark
-// could not be read. The rest of the view is still valid.
+// withDetails gathers what "fenced status" prints: the lock's state, its mark and its last run. If
+// the mark cannot be read, it returns the rest along with the error.
 func (s *servers) withDetails(ctx context.Context, status fencedlock.Status) (lockView, error) {
 	views, markErr := s.withMarks(ctx, []fencedlock.Status{status})
 	view := views[0]
@@ -118,9 +119,8 @@ func newLockView(s fencedlock.Status) lockView {
 	return v
 }
 
-// isTicket reports whether the lock is being handed over, and the receiving process has not
-// accepted it yet. Nobody claims a ticket's fence, so it is normal for the store's mark to be
-// lower.
+// isTicket reports whether the lock is held by a ticket: a hand-over that the receiving process has
+// not accepted yet. A ticket's fence is never claimed, so the store's mark normally lags behind it.
 func isTicket(s fencedlock.Status) bool { return strings.HasPrefix(s.Label, "ticket of ") }
 
 // hasActiveHolder reports whether the lock has a holder that may write.
@@ -142,8 +142,8 @@ func explainMismatch(s fencedlock.Status, m markView) string {
 	case s.Held && !isTicket(s) && m.ID < s.FenceID:
 		return "The holder has not claimed here: it is just starting, or this database is not among its Stores." +
 			" Run fenced raise only if the database was restored or has failed over."
-	// A mark above s.FenceID is normal up to s.Newest: the holder's process may have reserved those
-	// IDs for its own waiters.
+	// The holding process may have reserved fence IDs up to s.Newest for its own waiting
+	// goroutines. So only a mark above that range is suspicious.
 	case working && m.ID > max(s.FenceID, s.Newest):
 		return "The database refuses this holder: the lock has just changed hands, marks were raised, or another Redis or prefix locks this name." +
 			" Or this database is not among its Stores."
@@ -265,7 +265,9 @@ func markDetails(m markView) []string {
 			text = fmt.Sprintf("prepared transaction %q", s.Prepared)
 		}
 		since := ", open for "
-		if s.User != "" { // a MySQL session: Since is the start of its state, not of its transaction
+		// Only MySQL sessions have a user. For them, we know how long the session has been in
+		// s.State, but not how long its transaction has been open.
+		if s.User != "" {
 			text = fmt.Sprintf("connection %d, user %q at %s, %s", s.PID, s.User, s.Host, s.State)
 			since = " for "
 		}

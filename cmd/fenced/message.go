@@ -98,8 +98,8 @@ func oneName(cmd *cobra.Command, args []string) error {
 	return nil
 }
 
-// optionalPrefix validates the optional PREFIX argument. A * or ? causes only a warning, because a
-// lock's name may contain any character.
+// optionalPrefix validates the optional PREFIX argument. It warns about * and ?, which users may
+// mistake for wildcards, but allows them because a lock's name may contain them.
 func optionalPrefix(cmd *cobra.Command, args []string) error {
 	if len(args) > 1 {
 		return fmt.Errorf("give at most one prefix: %s", cmd.UseLine())

@@ -6,8 +6,8 @@ import (
 	"strings"
 )
 
-// When no shell starts fenced, an argument such as $(date) arrives unexpanded. These patterns
-// detect that mistake.
+// These patterns detect arguments such as $(date) that were never expanded, because the command was
+// started without a shell.
 
 var (
 	shellExpression = regexp.MustCompile(strings.Join([]string{
@@ -52,8 +52,9 @@ func warnIfUnexpanded(name, value string) {
 
 const byteOrderMark = "\ufeff"
 
-// warnOfStrayCharacters warns if value has quotes or invisible characters, as env files can leave
-// them. They are not stripped, because the value must match a service that may get the same text.
+// warnOfStrayCharacters warns if value has quotes or invisible characters, which often come from an
+// env file. Stripping them would be unsafe: a service that reads the same file would then use a
+// different lock name or prefix.
 func warnOfStrayCharacters(name, value string) {
 	const invisible = "%s is %q, with %s, and so differs from the same text without it: remove it, unless your other programs have it too"
 	switch {

@@ -210,7 +210,7 @@ func (d mysqlDatabase) checkColumn(ctx context.Context, r *report, table, column
 // lacksColumn reports whether the column is really missing, and not just hidden from this account.
 // It prepares a query on the column, and looks for the error "unknown column".
 func (d mysqlDatabase) lacksColumn(ctx context.Context, table, column string) bool {
-	ctx, cancel := context.WithTimeout(ctx, connectTimeout) // the query waits behind an ALTER TABLE
+	ctx, cancel := context.WithTimeout(ctx, connectTimeout) // a concurrent ALTER TABLE could block the query
 	defer cancel()
 	stmt, err := d.db.PrepareContext(ctx, triggers.SelectColumn(table, column))
 	if err != nil {

@@ -22,7 +22,8 @@ import (
 // it to redact all output.
 var secrets userinput.Redactor
 
-// learnSecrets replaces the known passwords by those in addresses and in the environment.
+// learnSecrets sets the passwords to redact from all output. It extracts them from the given
+// addresses and the environment, and forgets any earlier ones.
 func learnSecrets(addresses []string) {
 	var texts []string
 	for _, text := range append(slices.Clip(addresses), os.Getenv("FENCED_REDIS"), os.Getenv("FENCED_POSTGRES"), os.Getenv("FENCED_MYSQL")) {
@@ -81,7 +82,8 @@ func printAfter(control string, lines []string) error {
 	return err
 }
 
-// printJSON writes each value on a line. It also escapes the control characters that JSON allows.
+// printJSON writes each value as one line of JSON. To keep the output safe for a terminal, it also
+// escapes unprintable characters that json.Marshal leaves alone, such as DEL.
 func printJSON[T any](values ...T) error {
 	var out []byte
 	for _, value := range values {
@@ -144,10 +146,10 @@ func stderrLogger() *slog.Logger {
 	return slog.New(slog.NewTextHandler(stderr, &slog.HandlerOptions{Level: slog.LevelWarn, ReplaceAttr: reword}))
 }
 
-// terseLog prints each log message of the Locker at most once a minute. It drops two messages
-// entirely, which it recognizes by an attribute:
-//   - "reason": the lock was lost. The run's final message explains the loss.
-//   - "ended": the lock was released by force, which a failed run does to its own lock.
+// terseLog prints each log message of the Locker at most once a minute. It drops messages that have
+// one of these attributes:
+//   - "reason": the lock was lost, which the run's final message already explains.
+//   - "ended": the lock was force-released, which is routine clean-up after a failed job.
 type terseLog struct {
 	slog.Handler
 	mu      sync.Mutex

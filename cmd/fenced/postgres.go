@@ -58,8 +58,8 @@ func (s *servers) connectPostgres(ctx context.Context) error {
 // a pooler accepts logins even while it is paused or its database is still waking up.
 const wakeUpTimeout = 50 * time.Second
 
-// ping connects within the address's connect_timeout. It then waits for an answer for
-// connect_timeout or wakeUpTimeout, whichever is longer.
+// ping checks that Postgres responds. Connecting is limited by the address's connect_timeout. The
+// ping itself gets at least wakeUpTimeout.
 func ping(ctx context.Context, pool *pgxpool.Pool) error {
 	conn, err := pool.Acquire(ctx)
 	if err != nil {
@@ -107,8 +107,8 @@ func (s *servers) addRoleToRemedy(ctx context.Context, err error) error {
 func (s *servers) grantsRemedy(ctx context.Context) string {
 	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
 	defer cancel()
-	// Build a RightsError only for its advice text, which is the same whichever of a service's
-	// privileges is missing.
+	// Borrow the advice text from a RightsError. Any privilege that a service needs would yield the
+	// same text.
 	rights := &postgres.RightsError{Missing: []string{"USAGE ON SCHEMA fencedstore"}}
 	if err := s.pool.QueryRow(ctx, "select quote_ident(current_user)").Scan(&rights.Role); err != nil {
 		return runGrants
@@ -116,8 +116,8 @@ func (s *servers) grantsRemedy(ctx context.Context) string {
 	return explain.Remedy(rights, runGrants)
 }
 
-// postgresDatabase implements [database]. The pool is a field of servers, because "fenced run" also
-// uses it directly.
+// postgresDatabase implements [database]. It does not own its connection pool, because "fenced run"
+// also uses that pool directly.
 type postgresDatabase struct{ s *servers }
 
 // String implements [database].
@@ -165,8 +165,8 @@ func (d postgresDatabase) migrateUp(ctx context.Context) ([]migrationView, error
 	return applied, err
 }
 
-// backupNotice is printed once the first migration has created the schema. Otherwise the operator
-// would learn of the failing pg_dump only from the backup's log.
+// backupNotice warns that the newly created schema can break pg_dump. Without it, the operator
+// would find out only when a backup fails.
 const backupNotice = "default privileges do not apply to the new schema fencedstore, so pg_dump now fails for a role that relies on them; " +
 	"for the role of your backups, a superuser must run: GRANT pg_read_all_data TO ROLE;"
 

@@ -199,8 +199,9 @@ func newRelease(s *servers) *cobra.Command {
 	return cmd
 }
 
-// release force-releases the lock if its fence ID is id. With askFirst, a holder that is a "fenced
-// run" is first asked to stop, so that its job does not overlap the next holder's.
+// release force-releases the lock if its fence ID is id. If askFirst is set and a "fenced run"
+// process holds the lock, release first asks that process to stop, so that its job does not overlap
+// the next holder's.
 func (s *servers) release(ctx context.Context, name string, id int64, askFirst bool) error {
 	asked := askFirst && s.askToStop(ctx, name, id)
 	err := s.locker.ForceRelease(ctx, name, id)

@@ -140,8 +140,8 @@ func (f *redisFlags) dialer(timeout time.Duration, config *tls.Config) func(cont
 // Cluster client. The caller must close the client even after an error.
 func (d *deployment) connect(ctx context.Context) (redis.UniversalClient, error) {
 	client := d.newClient()
-	// Skip the test if the URL lists several nodes. One may be down, and the Locker can work around
-	// that.
+	// Do not test the connection if the URL lists several nodes. The test could fail on a node that
+	// is down, although the Locker can use the others.
 	if d.url.Query().Has("addr") {
 		return client, nil
 	}

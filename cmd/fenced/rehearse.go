@@ -79,8 +79,9 @@ func (s *servers) rehearsalConfig() (config rehearsal.Config, err error) {
 // arrive twice: from the terminal, and from a parent process that forwards it.
 const duplicateSignalWindow = 100 * time.Millisecond
 
-// runUntilSignal calls rehearse. At the first signal it cancels the context and waits for the
-// clean-up. A failed rehearsal then still exits with 1, not with the signal's exit code.
+// runUntilSignal calls rehearse. At the first signal, it cancels the context and waits for the
+// clean-up. The exit code then reflects the signal, unless one of the rehearsal's checks has
+// failed.
 func runUntilSignal(ctx context.Context, rehearse func(context.Context) error) error {
 	signal.Ignore(syscall.SIGPIPE) // a closed pipe must not kill us before the clean-up
 	signals := make(chan os.Signal, 1)

@@ -174,8 +174,9 @@ func (h *helpFlag) Set(text string) (err error) {
 	return err
 }
 
-// String returns "true" if cobra should print the help: -h was given, and no argument besides NAME
-// precedes the "--". Set cannot decide this, because it runs before all arguments are parsed.
+// String implements pflag.Value. cobra calls it after parsing all arguments, and prints the help if
+// it returns "true". Extra words between NAME and "--" suggest that -h belongs to the user's
+// command, so String then returns "false".
 func (h *helpFlag) String() string {
 	beforeDashes := h.flags.ArgsLenAtDash()
 	if beforeDashes < 0 {

@@ -83,8 +83,8 @@ func (s *servers) jobs(ctx context.Context, prefix string) (jobs []runlog.Job, _
 	return jobs, scanErr
 }
 
-// warnOfJobs warns of jobs without a success within maxAge, and of --once keys that failed in that
-// time. A maxAge of 0 disables both checks.
+// warnOfJobs warns of jobs that have not succeeded within maxAge, and of --once runs that failed in
+// that period and still need a retry. A maxAge of 0 disables both checks.
 func warnOfJobs(jobs []runlog.Job, maxAge time.Duration) (healthy bool) {
 	var problems []string
 	for _, job := range jobs {

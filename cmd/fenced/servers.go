@@ -186,7 +186,8 @@ type database interface {
 	// evict returns the IDs of the sessions that it has ended.
 	evict(ctx context.Context, name string) ([]int64, error)
 	raise(ctx context.Context, id int64) (raised int64, err error)
-	// forget deletes one batch of old marks. more is true if further old marks may remain.
+	// forget deletes one batch of old marks, and reports whether more may remain. oneCounter is the
+	// --one-counter flag.
 	forget(ctx context.Context, age time.Duration, oneCounter bool) (deleted int64, more bool, err error)
 	migrateUp(ctx context.Context) ([]migrationView, error)
 	migrationStatus(ctx context.Context) ([]migrationView, error)

@@ -14,8 +14,8 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/postgres"
 )
 
-// checkTables adds a finding for each protected Postgres table. Except for a partition, the
-// finding's remedy ends with the SQL statement that recreates the current protection.
+// checkTables adds a finding for each protected Postgres table. The advice includes the SQL that
+// restores the table's protection, for use after a data migration.
 func (r *report) checkTables(ctx context.Context, store *postgres.Store, pool *pgxpool.Pool) error {
 	tables, err := store.ProtectedTables(ctx)
 	if err != nil {
@@ -69,7 +69,8 @@ func describeColumn(table, column, fault string) string {
 
 const replaceColumn = "restore the column and its values, or protect the table again; COLUMN stands for the column that has those values now"
 
-// protection has the arguments with which a table was protected.
+// protection holds the arguments of the SQL call that protected a table, such as
+// fencedstore.protect or protect_by.
 type protection struct {
 	table          string // schema-qualified name
 	resource       string // the lock's name, or its prefix for protect_by
@@ -78,9 +79,9 @@ type protection struct {
 	columnUnusable bool // the column is gone, or has a type that the triggers refuse
 }
 
-// protectionsQuery recovers how each table was protected from one of its fence triggers. It skips
-// tables with a protected parent. The resource is the trigger's first argument. The column comes
-// from the trigger function's name, which fencedstore.by_column builds in migration 2.
+// protectionsQuery reads the fence triggers to reconstruct each table's protection settings. It
+// skips tables with a protected parent. The resource is the trigger's first argument. The column is
+// encoded in the trigger function's name (see fencedstore.by_column in migration 2).
 const protectionsQuery = `
 with fence as (select t.*, proname from pg_trigger t join pg_proc p on p.oid = tgfoid
                 where pronamespace = to_regnamespace('fencedstore') and tgname in ('a_fence', 'a_fence_update'))

@@ -6,7 +6,7 @@ import (
 	"unicode/utf8"
 )
 
-// pipeWidth is the width of a rehearsal's report in a pipe or a file.
+// pipeWidth is the line width of "fenced rehearse" when its output is not a terminal.
 const pipeWidth = 100
 
 // wrapAtSpaces escapes text and wraps it to width. It may break a line at any space.
@@ -14,8 +14,8 @@ func wrapAtSpaces(head, text string, width int) []string {
 	return wrap(head, strings.Split(escape(text), " "), width)
 }
 
-// wrap fills lines of width columns with words. The first line begins with head, and the others
-// are indented as far.
+// wrap joins words into lines that fit the given width. The first line starts with head, and later
+// lines are indented by len(head).
 func wrap(head string, words []string, width int) []string {
 	lines := []string{head}
 	for i, word := range words {
@@ -32,9 +32,9 @@ func wrap(head string, words []string, width int) []string {
 	return lines
 }
 
-// wrapForTerminal escapes text and wraps it to width, but does not break a command that the user
-// may copy. An overlong line loses its indentation as needed. If the line is still too wide, the
-// terminal soft-wraps it, which adds no newline to a copy.
+// wrapForTerminal escapes text and wraps it to width, but keeps shell commands on one line so that
+// users can copy and paste them. A line that is too wide loses indentation as needed, and is
+// otherwise left for the terminal to wrap.
 func wrapForTerminal(head, text string, width int) []string {
 	lines := wrap(head, splitKeepingCommands(escape(text), width), width)
 	for i, line := range lines {
@@ -63,8 +63,9 @@ var (
 	statementOrWord = regexp.MustCompile("(?:" + sqlPattern + "|" + wordPattern + ")+")
 )
 
-// splitKeepingCommands splits text at spaces, but keeps each command and each quoted text whole.
-// It splits an SQL statement that is wider than width, because SQL allows a line break outside quotes.
+// splitKeepingCommands splits text at spaces, except inside shell commands, Redis commands and
+// quotes. An SQL statement stays whole only if it fits in width, because SQL still works with line
+// breaks.
 func splitKeepingCommands(text string, width int) []string {
 	var words []string
 	for _, part := range statementOrWord.FindAllString(text, -1) {
