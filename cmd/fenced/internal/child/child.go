@@ -15,7 +15,8 @@ import (
 	"time"
 )
 
-// supervisorName is the supervisor's name in ps. It lacks "fenced", so that pkill fenced spares it.
+// supervisorName is the supervisor's process name. It must not contain "fenced", or "pkill fenced"
+// would kill the supervisor too.
 const supervisorName = "job-supervisor"
 
 // ErrSupervisor says that the supervisor failed before it had started the command.
@@ -32,7 +33,8 @@ type Command struct {
 	KillAfter time.Duration
 	// Grace is a safety margin: the job gets SIGTERM when only this much of the lease is left.
 	Grace time.Duration
-	// KillLeftovers ends the rest of the job when the command exits, instead of waiting for it.
+	// KillLeftovers makes Run terminate the command's background processes when the command exits.
+	// By default, Run waits for them.
 	KillLeftovers bool
 }
 
@@ -40,14 +42,14 @@ type Command struct {
 type Control struct {
 	// Signals delivers the signals to forward to the job. Get the channel from [Notify].
 	Signals <-chan os.Signal
-	// Stop ends the job when it is closed.
+	// Stop is a channel that the caller closes to terminate the job.
 	Stop <-chan struct{}
 	// Remaining returns the time left in the lease. Run calls it at the start, and after each
 	// receive from Renewed.
 	Remaining func() time.Duration
 	Renewed   <-chan struct{}
-	// Waiting is called once if background processes keep running after the command has exited.
-	// processes names them for the user.
+	// Waiting is called once if background processes outlive the command. Its argument describes
+	// them for the user, as in "sleep (pid 42)".
 	Waiting func(processes string)
 }
 
@@ -70,11 +72,11 @@ type Result struct {
 	Code int
 	// EndedBy is NotEnded if the job was left to finish.
 	EndedBy Cause
-	// AskedToEnd is the SIGTERM, SIGINT or SIGQUIT that the holder or the supervisor received, or
-	// 0. Many programs exit with 0 after such a signal, so Code alone does not prove success.
+	// AskedToEnd is the signal that asked the job to end (SIGTERM, SIGINT or SIGQUIT), or 0. Many
+	// programs exit with 0 after such a signal, so Code alone does not prove success.
 	//
-	// It can also be a SIGHUP that arrived after the command had exited. An earlier SIGHUP does not
-	// count, because it may only ask the command to reload.
+	// SIGHUP counts only if the command had already exited, because a running command may treat it
+	// as a request to reload.
 	AskedToEnd syscall.Signal
 	// Interrupted says that Ctrl-C or SIGINT ended the job: call [Interrupt] instead of exiting.
 	Interrupted bool

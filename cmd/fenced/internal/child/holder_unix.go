@@ -13,7 +13,8 @@ import (
 	"time"
 )
 
-// Run starts c and returns when its job has ended. An error says that c did not start.
+// Run starts c, and waits for the command and its background processes to end. It returns an error
+// only if c could not be started.
 func Run(c Command, control Control) (Result, error) {
 	h := &holder{Control: control, tty: openTerminal()}
 	defer h.tty.close()
@@ -165,7 +166,8 @@ func (h *holder) handle(e event) {
 	}
 }
 
-// complete adds what only the holder knows to the supervisor's result.
+// complete fills in the Ctrl-C fields of the supervisor's result. They depend on whether this
+// process also received SIGINT.
 func (h *holder) complete(r Result) Result {
 	if h.gotInterrupt {
 		r.OnlyJobGotCtrlC = false
@@ -215,8 +217,8 @@ func (h *holder) relaySuspension(sig syscall.Signal) {
 	h.job.signal(syscall.SIGCONT)
 }
 
-// suspend lets this process stop as under Ctrl-Z, and returns after the shell's fg or bg. Call it
-// after the terminal or the caller has sent SIGTSTP to this process.
+// suspend completes a Ctrl-Z: it waits until this process has stopped and the shell has resumed it
+// with fg or bg. SIGTSTP must already have been sent to this process.
 func (h *holder) suspend() {
 	// If we catch SIGTSTP, that signal does not stop us, and Go cannot restore its default action.
 	// Send ourselves SIGTTIN, which also stops a process.

@@ -108,8 +108,8 @@ func (s *supervisor) leftovers(hasChildren bool) string {
 	return cmp.Or(left.String(), "its background processes") // /proc may hide other users' processes
 }
 
-// signal sends sig to the job's processes, once each. SIGUSR1 and SIGUSR2 go only to the command's
-// process group. Only SIGTERM, SIGCONT and SIGKILL can reach other Unix sessions.
+// signal sends sig to the job's processes, once each. To daemons in other Unix sessions, it sends
+// only the signals that we use to terminate a job: SIGTERM, SIGCONT and SIGKILL.
 func (s *supervisor) signal(sig syscall.Signal) {
 	if sig == syscall.SIGKILL {
 		_ = syscall.Setpgid(0, 0)
@@ -129,7 +129,8 @@ func (s *supervisor) signal(sig syscall.Signal) {
 		return
 	}
 	signalled := map[group]bool{s.job: !s.exited()}
-	// Skip the job of a nested "fenced run", whose own holder forwards the signal.
+	// A nested "fenced run" forwards the signal to its own job. Skip that job, or it would get the
+	// signal twice.
 	for _, p := range targets.without(func(p process) bool { return p.name == supervisorName }) {
 		if !signalled[p.group] {
 			signalled[p.group] = true

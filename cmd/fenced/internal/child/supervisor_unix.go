@@ -37,8 +37,9 @@ const (
 	// pollInterval is the initial interval for polling leftover processes. Some changes, such as a
 	// setsid, raise no SIGCHLD.
 	pollInterval = 100 * time.Millisecond
-	// announceDelay is how long processes may outlive the command before the holder is told. It
-	// avoids a message about a process that is only flushing its output.
+	// announceDelay is how long after the command's exit we tell the user about remaining
+	// background processes. The delay avoids a message about a process that is only flushing its
+	// output.
 	announceDelay = 200 * time.Millisecond
 )
 
@@ -46,7 +47,7 @@ const (
 type supervisor struct {
 	Command
 	requests   <-chan request
-	interrupts chan os.Signal // keeps the first SIGINT
+	interrupts chan os.Signal // buffers one SIGINT, as evidence that the user pressed Ctrl-C
 	send       func(event)
 	job        group
 	pipe       *livenessPipe
@@ -55,7 +56,7 @@ type supervisor struct {
 	leaseEnd     time.Time
 	exitedAt     time.Time // when the command exited; zero until then
 	killAt       time.Time // zero until the job is being ended
-	sentTerm     bool      // we have forwarded a SIGTERM from the holder to the job
+	sentTerm     bool      // we have already forwarded a SIGTERM to the job
 	spareDaemons bool      // do not signal processes in other Unix sessions
 	announced    bool      // the event Waiting was sent
 }
@@ -87,10 +88,11 @@ func (s *supervisor) run(start startRequest, lease time.Duration) {
 			s.handle(r)
 		}
 	}
-	// A system shutdown signals every process, and the job may exit before the holder gets its
-	// signal. To keep that from looking like a success, report any termination signal that we
-	// received ourselves. But if we shared the job's process group, the signal may be just a
-	// script's "kill 0", so leave it out.
+	// At system shutdown, the job may get its signal and exit with 0 before the main fenced process
+	// gets one. Report the supervisor's own signal, so that the run does not count as a success.
+	//
+	// Skip this if the supervisor was in the job's process group, where the signal may have come
+	// from a script's "kill 0".
 	if !inJobsGroup {
 		s.result.AskedToEnd = cmp.Or(s.result.AskedToEnd, endSignal())
 	}
@@ -116,7 +118,9 @@ func (s *supervisor) gotCtrlC(status syscall.WaitStatus) bool {
 	if ownGroup() != s.job {
 		return false
 	}
-	flushSignals()            // the command may have exited before we handled our copy of the SIGINT
+	// Ctrl-C sends SIGINT to the whole process group, including us. The command may have exited
+	// before our own signal handler ran, so wait for the handler.
+	flushSignals()
 	signal.Stop(s.interrupts) // waits for a signal that is on its way to the channel
 	return len(s.interrupts) > 0
 }
