@@ -15,7 +15,7 @@ const (
 	NotFound  = 127
 )
 
-// Error sets the exit code. Nothing is printed if Err is nil.
+// Error tells main to exit with Code. If Err is not nil, main prints it first.
 type Error struct {
 	Code int
 	Err  error
