@@ -33,11 +33,12 @@ var (
 // address.
 const noSentinel = "redis: all sentinels"
 
-// Text returns the message of err for an operator. An invalid argument is named by its flag, such
-// as --redis.
+// Text returns the message of err for an operator. It refers to an invalid argument by its flag,
+// such as --redis.
 //
-// pgx reports each attempt to connect, such as with and without TLS. If Postgres has refused one
-// attempt, Text keeps only Postgres' own errors and network errors.
+// pgx lists an error for each connection attempt. If Postgres itself rejected one attempt, Text
+// drops distracting errors such as a failed TLS negotiation, and keeps only Postgres and network
+// errors.
 func Text(err error) string {
 	text := err.Error()
 	if bad, ok := errors.AsType[*fencedstore.ArgumentError](err); ok {
@@ -135,9 +136,9 @@ func causes(err error) (below []error) {
 	return below
 }
 
-// RedisSaid reports whether a Redis error reply in err's tree contains words. It searches the whole
-// message, because a Lua error has its code in the middle, and go-redis embeds the replies of
-// sentinels in its own message.
+// RedisSaid reports whether err wraps a Redis error reply that contains the given text. A prefix
+// match would miss replies that are quoted inside a Lua error, or inside go-redis's error about
+// Redis Sentinel.
 func RedisSaid(err error, words string) bool {
 	return hasCause(err, func(cause error) bool {
 		_, isReply := cause.(redis.Error) //nolint:errorlint // hasCause unwraps
