@@ -91,7 +91,9 @@ func (a *actor) wantRefused(ctx context.Context, older fencedstore.Fence) error 
 // close releases the actor's locks and closes its connections.
 func (a *actor) close() {
 	if a.locker != nil {
-		_ = a.locker.Close() // the clean-up deletes what is left
+		// A failed release is harmless, because the rehearsal deletes all its Redis keys at the
+		// end.
+		_ = a.locker.Close()
 	}
 	for _, c := range a.clients {
 		_ = c.Close()
@@ -101,12 +103,13 @@ func (a *actor) close() {
 	}
 }
 
-// store is one actor's Postgres store. Without Postgres, it forwards to the shared in-memory store.
+// store checks fences for one simulated process. It uses Postgres if configured, and otherwise the
+// rehearsal's shared in-memory store.
 type store struct {
 	r        *rehearsal
 	pool     *pgxpool.Pool   // nil without Postgres
 	postgres *postgres.Store // nil without Postgres
-	evicted  atomic.Bool     // a claim has ended a session
+	evicted  atomic.Bool     // one of our claims has evicted an older holder's transaction
 }
 
 func (r *rehearsal) newStore(ctx context.Context, faults *link) (*store, error) {
@@ -146,8 +149,8 @@ func (s *store) check(ctx context.Context) error {
 	return s.postgres.Check(ctx)
 }
 
-// Claim claims f, and ignores the cancellation of ctx. Postgres could commit an abandoned claim
-// after the clean-up, and so leave a mark behind.
+// Claim claims f, and waits for the result even if ctx is canceled. Otherwise the claim could
+// commit after the rehearsal has deleted its marks, and leave one behind.
 func (s *store) Claim(ctx context.Context, f fencedstore.Fence) error {
 	if s.postgres == nil {
 		return s.r.memStore.Claim(ctx, f)
@@ -206,8 +209,8 @@ func (s *store) queryServer(ctx context.Context, columns string) (started, addr 
 	return started, addr, err
 }
 
-// asynchronousReplication returns the finding that Postgres replicates asynchronously. It returns
-// nil if there is no such finding, or if the role may not check.
+// asynchronousReplication returns a warning if Postgres replicates asynchronously, and otherwise
+// nil. It also returns nil if the role lacks the privileges to find out.
 func (s *store) asynchronousReplication(ctx context.Context) *postgres.Finding {
 	findings, _ := s.postgres.CheckDurability(ctx)
 	for _, f := range findings {

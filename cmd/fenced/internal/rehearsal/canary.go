@@ -17,7 +17,7 @@ const canaryWritesEvery = time.Second
 type canary struct {
 	w         *watch
 	shard     shard
-	recovered chan time.Time // when an outage of the shard ends, receives its start time; capacity 1
+	recovered chan time.Time // receives the start time of each outage once that outage is over
 	acquired  time.Time
 	lock      *fencedlock.Lock
 	losses    int
@@ -68,8 +68,8 @@ func (c *canary) hold(ctx context.Context) {
 	}
 }
 
-// finish renews the lock one last time, to detect a loss since the previous renewal. It returns an
-// error if Redis cannot tell. Call it after run has returned.
+// finish renews the lock one last time, and records a loss if the lock is gone. It returns an error
+// only if the renewal fails for another reason. Call it after run has returned.
 func (c *canary) finish(ctx context.Context) error {
 	if c.lock == nil { // the lock was lost earlier, and not acquired again
 		return nil
@@ -126,8 +126,9 @@ const (
 	probeTTL = 10 * time.Minute
 )
 
-// redisProbe tests Redis by frequently renewing a lock of its own. It does not renew the canary
-// lock, which would then survive longer outages than a real service's lock.
+// redisProbe detects Redis outages by frequently renewing a dedicated lock. The lock under test
+// (the canary) cannot serve this purpose: extra renewals would let it survive longer outages than a
+// real service's lock.
 type redisProbe struct {
 	locker *fencedlock.Locker
 	name   string
@@ -158,11 +159,11 @@ func (p *redisProbe) probe(ctx context.Context) error {
 
 const jobEvery = 200 * time.Millisecond
 
-// jobLoop runs small guarded jobs, one at a time, and detects claims that a failover has lost.
+// jobLoop runs small guarded jobs, one at a time, to detect claims that a failover has lost.
 //
-// A promoted standby lacks only the newest claims, and claiming the same resource again would hide
-// the loss. So the jobs rotate through two or more resources. Each job claims its own resource, and
-// then verifies the previous job's claim.
+// Each job claims a resource, and then checks that the previous job's claim still exists.
+// Consecutive jobs use different resources. Otherwise the new claim would overwrite the mark that
+// the job is about to check.
 type jobLoop struct {
 	w        *watch
 	names    []string

@@ -20,8 +20,8 @@ const (
 	retryPause     = 250 * time.Millisecond
 )
 
-// cleanUp deletes the rehearsal's Redis keys and marks. Every actor except r.director must already
-// be closed.
+// cleanUp deletes the rehearsal's keys from Redis and its marks from Postgres. All simulated
+// processes except r.director must already be closed.
 func (r *rehearsal) cleanUp(ctx context.Context) {
 	_ = r.director.locker.Close()
 	var left []Event
@@ -94,7 +94,9 @@ func (r *rehearsal) deleteKeys(ctx context.Context, enough int, groups ...[]stri
 	replies := make(chan reply, len(r.director.clients))
 	var refusal atomic.Pointer[redis.Error] // Redis' latest error reply, reported in place of a timeout
 	for _, client := range r.director.clients {
-		go func() { // go-redis ignores the context once a command is sent
+		// Use a goroutine, so that we can stop waiting when ctx ends. go-redis ignores the context
+		// once a command is sent.
+		go func() {
 			n, err := deleteAt(ctx, client, groups, &refusal)
 			replies <- reply{n, err}
 		}()
@@ -156,8 +158,8 @@ func isDenied(err error) bool {
 	return slices.ContainsFunc([]string{"NOPERM", "NOAUTH", "WRONGPASS"}, func(prefix string) bool { return redis.HasErrorPrefix(err, prefix) })
 }
 
-// deleteMarks deletes the marks of names from Postgres. A stale holder could then claim again, so
-// this is safe only for the rehearsal's own resources.
+// deleteMarks deletes the given resources' marks from Postgres. Use it only for the rehearsal's own
+// resources, because it lets stale holders claim again.
 func (r *rehearsal) deleteMarks(ctx context.Context, names []string) error {
 	if len(names) == 0 {
 		return nil

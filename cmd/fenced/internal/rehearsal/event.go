@@ -25,7 +25,7 @@ type Event struct {
 	Time    time.Time `json:"time"`
 	Name    string    `json:"name"`
 	Outcome Outcome   `json:"outcome"`
-	// Subject is what an outage is about: a server, or the jobs.
+	// Subject names the affected server, or is "jobs" for the rehearsal's test jobs.
 	Subject string `json:"subject,omitempty"`
 	Text    string `json:"text"`
 	Remedy  string `json:"remedy,omitempty"`
@@ -41,7 +41,8 @@ type violation struct{ text, remedy string }
 
 func (v *violation) Error() string { return v.text }
 
-// eventOf turns the error of a step into its verdict.
+// eventOf converts err to a line of the report. The outcome is Failed if a guarantee was violated,
+// and Unknown for any other error.
 func eventOf(name string, err error) Event {
 	if v, ok := errors.AsType[*violation](err); ok {
 		return Event{Name: name, Outcome: Failed, Text: v.text, Remedy: v.remedy}

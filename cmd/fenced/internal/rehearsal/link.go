@@ -109,13 +109,15 @@ func (c *linkConn) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// SetDeadline sets a deadline that also applies to a paused Write.
+// SetDeadline implements net.Conn. It saves t, so that Write can time out during a simulated
+// network stall.
 func (c *linkConn) SetDeadline(t time.Time) error {
 	c.writeDeadline.Store(&t)
 	return c.Conn.SetDeadline(t)
 }
 
-// SetWriteDeadline sets a deadline that also applies to a paused Write.
+// SetWriteDeadline implements net.Conn. It saves t, so that Write can time out during a simulated
+// network stall.
 func (c *linkConn) SetWriteDeadline(t time.Time) error {
 	c.writeDeadline.Store(&t)
 	return c.Conn.SetWriteDeadline(t)

@@ -23,7 +23,7 @@ type outageTracker struct {
 
 	mu               sync.Mutex
 	lastOK           time.Time
-	paused           time.Duration // how much of this process's pause time skipPauses has already accounted for
+	paused           time.Duration // total time this process has spent suspended; already added to lastOK
 	down             bool
 	cause            error           // the last error reported in this outage
 	reportedRemedies map[string]bool // reset for each outage
@@ -71,7 +71,7 @@ func (o *outageTracker) skipPauses() (resumed time.Time) {
 	return resumed
 }
 
-// checkSilence starts an outage if nothing has succeeded for longer than limit. This detects
+// checkSilence records an outage if nothing has succeeded for longer than limit. This detects
 // attempts that hang instead of failing.
 func (o *outageTracker) checkSilence(limit time.Duration) {
 	o.mu.Lock()
@@ -154,8 +154,8 @@ func (p *pauseDetector) run(ctx context.Context) {
 	}
 }
 
-// check returns the end of this process's last pause, and the length of all its pauses. It also
-// notices a pause that has only just ended.
+// check detects whether this process was suspended since the previous call. It returns when the
+// process last resumed, and the total time spent suspended.
 func (p *pauseDetector) check() (resumed time.Time, total time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

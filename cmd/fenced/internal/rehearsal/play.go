@@ -9,8 +9,8 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
-// scenarios run in this order, on one resource. counter-behind is last, because it leaves the
-// resource's mark ahead of the clock.
+// scenarios run in this order, and share one resource. counter-behind must be last: it claims an
+// artificially high fence ID, which would affect later scenarios.
 var scenarios = []struct {
 	name string
 	play func(*scene, context.Context) (Event, error)
@@ -119,12 +119,11 @@ func (s *scene) loseKeys(ctx context.Context, keys ...string) error {
 	return err
 }
 
-// claimAhead sets the store's mark above the IDs that Redis would issue next. Fence IDs are
-// timestamps in microseconds, so it claims an ID that lies stepTimeout in the future. The scenario
-// ends before the clock gets there.
+// claimAhead claims a fence ID higher than Redis would issue during this scenario. IDs are
+// timestamps in microseconds, so adding the scenario's timeout is enough.
 //
-// Keep that lead well below an hour. Before schema version 9, "fenced forget" fails if it finds an
-// hour-old mark whose ID is still in the future.
+// Keep the offset well below an hour, the age at which "fenced forget" may delete a mark. Before
+// schema version 9, that command fails if the mark's ID is still in the future.
 func (s *scene) claimAhead(ctx context.Context, of fencedstore.Fence) (fencedstore.Fence, error) {
 	ahead := fencedstore.Fence{Resource: s.resource, Holder: fencedstore.NewHolder(), ID: of.ID + stepTimeout.Microseconds()}
 	return ahead, s.first.store.Claim(ctx, ahead)

@@ -44,7 +44,7 @@ const (
 	stepTimeout = 30 * time.Second
 )
 
-// Config names the servers, and receives the events.
+// Config specifies which servers a rehearsal tests, and where it reports its results.
 type Config struct {
 	// OpenRedis returns a new client, or one for each server of a quorum. The caller closes them,
 	// even after an error. A non-nil wrap is applied to each connection, above TLS.
@@ -67,14 +67,14 @@ type rehearsal struct {
 	id       string
 	lease    time.Duration
 	memStore *memstore.Store
-	// director is the actor that runs the set-up, the watch and the clean-up. Its connections get
-	// no injected faults. The clean-up reuses them because, after a failover during the watch, they
-	// have already found the new primary.
+	// director holds the connections for set-up, [Watch] and clean-up. No faults are injected into
+	// them. The clean-up reuses these connections because, after a failover, they have already
+	// found the new primary.
 	director  *actor
 	routes    routeTracker // tracks which server receives director's Redis requests
 	names     []string     // every resource name in use, for the clean-up
-	claimed   sync.Map     // the set of names that may have a mark
-	lockedOut bool         // Redis refused the first acquire, so a failure to delete keys is not reported
+	claimed   sync.Map     // set of resource names that we have tried to claim in Postgres
+	lockedOut bool         // Redis rejected our address or user, so the clean-up is expected to fail too
 	stop      context.CancelFunc
 
 	mu        sync.Mutex
@@ -140,8 +140,8 @@ func (r *rehearsal) setUp(ctx context.Context) bool {
 	return true
 }
 
-// explainAddress replaces the misleading errors of two mistakes: a sentinel's address without
-// master_name, and a wrong master_name.
+// explainAddress returns a clearer error if err was caused by a missing or wrong master_name in a
+// Redis Sentinel address.
 func (r *rehearsal) explainAddress(ctx context.Context, err error) error {
 	if explain.RedisSaid(err, "unknown command") && r.director.clients[0].Do(ctx, "sentinel", "masters").Err() == nil {
 		return explain.ErrSentinel
@@ -149,8 +149,8 @@ func (r *rehearsal) explainAddress(ctx context.Context, err error) error {
 	return explain.AsUnknownMaster(err)
 }
 
-// isLockedOut reports whether an acquire failed for a reason that retries cannot fix, such as
-// missing permissions or the address of a replica.
+// isLockedOut reports whether an acquire failed for a reason that retries cannot fix. For example,
+// the Redis user lacks a permission, or the address points to a replica.
 func isLockedOut(err error) bool {
 	refusal, ok := errors.AsType[*fencedlock.ConfigError](err)
 	outage, isOutage := errors.AsType[*fencedlock.UnavailableError](err)
@@ -159,14 +159,16 @@ func isLockedOut(err error) bool {
 	return refused || atReplica || errors.Is(err, explain.ErrSentinel) || errors.Is(err, explain.ErrUnknownMaster)
 }
 
-// mainSuffix is the name suffix of the rehearsal's main resource. We reuse that resource wherever
-// possible, to leave few marks behind: before schema version 9, a service's role cannot delete
-// them.
+// mainSuffix selects the rehearsal's main resource, whose name is just the rehearsal's ID. Reuse
+// that resource where possible: before schema version 9, we may lack the privilege to delete marks,
+// so each extra resource leaves a row behind.
 const mainSuffix = ""
 
-// scratchName returns the name of a temporary resource, and records it for the clean-up. The
-// clean-up can delete its mark only if the SQL function fencedstore.is_scratch accepts the name.
-// scratchName is not safe for concurrent use.
+// scratchName returns the name of a temporary resource, and registers it for deletion at the end.
+// It is not safe for concurrent use.
+//
+// If the resource will be claimed, its name must satisfy the SQL function fencedstore.is_scratch,
+// or its mark cannot be deleted.
 func (r *rehearsal) scratchName(suffix string) string {
 	r.names = append(r.names, r.id+suffix)
 	return r.id + suffix

@@ -84,9 +84,9 @@ func (s *scene) hungTransaction(ctx context.Context) (Event, error) {
 
 const poolSizeRemedy = "let the pooler open more server connections than there are holders"
 
-// wantSecondConnection checks that the successor can still reach Postgres. If the hung transaction
-// occupies a pooler's last connection, the scenario must fail fast, because real clients are
-// blocked too.
+// wantSecondConnection checks that the successor can reach Postgres while the first holder keeps a
+// transaction open. That transaction may occupy a pooler's last connection and block production
+// traffic, so timeout should be short.
 func (s *scene) wantSecondConnection(ctx context.Context, timeout time.Duration) error {
 	attempt, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
@@ -217,8 +217,8 @@ func (s *scene) lostReply(ctx context.Context) (Event, error) {
 	var once sync.Once
 	claim := claimerFunc(func(ctx context.Context, f fencedstore.Fence) error {
 		once.Do(func() {
-			// Use the connection first. The pool pings an idle connection, and we would lose the
-			// ping's reply instead of the claim's.
+			// We want to drop the reply to the claim, so run another query first. Otherwise the
+			// pool might ping its idle connection, and we would drop the ping's reply instead.
 			_ = s.first.store.check(ctx)
 			s.toPostgres.loseReply("")
 		})
@@ -243,9 +243,10 @@ func (s *scene) lostReply(ctx context.Context) (Event, error) {
 	return passed(took, text), s.wantUnknownCommit(ctx, lock.Fence())
 }
 
-// wantUnknownCommit checks that a commit whose reply is lost returns ErrUnknownOutcome. It uses a
-// new pool, because pgx may still be canceling the earlier claim on the old pool. The injected
-// fault could hit that cancel request instead of the commit.
+// wantUnknownCommit checks that a commit whose reply is lost returns ErrUnknownOutcome.
+//
+// It uses a new pool. The caller has just broken a connection in the old pool, so pgx may still
+// send a cancel request there. The injected fault could hit that request instead of the commit.
 func (s *scene) wantUnknownCommit(ctx context.Context, f fencedstore.Fence) error {
 	var faults link
 	store, err := s.newStore(ctx, &faults)

@@ -13,7 +13,9 @@ import (
 // summarize checks the servers one last time, and reports the verdicts on the jobs, the canary
 // lock, the claims and the TTL.
 func (w *watch) summarize(ctx context.Context) {
-	ttl := w.ttlVerdict() // first, so that the final checks below do not lengthen an ongoing outage
+	// Judge the TTL first. Otherwise the time spent on the checks below would count toward an
+	// ongoing outage.
+	ttl := w.ttlVerdict()
 	if w.Postgres != nil && w.primary.hasChanged() {
 		w.store.reconnect(ctx)
 	}
@@ -75,8 +77,7 @@ func (w *watch) losses() (all, pauseLosses int) {
 	return all, pauseLosses
 }
 
-// allowForLosses downgrades the verdict on the TTL from passed to a warning if a canary lock was
-// lost.
+// allowForLosses turns a passed TTL check into a warning if one of the test locks was lost anyway.
 func (w *watch) allowForLosses(ttl Event) Event {
 	losses, pauseLosses := w.losses()
 	if losses == 0 || ttl.Outcome != Passed {

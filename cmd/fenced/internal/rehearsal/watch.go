@@ -53,7 +53,7 @@ type watch struct {
 
 	lostClaims  atomic.Int64
 	lostData    atomic.Bool // Redis lost a lock before its lease ended
-	marksRaised atomic.Bool // somebody else raised the marks, as "fenced raise" does
+	marksRaised atomic.Bool // a higher mark made one of our fences stale, as after "fenced raise"
 }
 
 // monitor probes one server.
