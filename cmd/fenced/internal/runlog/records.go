@@ -29,13 +29,13 @@ type Run struct {
 	ExitCode *int      `json:"exit_code,omitempty"`
 	// Error gives the reason if ExitCode comes from fenced and not from the command.
 	Error string `json:"error,omitempty"`
-	// Host and the fields below are missing in records that release 0.3.0 wrote.
+	// Host and the fields below are missing from records written by version 0.3.0.
 	Host string `json:"host,omitempty"`
-	// Done is true if the run counts as a success. ExitCode can still be nonzero, as when a script
-	// commits its --once key and then fails.
+	// Done is true if the run counts as a success. ExitCode can still be nonzero: with --once, a
+	// script can record its own success in Postgres, and fail afterward.
 	Done bool `json:"done,omitempty"`
-	// InPostgres is true if Postgres, not this record, is the source of truth for whether the work
-	// of the --once key is done.
+	// InPostgres is true if Postgres, rather than this record, decides whether --once skips later
+	// runs with the same key.
 	InPostgres bool `json:"in_postgres,omitempty"`
 }
 
@@ -48,7 +48,6 @@ func (r Run) isRunning(holderFence int64) bool {
 	return holderFence != 0 && r.Fence >= holderFence && r.EndedAt.IsZero()
 }
 
-// isPending reports whether r is still running and is not yet recorded as a success.
 func (r Run) isPending(holderFence int64) bool { return r.isRunning(holderFence) && !r.Done }
 
 // withoutCommand returns r with a generic Error in place of one that quotes the command line, which
@@ -80,9 +79,9 @@ func decode(kind, value string) (run Run, err error) {
 		run.Done = true
 		run.ExitCode = new(0)
 		run.KillAfterMS = 0
-	// Records of release 0.3.0 lack InPostgres, so guess true for every run with --once. A wrong
-	// guess is harmless: a run without Postgres also wrote a kindOnce record (the case above), and
-	// pickResult prefers that record.
+	// Version 0.3.0 did not record whether a --once run used Postgres, so assume that it did. A
+	// wrong guess is harmless, because a run without Postgres also wrote a separate success record,
+	// which takes priority.
 	case exitedWell:
 		run.Done = true
 		run.InPostgres = run.Once != ""
@@ -90,8 +89,8 @@ func decode(kind, value string) (run Run, err error) {
 	return run.withoutCommand(), err
 }
 
-// compare orders records from oldest to newest, by fence ID. Among records of the same run, the
-// most final one sorts last, such as a success after a start.
+// compare orders records from oldest to newest, by fence ID. Records of the same run are ordered by
+// progress, so its success sorts after its start.
 func compare(a, b Run) int {
 	return cmp.Or(cmp.Compare(a.Fence, b.Fence), falseFirst(a.Done, b.Done), a.StartedAt.Compare(b.StartedAt),
 		falseFirst(b.InPostgres, a.InPostgres), a.EndedAt.Compare(b.EndedAt))
@@ -151,8 +150,8 @@ func (rs Records) byOnceKey(holderFence int64) map[string][]Run {
 func pickResult(runs []Run) Run {
 	newest := slices.MaxFunc(runs, compare)
 	for _, run := range slices.Backward(slices.SortedFunc(slices.Values(runs), compare)) {
-		// A job is skipped as long as Postgres has its --once key. So a later attempt shows that
-		// the key has since vanished from Postgres, and the earlier success no longer counts.
+		// Ignore a success that Postgres has since forgotten. A later attempt is the evidence: if
+		// Postgres still had the success, --once would have skipped that attempt.
 		overruled := run.InPostgres && run.Fence < newest.Fence
 		if !run.Done || overruled {
 			continue
@@ -182,11 +181,12 @@ type Job struct {
 	Failures []Run `json:"failures"`
 }
 
-// summarize builds the Job from all records of name. A run without a recorded end counts as still
-// running, not as failed, if its fence ID is at least holderFence.
+// summarize finds the job's last success and its outstanding failures. holderFence, the current
+// holder's fence ID, tells a run in progress from an older run that was killed. Neither has a
+// recorded end.
 func (rs Records) summarize(name string, holderFence int64) Job {
-	// JSON encoding corrupts a --once key that is not valid UTF-8. Drop such a run's "started",
-	// "ended" and "failed" copies, which would appear as runs of another key.
+	// The "started", "ended" and "failed" records store the --once key only in JSON, which mangles
+	// invalid UTF-8. Drop records with a mangled key, or they would be listed as separate runs.
 	maps.DeleteFunc(rs, func(kind string, run Run) bool {
 		return !strings.Contains(kind, "/") && strings.ContainsRune(run.Once, utf8.RuneError)
 	})
@@ -199,8 +199,8 @@ func (rs Records) summarize(name string, holderFence int64) Job {
 		if run := pickResult(runs); run.Done {
 			successes = append(successes, run)
 		} else if !run.isPending(holderFence) {
-			// Use latest, because pickResult orders by fence ID and would miss a newer attempt that
-			// failed before it got the lock.
+			// Report the most recent attempt. It may differ from run, which was chosen by fence ID:
+			// an attempt that never got the lock has no ID.
 			job.Failures = append(job.Failures, *latest(runs))
 		}
 	}

@@ -1,5 +1,6 @@
-// Package runlog stores the history of "fenced run" in Redis. For each lock name, it keeps a record
-// for each --once key, copies of the newest records, and any request to stop. All records expire.
+// Package runlog stores the history of "fenced run" in Redis: each lock's latest run, and the
+// result for each --once key. It also carries requests from "fenced release" to stop a running job.
+// All records expire.
 package runlog
 
 import (
@@ -22,15 +23,17 @@ import (
 	"github.com/fenced-go/fenced/internal/redisscript"
 )
 
-// The kinds of records, which are part of their Redis keys. For each --once key, kindTried holds an
-// attempt and kindOnce a success. They are separate because release 0.3.0 treats any kindOnce
-// record as a success. Runs without --once use the empty --once key.
+// A record's kind is part of its Redis key:
+//   - "tried/KEY" is an attempt with --once KEY. Without --once, KEY is empty.
+//   - "once/KEY" is a success. Attempts cannot share this kind, because version 0.3.0 would
+//     mistake them for successes.
+//   - "stop" asks the current run to end its job.
 const (
 	kindTried = "tried/"
 	kindOnce  = "once/"
 	kindStop  = "stop"
-	// These kinds hold copies of the newest start, the newest end, and the newest failure before
-	// the lock was acquired. Their Redis keys are fixed, so reading them needs no SCAN.
+	// The lock's latest runs are also stored under these fixed keys, so that reading them needs no
+	// SCAN. kindFailed is for a run that failed without getting the lock.
 	kindStarted = "started"
 	kindEnded   = "ended"
 	kindFailed  = "failed"
@@ -43,15 +46,16 @@ type Log struct {
 	name    string
 }
 
-// New returns the Log of name. Several servers are a quorum, of which a majority must answer.
+// New returns the Log for the named lock. If there are several servers, each read and write needs a
+// majority of them.
 func New(servers []redis.UniversalClient, prefix, name string) Log { return Log{servers, prefix, name} }
 
 // key returns the Redis key of a record. Unlike a lock's keys it has no braces, so the two cannot
 // be confused.
 func (l Log) key(kind string) string { return l.prefix + "run/" + url.PathEscape(l.name) + "/" + kind }
 
-// OnceKey returns "run/NAME/once/KEY", under which Postgres records the success of a --once key.
-// The Redis key is the same text after the Log's prefix.
+// OnceKey returns "run/NAME/once/KEY", the key under which Postgres records a successful --once
+// run. Redis uses the same key, with the Log's prefix prepended.
 func OnceKey(name, key string) string { return Log{name: name}.key(kindOnce + url.PathEscape(key)) }
 
 // putScript stores a record of the form "FENCE:JSON", unless the existing record is newer. A higher
@@ -78,19 +82,19 @@ func (l Log) put(ctx context.Context, run Run, ttl time.Duration, kinds ...strin
 				return nil, err
 			}
 		}
-		// After a success, the record of the attempt is obsolete, so delete it. The exception is a
-		// run that has not ended: MarkDone can record its success early, and the run may still
-		// write its exit status to the attempt's record.
+		// Attempts and successes have separate Redis keys, and a success makes the attempt's key
+		// obsolete. Keep that key until the run has ended, though, because the run may still write
+		// its exit status there.
 		if run.Done && !run.EndedAt.IsZero() {
-			server.Del(ctx, l.key(kindTried+url.PathEscape(run.Once))) // best effort: readers prefer the success anyway
+			server.Del(ctx, l.key(kindTried+url.PathEscape(run.Once))) // best effort: the key expires anyway
 		}
 		return nil, nil
 	})
 	return err
 }
 
-// Record stores run twice: under its --once key, and as the lock's latest run. Both records expire
-// after ttl.
+// Record saves the given run under its --once key, and also as the lock's latest run. Both records
+// expire after ttl.
 func (l Log) Record(ctx context.Context, run Run, ttl time.Duration) error {
 	own := kindTried
 	last := kindEnded
@@ -112,12 +116,12 @@ func (l Log) MarkDone(ctx context.Context, run Run, ttl time.Duration) error {
 	return l.put(ctx, run, ttl, kindOnce+url.PathEscape(run.Once))
 }
 
-// RequestStop asks the run with fence to end its job, and release its lock.
+// RequestStop asks the run that has the given fence ID to end its job and release its lock.
 func (l Log) RequestStop(ctx context.Context, fence int64) error {
 	return l.put(ctx, Run{Fence: fence}, time.Minute, kindStop)
 }
 
-// StopRequested reports whether the run with fence was asked to stop.
+// StopRequested reports whether the run that has the given fence ID was asked to stop.
 func (l Log) StopRequested(ctx context.Context, fence int64) (bool, error) {
 	records, err := l.read(ctx, kindStop)
 	return records[kindStop].Fence == fence, err
@@ -179,12 +183,12 @@ func (l Log) Last(ctx context.Context, holderFence int64) (*Run, error) {
 	return latest(candidates), nil
 }
 
-// Job summarizes the records that Scan has found. holderFence is the holder's fence ID, read after
-// the scan, or 0 if the lock was free.
+// Job summarizes the records that Scan returned. holderFence is the holder's fence ID, read after
+// Scan, or 0 if the lock was free.
 //
-// A run that finishes between those two reads looks killed: its scanned record shows no end, yet it
-// no longer holds the lock. Job therefore rereads such runs, and updates the map scanned. One
-// reread is enough, because a run records its end before it releases the lock.
+// A run that finished just after Scan appears to have been killed: it has no recorded end, yet no
+// longer holds the lock. Job rereads such runs, and updates the caller's map. One reread is enough,
+// because a run records its end before it releases the lock.
 func (l Log) Job(ctx context.Context, scanned Records, holderFence int64) (Job, error) {
 	next := int64(1) // a run that began after the scan has at least this fence
 	for run := range maps.Values(scanned) {
@@ -322,8 +326,8 @@ const (
 	timeout     = 3 * time.Second
 	scanTimeout = 5 * time.Minute
 	pageSize    = 1000
-	// lateReplyWait is how long to wait for the remaining servers once a majority has answered. A
-	// record that reaches all servers survives the restart of one.
+	// lateReplyWait is how long to wait for the remaining servers once a majority has answered. If
+	// a record reached only a bare majority, reads could miss it after one server loses its data.
 	lateReplyWait = 100 * time.Millisecond
 )
 
