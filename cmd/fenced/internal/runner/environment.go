@@ -137,7 +137,9 @@ func libpqVariables(address string) (map[string]string, error) {
 		switch {
 		case name != "":
 			variables[name] = value
-		case key == "ssl" && value == "true": // JDBC's spelling; sslmode sorts after it, and wins
+		// ssl=true is JDBC's way to require TLS. An explicit sslmode overrides it, because this
+		// loop visits the keys in sorted order.
+		case key == "ssl" && value == "true":
 			variables["PGSSLMODE"] = "require"
 		case key == "sslpassword" || key == "krbspn":
 			return nil, fmt.Errorf("--pg-env: libpq has no variable for %s", key)

@@ -45,10 +45,10 @@ func (r *runner) finish(ctx context.Context, result child.Result, stopCause *exi
 	err := r.release(ctx, o, exit)
 	lost, isLost := errors.AsType[*fencedlock.LostError](err)
 	switch {
-	case err == nil || o.lostErr != nil || o.EndedBy == child.LeaseEnding: // released, or exit already reports the loss
-	// The release found that the lock was lost, perhaps while the job ran, so change the exit code.
-	// RenewFailed is exempt, because it means that the lease ran out. Had that happened during the
-	// job, the case above would have matched.
+	case err == nil || o.lostErr != nil || o.EndedBy == child.LeaseEnding: // released, or we already knew of the loss
+	// The lock may have been lost while the job ran, so change the exit code. RenewFailed is
+	// harmless here: the lease must have run out after the job ended, or the case above would have
+	// matched.
 	case isLost && lost.Reason != fencedlock.RenewFailed:
 		o.lostErr = r.explainLoss(err)
 		exit = o.exit()
@@ -73,8 +73,8 @@ func (r *runner) release(ctx context.Context, o outcome, exit *exitcode.Error) e
 	case keepAsSuccess || keepAnyway:
 		release = r.lock.Release
 	case mayStillWrite && !claimFollows:
-		// The release below is still needed: it frees --legacy-key, and the lock itself if
-		// endTenure fails.
+		// Force-release the lock, to shut out the job's late writes. The normal release below still
+		// runs, in case this fails, and to unlock the Redis key named by --legacy-key.
 		forced = r.endTenure(ctx)
 	}
 	var err error
@@ -89,12 +89,12 @@ func (r *runner) release(ctx context.Context, o outcome, exit *exitcode.Error) e
 	return err
 }
 
-// endTenure force-releases our own lock after a failed job, so that a newer fence is claimed. The
-// database keeps running a killed client's statement, and could otherwise commit it after the lock
-// is free.
+// endTenure makes the database refuse our fence after a failed job. Otherwise a statement of a
+// killed client could keep running, and commit after the lock is free. It uses ForceRelease, which
+// claims a newer fence before freeing the lock.
 //
-// forced is false only if the lock was already lost. It is true after other errors, because a
-// failed ForceRelease may still have taken effect.
+// forced is false only if the lock was already lost. After any other error, ForceRelease may still
+// have taken effect.
 func (r *runner) endTenure(ctx context.Context) (forced bool) {
 	err := r.Locker.ForceRelease(ctx, r.Name, r.lock.Fence().ID)
 	mismatch, isLost := errors.AsType[*fencedlock.FenceMismatchError](err)
@@ -126,9 +126,10 @@ func ClaimIfFree(ctx context.Context, locker *fencedlock.Locker, name string) er
 	return lock.Release(ctx)
 }
 
-// confirmFence asks the database whether it still accepts the fence after the job, because psql can
-// exit with 0 after a refused write. After a success with --once and --postgres, the guarded insert
-// of the key serves as this check.
+// confirmFence checks that the database still accepts the fence after the job. The exit code cannot
+// show this: a client such as psql can exit with 0 after a refused write.
+//
+// With --once and --postgres, the same transaction also records the job's success.
 func (r *runner) confirmFence(ctx context.Context, succeeded bool) (accepted bool, refused error) {
 	var err error
 	switch {
@@ -190,7 +191,8 @@ type outcome struct {
 	fenceAccepted bool  // the database still accepted the fence after the job
 }
 
-// exit returns the exit code of the run. If the code is not the command's own, its Err says why.
+// exit returns fenced's exit status. If that is not simply the command's status, the result's Err
+// field explains why.
 func (o outcome) exit() *exitcode.Error {
 	exit := &exitcode.Error{Code: exitcode.Lost, Interrupted: o.Interrupted, WholeGroup: o.OnlyJobGotCtrlC}
 	var reason error

@@ -48,8 +48,9 @@ func (r *runner) retryUntil(deadline time.Time, try func() bool) {
 	}
 }
 
-// recordEnd writes the end of the run to Redis, and reports whether that worked. It retries while the
-// lease lasts, and for longer after a success of --once.
+// recordEnd writes the run's result to Redis, and reports whether that worked. Retries normally
+// stop when the lease ends. They continue for a successful --once run, because an unrecorded
+// success could make the job run twice.
 func (r *runner) recordEnd(ctx context.Context, exit *exitcode.Error) bool {
 	timeout := min(r.lock.Remaining(), recordTimeout)
 	problem := "the end of this run is not recorded"
@@ -101,7 +102,7 @@ func (r *runner) recordEarlyFailure(ctx context.Context, err error) {
 			return
 		}
 	}
-	_ = runs.Record(ctx, r.withExit(r.newRecord(), exit), r.Remember) // the caller reports err
+	_ = runs.Record(ctx, r.withExit(r.newRecord(), exit), r.Remember) // best effort: the run has already failed
 }
 
 // skipIfDone returns an *exitcode.Error with code 0 if a run with our --once key has already
