@@ -9,7 +9,7 @@ import (
 	"strings"
 )
 
-// MySQLAddress is a parsed MySQL address.
+// MySQLAddress holds the connection settings that [MySQL] extracts from a URL or DSN.
 type MySQLAddress struct {
 	User, Password string
 	// Net is tcp, tcp4, tcp6 or unix. Addr is host:port, or a socket's path.
@@ -38,8 +38,8 @@ func IsMySQL(text string) bool {
 	return mysqlScheme.MatchString(text) || (m != nil && m[2] != "" && m[3] != "")
 }
 
-// MySQL reads a DSN of github.com/go-sql-driver/mysql, a URL, or host:port/database. It
-// translates the settings of other clients.
+// MySQL parses a github.com/go-sql-driver/mysql DSN, a URL, or host:port/database. It also
+// understands parameters written for other MySQL clients, such as JDBC's useSSL.
 func MySQL(text string) (MySQLAddress, error) {
 	text = unquote(text)
 	u, network, isURL, err := splitMySQL(text)
@@ -69,7 +69,8 @@ func MySQL(text string) (MySQLAddress, error) {
 	return a, nil
 }
 
-// splitMySQL returns the parts of text. The user and password are escaped only in a URL.
+// splitMySQL splits a MySQL URL or DSN into its parts. The returned user and password are
+// percent-encoded if isURL is true, and literal otherwise.
 func splitMySQL(text string) (u serverURL, network string, isURL bool, err error) {
 	scheme := mysqlScheme.FindString(text)
 	m := mysqlDSN.FindStringSubmatch(text[len(scheme):])

@@ -116,8 +116,8 @@ func (a *MySQLAddress) set(key, value string) error {
 	case "tls": // the value names a custom configuration, as from the driver's RegisterTLSConfig
 		a.Params.Set(name, value)
 	case "timeout":
-		// Rails writes milliseconds without a unit. A number below 100 may mean seconds, so it gets
-		// no unit, and the driver rejects it.
+		// The driver requires a unit, but URLs written for Rails give bare milliseconds. A number
+		// below 100 could also mean seconds, so let the driver reject it rather than guess.
 		if len(value) > 2 && strings.Trim(value, "0123456789") == "" {
 			value += "ms"
 		}

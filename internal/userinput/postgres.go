@@ -68,7 +68,9 @@ func readKeywords(text string) (postgresAddress, error) {
 			return a, errors.New("write key=value pairs, and put a value with spaces in single quotes")
 		}
 		pair, key, space, value := m[0], m[1], m[2], m[3]
-		if space != "" && !isPassword(key) && firstKeyword.MatchString(value) { // as in host=$UNSET dbname=shop
+		// In "host= dbname=shop", as left by an unset shell variable, "dbname=shop" would be parsed
+		// as the host.
+		if space != "" && !isPassword(key) && firstKeyword.MatchString(value) {
 			return a, fmt.Errorf("%s has no value", key)
 		}
 		text = text[len(pair):]

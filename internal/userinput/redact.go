@@ -22,8 +22,8 @@ var (
 	keywordPassword = regexp.MustCompile(`(?is)(password\s*=\s*)(.+?)(?:\s+[\w.]+\s*=|&[\w.]+=|$)`)
 )
 
-// Learn finds the passwords in texts, which need not be valid addresses. Pass many texts in one
-// call, because each call sorts all passwords.
+// Learn remembers the passwords in the given URLs or connection strings, which may be malformed.
+// Prefer one call to many, because each call sorts all passwords.
 func (r *Redactor) Learn(texts ...string) {
 	for _, text := range texts {
 		r.findPasswords(text)
@@ -36,8 +36,8 @@ func (r *Redactor) findPasswords(text string) {
 		r.addPassword(text, ":", m[1], "@")
 	}
 	if m := mysqlDSN.FindStringSubmatch(unquote(text)); m != nil && m[2] != "" && !mysqlScheme.MatchString(m[1]) {
-		// A DSN's password may begin with "//", as in user://a:b@tcp(db)/shop. urlPassword takes
-		// "user://" for a scheme there, and finds only "b".
+		// Also parse text as a MySQL DSN. In user://a:b@tcp(db)/shop the password is "//a:b", but
+		// the URL pattern above finds only "b".
 		if _, password, _ := strings.Cut(m[1], ":"); password != "" {
 			r.addPassword(text, ":", password, "@")
 		}
@@ -47,12 +47,12 @@ func (r *Redactor) findPasswords(text string) {
 	}
 }
 
-// addPassword registers password for masking in the context before+password+after, such as
-// ":secret@".
+// addPassword arranges for password to be masked wherever it appears between the given delimiters,
+// as in ":secret@".
 //
-// The password is also masked on its own, unless it could be an ordinary word or occurs twice in
-// address. For example, masking the password "postgres" everywhere would print "***://host", from
-// which anyone could guess it.
+// The bare password is masked too, unless the masking could reveal it: "***://host" gives away the
+// password "postgres". That risk applies to ordinary words, and to passwords that also occur
+// elsewhere in address.
 func (r *Redactor) addPassword(address, before, password, after string) {
 	decoded, err := url.PathUnescape(password)
 	if err != nil {

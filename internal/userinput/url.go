@@ -136,8 +136,9 @@ func (u serverURL) masked() string {
 	if u.password != "" {
 		u.password = mask
 	}
-	// What looks like a query may be the end of a password, as in user:1/a?b=c@host. So drop the
-	// settings up to and including the last one with an @.
+	// Part of a password may have been parsed as the query, such as "?b=c" in user:1/a?b=c@host. To
+	// hide it, drop all query parameters through the last one that contains an @ (now escaped as
+	// %40).
 	if at := strings.LastIndex(u.query, "%40"); at >= 0 {
 		_, rest := cutAt(u.query[at:], "&")
 		u.query = strings.Replace(rest, "&", "?", 1)
