@@ -61,7 +61,7 @@ func accessWithoutACL(info fs.FileInfo) access {
 // apply sets the owner, group, mode and ACL of f, which this process must own. A denied chown is
 // not an error:
 //   - If the group cannot be set, f keeps its group, with no more rights than "others" have.
-//   - If the owner cannot be set, the intended owner gets an entry in the ACL, if there is one.
+//   - If the owner cannot be set and the file has an ACL, the intended owner is added to the ACL.
 func (a access) apply(f *os.File) error {
 	current, err := readAccess(f)
 	if err != nil {
@@ -108,7 +108,8 @@ func (a access) withoutGroup() access {
 	return a
 }
 
-// applyMode sets the ACL and the mode of f, unless they already match current.
+// applyMode gives f the ACL and mode in a. current describes f as it is now, and is used to skip
+// needless system calls.
 func (a access) applyMode(f *os.File, current access) error {
 	if want := a.acl.withMode(a.mode); !slices.Equal(want, current.acl) {
 		err := writeACL(f, want)
@@ -127,9 +128,9 @@ func (a access) applyMode(f *os.File, current access) error {
 	return f.Chmod(a.mode)
 }
 
-// sharedLike adds write access for everyone who can write to the directory parent. This is safe,
-// because those users can already replace parent's entries. The sticky bit forbids replacing them,
-// so a sticky parent adds nothing.
+// sharedLike extends a new directory's permissions to everyone who can write to its parent. This is
+// safe, because those users could replace the directory anyway. A sticky parent forbids that, so
+// the permissions then stay unchanged.
 func (a access) sharedLike(parent access) access {
 	if parent.mode&fs.ModeSticky != 0 {
 		return a
@@ -146,8 +147,9 @@ func (a access) sharedLike(parent access) access {
 	return a
 }
 
-// closedToReaders removes a directory's search (x) permission from users who cannot write to it.
-// They can still list the directory, so their backups do not fail.
+// closedToReaders keeps read-only users away from a directory's files by clearing their search (x)
+// bit. Their read bit stays, so that tools that walk the tree, such as backups, can still list the
+// directory.
 func (a access) closedToReaders() access {
 	a.mode &^= 0o011 &^ (a.mode >> 1)
 	return a
@@ -169,21 +171,21 @@ func (a access) admits(b access, perm fs.FileMode) bool {
 	}
 }
 
-// writableLike returns the access for a staged file. Only the owner can read the file, but all
-// writers of dir can write to it, so that a successor can truncate it to free its space.
+// writableLike returns the permissions for an unfinished file in dir. Only the owner can read the
+// file. All writers of dir can write to it, so that the next holder can truncate it to free disk
+// space.
 func (a access) writableLike(dir access) access {
-	// Give access to the owner alone in two cases:
-	//   - dir has no other writers.
-	//   - Switching the file to dir's group might be irreversible. seal may need to restore the
-	//     original group, but chown only allows groups that we belong to.
+	// Keep the file owner-only if dir has no other writers, or if we might be unable to undo a
+	// change of group. The finished file may need its original group back, and chown allows only
+	// groups that we belong to.
 	if dir.mode&0o022 == 0 || (a.gid != dir.gid && a.gid != os.Getegid()) {
 		return access{uid: a.uid, gid: a.gid, mode: 0o600}
 	}
 	return access{uid: a.uid, gid: dir.gid, mode: 0o600 | dir.mode&0o022, acl: dir.acl}
 }
 
-// accessAt returns the ownership and permissions of a directory in .fenced. It looks up path twice,
-// which is safe because these paths are random and never reused for another directory.
+// accessAt returns the ownership and permissions of a directory in .fenced. Such paths are random
+// and never reused, so the directory cannot be replaced between the two system calls.
 func accessAt(path string) (access, error) {
 	info, err := os.Lstat(path)
 	if err != nil {

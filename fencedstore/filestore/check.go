@@ -18,7 +18,8 @@ import (
 // Check returns an error unless the caller can claim at this store. The error matches:
 //   - [errors.ErrUnsupported] for an unsupported file system
 //   - [fs.ErrPermission] or syscall.EROFS if the directory .fenced cannot be written
-//   - [ErrCorrupt] if the record of the highest fence that [Store.Forget] has deleted is damaged
+//   - [ErrCorrupt] if .fenced/floor is damaged, where [Store.Forget] saves the highest deleted
+//     fence
 //
 // Call Check at start-up. It changes nothing, and does not read the marks of individual resources.
 // It logs the findings of [Store.CheckDurability] to Options.Logger, and does not fail on them.
@@ -41,17 +42,17 @@ func (s *Store) Check(ctx context.Context) error {
 	return nil
 }
 
-// Finding is a warning of [Store.CheckDurability].
+// Finding describes an unsafe setting found by [Store.CheckDurability].
 type Finding struct {
-	// Name identifies the check, and stays the same in later releases: persistence, permissions or
-	// nesting.
+	// Name identifies the check: "persistence", "permissions" or "nesting". The names are stable
+	// across releases.
 	Name string
 	// Text states the finding, Advice what to do about it.
 	Text, Advice string
 }
 
-// CheckDurability returns a finding for each setting with which the store can lose or miss a claim,
-// and so let a stale holder write again:
+// CheckDurability looks for settings that could make the store lose or miss a claim, which would
+// let a stale holder write again. It returns a finding if:
 //   - The file system is tmpfs or overlayfs, or has a mount option that disables flushes, such as
 //     nobarrier.
 //   - Every user can delete the marks.

@@ -17,10 +17,10 @@ import (
 
 // Claim implements [fencedstore.Claimer]. It never waits for another holder.
 //
-// Claim deletes the unfinished files of older holders. It also truncates them, which frees their
-// space even if a hung writer still has them open. On a full disk it does this first, even if the
-// claim then fails. It cannot free the files of other resources, nor files that it may not write,
-// such as the superuser's.
+// Claim deletes the unfinished files of older holders, and frees their space even if a hung writer
+// still has them open. On a full disk, it deletes them before recording the claim, so they may be
+// gone even if Claim fails. It cannot free the files of other resources, nor files that it may not
+// write, such as the superuser's.
 func (s *Store) Claim(ctx context.Context, f fencedstore.Fence) error {
 	if err := checkCall(ctx, f); err != nil {
 		return fmt.Errorf("filestore: claim: %w", err)

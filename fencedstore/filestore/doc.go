@@ -8,9 +8,9 @@
 // renames of older holders. The store holds no file lock between system calls, so a paused holder
 // cannot block its successor.
 //
-// The store keeps its own records, such as marks and staging directories, in the subdirectory
-// .fenced. [Store.Forget] removes the records of resources that are no longer used. [Store.Check]
-// looks for mistakes in the set-up.
+// The store keeps its own records, such as staging directories and each resource's mark (its newest
+// claimed fence), in the subdirectory .fenced. [Store.Forget] removes the records of resources that
+// are no longer used. [Store.Check] looks for mistakes in the set-up.
 //
 // [docs/stores.md] has a complete program. [docs/internals/formats.md] has the layout of the
 // records.
@@ -42,15 +42,16 @@
 // New directories for your files follow the umask, as with os.MkdirAll. To share them too, use
 // umask 002 or a default ACL.
 //
-// In a private directory below a shared root directory, a file gets its permissions just after the
-// rename. A crash in between leaves it readable only by its owner.
+// A shared staging directory could expose a file that is meant for a private directory. Such a file
+// therefore gets its permissions just after the rename. A crash in between leaves it readable only
+// by its owner.
 //
 // # Clean-up jobs
 //
 // The store's records are safe from jobs that delete old or empty files and directories, such as
 // "find -mtime +30 -delete", "find -empty -delete" and systemd-tmpfiles. Marks are not empty and
-// are dated years ahead, and a holder replaces a deleted staging directory. tar may warn about
-// those dates, and searches for recent files should skip .fenced.
+// are dated years ahead, and a deleted staging directory is recreated. tar may warn about the
+// future dates, and searches for recent files should skip .fenced.
 //
 // Other jobs can delete marks. Exclude .fenced from jobs that:
 //

@@ -17,15 +17,18 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 )
 
-// DefaultForgetMax is the default of [ForgetOptions].Max.
+// DefaultForgetMax is both the default and the highest valid value of [ForgetOptions].Max.
 const DefaultForgetMax = 1000
 
-// ErrNumbering says that [Store.Forget] has kept a mark because its fence ID is not a past
-// timestamp. The highest forgotten ID becomes a lower bound for all resources without a mark, so
-// IDs must be comparable across resources. See [ForgetOptions].
+// ErrNumbering says that [Store.Forget] kept a mark because its fence ID is not a past timestamp.
+//
+// Once an ID is forgotten, the store refuses IDs up to that value for every resource without a
+// mark. If each resource had its own counter, that would lock out valid holders. See
+// [ForgetOptions].
 var ErrNumbering = errors.New("filestore: fence not numbered by a clock")
 
-// ForgetOptions change [Store.Forget]. A nil *ForgetOptions and the zero value mean the defaults.
+// ForgetOptions configure [Store.Forget]. A nil *ForgetOptions and the zero value mean the
+// defaults.
 type ForgetOptions struct {
 	// Max limits how many resources one call forgets. Zero means DefaultForgetMax. Values above
 	// DefaultForgetMax are invalid.
@@ -35,21 +38,22 @@ type ForgetOptions struct {
 	OneCounter bool
 }
 
-// Forget deletes the records of idle resources: those whose last claim or write is older than age.
-// The resources' files stay. age must be at least an hour. Forget returns the number of resources
-// that it forgot, and that count is valid even with an error. Call Forget periodically, and repeat
-// it until it returns less than ForgetOptions.Max. It blocks no claim, even if its process is
-// paused.
+// Forget deletes the marks and other records of idle resources: those whose last claim or write is
+// older than age. The resources' files stay. age must be at least an hour. Forget returns the
+// number of resources that it forgot, and that count is valid even with an error. Call Forget
+// periodically, and repeat it until it returns less than ForgetOptions.Max. It blocks no claim,
+// even if its process is paused.
 //
 // Older holders stay locked out, because the store keeps the highest forgotten fence, called the
 // floor. On a resource without a mark, the store refuses fences up to the floor with a
 // *[fencedstore.StaleError] whose Newest is the floor. A holder that is still at work when its mark
 // is forgotten has to acquire again.
 //
-// One floor works only if the fences of all resources grow together, as those of package fencedlock
-// do. Unless OneCounter is set, Forget returns [ErrNumbering] for an ID that is not a timestamp, or
-// is ahead of the clock. Damaged records are left alone, and reported as [ErrCorrupt] after the
-// others were forgotten. After any error, calling again does no harm.
+// All resources share the floor, so their fence IDs must come from a common clock or counter.
+// Package fencedlock uses timestamps. Unless OneCounter is set, Forget returns [ErrNumbering] for
+// an ID that is not a timestamp, or is ahead of the clock. Damaged records are left alone, and
+// reported as [ErrCorrupt] after the others were forgotten. After any error, calling again does no
+// harm.
 //
 // Do not call Forget while a program built with fenced 0.2.0 uses the directory. That version
 // ignores the floor: it refuses the writes of a forgotten holder, but accepts its claim.
@@ -82,8 +86,8 @@ func (s *Store) forget(ctx context.Context, before time.Time, opts *ForgetOption
 	})
 }
 
-// forgetIdle raises the floor (the highest forgotten ID) to cover all marks in idle. It then
-// deletes the records of each resource whose mark has not changed.
+// forgetIdle deletes the records of the given resources, except any that were claimed again in the
+// meantime. It first saves their highest fence ID, so that their old holders stay locked out.
 func (s *Store) forgetIdle(ctx context.Context, idle []idleResource, opts *ForgetOptions) (n int64, _ error) {
 	if len(idle) == 0 {
 		return 0, nil
@@ -154,9 +158,8 @@ func (s *Store) findIdle(ctx context.Context, before time.Time, limit int) (idle
 	return idle, first
 }
 
-// isIdle reports whether nothing below dir was modified since the given time. Mark files have
-// future timestamps, so it checks their directory's mtime instead. An unreadable entry counts as in
-// use.
+// isIdle reports whether nothing below dir was modified since the given time. An unreadable entry
+// counts as modified.
 func isIdle(dir string, since time.Time) bool {
 	errInUse := errors.New("in use")
 	return filepath.WalkDir(dir, func(path string, e fs.DirEntry, err error) error {
@@ -168,6 +171,8 @@ func isIdle(dir string, since time.Time) bool {
 		if info, err := e.Info(); err != nil || !info.ModTime().Before(since) {
 			return errInUse
 		}
+		// Mark files are dated in the future to survive clean-up jobs, so only their directory's
+		// mtime counts.
 		if e.IsDir() && e.Name() == "mark" {
 			return fs.SkipDir
 		}
@@ -175,9 +180,9 @@ func isIdle(dir string, since time.Time) bool {
 	}) == nil
 }
 
-// removeLeftover deletes the temporary directory r if it is old enough. If r comes from
-// createRecords, its creator may only be paused, and could later rename the half-deleted directory
-// into place. To prevent that, such a directory is moved away first.
+// removeLeftover deletes the temporary directory r if it is old enough. A directory that was still
+// being built is moved away first. Otherwise its creator could resume from a long pause and rename
+// the half-deleted directory into place.
 func removeLeftover(ctx context.Context, r records, before time.Time) error {
 	path := string(r)
 	info, err := os.Lstat(path)
@@ -219,12 +224,12 @@ func (s *Store) raiseFloor(ctx context.Context, floor records, id int64) error {
 	return nil
 }
 
-// removeRecords deletes the resource's directory r, or returns fs.ErrNotExist if old is no longer
-// its mark.
+// removeRecords deletes the resource's directory r. It returns fs.ErrNotExist if the mark no longer
+// equals old.
 //
-// The deletion is fenced like a write, so that a paused Forget cannot delete a newer claim. We
-// create a trash directory, put its name into the mark, and then move r into the trash directory. A
-// claim in between removes the trash directory, so the move fails.
+// A paused Forget must not delete a newer claim. So we delete r by moving it into a trash
+// directory, whose name we first record in the mark. A concurrent claim cancels the deletion by
+// removing the trash directory, which makes our move fail.
 func (s *Store) removeRecords(ctx context.Context, r records, old mark) error {
 	next := mark{id: old.id, nonce: rand.Text(), forgotten: true}
 	trash := r.trash(next)
@@ -236,7 +241,8 @@ func (s *Store) removeRecords(ctx context.Context, r records, old mark) error {
 		return err
 	}
 	s.step("forgotten")
-	// Remove the staging directories first: once r has moved, no claim could find them.
+	// Stop old holders' writes by deleting their staging directories now. After the rename below, a
+	// new claim could no longer find those directories to stop the writes itself.
 	if err := r.revokeUpTo(ctx, old.id); err != nil {
 		return err
 	}

@@ -21,12 +21,12 @@ import (
 
 const (
 	recordsName = ".fenced"
-	// listTries limits the retries of listing a mark directory before the mark counts as damaged. A
-	// listing that races with a claim's rename can show both the old and the new name, or neither.
+	// listTries limits how often a mark is reread before it counts as damaged. The mark is stored
+	// as a file name, and a directory listing during a rename can show both names, or neither.
 	listTries = 20
 )
 
-// The first field of a mark's name.
+// The name of a mark file begins with one of these format identifiers.
 const (
 	format1 = "1"
 	// formatForgotten means that Forget is deleting the records. fenced 0.2.0 cannot parse this
@@ -36,10 +36,12 @@ const (
 
 // mark is a resource's newest claim. It is stored as the name of a file.
 type mark struct {
-	id        int64  // 0 before the first claim
-	holder    string // a hash of the holder's secret, from storekit.HolderHash
-	nonce     string // random, so that a delayed duplicate claim cannot recreate a removed staging directory
-	forgotten bool   // Forget is removing the records
+	id     int64  // 0 before the first claim
+	holder string // a hash of the holder's secret, from storekit.HolderHash
+	// nonce is the random part of the staging directory's name. Without it, a delayed duplicate
+	// claim could recreate a stale holder's directory.
+	nonce     string
+	forgotten bool // Forget has begun to delete the resource's directory
 }
 
 // name is FORMAT.ID.HOLDER.NONCE.CRC.
@@ -81,14 +83,14 @@ func (m mark) matches(f fencedstore.Fence) bool {
 	return m.id == f.ID && m.holder == storekit.HolderHash(f)
 }
 
-// read returns the current mark, or the zero mark if the resource has no records.
+// read returns the current mark, or the zero mark if the resource's directory does not exist.
 func (r records) read() (mark, error) {
 	m, _, err := r.readAll()
 	return m, err
 }
 
-// readAll returns the highest mark and any lower marks. Lower marks exist after a backup was copied
-// over r.
+// readAll returns the resource's highest mark and any lower marks. There is normally just one, but
+// restoring a backup can add more.
 func (r records) readAll() (highest mark, lower []mark, _ error) {
 	for try := 0; ; try++ {
 		names, err := listDir(r.markDir())
@@ -133,7 +135,8 @@ func (r records) checkClaimable(f fencedstore.Fence) (mark, error) {
 	return m, nil
 }
 
-// check returns the mark if f is the newest claim, and otherwise the refusal.
+// check returns the current mark. It fails with an error such as ErrStale unless f is the newest
+// claim.
 func (r records) check(f fencedstore.Fence) (mark, error) {
 	m, err := r.checkClaimable(f)
 	if err == nil && !m.matches(f) {
@@ -144,13 +147,12 @@ func (r records) check(f fencedstore.Fence) (mark, error) {
 
 // swap renames the mark file from old to next. Mark names are never reused, so this is a
 // compare-and-swap: it returns fs.ErrNotExist if old is no longer the mark.
-//
-// If old.forgotten is set, a Forget is about to delete r by renaming it into a trash directory.
-// swap removes that directory first, so that Forget's rename fails.
 func (r records) swap(ctx context.Context, old, next mark) error {
 	if err := r.removeLower(ctx, old); err != nil {
 		return err
 	}
+	// If Forget is about to move r into a trash directory, cancel the move by deleting its
+	// destination.
 	if old.forgotten {
 		if err := removeDir(ctx, r.trash(old)); err != nil {
 			return err
@@ -160,8 +162,8 @@ func (r records) swap(ctx context.Context, old, next mark) error {
 	return os.Rename(r.markFile(old), r.markFile(next))
 }
 
-// removeLower deletes the mark files below m, which a restored backup can leave. It returns
-// fs.ErrNotExist if m is no longer the mark.
+// removeLower deletes the outdated mark files that a restored backup can leave next to m. It
+// returns fs.ErrNotExist if m is no longer the mark.
 //
 // Call it before renaming m. A directory listing during the rename can miss m, and would then
 // mistake a lower mark for the newest.
@@ -174,7 +176,8 @@ func (r records) removeLower(ctx context.Context, m mark) error {
 		return fs.ErrNotExist
 	}
 	for _, other := range lower {
-		// If m was renamed during the listing, other may be its new name, and must not be deleted.
+		// Check that m still exists. If another process renamed m while we listed the directory,
+		// the entry that we are about to delete may be the current mark.
 		if _, err := os.Lstat(r.markFile(m)); err != nil {
 			return err
 		}

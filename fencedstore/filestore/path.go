@@ -47,7 +47,7 @@ func isReserved(elem string) bool { return strings.EqualFold(elem, recordsName) 
 
 type dirOpener func(parent *os.File, name string) (*os.File, error)
 
-// walk opens the directory that dirs name, one element at a time.
+// walk opens the directory root/dirs[0]/dirs[1]/..., one element at a time.
 func (s *Store) walk(dirs []string, open dirOpener) (*os.File, error) {
 	dir, err := openDir(nil, s.root)
 	if err != nil {

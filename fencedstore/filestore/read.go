@@ -17,8 +17,8 @@ import (
 // ReadFile returns a file's contents. It needs no fence. A missing file matches both
 // [fencedstore.ErrNotFound] and [fs.ErrNotExist].
 //
-// It syncs the file's directory, because a predecessor may have stopped between its rename and
-// its sync. What ReadFile returns therefore survives a power loss.
+// The returned contents survive a power loss. ReadFile syncs the file's directory, in case the last
+// writer stopped before syncing it.
 func (s *Store) ReadFile(ctx context.Context, name string) (_ []byte, err error) {
 	defer annotate(&err, "read", name)
 	if err := pkg.CheckContext(ctx); err != nil {
@@ -55,9 +55,10 @@ func (t *target) read() ([]byte, error) {
 	return buf.Bytes(), err
 }
 
-// FS returns a read-only view of the regular files and directories, without the store's records.
-// An open file keeps its contents when it is replaced, and implements [io.Seeker] and
-// [io.ReaderAt]. Unlike [Store.ReadFile], the view syncs nothing.
+// FS returns a read-only view of the regular files and directories, excluding .fenced. An open file
+// keeps its contents when it is replaced, and implements [io.Seeker] and [io.ReaderAt]. Unlike
+// [Store.ReadFile], the view can show a write that has not been synced, and that a power loss could
+// undo.
 func (s *Store) FS() fs.FS { return view{s} }
 
 type view struct{ store *Store }

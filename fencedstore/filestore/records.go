@@ -12,18 +12,18 @@ import (
 	"time"
 )
 
-// Entries of .fenced other than the resources' directories. A draft holds records that are being
-// created, and a trash directory holds records that are being deleted.
+// Besides one directory per resource, .fenced contains these entries.
 const (
-	floorName   = "floor"
-	draftPrefix = "new."
-	trashPrefix = "trash."
+	floorName   = "floor"  // records the highest fence ID that Forget has deleted
+	draftPrefix = "new."   // a directory that is still being built
+	trashPrefix = "trash." // a directory that is being deleted
 )
 
 // markTimeOffset is how far in the future a mark file is dated, so that clean-up jobs skip it.
 const markTimeOffset = 5 * 365 * 24 * time.Hour
 
-// records is the path of one resource's directory, which holds its mark and staging directories.
+// records is the path of one resource's directory in .fenced. It contains the holders' staging
+// directories and the resource's mark.
 type records string
 
 func (s *Store) recordsDir() string { return s.root + "/" + recordsName }
@@ -33,7 +33,7 @@ func (s *Store) records(resource string) records {
 	return records(s.recordsDir() + "/" + hex.EncodeToString(sum[:]))
 }
 
-// floor returns the store-wide directory whose mark is the highest ID that Forget has deleted.
+// floor returns the store-wide directory that records the highest fence ID deleted by Forget.
 func (r records) floor() records { return records(r.parent() + "/" + floorName) }
 
 func (r records) parent() string { return filepath.Dir(string(r)) }
@@ -46,8 +46,8 @@ func (r records) staging(m mark) string {
 	return string(r) + "/" + strconv.FormatInt(m.id, 10) + "." + m.nonce
 }
 
-// trash returns the directory into which Forget moves r to delete it. m is the "forgotten" mark
-// that announces the deletion. The path derives from m, so that a concurrent claim can find it.
+// trash returns the directory into which Forget moves r to delete it. The path derives from the
+// mark, so that a concurrent claim can remove the trash directory to cancel the deletion.
 func (r records) trash(m mark) string { return r.parent() + "/" + trashPrefix + m.nonce }
 
 // createRecords creates the directory r with a mark of ID 0, unless r exists. It fills a temporary
@@ -75,9 +75,9 @@ func (s *Store) createRecords(r records) error {
 	return syncDirs(r.parent(), s.root)
 }
 
-// createRecordsDir creates .fenced if it is missing. Everything inside copies the permissions of
-// .fenced, so no process may see it before they are set. The directory is therefore prepared under
-// a temporary name, and renamed into place.
+// createRecordsDir creates .fenced if it is missing. It sets the permissions under a temporary
+// name, and then renames the directory into place. Otherwise another process could create
+// subdirectories too early, and they would inherit the wrong permissions.
 func (s *Store) createRecordsDir() error {
 	if _, err := os.Lstat(s.recordsDir()); !errors.Is(err, fs.ErrNotExist) {
 		return err
@@ -131,9 +131,8 @@ func createMarkFile(path string) error {
 	return f.Sync()
 }
 
-// protectFromCleanup hides a mark file from external clean-up jobs that delete empty or old files.
-// It extends the file to one byte, and dates it in the future. Only the file's owner can set future
-// timestamps, so other users set the current time. The mark is valid either way, so errors are
+// protectFromCleanup keeps clean-up jobs from deleting a mark file as empty or old. It extends the
+// file to one byte, and dates it in the future. The mark is valid either way, so errors are
 // ignored.
 func protectFromCleanup(markFile string) {
 	info, err := os.Lstat(markFile)
@@ -150,6 +149,7 @@ func protectFromCleanup(markFile string) {
 			isOld = true
 		}
 	}
+	// Only the file's owner may set a future time, so fall back to the current time.
 	if isOld && setTimes(markFile, now.Add(markTimeOffset)) != nil && info.ModTime().Before(now) {
 		_ = setTimes(markFile, time.Time{})
 	}

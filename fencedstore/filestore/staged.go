@@ -38,9 +38,8 @@ func (s *Store) stage(t *target, staging string) (_ *stagedFile, err error) {
 			return nil, err
 		}
 	}
-	// A file may need to inherit its group and default ACL from the target directory. Skip that
-	// step if we replace a file that has this process's group: we can copy its group and ACL
-	// ourselves.
+	// Fast path: if the file being replaced has our own group, we can simply copy its group and
+	// ACL. Otherwise the new file may have to inherit them from the target directory.
 	if t.file != nil && f.finalAccess.gid == os.Getegid() {
 		err = f.createInStaging()
 	} else {
@@ -76,8 +75,8 @@ func (s *Store) createInheriting(f *stagedFile, t *target) error {
 	inherited, err := f.createUnnamed(dir, perm)
 	if err != nil {
 		f.discard()
-		// If the staging directory is gone, we may be stale, and must not create a visible file in
-		// dir.
+		// A newer claim may have deleted our staging directory. Stop in that case, because the
+		// fallback would let a stale holder create a visible file.
 		if _, err := os.Lstat(filepath.Dir(f.path)); err != nil {
 			return err
 		}
@@ -99,8 +98,9 @@ func (f *stagedFile) createUnnamed(dir *os.File, perm fs.FileMode) (inherited ac
 	return inherited, linkUnnamed(f.file, f.path)
 }
 
-// createNamed is the fallback for systems without O_TMPFILE or /proc. It creates the file in dir,
-// where it is briefly visible without data, and moves it to the staging directory.
+// createNamed creates the file in dir, to inherit dir's group and default ACL, and moves it to the
+// staging directory. The file is briefly visible in dir, so this is only a fallback for systems
+// without O_TMPFILE or /proc.
 func (f *stagedFile) createNamed(dir *os.File, perm fs.FileMode) (inherited access, err error) {
 	name := recordsName + "." + rand.Text()
 	if f.file, err = createFile(dir, name, perm); err != nil {
@@ -142,12 +142,12 @@ func (f *stagedFile) fill(ctx context.Context, fn func(io.Writer) error) error {
 	return cmp.Or(err, storekit.ContextErr(ctx))
 }
 
-// seal gives the file its final permissions and syncs it. The slice path describes each directory
-// between the root and t.
+// seal gives the file its final permissions and syncs it. The path argument has the permissions of
+// each directory between the root and t.
 //
-// Some files rely on those directories to keep readers out, such as a 0644 file in a 0700
-// directory. The final permissions would expose such a file in a shared staging directory, so seal
-// leaves it owner-only. applyDeferredAccess sets them after the rename.
+// Some files rely on their directory to keep readers out, such as a 0644 file in a 0700 directory.
+// A shared staging directory would expose such a file, so it stays owner-only until after the
+// rename.
 func (f *stagedFile) seal(t *target, path []access) (err error) {
 	if t.file != nil {
 		if f.finalAccess, err = t.access(); err != nil {
@@ -158,8 +158,8 @@ func (f *stagedFile) seal(t *target, path []access) (err error) {
 		return !dir.admits(f.staging, maySearch) && !dir.admits(f.finalAccess, mayRead)
 	})
 	if f.gid != f.staging.gid && f.finalAccess.gid != f.staging.gid {
-		// Undo prepare, which may have given the file the staging directory's group. Otherwise the
-		// file would keep that group if apply, below, is not allowed to set the final one.
+		// Restore the file's original group. Otherwise, if we are not allowed to set the final
+		// group, the file could be published with the staging directory's group.
 		_ = f.file.Chown(-1, f.gid)
 	}
 	a := f.finalAccess
@@ -173,8 +173,8 @@ func (f *stagedFile) seal(t *target, path []access) (err error) {
 	return f.file.Sync()
 }
 
-// applyDeferredAccess sets the final permissions after the rename, if seal had to keep the file
-// private.
+// applyDeferredAccess sets the final permissions after the rename, if setting them earlier would
+// have exposed the file in a shared staging directory.
 func (f *stagedFile) applyDeferredAccess() error {
 	if !f.keepPrivate {
 		return nil

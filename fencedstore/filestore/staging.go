@@ -41,8 +41,8 @@ func (s *Store) findStaging(ctx context.Context, f fencedstore.Fence) (string, e
 		return r.staging(m), err
 	}
 	if err := s.startTenure(ctx, r, m, f); errors.Is(err, errUncertain) {
-		// Drop errUncertain: only the mark may have changed, not the user's file, so the write's
-		// outcome is known.
+		// The user's file has not been touched, so report a plain failure rather than an unknown
+		// outcome.
 		return "", syscall.EIO
 	} else if err != nil {
 		return "", err
@@ -78,18 +78,19 @@ func revoke(ctx context.Context, staging string) error {
 	return removeDir(ctx, staging)
 }
 
-// freeSpace deletes an unfinished file and then truncates it, because deleting alone frees nothing
-// while a hung holder has the file open. Deleting comes first, so that the holder cannot publish a
-// truncated file. A file that Remove has moved here may still have readers, and is skipped.
+// freeSpace reclaims the disk space of an unfinished file, even if a hung holder still has it open.
+// It opens the file, unlinks it, and only then truncates it, so that the holder cannot publish a
+// truncated file.
 func freeSpace(staging, name string) {
 	path := staging + "/" + name
 	info, err := os.Lstat(path)
+	// Do not truncate a file that the user deleted with Remove: it may still have readers.
 	if err != nil || !info.Mode().IsRegular() || strings.HasPrefix(name, removePrefix) {
 		return
 	}
-	// A file without a prefix comes from fenced 0.2.0. Skip it too if Remove renamed it into this
-	// directory. The timestamps tell: a write sets both ctime and mtime, but a rename sets only
-	// ctime.
+	// fenced 0.2.0 uses no name prefixes, so this could be a user's removed file that someone is
+	// still reading. Truncate it only if its last change was a write. A write sets both ctime and
+	// mtime, but Remove's rename sets only ctime.
 	if !strings.HasPrefix(name, writePrefix) && !inodeOf(info).changed.Equal(info.ModTime()) {
 		return
 	}

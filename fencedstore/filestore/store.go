@@ -22,7 +22,7 @@ const pkg storekit.Package = "filestore"
 // fenced. For details, use errors.As with *[CorruptError].
 var ErrCorrupt = errors.New("filestore: damaged records")
 
-// CorruptError is an [ErrCorrupt].
+// CorruptError says which directory in .fenced is damaged, and how. It matches [ErrCorrupt].
 type CorruptError struct {
 	// Path is the directory that holds the resource's records.
 	Path string
@@ -37,7 +37,7 @@ func (e *CorruptError) Error() string {
 // Is makes errors.Is(e, ErrCorrupt) true.
 func (e *CorruptError) Is(target error) bool { return target == ErrCorrupt }
 
-// Options configure a [Store]. The umask applies to both modes.
+// Options configure a [Store]. The umask applies to FileMode and DirMode.
 type Options struct {
 	// FileMode is the permission of new files; the default is 0o666. A replaced file keeps its own.
 	FileMode fs.FileMode
@@ -57,13 +57,13 @@ type Options struct {
 // or has the element .fenced. A write or Remove also fails that way below a subdirectory with its
 // own .fenced, which is the root of another store.
 //
-// A file belongs to one resource, so a change is guarded only by the fence that it is given, and
-// not by other fences of its context.
+// Writes and Remove check only their fence argument, and ignore any other fences in the context.
+// Each file must therefore belong to one resource.
 type Store struct {
 	root              string
 	fileMode, dirMode fs.FileMode
 	logger            *slog.Logger
-	// forgetFrom is the name in .fenced at which the next Forget resumes.
+	// forgetFrom is the directory entry at which the next Forget resumes its scan of .fenced.
 	forgetFrom atomic.Pointer[string]
 	// step is a test hook that pauses a caller between system calls.
 	step func(name string)

@@ -45,7 +45,7 @@ func checkFileSystem(dir string) error {
 }
 
 // openAt opens name in dir, or an absolute name if dir is nil. Unlike os.Root it follows no
-// symbolic link, because even a link that stays inside the root could lead to the records.
+// symbolic link, because a link into .fenced would let a write damage the store's own files.
 func openAt(dir *os.File, name string, flags int, perm fs.FileMode) (*os.File, error) {
 	dirfd := atFDCWD
 	path := name

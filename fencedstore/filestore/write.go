@@ -13,8 +13,8 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 )
 
-// maxAttempts limits the attempts of a write or Remove whose files or directories another program
-// keeps deleting.
+// maxAttempts limits how often a write or Remove is tried. A retry is needed if another program
+// deletes a file or directory midway.
 const maxAttempts = 8
 
 // WriteFile atomically replaces or creates the file with data. See [Store.WriteStream] for details.
@@ -80,7 +80,7 @@ func (s *Store) publish(ctx context.Context, f fencedstore.Fence, name string, f
 	if err := errors.Join(file.seal(t, path), storekit.ContextErr(ctx)); err != nil {
 		return err
 	}
-	// Close the old file first, or our descriptor would keep its inode alive after the rename.
+	// Close the old file first, so that the rename can free its disk space at once.
 	closeQuietly(t.file)
 	s.step("staged")
 	if err := renameAt(t.dir, file.path, t.base); err != nil {
@@ -126,8 +126,8 @@ func (s *Store) Remove(ctx context.Context, f fencedstore.Fence, name string) (e
 		}()
 		s.step("staged")
 		// Remove the file by moving it into the staging directory, which fails if a newer claim has
-		// deleted that directory. We move it over the placeholder file temp, so that the rename
-		// also fails if name has become a directory.
+		// deleted that directory. The destination is an existing file, so we cannot remove a
+		// directory by accident: rename never replaces a file with a directory.
 		if err := renameAt(t.dir, t.base, temp.Name()); err != nil {
 			return wrapRenameError(err)
 		}
