@@ -16,7 +16,7 @@ import (
 )
 
 // ErrEviction says that Redis may evict marks when it runs out of memory. If the same server also
-// holds the locks, only the policy noeviction is safe.
+// holds the locks, use noeviction: locks have a TTL, so the volatile-* policies can evict them.
 var ErrEviction = errors.New("redisstore: maxmemory-policy must be noeviction or volatile-*")
 
 // Check returns [ErrEviction] if a primary can evict keys that have no TTL, and Redis's NOPERM if the
@@ -43,18 +43,19 @@ func (s *Store) Check(ctx context.Context) error {
 	return nil
 }
 
-// Finding is a warning of [Store.CheckDurability].
+// Finding describes an unsafe setting found by [Store.CheckDurability].
 type Finding struct {
-	// Name identifies the check, and stays the same in later releases: persistence or replicas.
+	// Name identifies the check: "persistence" or "replicas". The names are stable across releases.
 	Name string
 	// Text states the finding, Advice what to do about it.
 	Text, Advice string
 }
 
-// CheckDurability returns the settings with which a primary can lose a claim, and so let an older
-// holder in again: it does not sync every write to an append-only file, or it takes part in
-// replication. It cannot see a replica that is disconnected. If CONFIG is denied, the unknown
-// appendfsync is a finding too.
+// CheckDurability looks for settings that could make Redis lose a claim, which would let a stale
+// holder write again. It returns a finding if a primary:
+//   - does not sync every write to an append-only file
+//   - denies CONFIG, so that appendfsync cannot be checked
+//   - takes part in replication (disconnected replicas are not detected)
 //
 // An error means that a server did not answer, or denied INFO. [Store.Check] logs the findings and
 // the error as warnings, and returns neither.

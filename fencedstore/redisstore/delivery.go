@@ -21,7 +21,7 @@ var rejectionPrefixes = []string{
 	"NOREPLICAS", "NOSCRIPT", "OOM ", "READONLY", "TRYAGAIN", "max number of clients", "unknown command",
 }
 
-// isRejection reports whether err is a reply that says that a script has changed nothing.
+// isRejection reports whether err proves that Redis rejected a script before it wrote anything.
 func isRejection(err error) bool {
 	reply, ok := errors.AsType[redis.Error](err)
 	switch {
@@ -66,12 +66,12 @@ func (d *delivery) MarshalBinary() ([]byte, error) {
 // String makes tracing hooks print d as an empty argument.
 func (*delivery) String() string { return "" }
 
-// observe records the result of the attempt in flight. If Redis rejected that attempt, it changed
-// nothing, and is no longer in doubt. With no attempt in flight, err comes from go-redis
-// reconnecting, and is ignored.
+// observe records the result of one attempt to send the script. A rejected attempt cannot have
+// written anything, so it no longer counts as an unknown outcome.
 func (d *delivery) observe(err error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+	// Ignore errors between attempts: they come from go-redis reconnecting.
 	if d.awaiting && isRejection(err) {
 		d.inDoubt--
 	}
@@ -114,7 +114,8 @@ func (d *delivery) unknown(cause error) error {
 	return &fencedstore.UnknownOutcomeError{Op: d.op, Fence: d.fence, Err: cause}
 }
 
-// observedCmd is a command that reports the result of each attempt to delivery.
+// observedCmd wraps a command so that we see the error of every attempt that go-redis makes, not
+// just the last.
 type observedCmd struct {
 	*redis.Cmd
 	delivery *delivery

@@ -40,13 +40,13 @@
 // # Cluster
 //
 // In a Cluster, the keys and the resource's name must have the same hash tag. The hash tag is the
-// text in braces, or the whole name if the name has no braces. For example, the resources bank and
-// {bank}/a can both write the key {bank}:total. If several fences guard one call, all their
-// resources need the same hash tag, as {bank}/a and {bank}/b have. A call that breaks these rules
-// fails with ErrInvalidArgument.
+// text in braces, or the whole name if the name has no braces. For example, the resources "bank"
+// and "{bank}/a" can both write the key "{bank}:total". If several fences guard one call, all their
+// resources need the same hash tag, as "{bank}/a" and "{bank}/b" have. A call that breaks these
+// rules fails with ErrInvalidArgument.
 //
-// There is one exception, which concerns nested locks. The comment of [Store.Pipelined] describes
-// it.
+// With nested locks, a lock that does not use this store may have a different hash tag. See
+// [Store.Pipelined].
 //
 // While the Cluster moves a hash slot to another node, writes to that hash slot can fail with
 // TRYAGAIN. The first claim of a resource can fail in the same way. [Store.Forget] may skip the

@@ -52,12 +52,9 @@ func (s *Store) exec(ctx context.Context, fences txguard.Fences, b *batch) ([]an
 	return nil, d.fail(ctx, unexpectedReply(reply))
 }
 
-// fitToSlot prepares a write for a Cluster, where one script can access only one hash slot. It
-// returns the fences that share the first fence's hash tag. It fails if any of these has another
-// tag:
-//   - a key of b
-//   - a required fence
-//   - an optional fence, if that fence or a newer one was claimed at this store
+// fitToSlot prepares a write for a Cluster, where a script can access only one hash slot. It drops
+// the fences whose hash tag differs from the first fence's. It fails if a dropped fence must be
+// checked, or if b uses a key with a different tag.
 func (s *Store) fitToSlot(ctx context.Context, fences txguard.Fences, b *batch) (txguard.Fences, error) {
 	f := fences.First()
 	if err := b.checkTag(hashTag(s.markKey(f.Resource))); err != nil {

@@ -25,8 +25,9 @@ func (s *Store) isHere(c fencedstore.Claimer) bool {
 	return ok && (other == s || (other.prefix == s.prefix && reflect.ValueOf(s.client).Comparable() && other.client == s.client))
 }
 
-// splitByTag separates the fences that have the first fence's hash tag from the rest, which the
-// same script cannot check on a Cluster. It fails if a required fence has another tag.
+// splitByTag partitions fs by whether a fence has the same hash tag as the first one. On a Cluster,
+// the script cannot check the fences in otherTag, so splitByTag fails if any of them must be
+// checked.
 func (s *Store) splitByTag(fs txguard.Fences) (sameTag txguard.Fences, otherTag []fencedstore.Fence, err error) {
 	tag := hashTag(s.markKey(fs.First().Resource))
 	for i, f := range fs.All {
@@ -51,9 +52,9 @@ func cannotGuard(f, other fencedstore.Fence) error {
 		"give both resources one hash tag, or pass fencedstore.WithoutFences(ctx)", other, f))
 }
 
-// checkUnclaimed verifies that a write with f may skip the optional fences in others, which have
-// another hash tag. It fails if one of them, or a newer fence for its resource, was claimed at this
-// store. Otherwise skipping is safe: exec.lua ignores unclaimed optional fences too.
+// checkUnclaimed verifies that a write may ignore the fences in others, which its script cannot
+// check because they have a different hash tag. A fence may be ignored only if neither it nor a
+// newer fence was claimed at this store.
 func (s *Store) checkUnclaimed(ctx context.Context, f fencedstore.Fence, others []fencedstore.Fence) error {
 	if len(others) == 0 {
 		return nil
@@ -79,14 +80,15 @@ func (s *Store) checkUnclaimed(ctx context.Context, f fencedstore.Fence, others 
 	return nil
 }
 
-// explainRefusal returns the error for a write with f that was refused because of the stored mark.
+// explainRefusal returns the error that says why Redis refused f. stored is the resource's mark, or
+// empty if it has none.
 func (s *Store) explainRefusal(ctx context.Context, f fencedstore.Fence, stored string) error {
 	key := s.markKey(f.Resource)
 	if stored != "" {
 		return markRefusal(f, key, stored)
 	}
-	// There is no mark, but Forget may have deleted one, so read the floor (the highest forgotten
-	// ID). Ignore a failed read: the floor only decides between ErrStale and ErrNotClaimed.
+	// Forget may have deleted the mark, so compare f with the highest ID that Forget has deleted.
+	// Ignore a failed read: the result only decides between ErrStale and ErrNotClaimed.
 	var floorKey, floor string
 	_ = s.withSlots(func(slotted bool) (err error) {
 		floorKey = s.floorKey(key, slotted)

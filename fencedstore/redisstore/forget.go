@@ -16,15 +16,18 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 )
 
-// DefaultForgetMax is the default of [ForgetOptions].Max.
+// DefaultForgetMax is both the default and the highest valid value of [ForgetOptions].Max.
 const DefaultForgetMax = 1000
 
-// ErrNumbering says that [Store.Forget] has kept a mark because its fence ID is not a past
-// timestamp. The highest forgotten ID becomes a lower bound for other resources without a mark, so
-// IDs must be comparable across resources. See [ForgetOptions].
+// ErrNumbering says that [Store.Forget] kept a mark because its fence ID is not a past timestamp.
+//
+// Once an ID is forgotten, the store refuses IDs up to that value even for other resources, if they
+// have no mark. If each resource had its own counter, that would lock out valid holders. See
+// [ForgetOptions].
 var ErrNumbering = errors.New("redisstore: fence is not numbered by a clock")
 
-// ForgetOptions change [Store.Forget]. A nil *ForgetOptions and the zero value mean the defaults.
+// ForgetOptions configure [Store.Forget]. A nil *ForgetOptions and the zero value mean the
+// defaults.
 type ForgetOptions struct {
 	// Max limits how many resources one call forgets. Zero means DefaultForgetMax. Values above
 	// DefaultForgetMax are invalid.
@@ -36,7 +39,8 @@ type ForgetOptions struct {
 
 // Forget deletes the marks of idle resources, and returns how many it deleted. A resource is idle
 // if its last claim or write is older than age, by the server's clock. Repeated claims of one fence
-// do not count, nor do writes by a user who may not run TIME. age must be at least an hour.
+// do not reset the idle time, nor do writes by a user who may not run TIME. age must be at least an
+// hour.
 //
 // Call Forget periodically, and repeat it until it returns less than ForgetOptions.Max. It scans
 // each primary, resumes where the last call on s stopped, skips damaged marks, and works even at
@@ -48,9 +52,9 @@ type ForgetOptions struct {
 // up to the floor with a *[fencedstore.StaleError] whose Newest is the floor. A holder that is
 // still at work when its mark is forgotten has to acquire again.
 //
-// A floor works only if the fences of all resources grow together, as those of package fencedlock
-// do: they are microseconds since 1970. Unless OneCounter is set, Forget returns [ErrNumbering] for
-// other IDs, and for IDs ahead of the server's clock.
+// Resources share a floor, so their fence IDs must come from a common clock or counter. Package
+// fencedlock uses microseconds since 1970. Unless OneCounter is set, Forget returns [ErrNumbering]
+// for other IDs, and for IDs ahead of the server's clock.
 //
 // # Older versions of fenced
 //
@@ -77,8 +81,8 @@ func (s *Store) Forget(ctx context.Context, age time.Duration, opts *ForgetOptio
 	})
 }
 
-// deleteMarks deletes each key of marks, unless its mark has changed. On a Cluster, it runs one
-// script per hash slot.
+// deleteMarks takes a map from Redis keys to expected marks, and deletes each key that still holds
+// its expected mark. On a Cluster, it runs one script per hash slot.
 func (s *Store) deleteMarks(ctx context.Context, marks map[string]string) (deleted int64, err error) {
 	d := &delivery{op: "forget"}
 	err = s.withSlots(func(slotted bool) error {
@@ -174,8 +178,8 @@ func (m *markSearch) scan(ctx context.Context, p primary, cursor uint64) error {
 	}
 }
 
-// inspect adds the keys whose marks are old enough to m.found. It stamps marks of unknown age with
-// the current time, so that a later Forget can delete them.
+// inspect reads the marks at keys, and collects the idle ones in m.found. A mark of unknown age is
+// stamped with the current time, so that a later Forget can delete it.
 func (m *markSearch) inspect(ctx context.Context, keys []string, now time.Time) error {
 	p := m.store.client.Pipeline()
 	reads := make([]*redis.SliceCmd, len(keys))
@@ -214,8 +218,8 @@ func (m *markSearch) inspect(ctx context.Context, keys []string, now time.Time) 
 			m.found[key] = mark
 		}
 	}
-	// A server at maxmemory rejects the new timestamps. Ignore that, so that Forget can still
-	// delete marks.
+	// Send the HSETNX commands queued above. Ignore OOM errors, so that Forget can still free
+	// memory on a full server.
 	if _, err := p.Exec(ctx); err != nil && !redis.HasErrorPrefix(err, "OOM") {
 		return err
 	}

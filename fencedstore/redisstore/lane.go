@@ -13,8 +13,8 @@ type lane struct {
 	seq int64
 }
 
-// idleLanes holds lanes for reuse. A sync.Pool would drop lanes, and leave their saved replies
-// behind in Redis.
+// idleLanes is a free list of lanes, the IDs under which Redis saves replies to deduplicate
+// retries. A sync.Pool would discard IDs, and each discarded ID would leave garbage in Redis.
 var idleLanes laneStack
 
 type laneStack struct {

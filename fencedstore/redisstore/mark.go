@@ -11,14 +11,14 @@ import (
 	"github.com/fenced-go/fenced/internal/refusals"
 )
 
-// markKey returns the key of the hash that holds resource's mark. The key is in the same hash slot
-// as the resource's name, unless the name has a stray "}", which a hash tag cannot contain.
+// markKey returns the Redis key that holds resource's mark. The key has the same hash tag as the
+// resource's name, except that a stray "}" is replaced because it would end the tag.
 func (s *Store) markKey(resource string) string {
 	return s.prefix + "{" + strings.ReplaceAll(hashTag(resource), "}", "_") + "}:" + resource
 }
 
-// repliesKey returns the key in which exec.lua saves long replies, to answer a retry of l's latest
-// call. The key is in markKey's hash slot.
+// repliesKey returns the key in which exec.lua saves a call's long replies, so that a retry can
+// return them without rerunning the commands. The key is in markKey's hash slot.
 func (s *Store) repliesKey(markKey string, l lane) string {
 	return s.prefix + "{" + hashTag(markKey) + "}replies:" + l.id
 }
@@ -26,11 +26,11 @@ func (s *Store) repliesKey(markKey string, l lane) string {
 // firstSlotTag is a hash tag for hash slot 0. It equals slotTags()[0].
 const firstSlotTag = 3560
 
-// floorKey returns the key of the floor (the highest forgotten ID) that applies to markKey. If
-// slotted, as on a Cluster, each hash slot has its own floor.
+// floorKey returns the key that holds the highest fence ID deleted by Forget. On a Cluster
+// (slotted), each hash slot has such a key, and markKey selects which.
 //
-// Otherwise all marks share the floor of hash slot 0. That is safe even on a Cluster that we have
-// not detected yet: either markKey is in hash slot 0 too, or the script fails with CROSSSLOT.
+// Otherwise the key of hash slot 0 is used. That is safe even on an undetected Cluster: if markKey
+// is in another hash slot, Redis rejects the call with CROSSSLOT.
 func (s *Store) floorKey(markKey string, slotted bool) string {
 	tag := firstSlotTag
 	if slotted {
@@ -48,7 +48,7 @@ var (
 	floorPattern = regexp.MustCompile(`^[0-9]{19}$`)
 )
 
-// parseID returns the ID of a mark or a floor, which must match pattern.
+// parseID validates a value from Redis against pattern, and returns the fence ID at its start.
 func parseID(pattern *regexp.Regexp, stored string) (id int64, ok bool) {
 	if !pattern.MatchString(stored) {
 		return 0, false
@@ -69,8 +69,8 @@ func markRefusal(f fencedstore.Fence, key, stored string) error {
 	return refusals.New(f, newest)
 }
 
-// floorRefusal returns the error for a fence whose resource has no mark. The fence is stale if it
-// does not exceed floor (the highest forgotten ID, or empty), and otherwise unclaimed.
+// floorRefusal returns the error for a fence whose resource has no mark: ErrNotClaimed if f.ID
+// exceeds floor, and otherwise ErrStale. floor is the highest ID that Forget has deleted, or empty.
 func floorRefusal(f fencedstore.Fence, key, floor string) error {
 	newest, ok := parseID(floorPattern, floor)
 	switch {

@@ -19,7 +19,7 @@ var ErrCommand = errors.New("redisstore: command failed")
 // have taken effect. Those after it did not run, unless Options.ContinueOnError is set: each
 // then has its own result, and the call returns the first error.
 type CommandError struct {
-	// Index counts the queued commands from 0.
+	// Index is the zero-based position of the failed command in the pipeline.
 	Index int
 	// Err is the error from Redis.
 	Err error
@@ -53,13 +53,13 @@ func (e *CommandError) Unwrap() error { return e.Err }
 // If ctx carries f, the other fences in ctx are checked too. To check f alone, use
 // [fencedstore.WithoutFences]. How a fence is checked depends on its lock's Options.Stores:
 //
-//   - If they include this store, or one with the same client and prefix, the fence is checked like
-//     f. If its claim is missing, the call fails with ErrNotClaimed.
+//   - If that list includes this store, or one with the same client and prefix, the fence is
+//     checked like f. If its claim is missing, the call fails with ErrNotClaimed.
 //   - Otherwise the fence is skipped, unless it or a newer fence was claimed at this store.
 //
 // On a Cluster, a checked fence's resource needs the hash tag of f.Resource, or the call fails with
-// ErrInvalidArgument. A skipped fence may have another tag, at the cost of one more round trip to
-// read its mark.
+// ErrInvalidArgument. A skipped fence may have another tag, but confirming that it can be skipped
+// then takes an extra round trip.
 func (s *Store) Pipelined(ctx context.Context, f fencedstore.Fence, fn func(p redis.Pipeliner) error) error {
 	if fn == nil {
 		return pkg.Invalid("fn", "is nil")

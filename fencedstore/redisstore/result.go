@@ -28,8 +28,8 @@ func restoreIntegers(name string, reply any) any {
 	return reply
 }
 
-// resultSetter returns a function that decodes a RESP2 reply into cmd as go-redis would, and
-// returns the error to set on cmd. resultSetter returns nil if cmd's type is unsupported.
+// resultSetter returns a function that decodes a RESP2 reply into cmd as go-redis would, or nil if
+// cmd's type is unsupported. The caller must pass that function's error to cmd.SetErr.
 func resultSetter(cmd redis.Cmder) func(reply any) error {
 	switch c := cmd.(type) {
 	case *redis.Cmd:

@@ -21,17 +21,17 @@ var (
 	forgetSource string
 
 	// claimScript sets the mark if the new ID is higher. On a resource without a mark, the ID must
-	// exceed the floor (the highest forgotten ID).
+	// exceed the highest ID that [Store.Forget] has deleted.
 	claimScript = newScript(claimSource)
 	// execScript runs a batch in these steps:
-	//  1. If the call is a retry of one that already ran, return the saved replies (see lane).
+	//  1. If the call is a retry of one that already ran, return the saved replies.
 	//  2. Check each fence against its mark.
 	//  3. Check that the server knows and allows every command, because Redis cannot roll back.
-	//     Redis 6.2 cannot check ACLs in advance.
+	//     Redis 6.2 cannot check ACLs in advance, so there a denied command fails in step 4.
 	//  4. Run the commands, and save their replies.
 	execScript = newScript(execSource)
-	// forgetScript deletes the given marks if they are unchanged, and raises the floor (the highest
-	// forgotten ID) to cover them.
+	// forgetScript deletes the given marks, except any that have changed since the caller read
+	// them. It saves the highest deleted ID, to keep old holders locked out.
 	forgetScript = newScript(forgetSource)
 )
 
@@ -59,7 +59,8 @@ func (s script) run(ctx context.Context, c redis.Cmdable, d *delivery, keys []st
 		}
 		cmd := &observedCmd{redis.NewCmd(ctx, append(words, d)...), d}
 		cmd.SetFirstKeyPos(3)
-		// Only in a pipeline does go-redis call SetErr after each attempt.
+		// Use a pipeline, so that go-redis calls SetErr after every attempt. We need each attempt's
+		// error to tell whether the script may have run.
 		if _, err := c.Pipelined(ctx, func(p redis.Pipeliner) error { return p.Process(ctx, cmd) }); err != nil {
 			return nil, err
 		}

@@ -19,8 +19,8 @@ type splitSpec struct {
 	head  int                // words before the list, not counting options: 2 for "HSET key"
 	width int                // words per item: 2 for HSET's "field value"
 	merge func(a, b any) any // combines the replies of two parts
-	// valid, if not nil, checks an item before splitting. ZADD, for example, applies nothing if any
-	// item is invalid, so no part may run either.
+	// valid, if not nil, checks each item before a long command is split. One bad item makes a
+	// whole ZADD fail, but a split ZADD would be partly applied.
 	valid func(item []any) bool
 }
 

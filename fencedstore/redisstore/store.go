@@ -31,19 +31,19 @@ var ErrCorrupt = errors.New("redisstore: unreadable mark")
 
 // Options configure a [Store].
 type Options struct {
-	// Prefix begins the keys of marks. All holders must use the same one. It must not contain
-	// braces. The default is DefaultPrefix.
+	// Prefix is prepended to the store's own Redis keys. All holders must use the same prefix. It
+	// must not contain braces. The default is DefaultPrefix.
 	Prefix string
 	// ContinueOnError also runs the commands after a failed one, as MULTI does.
 	ContinueOnError bool
-	// ReceiptTTL is how long Redis keeps a call's long replies, with which it answers a retry by
-	// go-redis. Once the replies have expired, a retry runs no command, and fails with
+	// ReceiptTTL is how long Redis saves a call's replies, in case go-redis retries the call. Once
+	// the replies have expired, a retry runs no command, and fails with
 	// [fencedstore.ErrUnknownOutcome]. Zero means DefaultReceiptTTL; other values must be at least
 	// a millisecond.
 	//
-	// Short replies, of up to about 60 bytes, have no TTL. They are stored with the mark, until the
-	// caller's next write or the next claim. So are long replies if an ACL denies SET, or while a
-	// Cluster moves the hash slot.
+	// The TTL does not apply if the replies fit in about 60 bytes, if an ACL denies SET, or while a
+	// Cluster moves the hash slot. Such replies are stored with the mark until the caller's next
+	// write or the next claim.
 	ReceiptTTL time.Duration
 	// Logger gets the warnings of [Store.Check]. Nil means [slog.Default].
 	Logger *slog.Logger
@@ -87,7 +87,8 @@ func New(client redis.UniversalClient, opts *Options) (*Store, error) {
 	return s, nil
 }
 
-// errNotReturned is the result of a claim whose client has called runtime.Goexit.
+// errNotReturned is the error from Claim if code inside the go-redis client, such as a hook that
+// calls t.Fatal, ends the goroutine with runtime.Goexit.
 var errNotReturned = fmt.Errorf("redisstore: claim: the client has not returned: %w", fencedstore.ErrUnknownOutcome)
 
 // Claim implements [fencedstore.Claimer].
@@ -154,7 +155,7 @@ func (s *Store) isCluster() bool {
 	return ok
 }
 
-// primary is a server that holds marks.
+// primary is a client for one Redis primary.
 type primary struct {
 	redis.Cmdable
 	addr string // empty outside a Cluster
