@@ -10,8 +10,8 @@ import (
 )
 
 var (
-	// ErrInvalidKey says that a key is empty or longer than MaxKey. Nothing
-	// happened. For details, use errors.As with *[InvalidKeyError].
+	// ErrInvalidKey says that a key is empty or longer than MaxKey. Nothing was read or written.
+	// For details, use errors.As with *[InvalidKeyError].
 	ErrInvalidKey = errors.New("memstore: invalid key")
 	// ErrConflict says that a transaction has read a key which another write changed before the
 	// commit. The transaction had no effect, and can be retried. For details, use errors.As with
@@ -21,7 +21,7 @@ var (
 	ErrTxDone = errors.New("memstore: transaction is over")
 )
 
-// InvalidKeyError is an [ErrInvalidKey].
+// InvalidKeyError reports a key that is empty or too long. It matches [ErrInvalidKey].
 type InvalidKeyError struct {
 	// Length is the key's length in bytes.
 	Length int
@@ -37,7 +37,8 @@ func (e *InvalidKeyError) Is(target error) bool {
 	return target == ErrInvalidKey || target == fencedstore.ErrInvalidArgument
 }
 
-// ConflictError is an [ErrConflict].
+// ConflictError names the key whose concurrent change aborted a transaction. It matches
+// [ErrConflict].
 type ConflictError struct {
 	// Key was read by the transaction and changed by another one.
 	Key string

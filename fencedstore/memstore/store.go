@@ -74,8 +74,7 @@ func (st *state) claim(f fencedstore.Fence) error {
 	return nil
 }
 
-// guard returns nil when f is its resource's newest claim. It never raises the
-// mark.
+// guard returns an error unless f is its resource's newest claim. It changes nothing.
 func (st *state) guard(f fencedstore.Fence) error {
 	newest := st.marks[f.Resource]
 	shown := markOf(f)
@@ -116,7 +115,7 @@ func (st *state) set(key string, val []byte) {
 	st.values[key] = &value{bytes.Clone(val)}
 }
 
-// Read implements [fencedstore.Store]. The caller may change what it returns.
+// Read implements [fencedstore.Store]. It returns a copy, which the caller may modify.
 func (s *Store) Read(ctx context.Context, key string) ([]byte, error) {
 	if err := checkContext(ctx, "read"); err != nil {
 		return nil, err

@@ -23,10 +23,11 @@ type Tx struct {
 // all its writes take effect in one step; when it returns an error or panics,
 // none does.
 //
-// The fence is checked at the start, at every read of stored data and at the end. Refusals are
-// those of [fencedstore.Store].Write. The transaction cannot commit once ctx has ended or a newer
-// fence was claimed, and that claim does not wait for it. Transactions may run concurrently. If fn
-// has read a key that another write changes before the commit, the error is an [ErrConflict].
+// The fence is checked at the start, at every read of stored data and at the end. A refused fence
+// causes the same errors as in [fencedstore.Store].Write. The transaction cannot commit once ctx
+// has ended or a newer fence was claimed. Claims do not wait for open transactions. Transactions
+// may run concurrently. If fn has read a key that another write changes before the commit, the
+// error is an [ErrConflict].
 func (s *Store) InTx(ctx context.Context, f fencedstore.Fence, fn func(tx *Tx) error) error {
 	if err := checkCall(ctx, "transaction", f); err != nil {
 		return err
