@@ -9,8 +9,8 @@
 //  3. The leader claims the fence at every store.
 //  4. The leader asks the elector to confirm again.
 //
-// A former leader must not work with a higher ID than its successor has. Both confirmations prevent
-// that, so safety does not depend on clocks:
+// A former leader must not work with a higher ID than its successor has. Together, steps 2 and 4
+// prevent that, so safety does not depend on clocks:
 //
 //   - If a former leader chooses its ID later than its successor did, step 2 fails.
 //   - Suppose that leader A passes step 2, and is replaced by leader B before A has claimed. If A's
@@ -21,10 +21,9 @@
 // There are two reasons:
 //
 //   - These numbers go down when the elector is restored from a backup.
-//   - These numbers are far below the IDs that come from a clock. When a store's method Forget
-//     deletes old marks, the store remembers the highest deleted ID. On every resource without a
-//     mark, the store then refuses lower IDs as stale. So after Forget has deleted one ID from a
-//     clock, the elector's numbers are stale on every new resource.
+//   - These numbers are far below clock-based IDs. Once a store's Forget method has deleted a
+//     clock-based fence, the store refuses all lower IDs for new or forgotten resources. The
+//     elector's numbers would then always be stale for those resources.
 //
 // [docs/quorum.md] links to a recipe for each elector.
 //
@@ -45,38 +44,42 @@ import (
 	"github.com/fenced-go/fenced/internal/refusals"
 )
 
-// ErrDeposed says that the elector did not confirm the leader. Resign, and campaign again.
+// ErrDeposed says that this process is no longer the leader, according to the [ConfirmFunc].
+// Resign, and campaign again.
 var ErrDeposed = errors.New("leader: no longer the leader")
 
 // DefaultClaimTimeout is the default of [Options.ClaimTimeout].
 const DefaultClaimTimeout = time.Minute
 
-// maxTries limits how many fences a leader tries when stores refuse them. A few are enough: a
-// deposed leader can outbid its successor only once, with a claim that was already under way.
+// maxTries limits how many fences a leader tries when stores refuse them. A deposed leader with a
+// fast clock can still claim a higher ID than ours, but only with the one claim that it had in
+// flight. So a few tries are enough.
 const maxTries = 4
 
-// ConfirmFunc reports whether this term of leadership has lasted until now without a gap. It
-// must ask the elector in a linearizable request. A cached answer is unsafe. After an error it is
-// called again.
+// ConfirmFunc reports whether this process has been the leader without interruption since it was
+// elected. Losing and regaining the leadership counts as an interruption. The function must ask the
+// election service, such as etcd, with a linearizable request; a cached answer is unsafe. A call
+// that fails is retried.
 type ConfirmFunc func(ctx context.Context) (leading bool, err error)
 
 // Options configure a [Fencer].
 type Options struct {
-	// ClaimTimeout bounds getting a fence, with all confirmations and retries. The default is
-	// DefaultClaimTimeout.
+	// ClaimTimeout limits the total time to get a fence, including retries and calls to the
+	// [ConfirmFunc]. The default is DefaultClaimTimeout.
 	ClaimTimeout time.Duration
 }
 
-// Fencer issues the fences of one resource. It is safe for concurrent use. But each new fence makes
-// the earlier fences stale, so get one fence for a term, and share it.
+// Fencer issues the fences of one resource. It is safe for concurrent use. Each new fence makes the
+// earlier ones stale, so get one fence when you become the leader, and share it.
 type Fencer struct {
 	resource string
 	stores   []fencedstore.Claimer
 	timeout  time.Duration
 }
 
-// New returns a Fencer that claims at all stores, of which there must be at least one. opts may be
-// nil. Only one election or lock may govern a resource.
+// New returns a Fencer that claims its fences at each of the given stores. At least one store is
+// required. opts may be nil. Do not use the same resource with another leader election or with a
+// lock.
 func New(resource string, stores []fencedstore.Claimer, opts *Options) (*Fencer, error) {
 	opts = cmp.Or(opts, &Options{})
 	if err := fencedstore.ValidateResource(resource); err != nil {
@@ -92,15 +95,15 @@ func New(resource string, stores []fencedstore.Claimer, opts *Options) (*Fencer,
 }
 
 // Do gets a fence as [Fencer.Claim] does, and calls fn with a context that carries it. ctx should
-// end with the leadership. Resign whenever Do returns, or this process stays the leader while
-// nobody does the work.
+// end with the leadership. Whenever Do returns, resign from your election, or this process stays
+// the leader while nobody does the work.
 //
 // Do retries a failure of confirm or of a store's claim until [Options.ClaimTimeout], with the
 // exceptions that Claim lists. It returns [ErrDeposed] if confirm returns false.
 //
-// A store can refuse the real leader, because a deposed leader with a fast clock can land one late
-// claim. So Do calls fn again with a new fence, up to three times, if fn returns one of these
-// errors for its fence:
+// Fence IDs come from the clock, so a delayed claim by a former leader with a fast clock can make
+// the current leader stale. To recover, Do calls fn again with a new fence, up to three times, if
+// fn returns one of these errors for its fence:
 //
 //   - [fencedstore.ErrStale] or [fencedstore.ErrFenceReused]
 //   - [fencedstore.ErrNotClaimed], if one of the Fencer's stores has lost the claim
@@ -141,9 +144,11 @@ func (l *Fencer) Do(ctx context.Context, confirm ConfirmFunc, fn func(ctx contex
 	}
 }
 
-// Claim returns a new fence that all stores have claimed, or [ErrDeposed]. The claim may evict
-// older holders. A leader whose fence is refused must claim again or resign, which [Fencer.Do]
-// takes care of.
+// Claim creates a fence and claims it at every store, which may evict older holders. It calls
+// confirm before and after, and returns [ErrDeposed] if this process is no longer the leader.
+//
+// If a store later refuses the fence, the leader must claim again or resign. [Fencer.Do] claims
+// again automatically.
 //
 // A failure of confirm or of a store is retried, unless it is a [fencedstore.ErrInvalidArgument], a
 // [fencedstore.ErrInvalidFence] or a service's remote.ErrForbidden.
@@ -187,8 +192,9 @@ func (l *Fencer) claim(ctx context.Context, confirm ConfirmFunc, f fencedstore.F
 	return confirm.check(ctx)
 }
 
-// lostClaim reports whether one of l.stores has lost the claim of f. Do calls it after a write has
-// failed with ErrNotClaimed; reportedMark is the mark in that error.
+// lostClaim reports whether one of l.stores has lost the claim of f. A write's ErrNotClaimed does
+// not prove that, because it may come from some other store. reportedMark is that error's Newest
+// field.
 func (l *Fencer) lostClaim(ctx context.Context, confirm ConfirmFunc, f fencedstore.Fence, reportedMark int64) (lost bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, l.timeout)
 	defer cancel()
