@@ -43,8 +43,9 @@ func (c *Claimer) Check(ctx context.Context) error {
 // The value is a **Transport, which RoundTrip sets to its receiver instead of sending the request.
 type transportKey struct{}
 
-// findTransport returns the client's Transport, even if middleware wraps it, or nil. It searches
-// with a request that is already canceled, so that other transports send nothing.
+// findTransport returns the client's [Transport], or nil. If middleware hides it, we pass a dummy
+// request down the chain, and the Transport identifies itself through a context value. The request
+// is already canceled, so nothing reaches the network.
 func (c *Claimer) findTransport(ctx context.Context) *Transport {
 	found, _ := c.client.Transport.(*Transport)
 	if found != nil || c.client.Transport == nil {
@@ -62,8 +63,8 @@ func (c *Claimer) findTransport(ctx context.Context) *Transport {
 
 // CheckDurability returns a finding for each of these unsafe settings:
 //   - Fences are sent without TLS to a host other than loopback.
-//   - The service is not among the origins of the client's [Transport].
-//   - The client has its own Timeout, which hides unknown outcomes.
+//   - The client's [Transport] is not configured to send fences to this service.
+//   - The client has its own Timeout, so a write that times out does not match ErrUnknownOutcome.
 //
 // It sends no request. The service must check its own stores.
 func (c *Claimer) CheckDurability(ctx context.Context) ([]remote.Finding, error) {

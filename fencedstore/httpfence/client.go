@@ -14,17 +14,17 @@ type ClientOptions struct {
 	// 0.2.0. The error matches [remote.ErrNotAcknowledged] and [fencedstore.ErrUnknownOutcome], and
 	// wraps a *[StatusError].
 	//
-	// With RequireAck, a write also fails rather than follow a 307 or 308 to an origin that the
-	// Transport does not list.
+	// With RequireAck, a write also fails rather than follow a 307 or 308 to an origin that was not
+	// passed to [NewClientWith] or [NewTransportWith].
 	RequireAck bool
 }
 
-// NewClient returns a copy of client that sends fences to origins through a [Transport]. client
-// may be nil. The copy's Transport enforces the client's Timeout, and starts it again for each
-// redirect.
+// NewClient returns a copy of client that sends fences to the given origins through a [Transport].
+// client may be nil. The Transport takes over the client's Timeout, and restarts the timer after
+// each redirect.
 //
-// Set Timeout on client, not on the copy. Otherwise net/http replaces the error of a timeout, which
-// then no longer matches ErrUnknownOutcome.
+// Set Timeout on client, not on the copy. Otherwise a write that times out returns net/http's own
+// error, which does not match ErrUnknownOutcome.
 func NewClient(client *http.Client, origins ...string) (*http.Client, error) {
 	return NewClientWith(client, nil, origins...)
 }

@@ -13,7 +13,8 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/remote"
 )
 
-// StatusError is a response that is neither a success nor a refusal.
+// StatusError describes an unexpected HTTP response, such as a 502. It is not used for a refused
+// fence.
 type StatusError struct {
 	// Code is the HTTP status.
 	Code int
@@ -48,7 +49,8 @@ func (a *attempts) trace() *httptrace.ClientTrace {
 }
 
 // neverSent reports whether a request that failed with err was certainly not sent. net/http rejects
-// a malformed request before it traces anything, and has no type for that error.
+// a malformed request without calling any httptrace hook, so only the error message reveals that
+// case.
 func (a *attempts) neverSent(err error) bool {
 	return a.conns.Load() == 0 && (a.traced.Load() || strings.HasPrefix(err.Error(), "net/http: invalid "))
 }
@@ -57,7 +59,7 @@ func (a *attempts) neverSent(err error) bool {
 type exchange struct {
 	call    remote.Call
 	send    func(*http.Request) (*http.Response, error)
-	process string // the response's remote.ProcessHeader
+	process string // the random ID of the server process that returned an error
 }
 
 // do sends req with the call's fences, and turns refusals and unknown outcomes into errors.

@@ -27,8 +27,8 @@ func followsWriteRedirect(req *http.Request, matches func(*http.Response) bool) 
 // mayFollowAppliedWrite reports whether a server may have applied a fenced write before it
 // redirected the client to req, as with a POST that is answered with 303.
 //
-// We assume so for every redirect of a write, with one exception: a 307 or 308 that lacks
-// AckHeader. [Require] sets that header, so such a write never reached the handler.
+// Only a 307 or 308 without AckHeader rules that out. The server's [Require] middleware sets the
+// header before calling the handler, so its absence means that the handler never ran.
 func mayFollowAppliedWrite(req *http.Request) bool {
 	return followsWriteRedirect(req, func(resp *http.Response) bool { return !is307Or308(resp) || resp.Header.Get(remote.AckHeader) != "" })
 }

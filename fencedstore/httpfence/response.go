@@ -20,8 +20,9 @@ import (
 const (
 	// maxBuffered is the most body bytes that are held back. It equals net/http's own buffer size.
 	maxBuffered = 4096
-	// minBuffered is how many final bytes of a longer body are held back, so that a client cannot
-	// decode an aborted response. One byte would not do: JSON, for example, may end in white space.
+	// minBuffered is how many trailing body bytes are held back until the handler returns, so that
+	// a client cannot decode an aborted response. One byte would not do: JSON, for example, may end
+	// in white space.
 	minBuffered = 512
 
 	// implicitStatus means that the handler has not called WriteHeader. We do not call it either,
@@ -36,7 +37,7 @@ type responseState int
 const (
 	unstarted   responseState = iota
 	buffering                 // nothing is sent yet, so an error can still replace the response
-	sent                      // passed to the server, except for the end of the body
+	sent                      // partly sent, so an error can only abort the response
 	passThrough               // an error response or a hijacked connection; nothing is buffered
 	replaced                  // an error was sent in place of the buffered response
 	broken                    // an error came after the response was sent

@@ -20,10 +20,11 @@ const (
 	badTimeoutMessage = timeoutHeader + " must be a positive number of milliseconds"
 )
 
-// Require runs next with the request's fences in its context. resource returns the name of what the
-// request changes, and [fencedstore.FromContext] then returns the fence for that name. If the
-// request lacks that fence, Require answers 428. If the Fence header is malformed, ambiguous or
-// oversized, Require answers 400. In both cases next does not run.
+// Require is middleware that puts the request's fences into its context. The resource function
+// names the resource that the request changes. In the next handler, [fencedstore.FromContext]
+// returns that resource's fence. If the request lacks that fence, Require answers 428. If the Fence
+// header is malformed, ambiguous or oversized, Require answers 400. In both cases next does not
+// run.
 //
 // If the resource depends on the body, pass a nil resource and call [remote.For] in next.
 //
@@ -36,17 +37,18 @@ const (
 // holds back the last output until next flushes or returns. The effect of [WriteError] depends on
 // what next has done before:
 //
-//   - If next has written at most 4 KiB, the caller gets the error in place of the response.
+//   - If next has written at most 4 KiB, the client gets the error in place of the response.
 //   - If next has written more, the request or the reading of its response fails with
 //     ErrUnknownOutcome. At least the last 512 bytes are missing, so a decoder fails too.
-//   - If next has flushed, the caller gets all flushed bytes, and then ErrUnknownOutcome. So
-//     callers must read a streamed body to its end. A body that was flushed up to its
+//   - If next has flushed, the client gets all flushed bytes, and then ErrUnknownOutcome. So
+//     clients must read a streamed body to its end. A body that was flushed up to its
 //     Content-Length cannot be taken back.
 //
 // next must write to the wrapped writer, and call WriteError before Require returns. So Require
 // works as middleware in the chi router, but not in gin or echo: gin keeps using the original
-// writer, and echo handles errors after all middleware has returned. With those two, put a ServeMux
-// in front, and register Require(resource, router) for the routes that write.
+// writer, and echo handles errors after all middleware has returned. With those two, wrap the whole
+// router instead. Use an http.ServeMux to send the routes that write to Require(resource, router),
+// and all others straight to the router.
 //
 // The wrapped writer does not use sendfile. It also keeps http.MaxBytesReader from closing the
 // connection after an oversized request. To have the connection closed, put http.MaxBytesHandler
@@ -77,7 +79,7 @@ var statusOf = map[remote.Reason]int{
 	remote.UnknownOutcome: http.StatusServiceUnavailable,
 }
 
-// WriteError sends err as the response if err is a refusal, an unknown outcome, or a missing or
+// WriteError sends err as the response if err reports an unknown outcome, or a refused, missing or
 // invalid fence. It reports whether it sent err. For nil and for other errors it writes nothing.
 //
 // Behind [Require], the error replaces the handler's earlier output. If some output has already

@@ -14,7 +14,8 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/remote"
 )
 
-// Transport sends the fences of a request's context to listed origins. It is safe for concurrent use.
+// Transport sends the fences of a request's context to the origins given to [NewTransport]. It is
+// safe for concurrent use.
 //
 // Unlike other RoundTrippers it returns some responses as errors, so that errors.Is works through
 // any client library. A refusal becomes the error that the service's store gave.
@@ -27,22 +28,23 @@ import (
 //   - it is redirected after it may have been applied, and the next request fails
 //   - the client retries it, and the retry is refused
 //
-// A 307 or 308 from outside [Require], such as a proxy's, means that nothing was written yet, so
-// the next request's error is returned as it is.
+// If a proxy, or anything else ahead of the service's [Require] middleware, redirects with 307 or
+// 308, nothing has been written yet. The next request's error is then returned unchanged.
 //
 // Refusals and unknown outcomes also reach [fencedstore.Observe] in the caller's process.
 type Transport struct {
 	base    http.RoundTripper
 	origins []origin
 	opts    ClientOptions
-	timeout time.Duration // set by NewClient
+	timeout time.Duration // limits each request; NewClient takes it from http.Client.Timeout
 }
 
-// NewTransport wraps base, or [http.DefaultTransport] if that is nil. Each origin is a scheme, a
-// host and an optional port, such as https://ledger.example. Requests to others pass unchanged.
+// NewTransport returns a Transport that adds fences to requests for the given origins, and leaves
+// other requests unchanged. Each origin is a scheme, a host and an optional port, such as
+// https://ledger.example. A nil base means [http.DefaultTransport].
 //
-// Prefer [NewClient]. When the Timeout of an http.Client passes, net/http keeps only the text of
-// its transport's error, which then no longer matches ErrUnknownOutcome.
+// Prefer [NewClient], which moves the client's Timeout into the Transport. If http.Client enforces
+// the timeout, it replaces the error with one that does not match ErrUnknownOutcome.
 func NewTransport(base http.RoundTripper, origins ...string) (*Transport, error) {
 	return NewTransportWith(base, nil, origins...)
 }
@@ -106,8 +108,9 @@ func (t *Transport) roundTrip(e *exchange, req *http.Request) (resp *http.Respon
 	return t.finishWrite(req.Context(), e.call, resp)
 }
 
-// finishWrite checks that a successful fenced write was acknowledged, if RequireAck is set. It
-// wraps the response body, so that a failed read becomes an unknown outcome.
+// finishWrite handles a successful response to a fenced write. With RequireAck, it checks that the
+// service confirmed receiving the fences. It also wraps the body, so that a truncated response
+// returns ErrUnknownOutcome.
 func (t *Transport) finishWrite(ctx context.Context, call remote.Call, resp *http.Response) (*http.Response, error) {
 	if resp.StatusCode < http.StatusOK || resp.StatusCode >= http.StatusBadRequest || is307Or308(resp) {
 		return resp, nil
