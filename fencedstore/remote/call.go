@@ -33,14 +33,14 @@ func NewCall(ctx context.Context, isThere func(fencedstore.Claimer) bool) (Call,
 	return c, err
 }
 
-// NewSplitCall prepares a request with the fences of ctx, which may have none. The transport sends
-// [Call.Values]. If the fences need more than [MaxParts] values, the error is a
+// NewSplitCall prepares a request that carries the fences in ctx, if any. The transport sends each
+// of [Call.Values] as a header line. If the fences need more than [MaxParts] lines, the error is a
 // [fencedstore.ErrInvalidFence].
 //
-// isThere reports whether a Claimer claims at the called service; nil means that none does. It
-// matters for nested locks. A service normally skips an outer lock's fence that it does not know.
-// But if the outer lock has claimed there, its fence is sent as required, so a service that has
-// lost the claim refuses the request.
+// isThere reports whether a Claimer is a client of the service being called; nil means always
+// false. It matters for nested locks. A service normally ignores an outer lock's fence if it has no
+// claim for that fence. But if isThere matches one of that lock's stores, the claim should exist,
+// so the service refuses the request if it is missing.
 func NewSplitCall(ctx context.Context, isThere func(fencedstore.Claimer) bool) (Call, error) {
 	if ctx == nil {
 		return Call{}, errNilContext()
@@ -112,8 +112,8 @@ func (c Call) Unknown(cause error) error {
 // If header is malformed or implausible, such as a refusal of a fence that was not sent, the error
 // is a [fencedstore.ErrUnknownOutcome].
 //
-// For a call without fences, the only possible error is [fencedstore.ErrNoFence]; other headers are
-// ignored.
+// For a call without fences, the only possible error is [fencedstore.ErrNoFence]; any other header
+// value yields nil.
 func (c Call) DecodeError(header string) error {
 	if header == "" {
 		return nil
@@ -139,8 +139,8 @@ func (c Call) DecodeError(header string) error {
 	if err != nil || newest < 0 || i < 0 {
 		return c.Unknown(fmt.Errorf("the answer %.200q is not about a fence that was sent", header))
 	}
-	// Do not trust a huge mark. The Locker would retry with an even higher fence, and so raise the
-	// marks of all its other stores too.
+	// Do not trust a huge mark. The Locker would claim an even higher ID at all its stores, which
+	// could use up the resource's IDs for good.
 	if newest > c.maxID {
 		return c.Unknown(fmt.Errorf("the service reports mark %d, which is above Options.MaxID", newest))
 	}

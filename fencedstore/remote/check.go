@@ -8,7 +8,8 @@ import (
 
 // Finding is a warning about a client's settings.
 type Finding struct {
-	// Name identifies the check, and stays the same in later releases: tls, timeout or transport.
+	// Name identifies the check: "tls", "timeout" or "transport". The names are stable across
+	// releases.
 	Name string
 	// Text states the finding, Advice what to do about it.
 	Text, Advice string

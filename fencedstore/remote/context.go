@@ -9,8 +9,8 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
-// NewContext returns a child of ctx with the fences of a request. values are all values of its
-// [FenceHeader]. The error is a [fencedstore.ErrNoFence] or a [fencedstore.ErrInvalidFence].
+// NewContext parses values, a request's [FenceHeader] lines, and returns a child of ctx that
+// carries the fences. The error is a [fencedstore.ErrNoFence] or a [fencedstore.ErrInvalidFence].
 func NewContext(ctx context.Context, values []string) (context.Context, error) {
 	if ctx == nil {
 		return nil, errNilContext()
@@ -46,8 +46,8 @@ func NewContext(ctx context.Context, values []string) (context.Context, error) {
 	return fencedstore.WithTenures(fencedstore.WithTenures(ctx, outer...), inner...), nil
 }
 
-// Ack returns the value of [AckHeader] for a context that [NewContext] returned: the ID of the
-// request's last fence. It is empty if ctx has no fence.
+// Ack returns the value of [AckHeader] for a context from [NewContext]: the ID of the fence listed
+// last in the request's header. It is empty if ctx has no fence.
 func Ack(ctx context.Context) string {
 	f, err := fencedstore.FromContext(ctx)
 	if err != nil {
@@ -81,16 +81,17 @@ func For(ctx context.Context, resource string) (context.Context, error) {
 	return fencedstore.WithTenures(ctx, append(slices.DeleteFunc(inner, isWanted), all[i])...), nil
 }
 
-// Only returns a child of ctx that narrows the innermost set of locks, such as those of one DoMany,
-// to the fences for the given resources. The fences of enclosing locks stay. If ctx has no fence
-// for one of the resources, the error is a [fencedstore.ErrNoFence].
-//
-// A caller that holds a large set uses Only to send just the fences that a request depends on.
+// Only lets a caller that holds many locks, as in DoMany, send just the fences that a request
+// needs. It returns a child of ctx with the fences for the given resources, plus those of any
+// enclosing locks. If ctx has no fence for one of the resources, the error is a
+// [fencedstore.ErrNoFence].
 //
 // Each fence costs the service's store a check, and headers are limited. With names as long as a
-// UUID, one header line holds 91 fences. nginx's default large_client_header_buffers hold about
-// 350, and beyond that it answers 400. [MaxParts] lines hold about 10,900, and beyond that the call
-// fails with [fencedstore.ErrInvalidFence].
+// UUID, the limits are:
+//
+//   - 91 fences in one header line.
+//   - About 350 fences with nginx's default large_client_header_buffers. More cause HTTP 400.
+//   - About 10,900 fences in [MaxParts] lines. More cause [fencedstore.ErrInvalidFence].
 func Only(ctx context.Context, resources ...string) (context.Context, error) {
 	if ctx == nil {
 		return nil, errNilContext()

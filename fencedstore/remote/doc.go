@@ -1,7 +1,7 @@
 // Package remote is the protocol that carries fences, claims and refusals between services. The
 // protocol does not depend on a transport. Packages httpfence and grpcfence are built on it.
 //
-// An application needs only these parts of the package, and its errors:
+// Apart from the errors, an application needs only these parts of the package:
 //
 //   - A handler calls [For] to select the fence of the resource that it will change.
 //   - A caller that holds many locks calls [Only] to send just some of the fences.
@@ -12,7 +12,7 @@
 //
 // You need the rest of this package only to add a transport.
 //
-// The protocol carries a fence, but does not check it against the mark. The receiving service's own
+// The protocol carries a fence, but does not check whether it is stale. The receiving service's own
 // store does that check, atomically with the write. A check in middleware would not be safe,
 // because the handler can be paused between the check and the write.
 //

@@ -20,8 +20,9 @@ const MaxClaimTime = 50 * time.Second
 // Options configure both ends of a remote claim.
 type Options struct {
 	// MaxID returns the highest fence ID that an endpoint accepts in a claim, and that a client
-	// accepts as the mark in a refusal. Marks never decrease, so one huge ID could leave a resource
-	// with no usable IDs. The default is the time 24 hours from now, in microseconds since 1970.
+	// believes when a service reports a newer fence. IDs never decrease, so one huge ID could leave
+	// a resource with no usable IDs. The default is the time 24 hours from now, in microseconds
+	// since 1970.
 	MaxID func() int64
 	// Logger receives the errors of an endpoint's stores and authorizer, which are not sent to
 	// the caller. The default is slog.Default.
@@ -35,7 +36,8 @@ func (o *Options) maxID() int64 {
 	return o.MaxID()
 }
 
-// Endpoint is the service's side of claims. It is safe for concurrent use.
+// Endpoint handles clients' claim requests by claiming their fences at the service's stores. It is
+// safe for concurrent use.
 type Endpoint struct {
 	stores []fencedstore.Claimer
 	opts   Options

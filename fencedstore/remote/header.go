@@ -9,7 +9,7 @@ import (
 
 // The names of the HTTP headers. gRPC metadata uses them in lower case.
 const (
-	// FenceHeader carries the fences of a request. Its value is a secret.
+	// FenceHeader carries the fences of a request. Keep the header's contents secret.
 	FenceHeader = "Fence"
 	// ErrorHeader carries a fencing error in a response, as encoded by [EncodeError].
 	ErrorHeader = "Fence-Error"
@@ -28,9 +28,13 @@ const MaxHeader = 8000
 const MaxParts = 120
 
 const (
-	outerFlag  = ";outer"  // the fence belongs to an enclosing lock, which may not have claimed at this service
-	leasedFlag = ";leased" // the claimer holds the lock, so older holders may be evicted
-	partFlag   = ";part="  // numbers the lines of a split header, as in ";part=1/3"
+	outerFlag = ";outer" // the fence belongs to an enclosing lock, which may not have claimed at this service
+	// leasedFlag says that a claim is backed by an unexpired lease, which permits the store to
+	// evict older holders.
+	leasedFlag = ";leased"
+	// partFlag gives each line's position, as in ";part=1/3", when the fences do not fit in one
+	// header line.
+	partFlag = ";part="
 )
 
 func invalidHeader(reason string) error {
@@ -78,7 +82,8 @@ func split(items []string) ([]string, error) {
 	return values, nil
 }
 
-// join is the inverse of split.
+// join reassembles a list of fences from its header lines. It fails if a line is missing or out of
+// order.
 func join(values []string) (string, error) {
 	if len(values) == 0 || (len(values) == 1 && !strings.Contains(values[0], partFlag)) {
 		return singleValue(values)

@@ -17,15 +17,17 @@ var processID = sync.OnceValue(rand.Text)
 func ProcessID() string { return processID() }
 
 // Report passes a request's refusal or unknown outcome to [fencedstore.ReportWrite], and returns
-// the error to give to the user, normally err. The exception is a refusal under [OneWrite] after an
-// earlier attempt had an unknown outcome. That attempt may have written, so Report returns a
-// [fencedstore.ErrUnknownOutcome] instead.
+// err.
+//
+// If ctx comes from [OneWrite] and an earlier attempt may have succeeded, a refusal is not
+// reported, and Report returns a [fencedstore.ErrUnknownOutcome] in its place.
 //
 // process is the response's [ProcessHeader], and may be empty. If the service runs in the caller's
 // own process, its store has already reported a refusal, so Report does not repeat it.
 func Report(ctx context.Context, err error, process string) error {
 	if f, _, refused := refusals.As(err); refused && writeStateOf(ctx).mayBeApplied() {
-		// The earlier attempt has already reported its unknown outcome to the observers.
+		// This retry was refused, but an earlier attempt may have succeeded. Skip ReportWrite,
+		// which was already called for that attempt.
 		return &fencedstore.UnknownOutcomeError{Op: "request", Fence: f, Err: storekit.RefusedRetry(err)}
 	}
 	writeStateOf(ctx).observe(err)
@@ -35,8 +37,8 @@ func Report(ctx context.Context, err error, process string) error {
 	return fencedstore.ReportWrite(ctx, err)
 }
 
-// ReportUnknown passes err to [fencedstore.ReportWrite] as [Report] does, but only if err is an
-// unknown outcome. It returns err.
+// ReportUnknown notifies observers through [fencedstore.ReportWrite], but only if err is a
+// [fencedstore.ErrUnknownOutcome]. It also records that outcome for [OneWrite]. It returns err.
 func ReportUnknown(ctx context.Context, err error) error {
 	if errors.Is(err, fencedstore.ErrUnknownOutcome) {
 		writeStateOf(ctx).observe(err)
