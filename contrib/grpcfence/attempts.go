@@ -21,8 +21,8 @@ func (a *attempts) count() grpc.CallOption {
 	return grpc.OnFinish(func(error) { a.finished.Add(1) })
 }
 
-// translateError converts the gRPC error of a sent call with fromStatus. If the call was retried, a
-// refusal becomes an unknown outcome, because an earlier attempt may have written.
+// translateError converts a gRPC error to a fencing error where one applies. A refused retry
+// becomes an ErrUnknownOutcome, because an earlier attempt may have succeeded.
 func (a *attempts) translateError(call remote.Call, err error, trailer metadata.MD) error {
 	err = fromStatus(call, err, trailer)
 	if reason, _ := remote.EncodeError(err); call.HasFences() && a.finished.Load() > 1 && isRefusal(reason) {

@@ -22,9 +22,11 @@ func (c *Claimer) Check(ctx context.Context) error {
 	return err
 }
 
-// CheckDurability returns a finding if fences are sent without transport security to a host other
-// than loopback. It sends the same request as [Claimer.Check], and fails if that request does. The
-// service must check its own stores.
+// CheckDurability checks only the connection's security; the service must check its own stores.
+// Fences are secrets, so it returns a finding if they travel unencrypted to a host other than
+// loopback.
+//
+// It sends the same request as [Claimer.Check], and fails if that request fails.
 func (c *Claimer) CheckDurability(ctx context.Context) ([]remote.Finding, error) {
 	p, err := c.probe(ctx)
 	if err != nil {

@@ -59,7 +59,8 @@ type Claimer struct {
 	opts remote.Options
 }
 
-// NewClaimer returns a Claimer on conn, which may use [DialOptions]. opts may be nil.
+// NewClaimer returns a Claimer that sends claims over conn. The connection can be created with or
+// without [DialOptions]. opts may be nil.
 func NewClaimer(conn *grpc.ClientConn, opts *remote.Options) (*Claimer, error) {
 	if conn == nil {
 		return nil, &fencedstore.ArgumentError{Package: "grpcfence", Name: "conn", Reason: "is nil"}

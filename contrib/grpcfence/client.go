@@ -29,14 +29,17 @@ type ClientOptions struct {
 	RequireAck func(fullMethod string) bool
 }
 
-// DialOptions returns interceptors that send the context's fences with every call on a
-// connection. A refusal becomes the error that the service's store gave. If a call with fences was
-// sent, a status that does not rule out a write, such as Unavailable, becomes a
-// [fencedstore.ErrUnknownOutcome]. status.Code works on both kinds of error.
+// DialOptions returns interceptors that send the context's fences with every call on a connection.
 //
-// If the client retries a call and the retry is refused, the outcome is unknown too. A handler's
-// own ResourceExhausted is returned as it is. Refusals and unknown outcomes also reach
-// [fencedstore.Observe] in the caller's process.
+// If the service's store refuses a fence, the call returns the store's error. A call that was sent
+// with fences returns a [fencedstore.ErrUnknownOutcome] if:
+//
+//   - Its status does not rule out a write, as with Unavailable. ResourceExhausted counts too,
+//     unless the handler itself returned it.
+//   - A retry is refused. An earlier attempt may have succeeded.
+//
+// Refusals and unknown outcomes work with status.Code, and also reach [fencedstore.Observe] in the
+// caller's process.
 //
 // If a connection breaks, a gRPC retry policy can repeat a call that has already written. So enable
 // retries only for idempotent methods.

@@ -12,17 +12,19 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/remote"
 )
 
-// ServerOptions returns interceptors that put a call's fences into the handler's context, and
-// send the handler's fencing errors to the caller. A call with missing, malformed, ambiguous or
-// oversized fences is refused before the handler runs. Otherwise a response trailer confirms to the
-// client that the fences arrived; see [ClientOptions.RequireAck]. After an unknown outcome, a
-// trailer tells the client's retry policy not to repeat the call.
+// ServerOptions returns interceptors that put a call's fences into the handler's context, and send
+// the handler's fencing errors to the caller.
 //
-// isFenced selects the methods, by names such as /ledger.v1.Ledger/Close; the others are left
-// alone. nil selects all. Claims, health checks and reflection are never fenced.
+// A call is refused before the handler runs if its fences are missing, malformed, oversized or
+// ambiguous (such as two for one resource). Otherwise a response trailer confirms that the fences
+// arrived; see [ClientOptions.RequireAck].
 //
-// If a handler returns the unknown outcome of a downstream gRPC call, the caller gets that call's
-// code, message and details.
+// isFenced selects the methods to intercept, by names such as /ledger.v1.Ledger/Close. nil selects
+// all. [ClaimMethod], health checks and reflection are never fenced.
+//
+// If a handler returns a [fencedstore.ErrUnknownOutcome], a trailer tells the client's retry policy
+// not to repeat the call. If the error came from a downstream gRPC call, it keeps its code, message
+// and details.
 func ServerOptions(isFenced func(fullMethod string) bool) []grpc.ServerOption {
 	s := interceptor{isFenced}
 	return []grpc.ServerOption{grpc.ChainUnaryInterceptor(s.unary), grpc.ChainStreamInterceptor(s.stream)}

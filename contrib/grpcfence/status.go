@@ -15,9 +15,8 @@ import (
 )
 
 const (
-	// exhaustedTrailer says that the handler itself returned ResourceExhausted. Without the
-	// trailer, the code may mean that gRPC rejected an oversized response after the handler's
-	// write.
+	// exhaustedTrailer tells the client that a ResourceExhausted status came from the handler. gRPC
+	// uses the same status for an oversized response, in which case the handler may have succeeded.
 	exhaustedTrailer = "fence-exhausted"
 	// pushbackTrailer with a negative value forbids a retry under any policy.
 	pushbackTrailer = "grpc-retry-pushback-ms"
@@ -38,13 +37,12 @@ var codeOf = map[remote.Reason]codes.Code{
 // isRefusal reports whether reason says that nothing was written.
 func isRefusal(reason remote.Reason) bool { return reason != "" && reason != remote.UnknownOutcome }
 
-// setTrailer adds pairs of keys and values to the trailer of the call that ctx serves.
 func setTrailer(ctx context.Context, pairs ...string) {
 	_ = grpc.SetTrailer(ctx, metadata.Pairs(pairs...)) // fails only if the call has ended
 }
 
-// toStatus converts a handler's fencing error to a gRPC status, and sets the trailer. Other errors
-// are returned unchanged. An unknown outcome from a downstream gRPC call keeps that call's status.
+// toStatus converts a handler's fencing error to a gRPC status, and encodes the error in the
+// trailer for the client to reconstruct. Other errors are returned unchanged.
 func toStatus(ctx context.Context, err error) error {
 	reason, header := remote.EncodeError(err)
 	if reason == "" {
@@ -56,6 +54,7 @@ func toStatus(ctx context.Context, err error) error {
 	setTrailer(ctx, remote.ErrorHeader, header, remote.ProcessHeader, remote.ProcessID())
 	if reason == remote.UnknownOutcome {
 		setTrailer(ctx, pushbackTrailer, "-1")
+		// If the error came from a downstream gRPC call, forward its status.
 		if backend, ok := errors.AsType[*statusError](err); ok && slices.Contains(uncertainCodes, backend.status.Code()) {
 			return backend.status.Err()
 		}
@@ -74,7 +73,8 @@ func toClaimStatus(ctx context.Context, err error) error {
 	return status.Error(codes.Unavailable, "fence: "+string(reason))
 }
 
-// uncertainCodes are the codes with which a call can fail even though the handler has written.
+// uncertainCodes are the status codes that a client can get even though the handler has committed
+// its changes.
 var uncertainCodes = []codes.Code{
 	codes.Canceled, codes.DataLoss, codes.DeadlineExceeded, codes.Internal, codes.ResourceExhausted, codes.Unavailable, codes.Unknown,
 }

@@ -23,7 +23,9 @@ type clientStream struct {
 	manyReplies bool
 	awaitsAck   bool
 	cancel      context.CancelFunc // aborts the stream if its fences are not acknowledged; a no-op without RequireAck
-	err         error              // RecvMsg's first error, cached so that observers see it only once
+	// err is RecvMsg's first error. Later calls return it directly, to avoid reporting the same
+	// failure to telemetry twice.
+	err error
 }
 
 // RecvMsg translates the server's fencing errors. SendMsg needs no wrapper, because it reports them
