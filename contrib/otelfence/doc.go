@@ -61,8 +61,8 @@
 //     in the end.
 //   - fenced.lock.renewal_failures counts failed renewals. A lock is lost if its renewals keep
 //     failing for one TTL.
-//   - fenced.lock.healed_fences counts the fences that were replaced because a store had a higher
-//     mark.
+//   - fenced.lock.healed_fences counts the fences that were replaced because a store knew a higher
+//     fence.
 //
 // fenced.last_event.time is the Unix time at which each kind of event last happened. The attribute
 // fenced.event names the kind, and has one of these values:
@@ -86,9 +86,10 @@
 // if the ticket is gone. Reaching the caller's deadline is an error only if Redis was unavailable
 // during the acquire, or if Redis or a store seems frozen.
 //
-// A server seems frozen once a group's timed-out acquires have waited for it for 1 s in total, with
-// no success in between (100 ms before the group's first success). So even short deadlines add up
-// to an alert.
+// To detect a frozen server even with short deadlines, each group adds up the time that its
+// timed-out acquires spent waiting for a reply. A successful acquire resets the total. The server
+// counts as frozen when the total reaches 1 s. That limit is 100 ms until the group's first
+// success.
 //
 // # Spans
 //
@@ -121,9 +122,9 @@
 // The comments in alerts.yaml say when each rule fires. No alert fires in these cases:
 //
 //   - An election holds its lock, or waits for its lock, for a long time.
-//   - You acquire a lock with AcquireOptions.MaxHold only to let it expire, for example to limit
-//     how often something happens. That lock is held for a long time, or expires at MaxHold. This
-//     case applies only if you use neither Do nor Lock.Context with the lock.
+//   - A lock with AcquireOptions.MaxHold is held for a long time or expires at MaxHold, and you use
+//     neither Do nor Lock.Context with it. Such a lock is assumed to expire on purpose, for example
+//     to limit how often a job runs.
 //   - An acquire is canceled, or reaches its caller's deadline while the servers answer normally.
 //   - A ticket is gone, or nobody accepts a ticket.
 //
@@ -134,10 +135,12 @@
 //
 // # Dashboard
 //
-// The dashboard shows traffic, latency, errors and saturation. Unlike Prometheus's rate function,
-// it includes the events in a series' first sample, such as a short job's push, and spreads them
-// over 5 minutes. If Prometheus was down for longer than that, every series looks new, and the
-// rates show a false peak.
+// The dashboard shows traffic, latency, errors and saturation.
+//
+// Prometheus's rate function ignores the events in a series' first sample, so it would miss a short
+// job that pushes once. The dashboard includes those events, spread over 5 minutes. As a side
+// effect, it shows a false peak after Prometheus has been down for over 5 minutes, because every
+// series then looks new.
 //
 // # Processes that exit
 //

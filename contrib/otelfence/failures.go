@@ -11,11 +11,13 @@ import (
 )
 
 const (
-	// maxStall is how long a server may be unresponsive before acquire timeouts count as errors.
-	// The time is summed over the acquires that timed out; see stallDetector.
+	// maxStall is the total time that timed-out acquires may spend waiting for a server's reply.
+	// Beyond it, the metrics blame the server, and report timeouts as errors rather than
+	// cancellations.
 	maxStall = time.Second
-	// maxFirstStall applies instead of maxStall until the first successful acquire in a group of
-	// resources. It is lower, because a short job may try only once.
+	// maxFirstStall replaces maxStall until an acquire in the resource group has succeeded. A short
+	// job may try only once, so with the longer limit it could exit without reporting a frozen
+	// server.
 	maxFirstStall = 100 * time.Millisecond
 )
 
@@ -23,8 +25,10 @@ const (
 // resources has a time budget. An acquire that times out subtracts how long it had waited for the
 // server, and a success resets the budget. At zero, the server counts as frozen.
 type stallDetector struct {
-	mu        sync.Mutex
-	remaining map[string]time.Duration // by group
+	mu sync.Mutex
+	// remaining is how much longer each group of resources may wait before the server counts as
+	// frozen.
+	remaining map[string]time.Duration
 }
 
 func (s *stallDetector) reset(group string) {

@@ -23,8 +23,8 @@ func (t *Telemetry) phaseOf(w fencedlock.Wait) phaseKey {
 	return phaseKey{t.groupOf(w.Resource), w.Election}
 }
 
-// phases tracks the start times of lock waits or holds in progress, for the gauges of their number
-// and age.
+// phases tracks the locks that are currently in one state: being acquired, or being held. The
+// gauges report how many there are, and the age of the oldest.
 type phases struct {
 	mu   sync.Mutex
 	open map[phaseKey]*list.List // the elements are start times (time.Time)
@@ -68,8 +68,11 @@ type lastEvents struct {
 	mu    sync.Mutex
 	times map[eventKey]time.Time
 
-	uncollected chan struct{} // non-nil while an incident awaits the next metrics collection, which closes it
-	collected   time.Time     // when a metrics collection last picked up new incidents
+	// uncollected is closed at the next metrics collection, to wake WaitForScrape. It is nil if
+	// there is nothing to wait for.
+	uncollected chan struct{}
+	// collected is when the metrics SDK last collected new events that WaitForScrape waits for.
+	collected time.Time
 }
 
 func (l *lastEvents) record(key eventKey) {
@@ -121,8 +124,8 @@ type gauges struct {
 	lastEvents lastEvents
 }
 
-// createGauges creates the observable instruments. Their callback is never unregistered, because a
-// job's last export may come after Close.
+// createGauges creates the observable instruments. They stay registered after [Telemetry.Close], so
+// that a process can still export them as it exits.
 func (t *Telemetry) createGauges(meter metric.Meter, longHold time.Duration) error {
 	t.waits.open = map[phaseKey]*list.List{}
 	t.holds.open = map[phaseKey]*list.List{}

@@ -11,8 +11,8 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
-// Hooks returns the value for a Locker's Options.Hooks. The returned hooks also call those of own,
-// which may be nil.
+// Hooks returns the value for a Locker's Options.Hooks. To run your own hooks as well, pass them as
+// the argument; otherwise pass nil.
 func (t *Telemetry) Hooks(own *fencedlock.Hooks) *fencedlock.Hooks {
 	next := *cmp.Or(own, &fencedlock.Hooks{})
 	h := next
@@ -79,7 +79,9 @@ func chainWait[A any](first, next func(context.Context, A) func()) func(context.
 		return first
 	}
 	return func(ctx context.Context, a A) func() {
-		nextDone := next(ctx, a) // the user's hook runs first, so that its panic cannot leak our gauge entry
+		// Call the user's hook (next) before ours. In the other order, a panic in their hook would
+		// leave this wait in our gauges forever.
+		nextDone := next(ctx, a)
 		done := first(ctx, a)
 		return func() {
 			done()
@@ -102,9 +104,8 @@ func (t *Telemetry) onWaiting(ctx context.Context, w fencedlock.Wait) (done func
 	return func() { endWait(); endBlock() }
 }
 
-// onBlocked adds a multi-lock acquire to the wait.age gauge while one of its locks blocks it. The
-// fenced.group attribute comes from that lock, but the age counts from the start of the whole
-// acquire. onWaiting handles single locks.
+// onBlocked updates the wait.age gauge when a multi-lock acquire has to wait for a lock. The gauge
+// shows the age of the whole acquire, labeled with that lock's group.
 func (t *Telemetry) onBlocked(ctx context.Context, _ string) (done func()) {
 	if k := t.lockOf(ctx); k != nil && k.wait.Size > 1 {
 		return t.blockers.begin(t.phaseOf(k.wait), k.began)

@@ -13,7 +13,8 @@ import (
 
 type lockKey struct{ owner *Telemetry }
 
-// lockState travels in the context of one lock's hooks.
+// lockState holds the timestamps and the span of one lock acquisition. The hooks share it through a
+// context value.
 type lockState struct {
 	began time.Time
 	wait  fencedlock.Wait // set before the lock is granted
@@ -56,9 +57,9 @@ func (t *Telemetry) beginHold(ctx context.Context, k *lockState, f fencedstore.F
 	}
 }
 
-// beginWork adds the lock to the hold.age gauge, unless beginHold already has. beginHold skips
-// locks with MaxHold, because a user may take such a lock as a rate limit, and deliberately leave
-// it held until it expires. Once work starts under the lock, its age matters.
+// beginWork makes sure that the hold.age gauge includes the lock once the user starts work under
+// it. Until then, a lock with MaxHold is left out to avoid false alerts: the user may intend to
+// just let it expire.
 func (t *Telemetry) beginWork(k *lockState) {
 	if k == nil {
 		return

@@ -41,7 +41,8 @@ var (
 	secondsBuckets = []float64{.001, .005, .025, .1, .25, 1, 2.5, 10, 30, 60, 300, 1800, 7200}
 )
 
-// counter counts events of one kind. event is their name in fenced.last_event.time.
+// counter is an event counter. Its event field labels the matching series of the gauge
+// fenced.last_event.time.
 type counter struct {
 	metric.Int64Counter
 	event string

@@ -94,9 +94,9 @@ func spanAttributes(f fencedstore.Fence, more ...attribute.KeyValue) trace.SpanS
 // find the caller's span after the fenced.hold span has ended.
 type outerKey struct{}
 
-// onWorking returns the context for the user's work, derived from the context parent. It makes
-// fenced.hold the current span, so that the user's spans nest under it. But if the user has started
-// another span since the acquire, that span stays current.
+// onWorking returns parent with fenced.hold as its current span, so that the user's spans nest
+// under the lock's span. If the user has started another span since the acquire, parent is returned
+// unchanged.
 //
 // ctx comes from the acquire, and carries the lock's state.
 func (t *Telemetry) onWorking(ctx, parent context.Context) context.Context {

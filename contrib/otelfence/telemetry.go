@@ -32,12 +32,13 @@ type Options struct {
 	// fenced.group, with the longest prefix that matches or "other". By default, metrics say
 	// nothing about resource names. A final "*" is ignored in matching.
 	//
-	// Put all slots of one DoAny into one group. Give services that share a lock the same group for
-	// it, because the alert FencedHolderStuck matches a holder with its waiters by group.
+	// Keep all resources of a DoAny call in one group. Services that share a lock must put it in
+	// the same group, because the alert FencedHolderStuck matches a holder with its waiters by
+	// group.
 	Groups []string
-	// LongHold is the age at which the alert rules report a hold or a wait. Set it above the
-	// longest healthy hold of this service. It is only exported as a metric, and ends no lock. It
-	// is at least a second. The default is [DefaultLongHold].
+	// LongHold is how long a lock may be held or waited for before an alert fires. Set it above
+	// this service's longest normal hold time. It is exported as a metric for the alert rules, and
+	// does not affect the locks. It must be at least a second. The default is [DefaultLongHold].
 	LongHold time.Duration
 }
 
