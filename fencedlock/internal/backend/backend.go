@@ -20,8 +20,8 @@ import (
 const (
 	// MaxBatch is the most requests to put into one round trip.
 	MaxBatch = 256
-	// MaxFence bounds fence IDs, so that a store with an absurdly high mark cannot push a counter
-	// to the end of int64.
+	// MaxFence bounds fence IDs. A new fence must exceed the stores' marks, so without a bound, one
+	// absurdly high mark could overflow the int64.
 	MaxFence = 1 << 62
 	// FirstLease is the initial TTL of a lock that Redis grants to a queued waiter. The waiter must
 	// extend the lock within that time. The Lua scripts hard-code the same value.
@@ -36,17 +36,18 @@ const (
 // Backend is a lock service: one Redis deployment, or a quorum of servers.
 type Backend interface {
 	Locks
-	// Acquire replies Granted, Held or Queued. If the owner has the lock already, Acquire extends
-	// the lease. If AcquireRequest.From is set, the reply is Granted, Held, Absent or Behind.
+	// Acquire tries to take locks, and replies Granted, Held or Queued. If the owner already has
+	// the lock, its lease is extended. A hand-over (see [AcquireRequest.From]) is never Queued, but
+	// may get Absent (no lock to pass) or Behind (fence too low).
 	Acquire(ctx context.Context, reqs []AcquireRequest) []Result[AcquireReply]
-	// NewSession returns the value for the Session field of a new Owner.
+	// NewSession creates the state that the backend keeps for one Owner. Store it in Owner.Session.
 	NewSession() Session
 	// ServerOf returns the address of the server that stores key, without a round trip. It returns
 	// "" for a single server or a quorum, and if the server is not known.
 	ServerOf(key string) string
-	// Capabilities never change.
+	// Capabilities returns the backend's features and limits, which never change.
 	Capabilities() Capabilities
-	// Timeouts never change.
+	// Timeouts returns the command and connect timeouts, which never change.
 	Timeouts() Timeouts
 	// Close waits for background work. Later requests are still served.
 	Close()
@@ -61,9 +62,9 @@ type Locks interface {
 	Release(ctx context.Context, reqs []ReleaseRequest) []Result[Status]
 	// Force replaces a lock's owner and keeps its fence. It replies Granted, Held or Absent.
 	Force(ctx context.Context, req ForceRequest) (AcquireReply, error)
-	// WasForced replies Forced for locks that Force ended, otherwise Absent. It is separate from
-	// Renew, which must use only one key: a Cluster refuses multi-key scripts while their hash slot
-	// migrates.
+	// WasForced tells why locks were lost: it replies Forced if Force took the lock, otherwise
+	// Absent. Renew would need a second key to report this, and a Cluster refuses multi-key scripts
+	// while their hash slot migrates.
 	WasForced(ctx context.Context, locks []LockRef) []Result[Status]
 	// Inspect reads the state of resources.
 	Inspect(ctx context.Context, keys []Keys) []Result[Snapshot]
@@ -71,17 +72,18 @@ type Locks interface {
 	// depending on the values in ctx. It sends nothing if there are no hooks.
 	DependsOnContext(ctx context.Context, key string) (bool, error)
 	// Scan yields batches of matching keys until yield returns false. A key may appear more than
-	// once. ctx needs no deadline.
+	// once. Each SCAN has its own timeout, so ctx needs no deadline.
 	Scan(ctx context.Context, pattern string, yield func(keys []string) bool) error
 }
 
 // Voter is one server of a quorum.
 type Voter interface {
 	Locks
-	// Propose replies Granted, Held, Queued or Behind. If ProposeRequest.From is set, it may also
-	// reply Absent.
+	// Propose asks this server to grant a lock with a fence that the client chose. It replies
+	// Granted, Held, Queued, or Behind if the fence is too low. A hand-over gets Absent if there is
+	// no lock to pass.
 	Propose(ctx context.Context, reqs []ProposeRequest) []Result[AcquireReply]
-	// Withdraw replies Released, Absent or Taken.
+	// Withdraw deletes the owner's lock from this server. It replies Released, Absent or Taken.
 	Withdraw(ctx context.Context, reqs []WithdrawRequest) []Result[Status]
 	// Repair replies Renewed if it created the lock, otherwise Taken.
 	Repair(ctx context.Context, reqs []RepairRequest) []Result[Status]
@@ -94,9 +96,9 @@ type Voter interface {
 
 // Registry is a Voter that records which quorums use it.
 type Registry interface {
-	// Register adds line to the list under key, which has one line for each quorum. A line's first
-	// word is the quorum's ID, and an older line with that ID is replaced. Register returns the
-	// list's newest lines.
+	// Register records under key that a quorum uses this server, and returns the eight newest
+	// records. A record is one line that begins with the quorum's ID. It replaces any older record
+	// with that ID.
 	Register(ctx context.Context, key, line string, ttl time.Duration) ([]string, error)
 }
 

@@ -83,7 +83,7 @@ func (e *QuorumError) Error() string {
 	return b.String()
 }
 
-// IsTransient reports whether err is a *TransientError.
+// IsTransient reports whether a request that failed with err is worth retrying.
 func IsTransient(err error) bool {
 	_, ok := errors.AsType[*TransientError](err)
 	return ok

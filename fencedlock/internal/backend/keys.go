@@ -19,7 +19,7 @@ var (
 	globEscaper  = strings.NewReplacer(`\`, `\\`, "*", `\*`, "?", `\?`, "[", `\[`, "]", `\]`)
 )
 
-// NewKeys returns the keys of resource.
+// NewKeys returns the Redis keys of a resource's lock, fence counter and queue.
 func NewKeys(prefix, resource string) Keys { return newOwner(prefix, resource, "").Keys }
 
 // NewOwner returns an Owner with the keys of resource and a random holder, in the format of
@@ -32,7 +32,7 @@ func NewOwner(prefix, resource string) Owner {
 	return newOwner(prefix, resource, string(text[:]))
 }
 
-// newOwner slices all four strings from one allocation.
+// newOwner builds the three keys and the holder ID as slices of one string, to save allocations.
 func newOwner(prefix, resource, holder string) Owner {
 	if strings.ContainsAny(resource, "%{}") {
 		resource = tagEscaper.Replace(resource)

@@ -12,9 +12,9 @@ const (
 	// HintNow tells a waiter that the lock is free and reserved for it. The waiter's holder ID
 	// follows.
 	HintNow = ":now "
-	// HintSoon tells a waiter, whose holder ID follows, to retry after FirstLease. Another waiter
-	// has that long to take the lock. If the other waiter is dead, the lock becomes free without a
-	// wake-up.
+	// HintSoon tells a waiter to retry in half a second (FirstLease). The lock was offered to the
+	// waiter ahead of it, and if that waiter is dead, the offer expires without a wake-up. The
+	// message ends with the recipient's holder ID.
 	HintSoon = ":soon "
 	// PingInterval is how long a subscription may be silent before it is pinged, and how
 	// long the reply may take.
@@ -27,8 +27,8 @@ type PubSubMode uint8
 const (
 	// Disabled means that Pub/Sub is not usable with this client, so waiters only poll.
 	Disabled PubSubMode = iota
-	// Broadcast means that messages reach subscribers on all servers. PUBLISH counts only those on
-	// its own server, so the publisher cannot tell whether a waiter is dead.
+	// Broadcast means that messages reach subscribers on all servers. PUBLISH counts only the
+	// subscribers on its own server, so a count of zero does not prove that a waiter is dead.
 	Broadcast
 	// Direct means that the publisher sees every subscriber, and can skip dead waiters.
 	Direct
@@ -43,8 +43,8 @@ type PubSub interface {
 
 // PubSubGroup is a Backend with several servers that each publish their own wake-ups: a quorum.
 type PubSubGroup interface {
-	// PubSubs returns the servers. A waiter can rely on wake-ups once it is subscribed on need of
-	// them.
+	// PubSubs returns the servers, and how many of them a waiter must subscribe to before it can
+	// rely on wake-ups.
 	PubSubs() (servers []PubSub, need int)
 }
 
@@ -82,13 +82,15 @@ type Event struct {
 	Channel, Payload string
 }
 
-// EventKind tells a published message from a change in a subscription's state.
+// EventKind distinguishes published messages from subscription changes.
 type EventKind uint8
 
-// The kinds of Event.
+// An Event is either a published message or a change in a subscription's state.
 const (
 	Message EventKind = iota + 1
 	Subscribed
 	Unsubscribed // on request, or because the hash slot moved
-	Redirected   // a Subscribe got a transient error such as MOVED; the channel is unknown
+	// Redirected means that a Subscribe got a transient error such as MOVED. The error does not
+	// name the channel, so Event.Channel is empty.
+	Redirected
 )

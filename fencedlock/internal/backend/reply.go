@@ -46,8 +46,8 @@ type LockInfo struct {
 	Kept    bool          // released, but still locked because of ReleaseRequest.KeepFor
 }
 
-// Grant is the fence of a granted lock. Reserved counts the following fences that the same process
-// may give to its local waiters.
+// Grant is the fence of a granted lock. The IDs from FenceID+1 to FenceID+Reserved are set aside
+// for other waiters in the same process.
 type Grant struct {
 	FenceID  int64
 	Reserved int
@@ -56,7 +56,8 @@ type Grant struct {
 // MaxReserved bounds Grant.Reserved in replies.
 const MaxReserved = 1000
 
-// ParseGrant parses "<fence> [<reserved>]", as in replies and wake-ups.
+// ParseGrant parses a fence ID and an optional count of reserved IDs, such as "42" or "42 7".
+// Script replies and wake-up messages use this format.
 func ParseGrant(text string) (Grant, bool) {
 	text, rest, more := strings.Cut(text, " ")
 	id, err := fencedstore.ParseID(text)
@@ -75,15 +76,15 @@ type AcquireReply struct {
 	Status  Status
 	Grant   Grant    // the new lock's fence; set if Status is Granted
 	Current LockInfo // the other owner's lock; set if Status is Held or Queued
-	// Position is the number of waiters ahead of the caller. It is set if Status is Queued. A
-	// quorum replies Held instead of Queued, and also sets Position.
+	// Position is the number of waiters ahead of the caller. A single Redis sets it with Status
+	// Queued, and the quorum backend with Status Held.
 	Position int
 	Counter  int64 // the newest fence issued; set if Status is Behind
 	// SentAt is when a quorum began the round of voting that granted the lock. Other backends leave
 	// it zero.
 	SentAt clock.Instant
-	// Undecided is set if a quorum replies Absent only because some nodes failed: with their votes,
-	// the request might have been granted. The error names those nodes.
+	// Undecided is set if a quorum refused a hand-over (with Status Absent) that might have
+	// succeeded had all nodes answered. The error names the nodes that failed.
 	Undecided error
 }
 

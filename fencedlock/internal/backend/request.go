@@ -16,7 +16,8 @@ type Owner struct {
 	Label   string
 	Session Session
 	// CounterTTL is how long Redis keeps the fence counter after a grant; 0 means
-	// DefaultCounterTTL. If the fence is ahead of the clock, the difference is added.
+	// DefaultCounterTTL. Fences are timestamps, and for a fence in the future, the TTL starts at
+	// that timestamp.
 	CounterTTL time.Duration
 }
 
@@ -27,13 +28,14 @@ type LockRef struct {
 	Legacy  LegacyKey
 }
 
-// LegacyKey is a lock's key at the servers of another lock library.
+// LegacyKey is the Redis key that another lock library uses for the same resource. A holder takes
+// that key too, to exclude the other library's users.
 type LegacyKey struct {
 	// Session is nil until the key is first requested. Once it is set, Release also removes the
 	// key.
 	Session Session
-	// FenceID is part of the key's value, and 0 until the key is held. Once it is set, Renew also
-	// renews the key.
+	// FenceID is the fence stored in the other library's key, or 0 until we hold that key. If it is
+	// set, Renew extends that key along with the lock.
 	FenceID int64
 }
 
@@ -70,15 +72,16 @@ func (e *QueueEntry) Value(o Owner) string {
 	return o.Holder + ":" + e.Waker + ":" + strconv.FormatInt(e.TTL.Milliseconds(), 10) + ":" + o.Label
 }
 
-// AcquireRequest asks for a lock.
+// AcquireRequest asks for a lock and a new fence, with a lease of TTL.
 type AcquireRequest struct {
 	Owner
 	TTL      time.Duration
-	Proposal int64       // the client's clock in µs; becomes the fence if it is high enough
+	Proposal int64       // the client's clock in µs; the new fence is at least this high
 	MinFence int64       // the lowest acceptable fence, such as a store's mark + 1; or 0
 	Entry    *QueueEntry // the entry to enqueue if the lock is held; may be nil
-	// From is the holder whose lock is passed to Owner, or nil. Passing never takes a free lock.
-	// The new fence is max(Proposal, MinFence); only a quorum may choose a higher one.
+	// From is nil except in a hand-over, where it is the holder that passes its lock to Owner. If
+	// the lock is free, a hand-over fails with Absent. The new fence is max(Proposal, MinFence);
+	// only a quorum may choose a higher one.
 	From *Owner
 }
 
@@ -99,8 +102,8 @@ type ReleaseRequest struct {
 	Proposal int64         // the client's clock in µs, proposed as the next waiter's fence
 	KeepFor  time.Duration // if positive, the resource stays locked that long
 	Entry    *QueueEntry   // the owner's queue entry to remove; may be nil
-	// Foreign says that another process may have created the lock, for example for a hand-over
-	// ticket. A quorum then has no record of which nodes have the lock, and asks them all.
+	// Foreign says that another process may have created the lock. The quorum backend then does not
+	// know which nodes have it, and sends the release to all of them.
 	Foreign bool
 }
 
@@ -119,8 +122,8 @@ type ProposeRequest struct {
 	FenceID, LastID int64
 	// Rank is the owner's rank among the waiters, lowest first, or 0 if it does not wait.
 	Rank  int64
-	Waker string // as in QueueEntry
-	From  *Owner // as in AcquireRequest
+	Waker string // names the Pub/Sub channel that wakes the waiter, if any
+	From  *Owner // the holder that passes its lock to Owner, or nil
 }
 
 // AllFences is the WithdrawRequest.UpTo that removes the owner's lock whatever its fence. It also
@@ -131,13 +134,16 @@ const AllFences = math.MaxInt64
 type WithdrawRequest struct {
 	Owner
 	UpTo    int64
-	KeepFor time.Duration // as in ReleaseRequest
+	KeepFor time.Duration // if positive, the lock expires after this time instead of being deleted
 }
 
 // RepairRequest copies a lock to a Voter that lacks it. The lock must be held on a majority.
 type RepairRequest struct {
 	LockRef
-	TTL    time.Duration
-	LastID int64 // the highest fence reserved with the lock; the counter is raised to it
-	Kept   bool  // as in LockInfo
+	TTL time.Duration
+	// LastID is the highest fence that this acquisition may use. The Voter's fence counter is
+	// raised to at least this value.
+	LastID int64
+	// Kept marks the copy as released, although it blocks the resource until it expires.
+	Kept bool
 }
