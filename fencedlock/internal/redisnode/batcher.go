@@ -35,7 +35,7 @@ type pendingCommand struct {
 
 	// Guarded by the batcher's mutex.
 	taken bool
-	batch []*pendingCommand // set for the leader
+	batch []*pendingCommand // set if this command's caller was chosen to send the batch
 }
 
 // pendingPool recycles pendingCommands. One whose caller gave up must not be put back, because the
@@ -115,7 +115,8 @@ func (n *Node) sendBatch(ctx context.Context, leader *pendingCommand) {
 	}
 }
 
-// wait returns nil when p has its result or leads a batch, and an error when ctx ends.
+// wait blocks until p has its result, or p's caller is chosen to send the next batch. It returns an
+// error if ctx ends first.
 func (b *batcher) wait(ctx context.Context, p *pendingCommand) error {
 	p.timer.Reset(time.Until(p.deadline))
 	defer p.timer.Stop()
@@ -130,7 +131,7 @@ func (b *batcher) wait(ctx context.Context, p *pendingCommand) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	switch {
-	case p.batch != nil: // p has just become leader, and must still send the batch for the others
+	case p.batch != nil: // this caller was just chosen to send a batch, and other callers depend on it
 		<-p.ready
 		return nil
 	case p.taken:
@@ -140,9 +141,9 @@ func (b *batcher) wait(ctx context.Context, p *pendingCommand) error {
 	return err // a bare context error means "not sent", as it does from go-redis
 }
 
-// releasePermit ends a round trip. If commands are waiting, it gives the permit to one of their
-// callers, who sends them all. It picks the caller with the latest deadline, so that sending never
-// blocks a caller past its own deadline.
+// releasePermit ends a round trip. If commands are waiting, it wakes one of their callers to send
+// them as the next batch. The batch may run until the latest of their deadlines, so only the caller
+// with that deadline can afford to send it.
 func (b *batcher) releasePermit() {
 	b.mu.Lock()
 	defer b.mu.Unlock()

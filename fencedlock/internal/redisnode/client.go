@@ -42,7 +42,8 @@ func newDirectClient(c *redis.Client, timeout time.Duration) *redis.Client {
 	return redis.NewClient(direct)
 }
 
-// limiter marks the commands that a Limiter refuses as not sent.
+// limiter wraps the application's [redis.Limiter], so that a rejection is reported as a transient
+// error of a command that was never sent.
 type limiter struct{ redis.Limiter }
 
 // Allow implements [redis.Limiter].
@@ -53,7 +54,7 @@ func (l limiter) Allow() error {
 	return nil
 }
 
-// Addr returns the address of a single server's client, otherwise "".
+// Addr returns the server address if rdb is a *redis.Client, and "" otherwise.
 func Addr(rdb redis.UniversalClient) string {
 	if c, ok := rdb.(*redis.Client); ok {
 		return c.Options().Addr

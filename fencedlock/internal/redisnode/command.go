@@ -44,9 +44,9 @@ func counterTTL(o backend.Owner) int64 {
 // time.Duration. grant.lua has the same value.
 const maxLead = 100 * 365 * 24 * time.Hour
 
-// counterTTLAt returns the TTL in ms for a counter that is set to fenceID. Fences are timestamps,
-// so it adds the time by which fenceID is in the future. If the counter expired before that time,
-// the next fence would come from the clock, and be lower.
+// counterTTLAt returns the TTL in ms for a fence counter that is set to fenceID. Fences are
+// timestamps, and once the counter expires, the next fence comes from the clock. So if fenceID is
+// in the future, the TTL is extended by the difference, to keep fences from going backward.
 func counterTTLAt(o backend.Owner, fenceID int64) int64 {
 	lead := (fenceID - time.Now().UnixMicro()) / 1000
 	return counterTTL(o) + min(max(lead, 0), maxLead.Milliseconds())
@@ -130,7 +130,8 @@ func withdrawCommand(r backend.WithdrawRequest) command {
 	return withdrawScript.call(3, r.Keys.Lock, r.Keys.Counter, r.Keys.Waiters(), r.Holder, r.UpTo)
 }
 
-// asWithdrawals converts releases to withdrawals that remove the owner's lock whatever its fence.
+// asWithdrawals converts releases to requests for Withdraw, which frees a lock without granting it
+// to the next waiter.
 func asWithdrawals(reqs []backend.ReleaseRequest) []backend.WithdrawRequest {
 	withdrawals := make([]backend.WithdrawRequest, len(reqs))
 	for i, r := range reqs {
@@ -146,7 +147,7 @@ func repairCommand(r backend.RepairRequest) command {
 
 func repairLabel(r backend.RepairRequest) string {
 	if r.Kept {
-		return r.Label + " " // a trailing space marks a lock that stays for KeepFor; see keep.lua
+		return r.Label + " " // a trailing space means "released, but locked until it expires"; see keep.lua
 	}
 	return r.Label
 }

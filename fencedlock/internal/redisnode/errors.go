@@ -15,7 +15,7 @@ import (
 	"github.com/fenced-go/fenced/fencedlock/internal/backend"
 )
 
-// classify turns an error of go-redis into one of package backend.
+// classify converts a go-redis error to a TransientError, ConfigError or ReplyError.
 func (n *Node) classify(err error) error {
 	if transient, ok := errors.AsType[*backend.TransientError](err); ok {
 		return transient
@@ -115,7 +115,8 @@ var loginRefusals = []struct{ phrase, need string }{
 	{"no password is set", needLogin},
 }
 
-// LoginError is the cause of a transient error: Redis refuses a login that has worked before.
+// LoginError says that Redis refused a login that has worked before. It is treated as transient,
+// because a password rotation or an ACL reload may be in progress.
 type LoginError struct {
 	Need string
 	Err  error
@@ -124,7 +125,7 @@ type LoginError struct {
 func (e *LoginError) Error() string { return e.Need + ": " + e.Err.Error() }
 func (e *LoginError) Unwrap() error { return e.Err }
 
-// asLoginError returns nil unless the error reply refuses the login.
+// asLoginError returns a LoginError if reply is an authentication failure, and nil otherwise.
 func asLoginError(reply error) *LoginError {
 	for _, r := range loginRefusals {
 		if strings.Contains(reply.Error(), r.phrase) {
@@ -147,8 +148,9 @@ func (n *Node) classifyRefusal(reply error) error {
 	}
 }
 
-// classifyReply looks for codes anywhere in an error reply. Before Redis 7, errors within a
-// script carry them at the end, and some services put ERR in front.
+// classifyReply classifies an error reply by its error code, such as NOPERM. It searches the whole
+// message: Redis before 7 puts the code at the end of a script's error, and some services put ERR
+// in front.
 func classifyReply(err error) error {
 	words := strings.FieldsFunc(err.Error(), func(r rune) bool { return !unicode.IsLetter(r) })
 	text := " " + strings.Join(words, " ") + " "
@@ -170,8 +172,8 @@ func classifyReply(err error) error {
 
 func isNoScript(err error) bool { return err != nil && strings.Contains(err.Error(), "NOSCRIPT") }
 
-// isReadOnly reports whether a replica has refused a write. Redis 6.2 puts the script's position
-// and a hyphen before the code.
+// isReadOnly reports whether a replica has refused a write. For a write in a script, Redis 6.2 puts
+// "-READONLY" in the middle of the error message.
 func isReadOnly(err error) bool {
 	if err == nil {
 		return false

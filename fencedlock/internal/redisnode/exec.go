@@ -116,7 +116,7 @@ func (n *Node) processAll(ctx context.Context, commands []command) []backend.Res
 	switch {
 	case err == nil && keys.allowsPipelines():
 		return n.processPipeline(ctx, commands)
-	case err != nil && n.cloned && !backend.Replied(n.classify(err)): // the only server did not answer, so fail fast
+	case err != nil && n.cloned && !backend.Replied(n.classify(err)): // a single-server client got no reply, so fail fast
 		return backend.FailAll[string](len(commands), n.asNotSent(err))
 	}
 	return n.processSingly(ctx, commands)
@@ -131,8 +131,8 @@ func (n *Node) asNotSent(err error) error {
 	return err
 }
 
-// maxSingles bounds the concurrent commands of processSingly. It is below the smallest default
-// pool size.
+// maxSingles limits how many commands processSingly sends at once, so that one batch cannot exhaust
+// a go-redis connection pool of the default size.
 const maxSingles = 8
 
 func (n *Node) processSingly(ctx context.Context, commands []command) []backend.Result[string] {
@@ -176,9 +176,8 @@ func (n *Node) submit(ctx context.Context, h *hookState, process redis.ProcessHo
 	return cmds
 }
 
-// processOnOneConn sends commands and then last (a WAIT) on a single connection to the primary of
-// the first command. If the setup fails, none of them is sent. It may ignore deadlines, so call it
-// inside runAbandonable.
+// processOnOneConn sends commands, followed by a WAIT (the parameter last), on a single connection
+// to the first command's primary. It may ignore deadlines, so call it inside runAbandonable.
 func (n *Node) processOnOneConn(ctx context.Context, commands []command, last *redis.Cmd) []backend.Result[string] {
 	keys, err := n.resolveKeys(ctx, commands[0].key)
 	var primary redis.UniversalClient
@@ -219,9 +218,9 @@ func (n *Node) retryReadOnly(ctx context.Context, err error, pipelined bool, res
 	if !ok || !isReadOnly(err) {
 		return
 	}
-	// Newer go-redis versions have a second pool for pipelines, and pipelined selects which pool to
-	// count. Even a batch uses the main pool in two cases: the client uses Sentinel (see
-	// newPipeline), or hooks force us to send the commands one by one.
+	// Count idle connections in the pool that resend will use. Newer go-redis versions have a
+	// separate pool for pipelines, but we bypass it with Sentinel, and when hooks force us to send
+	// commands one by one.
 	pipelined = pipelined && n.sentinel == nil && n.currentHooks().knownKeys().allowsPipelines()
 	for left := idleConns(c, pipelined); left > 0 && ctx.Err() == nil; left-- {
 		if !isReadOnly(resend()) || idleConns(c, pipelined) == 0 {

@@ -128,7 +128,8 @@ func hasAllPools(c *redis.Client) bool {
 	return !pool.IsValid() || !pool.IsZero()
 }
 
-// withAllPools returns the first client that supports Subscribe and PoolStats, or nil.
+// withAllPools returns the first client that has a Pub/Sub pool, or nil. Without that pool,
+// Subscribe and PoolStats panic.
 func withAllPools(clients ...*redis.Client) redis.UniversalClient {
 	if i := slices.IndexFunc(clients, hasAllPools); i >= 0 {
 		return clients[i]
@@ -139,7 +140,8 @@ func withAllPools(clients ...*redis.Client) redis.UniversalClient {
 var (
 	// CanHookLiveClients says that AddHook is safe while other goroutines use the client.
 	CanHookLiveClients = minorVersion() >= 22
-	// sharesSlotReloads says that concurrent reloads of a slot map wait for one query.
+	// sharesSlotReloads says that go-redis merges concurrent reloads of a Cluster's slot map into
+	// one query.
 	sharesSlotReloads = minorVersion() >= 24
 	// HangsOnSilentSentinel says that this go-redis version cannot switch away from an unresponsive
 	// sentinel. To switch, go-redis closes its connection pool for that sentinel. In this version,

@@ -16,7 +16,8 @@ import (
 // hooks have changed.
 const unknownHooks = -1
 
-// countHooks returns how many hooks rdb has. Hooks are never removed.
+// countHooks returns how many hooks rdb has. go-redis cannot remove hooks, so an unchanged count
+// means unchanged hooks.
 func countHooks(rdb redis.UniversalClient) int {
 	if list := hookList(rdb); list.IsValid() {
 		return list.Len()
@@ -99,12 +100,12 @@ func atomicTarget(t reflect.Type) reflect.Type {
 	return nil
 }
 
-// borrowHooks makes the commands of clone pass through the hooks of original. In go-redis
-// 9.16 to 9.23 WithTimeout drops them, and with them the caller's traces and metrics.
+// borrowHooks makes clone run the hooks of original. In go-redis 9.16 to 9.23, a clone made by
+// WithTimeout has no hooks, so the application's traces and metrics would miss our commands.
 //
-// go-redis does not export the hooks, but a Conn inherits them. So commands go through a
-// Conn whose last hook hands them back to clone. That Conn never takes a connection, and
-// original, which other goroutines may be using, does not change.
+// go-redis does not export the hooks, but a Conn inherits them. So each command goes through a
+// Conn, whose last hook hands the command back to clone. The Conn never takes a connection.
+// original is not modified, since other goroutines may be using it.
 func borrowHooks(clone, original *redis.Client) {
 	clone.AddHook(processWrapper(func(next redis.ProcessHook) redis.ProcessHook {
 		hooked := original.Conn()
@@ -124,8 +125,8 @@ func borrowHooks(clone, original *redis.Client) {
 }
 
 // clonesKeepHooks reports whether, in this go-redis version, a clone from WithTimeout runs the
-// original's hooks. The test adds a hook, so it uses a throwaway client: even a clone of the
-// application's client may share that client's list of hooks.
+// original's hooks. It finds out by adding a hook to a throwaway client. A hook added to a clone of
+// the application's client could leak into the original.
 var clonesKeepHooks = sync.OnceValue(func() bool {
 	probe := redis.NewClient(&redis.Options{Addr: "127.0.0.1:0", Protocol: 2}) // never connects
 	defer func() { _ = probe.Close() }()

@@ -19,8 +19,9 @@ func newHookState(rdb redis.UniversalClient) *hookState {
 	return &hookState{count: countHooks(rdb), appHooks: countAppHooks(rdb), keys: new(atomic.Pointer[keyMap])}
 }
 
-// currentHooks returns the state of the client's hooks. If a hook was added since the last call, it
-// clones the client again, because a clone does not see later hooks.
+// currentHooks returns the state of the client's hooks. We send commands through a clone of the
+// application's client, which misses hooks that are added later. So currentHooks makes a new clone
+// when it finds a new hook.
 func (n *Node) currentHooks() *hookState {
 	h := n.hooks.Load()
 	if h == nil {

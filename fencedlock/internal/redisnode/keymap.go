@@ -17,11 +17,13 @@ type keyMap struct {
 	prefix, before, after string
 
 	rewrites  bool
-	pipelines bool // pipelines are known to get the same keys as single commands
-	opaque    bool // a hook changes the "{name}:lock" part, so keys cannot be mapped
-	probed    bool // learned by asking Redis, not just from a command's arguments
+	pipelines bool // hooks are known to rewrite keys the same way in pipelines as in single commands
+	opaque    bool // hooks change more than a key's prefix and suffix, so we cannot predict the result
+	probed    bool // this keyMap was verified by having Redis echo a key
 
-	serverHooks int // number of application hooks on the Cluster's or Ring's per-server client when we asked Redis
+	// serverHooks is how many application hooks the per-server client of a Cluster or Ring had when
+	// this keyMap was built.
+	serverHooks int
 }
 
 var errOpaqueKeys = &backend.ConfigError{Need: "a go-redis hook that rewrites keys must keep them intact from the first brace on"}
@@ -51,7 +53,8 @@ func (m keyMap) actualKey(key string) string {
 	return key
 }
 
-// ownKey reverses actualKey. It returns other keys unchanged.
+// ownKey converts a key's name in Redis back to its name before hooks rewrote it. A key without the
+// expected prefix is returned unchanged.
 func (m keyMap) ownKey(actual string) string {
 	if rest, ok := strings.CutPrefix(actual, m.before+"{"); ok {
 		return m.prefix + "{" + strings.TrimSuffix(rest, m.after)
@@ -59,8 +62,8 @@ func (m keyMap) ownKey(actual string) string {
 	return actual
 }
 
-// withActualKeys returns c with its keys already rewritten, for sending on a client that lacks the
-// application's hooks.
+// withActualKeys rewrites the keys of c as the application's hooks would, so that c can be sent on
+// a client without those hooks.
 func (m keyMap) withActualKeys(c command) command {
 	c.args = plainArgs(c.args)
 	numKeys, _ := c.args[firstKey-1].(int)
@@ -79,8 +82,8 @@ func (h *hookState) knownKeys() keyMap {
 	return keyMap{}
 }
 
-// observeKey learns how hooks rewrite keys from a command that has run: cmd was built with key, and
-// a hook may have changed that argument in place.
+// observeKey detects hooks that rewrite keys. cmd was built with key and has already run, so if its
+// key argument now differs, a hook has changed it.
 func (h *hookState) observeKey(key string, cmd *redis.Cmd) {
 	if sent, ok := cmd.Args()[firstKey].(string); ok && sent != key && !h.knownKeys().rewrites {
 		h.keys.Store(new(newKeyMap(key, sent)))
@@ -92,7 +95,7 @@ const echoKey = "return KEYS[1]"
 
 // resolveKeys returns how the application's hooks rewrite keys. If the answer is not cached, it
 // runs a script that returns key as Redis received it. The script runs both as a single command and
-// in a pipeline, since hooks may treat those differently. The caller must classify the error.
+// in a pipeline, since hooks may treat those differently. The error may be a raw go-redis error.
 func (n *Node) resolveKeys(ctx context.Context, key string) (keyMap, error) {
 	h := n.currentHooks()
 	onServer := n.hooksOnServer(ctx, key)
@@ -123,13 +126,12 @@ func (n *Node) resolveKeys(ctx context.Context, key string) (keyMap, error) {
 	return m, nil
 }
 
-// resolveNames returns the keyMap for building SUBSCRIBE channels and SCAN patterns, which must
-// match the rewritten keys. Unlike resolveKeys, it classifies its error, and fails if keys cannot
-// be mapped.
+// resolveNames returns how the application's hooks rewrite keys, so that SUBSCRIBE channels and
+// SCAN patterns can be rewritten to match. It fails if we cannot reproduce the rewrite.
 func (n *Node) resolveNames(ctx context.Context, key string) (keyMap, error) {
 	m, err := n.resolveKeys(deadline.Within(ctx, n.timeouts.Request()), key)
 	if err != nil {
-		// Ignore a permanent error: the ACL may deny only the key that we probed with.
+		// Ignore a permanent error: the ACL may deny our test key, but still allow the real keys.
 		if err = n.classify(err); backend.IsTransient(err) {
 			return m, err
 		}

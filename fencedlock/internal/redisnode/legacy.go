@@ -13,8 +13,8 @@ import (
 )
 
 // LegacyVoter is a [backend.Voter] for the plain SET NX keys of another lock library. It writes
-// values in the format of our own locks, so the usual scripts can renew, keep and remove those
-// keys. There is no fence counter.
+// values in the format of our own locks, so that our Lua scripts for renewing and releasing work on
+// those keys too. There is no fence counter.
 type LegacyVoter struct {
 	*Node
 	id string

@@ -21,8 +21,8 @@ type Node struct {
 	// nil in the short-lived Node that renewDirectly creates.
 	source redis.UniversalClient
 	hooks  atomic.Pointer[hookState]
-	// pools is the client for Subscribe and PoolStats, which panic on a clone in some go-redis
-	// versions. It is nil if no client supports them.
+	// pools is the client to use for Subscribe and PoolStats, or nil if they are unavailable. In
+	// some go-redis versions, those methods panic on a client made by WithTimeout.
 	pools       redis.UniversalClient
 	sentinel    *sentinelGuard // nil unless rdb is a failover client
 	timeouts    backend.Timeouts
@@ -41,7 +41,9 @@ type Node struct {
 // New returns a Node on rdb. It sends nothing.
 func New(rdb redis.UniversalClient, timeouts backend.Timeouts, durability Durability) *Node {
 	n := &Node{rdb: rdb, source: rdb, pools: rdb, timeouts: timeouts, durability: durability}
-	n.hooks.Store(newHookState(rdb)) // before the clone is made, so that no hook is missed
+	// Count the hooks before cloning rdb below. Otherwise a hook added in between would be counted,
+	// but missing from the clone.
+	n.hooks.Store(newHookState(rdb))
 	if c, ok := rdb.(*redis.Client); ok {
 		clone := cloneClient(c, timeouts.Command)
 		n.rdb = clone

@@ -133,7 +133,7 @@ func parseLock(text string, n int) (info backend.LockInfo, extra []string, ok bo
 	if idErr != nil || ttlErr != nil || ms < -1 || ms > maxReplyTTL.Milliseconds() {
 		return info, nil, false
 	}
-	label := strings.TrimRight(fields[n+2], " ") // a trailing space marks a lock that stays for KeepFor
+	label := strings.TrimRight(fields[n+2], " ") // a trailing space means "released, but locked until it expires"
 	info = backend.LockInfo{FenceID: id, TTL: time.Duration(ms) * time.Millisecond, Label: label, Kept: label != fields[n+2]}
 	return info, fields[2 : n+2], true
 }

@@ -28,11 +28,11 @@ func (n *Node) PubSubMode() backend.PubSubMode {
 	}
 }
 
-// wakeInfix is the middle of a wake-up channel's name, <stem>wake:<waker>. The scripts derive the
-// stem from the lock's key.
+// wakeInfix is the middle of a wake-up channel's name. The part before it comes from the lock's
+// key, and the part after it identifies the subscriber.
 const wakeInfix = "wake:"
 
-// cutChannel splits a channel before wakeInfix.
+// cutChannel splits the name of a Pub/Sub channel just before its last "wake:".
 func cutChannel(channel string) (stem, waker string) {
 	i := max(strings.LastIndex(channel, wakeInfix), 0)
 	return channel[:i], channel[i:]
@@ -112,14 +112,16 @@ func (n *Node) ConnectShard(ctx context.Context, key string) (backend.ShardConn,
 	return &shardConn{subscription{node: n, hooks: h, sub: primary.SSubscribe(ctx), ownChannel: names.ownShardChannel}, names}, nil
 }
 
-// actualShardChannel derives the channel from the rewritten key of its lock, as grant.lua does.
+// actualShardChannel returns a sharded channel's name in Redis. grant.lua derives that name from
+// the lock's key, which the application's hooks may have rewritten.
 func (m keyMap) actualShardChannel(channel string) string {
 	stem, waker := cutChannel(channel)
 	key := m.actualKey(stem + "lock")
 	return key[:len(key)-len("lock")] + waker
 }
 
-// ownShardChannel reverses actualShardChannel.
+// ownShardChannel converts a sharded channel's name in Redis back to the name that the caller
+// subscribed with.
 func (m keyMap) ownShardChannel(actual string) string {
 	stem, waker := cutChannel(actual)
 	return m.ownKey(stem[:max(len(stem)-len(m.after), 0)]) + waker
@@ -127,8 +129,8 @@ func (m keyMap) ownShardChannel(actual string) string {
 
 var errHookAdded = errors.New("the client has a new hook, which may rename the channel")
 
-// subscription reads from the connection itself, because the Go channel of go-redis drops
-// messages when it is full.
+// subscription reads Pub/Sub messages directly from the connection, because go-redis'
+// PubSub.Channel drops messages when its buffer is full.
 type subscription struct {
 	node       *Node
 	hooks      *hookState // the hooks at the time of subscribing; a later hook may rename the channels
@@ -192,7 +194,7 @@ func (c *shardConn) Receive() (backend.Event, error) {
 		if backend.IsTransient(classifyReply(err)) {
 			return backend.Event{Kind: backend.Redirected}, nil
 		}
-		c.node.unsharded.Store(true) // the server is too old, or the user lacks the right
+		c.node.unsharded.Store(true) // the server does not support SSUBSCRIBE, or the ACL denies it
 	}
 	return event, err
 }

@@ -12,8 +12,8 @@ import (
 	"github.com/fenced-go/fenced/fencedlock/internal/deadline"
 )
 
-// minHedgeDelay keeps Renew from opening an extra connection on every hiccup when the lease is
-// short.
+// minHedgeDelay is a lower bound on how long Renew waits before it also tries a new connection. The
+// wait scales with the TTL, so a short lease would otherwise dial on every hiccup.
 const minHedgeDelay = 100 * time.Millisecond
 
 var errPoolSilent = errors.New("no reply through the client's connection pool")
@@ -29,7 +29,7 @@ func (n *Node) Renew(ctx context.Context, reqs []backend.RenewRequest) []backend
 	}
 	ctx, cancel := deadline.Arm(ctx)
 	defer cancel()
-	reqs = slices.Clone(reqs) // the slower attempt outlives the call
+	reqs = slices.Clone(reqs) // the goroutines below may outlive this call
 	results := backend.FailAll[backend.Status](len(reqs), backend.NoReply(errPoolSilent))
 	pooled := make(chan statusResults, 1)
 	go func(done chan<- statusResults) { done <- execEach(ctx, n, reqs, renewCommand, parseRenewed) }(pooled)

@@ -18,20 +18,21 @@ type script struct {
 
 // Each script's header lists its keys, arguments and replies.
 //
-// Some scripts begin their writes with a PEXPIRE that looks redundant, but lets them run at
-// maxmemory. Redis then refuses a script only if its first write needs memory, and PEXPIRE needs
-// none.
+// At maxmemory, Redis refuses a script only if its first write needs memory. That is why some
+// scripts begin their writes with a seemingly redundant PEXPIRE, which needs none.
 var (
-	// acquireScript takes a free lock and issues its fence, unless a live waiter is ahead and gets
-	// the lock instead. If the lock is held, it can enqueue the caller. If the caller is the
-	// holder, it extends the lease, and replaces a fence below MinFence.
+	// acquireScript handles an acquire according to the lock's state:
+	//   - Free: the first live waiter, or else the caller, gets the lock and a new fence.
+	//   - Held by another: the caller may join the queue.
+	//   - Held by the caller: the lease is extended, and the fence raised to at least MinFence.
 	acquireScript = loadScript("acquire")
 	// renewScript extends a lease if the lock's value is unchanged.
 	renewScript = loadScript("renew")
-	// releaseScript grants the lock to the first live waiter, or else deletes it.
+	// releaseScript grants the lock to the first live waiter, or deletes the lock if nobody waits.
 	releaseScript = loadScript("release")
-	// keepScript releases with KeepFor: it sets the lock's expiry, and appends a space to the
-	// value so that a delayed renewal no longer matches.
+	// keepScript replaces a release if the resource must stay locked for a while (KeepFor). It sets
+	// the lock's expiry, and appends a space to the value so that a delayed renewal cannot extend
+	// the lock.
 	keepScript = loadScript("keep")
 	// forceScript replaces a lock's holder, and saves the old value in Keys.Forced.
 	forceScript = loadScript("force")
@@ -42,13 +43,14 @@ var (
 	// proposeScript is a quorum node's vote. It accepts a fence above the node's counter, unless
 	// the lock is held by another owner or reserved for an earlier waiter.
 	proposeScript = loadScript("propose")
-	// withdrawScript deletes the owner's lock on a quorum node, and wakes the first waiter. It
-	// spares fences above UpTo, so a delayed call cannot delete a newer lock.
+	// withdrawScript deletes the caller's lock on a quorum node, and wakes the first waiter. The
+	// caller gives the highest fence to delete, so a delayed call cannot delete a newer lock.
 	withdrawScript = loadScript("withdraw")
-	// mendScript copies a held lock to a quorum node that has none. It never lowers the counter.
+	// mendScript copies a held lock to a quorum node that has none. It never lowers the node's
+	// fence counter.
 	mendScript = loadScript("mend")
-	// passScript gives a named holder's lock to a new holder, with a higher fence. It never takes
-	// a free lock, because somebody else may have held it in between.
+	// passScript passes a lock from one holder to another, with a higher fence. It fails if the
+	// lock is free, because somebody else may have held it since the old holder lost it.
 	passScript = loadScript("pass")
 	// legacyScript is an idempotent SET NX PX on the key of another lock library.
 	legacyScript = loadScript("legacy")
@@ -63,9 +65,9 @@ func ScriptName(text string) string { return scriptNamesByText[text] }
 
 // loadScript reads a script and expands its includes:
 //
-//   - grant.lua issues fences, and gives the lock to the first live waiter for FirstLease.
-//   - waiters.lua orders a quorum node's waiters by rank ("ticket" in Lua), and reserves a
-//     free lock for the first of them.
+//   - grant.lua issues fences, and gives the lock to the first live waiter with a short lease.
+//   - waiters.lua sorts a quorum node's waiters by when they began to wait ("ticket" in Lua),
+//     and reserves a free lock for the first of them.
 //   - below.lua compares two fences exactly, although Lua's numbers are doubles.
 func loadScript(name string) *script {
 	source := readScript(name)

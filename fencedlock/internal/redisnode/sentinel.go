@@ -27,16 +27,16 @@ const (
 
 // sentinelGuard makes a failover client switch sentinels when its current one stops answering.
 //
-// On every dial, go-redis asks its current sentinel for the primary. That has two problems:
+// On every dial, go-redis asks its current sentinel for the primary. If the dial's context ends
+// before the sentinel answers, go-redis keeps using that sentinel. So sentinelGuard forces a search
+// for another one.
 //
-//   - If the dial's context ends first, go-redis keeps the unresponsive sentinel. So
-//     sentinelGuard starts the search for another one itself.
-//   - That search holds a mutex for a whole ReadTimeout, and a dial whose context ends
-//     meanwhile discards the result. So sentinelGuard detaches dials from their callers.
+// The search blocks other dials for a whole ReadTimeout, and a dial that times out meanwhile makes
+// go-redis discard the new sentinel. So sentinelGuard lets dials finish in the background.
 type sentinelGuard struct {
-	// epoch is incremented when replaceSentinel starts and ends, so it is odd during a replacement.
-	// A replacement slows down concurrent dials. epoch identifies those dials, so that their
-	// slowness does not trigger another replacement.
+	// epoch is incremented when replaceSentinel starts and ends. If it is odd, or has changed since
+	// a dial began, then a replacement has slowed that dial down, and the dial must not trigger
+	// another one.
 	epoch atomic.Uint64
 	dials atomic.Int64
 	// lastProbe is when a probe last succeeded, or nil.
@@ -45,8 +45,8 @@ type sentinelGuard struct {
 
 var sentinelGuards perClient[sentinelGuard]
 
-// guardSentinel returns the sentinelGuard of c. If go-redis allows adding a hook to a client in
-// use, it also routes the dials of c through the sentinelGuard.
+// guardSentinel returns the sentinelGuard of c. The guard is also installed as a dial hook, if this
+// go-redis version can add hooks to a client in use.
 func guardSentinel(c *redis.Client) *sentinelGuard {
 	g, first := sentinelGuards.get(c)
 	if first && CanHookLiveClients {
@@ -96,12 +96,11 @@ func (g *sentinelGuard) probe(ctx context.Context, o *redis.Options) error {
 	return err
 }
 
-// awaitSentinel waits until a sentinel answers, if the pool has no idle connection and so is about
-// to dial.
+// awaitSentinel makes sure that a sentinel is responding before the pool dials a new connection.
 //
-// This is needed before go-redis 9.22, where sentinelGuard cannot wrap the pool's dials. Such a
-// dial can time out while go-redis searches for a new sentinel, and go-redis then discards the
-// sentinel that it finds. So we first dial through sentinelGuard, which lets the search finish.
+// A dial that times out while go-redis searches for a new sentinel makes go-redis discard the
+// result. Before go-redis 9.22, we cannot hook the pool's dials to prevent that. So we first make a
+// test dial of our own, which lets the search finish.
 func (n *Node) awaitSentinel(ctx context.Context) error {
 	c, ok := n.pools.(*redis.Client)
 	if n.sentinel == nil || CanHookLiveClients || !ok || !n.connected.Load() || idleConns(c, false) > 0 {
@@ -115,7 +114,7 @@ func (n *Node) awaitSentinel(ctx context.Context) error {
 	if err := n.sentinel.probe(ctx, c.Options()); err != nil && ctx.Err() != nil {
 		return err
 	}
-	return nil // the command reports any other failure itself
+	return nil // if the dial failed with time left, let the caller's command try, and report its own error
 }
 
 // replaceSentinel makes the client drop its sentinel and search for another.

@@ -14,18 +14,20 @@ var errNodeSilent = fmt.Errorf("fencedlock: this Cluster node does not answer: %
 
 // slotsGuard keeps an unresponsive Cluster node from stalling reloads of the slot map.
 //
-// go-redis sends CLUSTER SHARDS to a random node, and from 9.24 on all callers wait for that one
-// query. If the node is already overdue with one of our commands, slotsGuard fails the query, so
+// go-redis sends CLUSTER SHARDS to a random node. Since 9.24, all callers wait for that one query.
+// If the node has just failed to answer one of our commands in time, slotsGuard fails the query, so
 // that go-redis asks another node.
 type slotsGuard struct{ lastSilent atomic.Pointer[time.Time] }
 
 var slotsGuards perClient[slotsGuard]
 
-// slotsHook has a type of its own, so that it is not taken for a hook of the application.
+// slotsHook is our hook for CLUSTER SHARDS queries. It is a distinct type so that countAppHooks can
+// tell it from the application's hooks.
 type slotsHook struct{ processWrapper }
 
-// guardSlots returns the slotsGuard of the Cluster node that has key, and installs it on first use.
-// It returns nil if none is needed, or the node is unknown.
+// guardSlots makes sure that the Cluster node for key has the hook that keeps it from stalling
+// reloads of the slot map, and returns the hook's state. It returns nil outside a Cluster, before
+// go-redis 9.24, or if the node is unknown.
 func (n *Node) guardSlots(ctx context.Context, key string) *slotsGuard {
 	cluster, ok := n.rdb.(*redis.ClusterClient)
 	if !ok || !sharesSlotReloads || !n.connected.Load() {

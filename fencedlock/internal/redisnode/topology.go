@@ -14,8 +14,8 @@ import (
 // ServerOf implements [backend.Backend].
 func (n *Node) ServerOf(key string) string {
 	if n.cloned || !n.connected.Load() {
-		// A cloned client has only one server. Any other client must have connected first, because
-		// PrimaryFor could block on loading the slot map.
+		// A *redis.Client (n.cloned) has only one server. With any other client, PrimaryFor could
+		// block on loading the slot map until the client has connected.
 		return ""
 	}
 	primary, err := n.PrimaryFor(context.Background(), key)
@@ -56,8 +56,8 @@ func (n *Node) ReloadTopology(ctx context.Context) {
 	}
 }
 
-// Primaries returns a client for every server that holds locks. The clients honor deadlines, except
-// that an application's own client type is returned as it is.
+// Primaries returns a client for every server that holds locks. The clients honor context
+// deadlines, unless the application gave us a custom client type, which may ignore them.
 func (n *Node) Primaries(ctx context.Context) ([]redis.UniversalClient, error) {
 	var forEach func(context.Context, func(context.Context, *redis.Client) error) error
 	switch c := n.rdb.(type) {

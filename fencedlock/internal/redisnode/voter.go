@@ -78,12 +78,12 @@ func (v *Voter) Identify(ctx context.Context) (backend.Identity, error) {
 	return id, err
 }
 
-// verifyDialHook opens a connection, and fails if Dials does not count it. That happens if the
-// application gave us a clone (from WithTimeout), whose dials bypass our hook. Server restarts
-// would then go unnoticed.
+// verifyDialHook opens a connection, and fails if Dials does not count it. The quorum checks for a
+// server restart only after a dial, so it must see every dial. A client made by WithTimeout fails
+// this test, because its dials bypass our hook.
 func (v *Voter) verifyDialHook(ctx context.Context) error {
 	if hasAllPools(v.original) {
-		sub := v.original.Subscribe(ctx) // has its own connection
+		sub := v.original.Subscribe(ctx) // Pub/Sub bypasses the pool, so the Ping below forces a dial
 		defer func() { _ = sub.Close() }()
 		if err := sub.Ping(ctx); err != nil {
 			return &backend.TransientError{Err: err}
