@@ -17,7 +17,7 @@ const (
 	// ReservedFences is how many extra fences a waiter reserves, so that its process can pass the
 	// lock among local waiters without asking Redis.
 	ReservedFences = 7
-	// maxRounds bounds the proposals of one Acquire.
+	// maxRounds limits how many times one Acquire tries to win a majority.
 	maxRounds = 8
 	// minPause and maxPause bound the backoff after a split vote. With distant nodes, a longer
 	// backoff would leave time for too few rounds to find a winner.
@@ -101,7 +101,7 @@ type round struct {
 	took     time.Duration
 	behind   int
 	others   []backend.LockInfo
-	position int // the most waiters that any node has ahead of the owner
+	position int // number of waiters ahead of the caller; the maximum over all nodes
 }
 
 func (q *Quorum) newRound(req backend.AcquireRequest, number int, result *backend.Result[backend.AcquireReply]) *round {
@@ -119,8 +119,8 @@ func (q *Quorum) newRound(req backend.AcquireRequest, number int, result *backen
 	return r
 }
 
-// runRounds sends the proposals of all rounds to the nodes in one batch, and sets each round's
-// result.
+// runRounds runs one round of voting for each of several locks, and stores the results. Each node
+// gets the requests as one batch.
 func (q *Quorum) runRounds(ctx context.Context, rounds []*round) {
 	var reqs []backend.ProposeRequest
 	var polls []poll[backend.AcquireReply]
@@ -157,8 +157,8 @@ func (r *round) conclude(ctx context.Context) (pause time.Duration, again bool) 
 	switch r.result.Reply.Status {
 	case backend.Granted:
 		r.ballot.setGranted(r.proposal.LastID)
-		// Some nodes may still have our lock with the fence of an earlier round. Remove it, so that
-		// a renewal can copy the winning lock there.
+		// An earlier attempt may have left our lock on some nodes with a lower fence. Delete those
+		// leftovers, because Renew can replicate the current lock only to nodes that have none.
 		q.withdraw(req.Owner, req.TTL, r.proposal.FenceID-1)
 		q.counters.update(req.Keys.Counter, r.proposal.LastID, r.behind > 0)
 		return 0, false
@@ -252,12 +252,12 @@ func (r *round) decide(pending int) (result backend.Result[backend.AcquireReply]
 	return result, true
 }
 
-// isSplitVote reports whether the votes may be divided so that nobody holds the lock.
-//
-// Replies identify a rival only by fence and label. If the top rival has our own fence and label,
-// then callers are making identical proposals, and its votes may belong to several of them.
+// isSplitVote reports whether several callers may each have won a few nodes, so that nobody holds
+// the lock.
 func (r *round) isSplitVote() bool {
 	other, votes := mostCommon(r.others)
+	// Callers that propose the same fence and label look like one caller. If the leading lock looks
+	// just like ours, such a collision has happened, so its majority may not be real.
 	looksLikeOurs := other.FenceID == r.proposal.FenceID && other.Label == r.proposal.Label
 	return votes < r.quorum.toKeep || looksLikeOurs
 }
@@ -271,8 +271,9 @@ func (r *round) leadsSplitVote() bool {
 	return order < 0 || (order == 0 && rand.N(2) == 0)
 }
 
-// backoff returns how long to wait for rivals to withdraw their votes: a few round trips, with
-// jitter. It returns false if ctx leaves no time for another round.
+// backoff returns how long to pause after a split vote, so that competing callers can free the
+// nodes that they won: a few round trips, with jitter. It returns false if ctx leaves no time to
+// try again.
 func (r *round) backoff(ctx context.Context, number int) (time.Duration, bool) {
 	d := min(max(r.took, minPause)<<min(number, 6), maxPause)
 	d = d/2 + retry.Jitter(d/2)

@@ -13,21 +13,24 @@ import (
 type ballot struct {
 	mu           sync.Mutex
 	votes        []vote        // indexed by node
-	proposed     int64         // the highest fence proposed or reserved
+	proposed     int64         // the highest fence that we have asked the nodes for
 	seen         int64         // the highest fence in any reply
 	granted      int64         // the highest fence that a majority granted or reserved
 	withdrawUpTo int64         // grants up to this fence must be withdrawn
 	keepUntil    time.Duration // when the KeepFor of the release ends, or 0
-	rank         int64         // when the owner began to wait, which orders the waiters; or 0
+	// rank is when the caller began to wait, or 0 if it never did. Nodes sort their waiters by
+	// rank.
+	rank int64
 }
 
-// vote is what one node may have stored for the owner, and which requests to it are in flight.
+// vote tracks one caller's lock on one node: what the node may have stored, and which requests are
+// in flight.
 type vote struct {
 	fence       int64 // the highest fence that the node may have accepted, or 0
 	writes      int   // number of requests in flight that may set the lock
 	unordered   bool  // writes overlapped, and may arrive in any order
 	replyLost   bool  // a write got no reply, so it may still reach the node
-	withdrawing bool  // the node may still have an earlier fence that is being withdrawn
+	withdrawing bool  // a lock from an earlier attempt is being deleted, but may still exist
 	released    bool  // the node confirmed the release
 	queued      bool  // the node may list the owner as a waiter
 
@@ -37,17 +40,17 @@ type vote struct {
 	releaseDue          bool // a release is about to be sent
 	releases            int  // number of releases in flight
 	queuedDuringRelease bool // the node replied Queued while a release was in flight
-	severalWrites       bool // the release races with several writes, and may not undo them all
+	severalWrites       bool // a second request could recreate the lock after the release deletes it
 	writeDuringRelease  bool // a write finished while a release was in flight
-	// writeCancelled says that a release has deleted the lock set by a write whose reply is still
-	// pending. That write needs no further cleanup.
+	// writeCancelled says that a request created the lock, and a release deleted it before that
+	// request's reply arrived. The reply then needs no cleanup.
 	writeCancelled bool
 }
 
-// undo says what to withdraw from a node.
+// undo is an instruction to delete our lock from a node if its fence is at most upTo.
 type undo struct {
 	upTo    int64
-	recheck bool // a write may still arrive, so withdraw twice
+	recheck bool // delete again later, in case a delayed request recreates the lock
 }
 
 // effect is what a write did to a node.
@@ -78,9 +81,9 @@ func ballotOf(o backend.Owner) *ballot {
 	return b
 }
 
-// nextProposal returns the next fence to propose, which is at least floor. reserve is how many
-// following fences to set aside. The fence is above all earlier proposals, so that a delayed
-// withdrawal of those cannot remove the new lock.
+// nextProposal allocates 1+reserve consecutive fence IDs, none below floor, and returns the first.
+// The IDs exceed those of all earlier attempts, so that the delayed cleanup of an earlier attempt
+// cannot delete the new lock.
 func (b *ballot) nextProposal(floor, reserve int64) int64 {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -121,8 +124,8 @@ func (b *ballot) setGranted(lastID int64) {
 	b.granted = max(b.granted, lastID)
 }
 
-// highestGranted returns the highest fence that a majority granted or reserved. held is false once
-// that grant is released or withdrawn.
+// highestGranted returns the last ID in the range of fences that a majority granted. held is false
+// once we have given up that lock.
 func (b *ballot) highestGranted() (lastID int64, held bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -143,11 +146,11 @@ func (v *vote) beginWrite() {
 	}
 }
 
-// followWrite returns a channel that is closed when the next of the owner's in-flight writes to the
-// node finishes. If no write is in flight, it does nothing and returns nil.
+// followWrite lets the caller wait for an in-flight request that sets the lock on the node. It
+// returns a channel that is closed when the next such request finishes, or nil if there is none.
 //
-// It also counts a dummy write as in flight, because the owner's lock is not withdrawn from a node
-// during a write. The caller must end the dummy write with finishWrite.
+// If the channel is not nil, background cleanup of the lock on that node is suspended until the
+// caller calls finishWrite.
 func (b *ballot) followWrite(node int) <-chan struct{} {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -155,6 +158,7 @@ func (b *ballot) followWrite(node int) <-chan struct{} {
 	if v.writes == 0 {
 		return nil
 	}
+	// Cleanup waits for all writes in flight, so adding a dummy write suspends it.
 	v.beginWrite()
 	if v.nextWrite == nil {
 		v.nextWrite = make(chan struct{})
@@ -228,11 +232,11 @@ func (b *ballot) voidUpTo(id int64) (undos map[int]undo) {
 	return undos
 }
 
-// voidAll marks all of the owner's locks as unwanted, so that a grant that arrives late is
-// withdrawn.
+// voidAll records that we have given up the lock, so that it is deleted from any node that grants
+// it late.
 //
-// Each attempt to release calls voidAll. The result is the number of nodes that have already
-// confirmed the release, which a retry counts toward its majority.
+// It returns how many nodes have already confirmed a release, so that a retried Release can count
+// them toward its majority.
 func (b *ballot) voidAll(keepUntil time.Duration) (released int) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -324,8 +328,8 @@ func (b *ballot) finishRelease(node int, result backend.Result[backend.Status]) 
 	v.queuedDuringRelease = false
 	v.writeCancelled = found && v.writes == 1 && v.fence == 0 && !v.severalWrites
 	v.writeDuringRelease = false
-	// If a write is still in flight, do not clear v: finishWrite needs it to decide what to
-	// withdraw.
+	// If a request that sets the lock is still in flight, keep this node's state. finishWrite needs
+	// it to decide whether to delete the lock again.
 	replyLost := false
 	if v.writes == 0 {
 		replyLost = v.clear()

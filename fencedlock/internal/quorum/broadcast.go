@@ -42,8 +42,8 @@ type responses[Reply any] struct {
 }
 
 // nodeTimeout returns how long one node may take to answer: the request timeout, shortened to a
-// fifth of ttl because the lease is already running. There is a lower bound, so that one lock with
-// a tiny TTL cannot trip the breakers of healthy nodes, which all locks share.
+// fifth of ttl because the lease is already running. Without the lower bound, one lock with a tiny
+// TTL could trip a healthy node's circuit breaker, and all locks would skip that node.
 func (q *Quorum) nodeTimeout(ttl time.Duration) time.Duration {
 	return min(q.Timeouts().Request(), max(ttl/5, min(q.config.TTL/5, q.Timeouts().Command), time.Millisecond))
 }
@@ -135,8 +135,9 @@ func (rs *responses[Reply]) silent() []*node {
 
 var errStraggler = backend.NoReply(errors.New("no reply in time after a majority had answered"))
 
-// collect feeds the responses to polls, one poll for each request, until all are decided. Once a
-// majority has answered, it waits at most Timeouts.Command for the remaining nodes.
+// collect counts the nodes' responses until every request has a result. polls has one vote counter
+// per request. Once a majority has answered, collect waits at most Timeouts.Command for the
+// remaining nodes.
 func (rs *responses[Reply]) collect(ctx context.Context, polls ...poll[Reply]) []backend.Result[Reply] {
 	ctx, cancel := deadline.Arm(ctx)
 	defer cancel()

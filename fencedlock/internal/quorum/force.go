@@ -41,9 +41,9 @@ func (p *forcePoll) add(n *node, result backend.Result[backend.AcquireReply]) {
 	}
 }
 
-// decide replies Granted if enough nodes gave us the lock. If the lock to be forced is gone, it
-// replies Held or Absent. Held requires that enough nodes report the same holder, because a lock on
-// a single node may be just a leftover.
+// decide replies Granted if enough nodes gave us the lock, Held if a different holder has acquired
+// it meanwhile, and Absent if it is free. A lock on only a few nodes may be a leftover, and does
+// not count as Held.
 func (p *forcePoll) decide(pending int) (result backend.Result[backend.AcquireReply], ok bool) {
 	other, votes := mostCommon(p.others)
 	switch need := p.quorum.toKeep; {

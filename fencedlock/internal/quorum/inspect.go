@@ -72,8 +72,8 @@ func (p *inspectPoll) decide(pending int) (result backend.Result[backend.Snapsho
 	return result, true
 }
 
-// mergeSnapshots combines the nodes' views. The resource is held if at least need nodes have the
-// same lock. The TTL is the time until fewer than need nodes have it.
+// mergeSnapshots combines the nodes' views of a resource. The parameter need is how many copies a
+// lock must have to count as held. The merged TTL is the time until too few copies remain.
 func mergeSnapshots(nodes []backend.NodeSnapshot, need int) backend.Snapshot {
 	s := backend.Snapshot{Nodes: nodes}
 	var locks []backend.LockInfo

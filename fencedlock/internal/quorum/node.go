@@ -12,7 +12,6 @@ import (
 	"github.com/fenced-go/fenced/fencedlock/internal/deadline"
 )
 
-// node is a Member with its state.
 type node struct {
 	Member
 	quorum     *Quorum

@@ -10,11 +10,11 @@ import (
 // passRound counts the votes on a proposal that passes the lock from one holder to another.
 type passRound struct{ *round }
 
-// decide replies Absent if a majority has answered, but too few of those nodes had the old holder's
-// lock. The new holder's copies are then deleted, and the lock is lost.
+// decide returns the result of a hand-over. If a majority has answered, but too few nodes had the
+// old holder's lock, it replies Absent and the lock is lost.
 //
-// This applies even if unreachable nodes might still complete the majority. Retrying until they are
-// back would block the resource for the whole outage.
+// The missing copies may be on unreachable nodes, but waiting for those nodes would block the
+// resource for the whole outage.
 func (r passRound) decide(pending int) (result backend.Result[backend.AcquireReply], ok bool) {
 	q := r.quorum
 	lacking := r.absent + r.taken
@@ -38,13 +38,9 @@ func (r passRound) decide(pending int) (result backend.Result[backend.AcquireRep
 	return result, true
 }
 
-// awaitOldHolders is called before locks are passed to new holders on n. It waits for the old
-// holders' acquires that are still in flight to n, since n has no lock to pass until they arrive.
-// Those locks are not withdrawn from n until done is called.
-//
-// The wait must be shorter than RecheckAfter. The delayed request may create a hand-over ticket's
-// lock on n after another process has already accepted the ticket. That process deletes such
-// leftovers one last time after RecheckAfter, so a lock that arrived later would stay.
+// awaitOldHolders delays a hand-over on n while the old holder's acquire is still in flight to n.
+// Otherwise the hand-over could arrive first, and find no lock to pass. Background cleanup leaves
+// that lock alone until done is called.
 func (n *node) awaitOldHolders(reqs []backend.ProposeRequest) (done func()) {
 	var delayed []backend.ProposeRequest
 	var writes []<-chan struct{}
@@ -60,28 +56,30 @@ func (n *node) awaitOldHolders(reqs []backend.ProposeRequest) (done func()) {
 	if delayed == nil {
 		return func() {}
 	}
+	// Meanwhile the hand-over may finish on the other nodes. The receiving process cleans up for
+	// the last time after RecheckAfter, so a lock that we put on n any later would stay there.
 	end := time.Now().Add(backend.RecheckAfter / 2)
 	for _, finished := range writes {
 		retry.Sleep(time.Until(end), finished, nil)
 	}
 	return func() {
 		for _, req := range delayed {
-			// End the dummy write that followWrite began, so that the old holder's lock can be
-			// withdrawn again. finishWrite treats Behind as a refused write, which changes nothing.
+			// Resume the background cleanup of the old holder's lock, which followWrite suspended.
+			// The status Behind tells finishWrite that nothing was written.
 			n.finishWrite(*req.From, req.TTL, 0, backend.Behind, nil)
 		}
 	}
 }
 
-// retireOldHolders cleans up after locks were passed: it withdraws the old holder's lock from the
-// nodes that did not accept the new holder. It does so only after a node has responded, so that the
-// withdrawal cannot overtake the proposal.
+// retireOldHolders deletes the old holder's lock from the nodes that missed a successful hand-over.
+// It waits for each node's response first, so that the deletion cannot overtake the hand-over
+// request.
 func retireOldHolders(rs *responses[backend.AcquireReply], reqs []backend.ProposeRequest, results []backend.Result[backend.AcquireReply]) {
 	var passed []int
 	for i, req := range reqs {
 		if req.From != nil && results[i].Reply.Status == backend.Granted {
-			// Stop copying the old holder's lock to other nodes, and withdraw copies still in
-			// flight.
+			// A renewal may still be replicating the old holder's lock to nodes that lacked it.
+			// Stop that, and delete any copy that arrives late.
 			ballotOf(*req.From).voidAll(0)
 			passed = append(passed, i)
 		}

@@ -39,7 +39,7 @@ func (t *tally) count(n *node, status backend.Status, err error) {
 		t.absent++
 	case backend.Taken, backend.Held, backend.Queued:
 		t.taken++
-	default: // Behind, or the node was not asked
+	default: // our fence was too low (Behind), or the node was not asked
 	}
 }
 
@@ -50,7 +50,7 @@ func (t *tally) fail(n *node, err error) {
 	}
 }
 
-// gone reports whether too many nodes lack the lock for it to be held.
+// gone reports whether the lock is certainly lost, because too many nodes do not have it.
 func (t *tally) gone() bool { return t.absent+t.taken > len(t.quorum.nodes)-t.quorum.toKeep }
 
 // lossStatus is the reply for a lock that is gone.
@@ -84,8 +84,8 @@ func (t *tally) failure() error {
 
 // mostCommon returns the lock that most nodes report; compareLocks breaks ties.
 //
-// A release with KeepFor sets Kept, but may not have reached all nodes yet. So top.Kept is true if
-// Kept is set on any copy of that lock.
+// If any copy of that lock is marked as released (Kept), so is the result, because the release may
+// not have reached all nodes yet.
 func mostCommon(locks []backend.LockInfo) (top backend.LockInfo, votes int) {
 	for _, lock := range locks {
 		n := 0

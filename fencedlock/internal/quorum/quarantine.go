@@ -42,8 +42,8 @@ func newQuarantine(voter backend.Voter, period time.Duration, now clock.Clock, o
 	return &quarantine{voter: voter, period: period, now: now, onIdentity: onIdentity, identifying: make(chan struct{}, 1)}
 }
 
-// check returns an error if the node was still in quarantine at the given time, or cannot be
-// identified.
+// check returns an error if, at the given time, the server had restarted too recently to vote. It
+// also fails if it cannot fetch the server's run ID and uptime.
 func (q *quarantine) check(ctx context.Context, at time.Duration) error {
 	votesAt, current := q.status()
 	if !current {
@@ -92,9 +92,8 @@ func (q *quarantine) identify(ctx context.Context) error {
 	return nil
 }
 
-// record stores the server's identity, and starts the quarantine if the run ID is new. Redis
-// computes its uptime from a wall clock, which can jump. So record caps the uptime at the time
-// since the previous process last replied.
+// record stores the server's identity. A new run ID may mean a restart, so the node must not vote
+// until it has been up for q.period.
 func (q *quarantine) record(id backend.Identity, dials uint64) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -102,6 +101,8 @@ func (q *quarantine) record(id backend.Identity, dials uint64) {
 	if id.RunID != q.runID && q.period > 0 {
 		uptime := id.Uptime
 		if q.runID != "" {
+			// Redis computes its uptime from a wall clock, which can jump. The true uptime is at
+			// most the time since the last reply before the restart.
 			uptime = min(uptime, now-q.lastSeen)
 		}
 		q.votesAt = now + q.period - max(uptime, 0)
@@ -111,8 +112,8 @@ func (q *quarantine) record(id backend.Identity, dials uint64) {
 	q.lastSeen = now
 }
 
-// markSeen records that the known server process has just replied. After a new dial it is a no-op,
-// because the reply may be from a restarted server.
+// markSeen records that the server has just replied. It is a no-op if the run ID has not been
+// checked since the last dial, because the reply may be from a restarted server.
 func (q *quarantine) markSeen() {
 	q.mu.Lock()
 	defer q.mu.Unlock()

@@ -1,12 +1,16 @@
 // Package quorum implements the backend on a majority of independent servers, the nodes.
 //
-// Each operation goes to all nodes (broadcast) and returns as soon as its result is certain (poll).
-// A breaker skips nodes that do not answer, and a quarantine keeps a restarted node from voting.
-// All nodes rank waiters by the time at which they began to wait.
+// Each operation goes to all nodes, and returns as soon as its result is certain. A circuit breaker
+// skips nodes that do not answer. All nodes rank waiters by the time at which they began to wait.
 //
-// A node votes for an owner by storing the owner's lock. To withdraw a vote is to delete that copy.
-// A ballot tracks one owner's votes, so that late ones are withdrawn in the background. A repair
-// copies a held lock to a node that lacks it.
+// Terms:
+//   - owner: a caller that holds or wants a lock
+//   - vote: one node's copy of an owner's lock
+//   - withdraw: delete a vote, such as one granted after the owner gave up
+//   - ballot: the record of one owner's votes
+//   - poll: the count of the nodes' replies to one request
+//   - repair: copy a held lock to a node that lacks it
+//   - quarantine: the time after a restart during which a node must not vote
 package quorum
 
 import (
@@ -28,7 +32,7 @@ type Member struct {
 	Voter backend.Voter
 }
 
-// Config configures a Quorum. The public Options document TTL, Lossy and NodesPersist.
+// Config configures a Quorum. See fencedlock.Options for TTL, Lossy and NodesPersist.
 type Config struct {
 	TTL          time.Duration
 	Lossy        int
@@ -39,7 +43,7 @@ type Config struct {
 	RegistryKey  string // where a node records the quorums that use it
 }
 
-// Quorum is a [backend.Backend].
+// Quorum is a [backend.Backend] that grants a lock only if a majority of its servers agrees.
 type Quorum struct {
 	config     Config
 	nodes      []*node
@@ -69,12 +73,13 @@ func New(members []Member, config Config) *Quorum {
 // data. Any two majorities overlap in more nodes than that.
 func majority(n, lossy int) int { return (n + lossy + 2) / 2 }
 
-// toKeep returns how many of n nodes must have a lock so that no rival can get a majority. lossy is
-// how many of them may still lose their data. If lossy is 0, the result is a simple majority.
+// toKeep returns how many of n nodes must have a lock so that no other caller can win a majority,
+// even if some nodes (at most lossy) lose their data. If lossy is 0, that is a simple majority.
 func toKeep(n, lossy int) int { return max(majority(n, 0), n-majority(n, lossy)+1+lossy) }
 
-// quarantinePeriod returns how long a node must not vote after it starts. By then, every lease that
-// relied on a vote lost in the restart has expired, even if its acquire was still in flight.
+// quarantinePeriod returns how long a node must not vote after it starts. A restarted node may have
+// forgotten the locks that it granted, so it waits until all of them have expired, including any
+// that were still being acquired.
 func (c Config) quarantinePeriod() time.Duration {
 	if c.Lossy > 0 || c.NodesPersist {
 		return 0

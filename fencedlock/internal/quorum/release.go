@@ -9,8 +9,8 @@ import (
 	"github.com/fenced-go/fenced/fencedlock/internal/retry"
 )
 
-// KeepAttempts is how many times Release, with KeepFor, tries to copy the lock to a node that lacks
-// it. With backoff, the attempts take one to two seconds.
+// KeepAttempts limits the attempts to replicate a lock that must outlast its release
+// (ReleaseRequest.KeepFor) to a node that lacks it. With backoff, they take one to two seconds.
 const KeepAttempts = 6
 
 var releaseOp = operation[backend.ReleaseRequest, backend.Status]{
@@ -33,8 +33,9 @@ var releaseOp = operation[backend.ReleaseRequest, backend.Status]{
 	},
 }
 
-// Release implements [backend.Locks]. If KeepFor is set, it also copies the lock to the nodes that
-// lack it. If only a bare majority had the lock, one restart would free the resource too early.
+// Release implements [backend.Locks]. With KeepFor, the resource must stay locked for a while, so
+// Release also copies the lock to the nodes that lack it. Otherwise a single restart could free the
+// resource too early.
 func (q *Quorum) Release(ctx context.Context, reqs []backend.ReleaseRequest) []backend.Result[backend.Status] {
 	polls := make([]poll[backend.Status], len(reqs))
 	for i, req := range reqs {
@@ -71,12 +72,12 @@ type releasePoll struct {
 	wasGranted bool
 }
 
-// decide replies Released if a majority confirms the release. If some nodes returned errors, fewer
-// confirmations are enough, provided that:
+// decide replies Released if a majority confirms the release. Fewer confirmations are enough if
+// both of these hold:
 //
-//   - The other nodes form a majority, so the next holder is not blocked.
-//   - Confirmations plus errors reach toKeep. With fewer, the lock was certainly lost before the
-//     release.
+//   - A majority of the nodes had no error, so the next holder is not blocked.
+//   - The nodes that confirmed or failed are together enough to have held the lock. Otherwise it
+//     was lost before the release.
 func (p *releasePoll) decide(pending int) (result backend.Result[backend.Status], ok bool) {
 	switch q := p.quorum; {
 	case p.yes >= q.majority:
@@ -95,8 +96,9 @@ func (p *releasePoll) decide(pending int) (result backend.Result[backend.Status]
 	return result, true
 }
 
-// copyKeptLock gives n a copy of a lock that must stay for KeepFor after its release. It retries,
-// because n may be unresponsive, or still have the lock of a rival that lost the vote.
+// copyKeptLock replicates to n a released lock that must keep blocking the resource
+// (ReleaseRequest.KeepFor), so that the lock survives another node's restart. It retries, because n
+// may be unresponsive, or still have another caller's leftover lock.
 func (n *node) copyKeptLock(ctx context.Context, ref backend.LockRef) {
 	b := ballotOf(ref.Owner)
 	req := backend.RepairRequest{LockRef: ref, Kept: true}

@@ -17,9 +17,9 @@ var renewOp = renewOperation{
 	},
 }
 
-// renewWithSlowNodesOp also asks slow nodes, which the breaker would skip. It still skips nodes
-// that seem to hang, because waiting for them would tie up goroutines that other leases need for
-// their renewals.
+// renewWithSlowNodesOp retries a failed renewal, and includes slow nodes that the circuit breaker
+// skipped. It still skips nodes that have stopped answering altogether, because waiting for them
+// would delay the renewal of other leases.
 var renewWithSlowNodesOp = renewOperation{
 	send: renewOp.send,
 	bypassBreaker: func(n *node, reqs []backend.RenewRequest) bool {
@@ -109,8 +109,8 @@ func (p *renewPoll) decide(pending int) (result backend.Result[backend.Status], 
 	return result, true
 }
 
-// repair copies held locks to n in the background. That issues no fence, so it is allowed even
-// while n is in quarantine.
+// repair copies held locks to n in the background. That issues no fence, so it is safe even if n
+// has just restarted and cannot vote yet.
 func (n *node) repair(ctx context.Context, reqs []backend.RepairRequest) {
 	if len(reqs) == 0 || n.duplicate.Load() != nil || !n.breaker.allow(n.quorum.now(), false) {
 		return

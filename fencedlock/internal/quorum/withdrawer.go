@@ -11,8 +11,9 @@ import (
 	"github.com/fenced-go/fenced/fencedlock/internal/task"
 )
 
-// These limit the number of pending withdrawals per node, and how long each is retried. If a
-// release fails on a majority, the caller of Release retries it for longer.
+// These limit how many background deletions of locks may be pending per node, and how long each is
+// retried. A lock that remains on a majority is not abandoned that early, because the caller of
+// Release keeps retrying.
 const (
 	maxWithdrawals   = 50_000
 	maxWithdrawalAge = time.Minute
@@ -51,8 +52,8 @@ func (q *Quorum) withdraw(o backend.Owner, ttl time.Duration, upTo int64) {
 	}
 }
 
-// add queues a withdrawal, which is retried until the lock has expired, but at most for
-// maxWithdrawalAge. Call start afterwards.
+// add queues the deletion of o's lock from the node. The deletion is retried until the lock has
+// expired, but at most for maxWithdrawalAge. Call start afterwards.
 func (w *withdrawer) add(o backend.Owner, ttl time.Duration, u undo) {
 	q := w.node.quorum
 	now := q.now()
@@ -72,7 +73,7 @@ func (w *withdrawer) add(o backend.Owner, ttl time.Duration, u undo) {
 	w.mu.Unlock()
 }
 
-// start starts or wakes the goroutine.
+// start launches or wakes the goroutine that sends the queued lock deletions.
 func (w *withdrawer) start() {
 	w.mu.Lock()
 	launch := len(w.pending) > 0 && !w.running
@@ -87,8 +88,8 @@ func (w *withdrawer) start() {
 	}
 }
 
-// run sends withdrawals until none is pending. After Close, it drops the rest as soon as one batch
-// gets no answer.
+// run sends the queued lock deletions until none is left. After Close, it drops the rest as soon as
+// one batch gets no answer.
 func (w *withdrawer) run() {
 	q := w.node.quorum
 	for {
@@ -133,7 +134,8 @@ func (w *withdrawer) next() (batch []*withdrawal, wait time.Duration) {
 	return batch, wait
 }
 
-// send sends batch, and schedules the retries. It reports whether any withdrawal got an answer.
+// send asks the node to delete the locks in batch, and schedules the retries. It reports whether
+// any request got an answer.
 func (w *withdrawer) send(batch []*withdrawal) (answered bool) {
 	n := w.node
 	now := n.quorum.now()
