@@ -6,7 +6,8 @@ import (
 )
 
 const (
-	// maxGap caps how long a legacy key is left free. It equals redsync's longest retry delay.
+	// maxGap caps how long we leave the other lock library's key free, so that its users get a
+	// chance. It equals redsync's longest retry delay.
 	maxGap = 250 * time.Millisecond
 	// maxGaps limits the size of gaps.byKey.
 	maxGaps = 1000

@@ -1,7 +1,8 @@
-// Package legacy makes locks also hold the plain SET NX key of another lock library.
+// Package legacy makes a lock also hold its "legacy key": the plain SET NX key that another lock
+// library uses for the same resource.
 //
-// That library's servers form a second quorum, which votes, repairs and cleans up as the
-// lock's own does. Renew and Release act on both keys, so one lease covers both.
+// The Redis servers with those keys are treated as a separate quorum. Renew and Release act on both
+// keys, so one lease covers both.
 package legacy
 
 import (
@@ -17,7 +18,8 @@ import (
 	"github.com/fenced-go/fenced/fencedlock/internal/deadline"
 )
 
-// Backend is a [backend.Backend] whose locks can take a legacy key.
+// Backend wraps a [backend.Backend] so that a lock can also hold another lock library's key for the
+// same resource.
 type Backend struct {
 	backend.Backend
 	old                backend.Backend
@@ -32,10 +34,12 @@ func New(b backend.Backend, lockPrefix string, old backend.Backend, prefix strin
 	return &Backend{Backend: b, old: old, lockPrefix: lockPrefix, prefix: prefix, now: now}
 }
 
-// keyState is the state of one legacy key.
+// keyState is the value stored in [backend.LegacyKey.Session].
 type keyState struct {
-	old     backend.Session
-	takenAt time.Duration // when Take last ran; needs no mutex, since it is read only once the key is held
+	old backend.Session
+	// takenAt is when Take last ran. It needs no mutex, because nothing reads it until Take has
+	// succeeded.
+	takenAt time.Duration
 }
 
 // NewKeySession returns the Session for a [backend.LegacyKey].
@@ -46,8 +50,8 @@ func keyStateOf(lock backend.LockRef) *keyState {
 	return s
 }
 
-// keyOf returns the LockRef by which b.old knows the legacy key of lock. The holder is hashed, so
-// that the other library's servers never see the secret.
+// keyOf converts lock to a reference to the old lock library's key for the same resource. The
+// holder ID is a secret, so only its hash is stored in that key.
 func (b *Backend) keyOf(lock backend.LockRef) backend.LockRef {
 	resource, _ := backend.ResourceOf(b.lockPrefix, lock.Keys.Lock)
 	hash := sha256.Sum256([]byte(lock.Holder))
@@ -55,7 +59,7 @@ func (b *Backend) keyOf(lock backend.LockRef) backend.LockRef {
 	return backend.LockRef{Owner: owner, FenceID: lock.Legacy.FenceID}
 }
 
-// Take requests the legacy keys of locks, and replies Granted or Held.
+// Take tries to acquire the other library's key for each lock. It replies Granted or Held.
 func (b *Backend) Take(ctx context.Context, locks []backend.LockRef, ttl time.Duration) []backend.Result[backend.AcquireReply] {
 	reqs := make([]backend.AcquireRequest, len(locks))
 	for i, lock := range locks {
@@ -68,7 +72,8 @@ func (b *Backend) Take(ctx context.Context, locks []backend.LockRef, ttl time.Du
 	return results
 }
 
-// Renew implements [backend.Locks]. A lock is renewed only if its legacy key is, too.
+// Renew implements [backend.Locks]. If a lock also holds the other library's key, both must be
+// renewed for the request to succeed.
 func (b *Backend) Renew(ctx context.Context, reqs []backend.RenewRequest) []backend.Result[backend.Status] {
 	var indexes []int
 	var keys []backend.RenewRequest
@@ -118,7 +123,7 @@ func (b *Backend) Release(ctx context.Context, reqs []backend.ReleaseRequest) []
 	for i, key := range released {
 		switch r := &results[indexes[i]]; {
 		case r.Err != nil || key.Err != nil:
-			// Despite the error, the lock or its legacy key may have been released.
+			// Despite the error, one or both releases may have taken effect.
 			*r = backend.Result[backend.Status]{Err: backend.MarkMaybeApplied(cmp.Or(r.Err, key.Err))}
 		case r.Reply == backend.Released && keys[i].FenceID != 0:
 			*r = key
