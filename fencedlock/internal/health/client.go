@@ -9,8 +9,8 @@ import (
 	"github.com/fenced-go/fenced/fencedlock/internal/redisnode"
 )
 
-// checkClient reports the settings of the application's client that can cost a lock although
-// Redis is reachable.
+// checkClient reports go-redis settings that can make a holder lose its lock even while Redis is
+// reachable.
 func checkClient(r *Report, rdb redis.UniversalClient, ttl time.Duration) {
 	add := func(s Severity, text, advice string) { r.Add(s, "client", redisnode.Addr(rdb), text, advice) }
 	var maxActive int

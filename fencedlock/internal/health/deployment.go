@@ -23,7 +23,7 @@ type Deployment struct {
 	TTL    time.Duration
 	// NeedsFsync says that acquires wait for the append-only file.
 	NeedsFsync bool
-	// Unfair says that waiters only poll, and need no channels.
+	// Unfair says that waiters poll instead of queueing, so access to Pub/Sub is not checked.
 	Unfair bool
 }
 

@@ -27,7 +27,8 @@ type Report struct {
 	Nodes    int
 }
 
-// Add appends a finding.
+// Add appends a finding. name is its category, such as "eviction", and node is the server's
+// address, if any.
 func (r *Report) Add(s Severity, name, node, text, advice string) {
 	r.Findings = append(r.Findings, Finding{Severity: s, Name: name, Node: node, Text: text, Advice: advice})
 }
@@ -46,5 +47,6 @@ type Checker interface {
 	Check(ctx context.Context, r *Report, selfTest func(resource, node string)) error
 }
 
-// testResource is the name, or name prefix, of the resources that checks lock.
+// testResource is the resource that a health check locks as a test. With several primaries, a
+// suffix is added to reach each of them.
 const testResource = "fencedlock.check"

@@ -28,7 +28,7 @@ type LegacyServer struct {
 	Node *redisnode.Node
 }
 
-// Check implements [Checker]. It fails if no majority of the servers answers.
+// Check implements [Checker]. It fails unless a majority of l.Servers answers.
 func (l Legacy) Check(ctx context.Context, r *Report, selfTest func(resource, node string)) error {
 	err := l.Checker.Check(ctx, r, selfTest)
 	reports := make([]Report, len(l.Servers))

@@ -24,7 +24,7 @@ type Quorum struct {
 	Prefix, Label string
 	TTL           time.Duration
 	NodesPersist  bool
-	// Unfair says that waiters only poll, and need no channels.
+	// Unfair says that waiters poll instead of queueing, so access to Pub/Sub is not checked.
 	Unfair bool
 }
 
