@@ -12,7 +12,7 @@ import (
 
 // endState records how a lease ended, and whom to notify when it ends.
 type endState struct {
-	err     error         // nil until the end
+	err     error         // nil until the lease ends
 	reason  Reason        // 0 unless the lease was lost
 	done    chan struct{} // made on demand
 	cancels map[uint64]context.CancelCauseFunc
@@ -86,7 +86,8 @@ func (l *Lease) Release(cause error) (lost error) {
 	return nil
 }
 
-// Lose ends the lease for reason unless it has ended, and returns its error.
+// Lose marks the lease as lost, unless it has already ended. Either way, it returns the error that
+// ended the lease.
 func (l *Lease) Lose(reason Reason) error {
 	l.scheduler.mu.Lock()
 	defer l.scheduler.unlockAndNotify()
@@ -94,7 +95,8 @@ func (l *Lease) Lose(reason Reason) error {
 	return l.end.err
 }
 
-// Revoke ends the lease as Forced, with cause in its error, unless it has ended.
+// Revoke ends the lease with the reason Forced and an error that includes cause. It is a no-op if
+// the lease has already ended.
 func (l *Lease) Revoke(cause error) {
 	l.scheduler.mu.Lock()
 	defer l.scheduler.unlockAndNotify()
@@ -161,8 +163,9 @@ func notifyLost(leases []*Lease) {
 	}
 }
 
-// ReleaseRequest returns the request that removes an ended lease from the backend. The request
-// omits KeepFor if the lease never reached Held, or if another holder may have had the lock since.
+// ReleaseRequest returns the request that removes an ended lease from the backend. KeepFor, which
+// keeps the resource locked after the release, applies only if the application got the lock and no
+// other holder can have taken it over.
 func (l *Lease) ReleaseRequest() backend.ReleaseRequest {
 	l.scheduler.mu.Lock()
 	defer l.scheduler.mu.Unlock()

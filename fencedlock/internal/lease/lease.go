@@ -1,9 +1,6 @@
 // Package lease tracks how long locks are valid, renews them in batches, and ends each at the
 // instant it runs out.
 //
-// A sender is a goroutine that renews one batch. The legacy key is another lock library's key,
-// which is held along with the lock (Options.Legacy).
-//
 // One mutex, the Scheduler's, guards all its leases. It is never held during a round trip.
 // Unexported methods of Lease expect it to be held unless they say otherwise.
 package lease
@@ -23,10 +20,9 @@ type Terms struct {
 	FreeAtMaxHold bool
 }
 
-// LimitTTL lowers the TTL so that the lock expires at MaxHold even if its holder crashes. It is a
-// no-op unless FreeAtMaxHold is set.
-//
-// The cap is the longest of MaxHold, KeepFor and backend.FirstLease, plus a margin for clock drift.
+// LimitTTL lowers the TTL to about the longest time that the lock can be needed, normally MaxHold.
+// The lock then expires on time even if its holder crashes. LimitTTL is a no-op unless
+// FreeAtMaxHold is set.
 func (t *Terms) LimitTTL() {
 	if ttl := t.ttlFor(t.longestHold()); ttl < t.TTL {
 		t.TTL = ttl
@@ -34,9 +30,8 @@ func (t *Terms) LimitTTL() {
 	}
 }
 
-// ttlFor returns the TTL to request, which is normally t.TTL. With FreeAtMaxHold, the lock should
-// expire once it is no longer needed, which is d from now. The TTL is then capped at d plus a
-// margin.
+// ttlFor returns the TTL to request for a lock that is needed for the duration d. That is normally
+// t.TTL, but with FreeAtMaxHold it is at most d plus a margin.
 func (t *Terms) ttlFor(d time.Duration) time.Duration {
 	if !t.FreeAtMaxHold || d >= t.TTL {
 		return t.TTL
@@ -60,20 +55,23 @@ type Observer interface {
 	RenewFailed(fenceID int64, err error)
 }
 
-// Lease is one lock from its request to its end. It is safe for concurrent use.
+// Lease tracks one acquisition of a lock, from the request until the lock is released or lost. It
+// is safe for concurrent use.
 type Lease struct {
 	scheduler *Scheduler
 	observer  Observer
 	terms     Terms
 
-	state    State
-	grant    backend.Grant
-	ref      backend.LockRef // the lock as the backend knows it: an inherited lock keeps its first holder and fence
-	begun    bool            // Scheduler.Begin was called
+	state State
+	grant backend.Grant
+	// ref is the lock as the backend stores it. If the lock was passed on within this process, ref
+	// still has the first holder's ID and fence.
+	ref      backend.LockRef
+	begun    bool // Scheduler.Begin was called
 	begunAt  time.Duration
 	validity Validity
-	// shortened says that FreeAtMaxHold has reduced a renewal's TTL. validity still assumes the
-	// full TTL, so it cannot be trusted beyond MaxHold.
+	// shortened says that a renewal asked for less than the full TTL, so that the lock expires at
+	// MaxHold. The validity field assumes the full TTL, and so overstates the time left.
 	shortened   bool
 	keepDropped bool // a release ignores KeepFor
 	renewal     renewalState
@@ -91,13 +89,14 @@ func (s *Scheduler) NewLease(owner backend.Owner, terms Terms, observer Observer
 	}
 }
 
-// Terms returns the lease's terms.
+// Terms returns the durations given to NewLease, which never change.
 func (l *Lease) Terms() Terms { return l.terms }
 
 // Key returns the lock's key, which never changes.
 func (l *Lease) Key() string { return l.ref.Keys.Lock }
 
-// State returns the current state, without looking at the clock.
+// State returns the current state. It does not check for expiry, so a lease that has just run out
+// may still be Held.
 func (l *Lease) State() State {
 	l.scheduler.mu.Lock()
 	defer l.scheduler.mu.Unlock()
@@ -132,8 +131,8 @@ func (l *Lease) Start(grant backend.Grant, v Validity) bool {
 	l.scheduler.mu.Lock()
 	defer l.scheduler.mu.Unlock()
 	if l.ref.Legacy.FenceID != 0 {
-		// The lease also holds another library's lock key (Options.Legacy), and must not outlast
-		// it. A new grant does not extend that key, so keep the old validity.
+		// We also hold another lock library's key, to exclude that library's users. A new grant
+		// does not extend that key, so it must not extend the lease either.
 		v = l.validity
 	}
 	if !l.start(grant, v, l.scheduler.now()) {
@@ -189,8 +188,8 @@ func (l *Lease) SetOwner(o backend.Owner) {
 	l.setOwner(o)
 }
 
-// setOwner copies the identity of o, but not o.Keys. The keys are the same for both owners, and
-// Key reads them without the mutex.
+// setOwner copies the identity of o. It skips o.Keys, which never change: writing them would race
+// with Lease.Key, which does not lock the mutex.
 func (l *Lease) setOwner(o backend.Owner) {
 	l.ref.Holder = o.Holder
 	l.ref.Label = o.Label
@@ -221,7 +220,7 @@ func (l *Lease) BeginRefence() {
 	}
 }
 
-// Begin starts the tenure of granted leases: MaxHold and KeepFor count from now.
+// Begin starts the clock for MaxHold and KeepFor on granted leases.
 func (s *Scheduler) Begin(leases ...*Lease) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

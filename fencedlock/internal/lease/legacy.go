@@ -5,9 +5,9 @@ import (
 	"github.com/fenced-go/fenced/fencedlock/internal/clock"
 )
 
-// RequestLegacy must be called before each attempt to take the legacy key (Options.Legacy), so that
-// a later release removes that key too. It returns the lock's reference, and the lease's error if
-// the lease has ended.
+// RequestLegacy records that we are about to request another lock library's key (Options.Legacy),
+// so that a later release removes that key too. Call it before each attempt. It returns the LockRef
+// for the request, and an error if the lease has ended.
 func (l *Lease) RequestLegacy(newSession func() backend.Session) (backend.LockRef, error) {
 	err := l.Err()
 	l.scheduler.mu.Lock()
@@ -28,10 +28,12 @@ func (l *Lease) HoldLegacy(fenceID int64, sent clock.Instant) {
 	if l.end.err != nil {
 		return
 	}
-	if sent.Mono < l.validity.Start.Mono { // a renewal has since extended the lock, but not the legacy key
+	// If the lock was renewed after we requested the other library's key, that key expires first.
+	// Shorten the lease to match.
+	if sent.Mono < l.validity.Start.Mono {
 		l.validity.Start = sent
 		l.renewal.due = min(l.renewal.due, l.nextRenewal())
 	}
-	l.renewal.replyBy = 0 // abandon any renewal in flight, since it omits the legacy key
+	l.renewal.replyBy = 0 // abandon any renewal in flight, since it does not extend the newly acquired key
 	s.schedule(l, s.now())
 }

@@ -128,7 +128,8 @@ func (l *Lease) expiresAt(now clock.Instant) time.Duration {
 	return now.Mono + l.validity.Remaining(now)
 }
 
-// nextTick is when tick next has something to do.
+// nextTick returns when the Scheduler must next look at the lease: to renew it, to time out a
+// renewal, or to end it.
 func (l *Lease) nextTick(now clock.Instant) time.Duration {
 	end := now.Mono + l.capByMaxHold(l.expiresAt(now)-now.Mono, now)
 	switch {
@@ -141,8 +142,9 @@ func (l *Lease) nextTick(now clock.Instant) time.Duration {
 	}
 }
 
-// applyResult extends the lease, ends it or schedules a retry. It ignores the result if the lease's
-// fence or legacy key has changed since the request.
+// applyResult handles the result of a renewal: it extends the lease, ends it, or schedules a retry.
+// The result is ignored if the lease got a new fence or an additional key while the renewal was in
+// flight.
 func (l *Lease) applyResult(a *attempt, sent, now clock.Instant) {
 	current := (l.state == Granted || l.state == Held) && a.req.FenceID == l.ref.FenceID && a.req.Legacy.FenceID == l.ref.Legacy.FenceID
 	if !current || l.expire(now) {

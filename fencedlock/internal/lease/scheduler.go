@@ -13,8 +13,7 @@ const (
 	// MaxSleep is the Scheduler's longest sleep. On waking, it compares the wall and monotonic
 	// clocks to detect a system suspend.
 	MaxSleep = time.Second
-	// minSleepLimit is the lowest value of Scheduler.sleepLimit. It bounds how often the timer
-	// fires while no lease is due.
+	// minSleepLimit keeps the timer from firing more than once per 50 ms while no lease is due.
 	minSleepLimit = 50 * time.Millisecond
 	// maxDrift is how far the wall clock may gain on the monotonic clock during one sleep. Beyond
 	// that, all leases are checked for a clock jump.
@@ -28,8 +27,8 @@ type Scheduler struct {
 	timeouts backend.Timeouts
 	now      clock.Clock
 	onLoss   func(*Lease, Reason)
-	// renewEarly brings each lock's first renewal forward. In a quorum, a new lock may be missing
-	// on servers that still had the previous lock, and a renewal copies it there.
+	// renewEarly brings each lock's first renewal forward. In a quorum, servers that had not yet
+	// processed the previous release refuse the new lock, and get their copy only with a renewal.
 	renewEarly bool
 	notifier   notifier
 	wg         sync.WaitGroup // counts the timer goroutine and the renewal batches in flight
@@ -38,14 +37,14 @@ type Scheduler struct {
 	closed bool
 	timers leaseHeap               // all running leases, by nextTick
 	queues map[string]*serverQueue // by server
-	ended  []endedLease            // leases whose callbacks unlockAndNotify must run
+	ended  []endedLease            // ended leases whose callbacks will run when mu is released
 
 	running    bool
 	timer      *time.Timer
 	wakeAt     time.Duration // when timer fires
 	sleepLimit time.Duration // caps each sleep, so that new leases rarely need to reset timer
-	// keepSleepLimit stops the next runDue from doubling sleepLimit. It is set when a lease is due
-	// so soon that a longer sleep would have required a timer reset.
+	// keepSleepLimit stops sleepLimit from doubling at the next wake-up, as it normally does. It is
+	// set while leases keep arriving that are due soon.
 	keepSleepLimit bool
 	clockOffset    time.Duration // wall clock minus monotonic clock, at the last runDue
 }
@@ -79,7 +78,8 @@ func (s *Scheduler) Close() []*Lease {
 // Observer callbacks, because the caller may be inside one.
 func (s *Scheduler) Wait() { s.wg.Wait() }
 
-// schedule sets the next tick of l. The mutex is held.
+// schedule makes sure that the timer fires in time for l's next renewal or expiry. The caller must
+// hold s.mu.
 func (s *Scheduler) schedule(l *Lease, now clock.Instant) {
 	due := l.nextTick(now)
 	s.timers.put(l, due)
@@ -87,9 +87,9 @@ func (s *Scheduler) schedule(l *Lease, now clock.Instant) {
 	case !s.running:
 		s.start(due, now)
 	case due < s.wakeAt:
-		// l is due before the timer fires, so reset the timer. That is costly, because it wakes the
-		// network poller's thread. More leases like l may follow, so also lower sleepLimit: the
-		// timer will then fire before they are due, without a reset.
+		// l is due before the timer fires, so reset the timer. A reset is costly, because it wakes
+		// the network poller's thread. So also shorten future sleeps: similar leases will then be
+		// due after the next wake-up, and need no reset.
 		s.wakeAt = due
 		s.keepSleepLimit = true
 		s.sleepLimit = min(s.sleepLimit, max(due-now.Mono, minSleepLimit))

@@ -68,9 +68,9 @@ func (s *Scheduler) startSenders(q *serverQueue) {
 	}
 }
 
-// runSender renews one batch and notifies the observers. It stops counting toward maxSenders at the
-// reply or the command timeout, so that neither a slow reply nor a slow observer delays other
-// renewals.
+// runSender renews one batch and notifies the observers. Only maxSenders batches may run at once,
+// so it makes room for the next batch as soon as the reply arrives or is overdue. Otherwise a slow
+// reply or observer would delay other renewals.
 func (s *Scheduler) runSender(q *serverQueue) {
 	batch := s.takeBatch(q)
 	overdue := time.AfterFunc(s.timeouts.Command, func() { s.freeSender(q) })
@@ -144,8 +144,8 @@ func (s *Scheduler) applyResults(sent clock.Instant, attempts ...*attempt) {
 	}
 }
 
-// detectForced asks the backend whether an operator force-released the locks that batch found
-// absent or taken. If so, it changes their result to Forced.
+// detectForced asks the backend about each lock whose renewal found it gone. If an operator
+// force-released the lock, the result is changed to Forced.
 func (s *Scheduler) detectForced(ctx context.Context, batch []*attempt) {
 	var missing []*attempt
 	var refs []backend.LockRef

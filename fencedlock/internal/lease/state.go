@@ -12,10 +12,10 @@ import "github.com/fenced-go/fenced/fencedlock/internal/backend"
 // A lease that ends before it is Held is Aborted.
 type State uint8
 
-// The states of a Lease.
+// A Lease starts as Pending. Released, Lost and Aborted are final.
 const (
 	Pending   State = iota // not granted yet
-	Granted                // kept renewed while its fence is claimed at the stores
+	Granted                // acquired and renewed, but not yet handed to the application
 	Refencing              // not renewed, because its fence is being replaced
 	Held                   // renewed, and in the application's hands
 	Released

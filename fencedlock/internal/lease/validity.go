@@ -6,8 +6,8 @@ import (
 	"github.com/fenced-go/fenced/fencedlock/internal/clock"
 )
 
-// Margin is how much earlier than the server a holder considers its lease ended: 1 % for
-// clock drift, and 2 ms for clock resolution.
+// Margin returns the safety margin that a holder subtracts from its TTL: 1 % for clock drift, plus
+// 2 ms for clock resolution.
 func Margin(ttl time.Duration) time.Duration { return ttl/100 + 2*time.Millisecond }
 
 // Validity is the time for which a holder may rely on its lock: TTL, counted from just
