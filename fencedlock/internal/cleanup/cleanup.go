@@ -1,5 +1,5 @@
-// Package cleanup releases locks and queue entries that have no holder to do it: those of
-// failed acquires and releases, and those left at shutdown.
+// Package cleanup removes the locks and queue entries that are left behind by a failed acquire, a
+// failed release, or a shutdown.
 package cleanup
 
 import (
@@ -40,8 +40,8 @@ type Orphan struct {
 	Duplicated bool
 }
 
-// Releaser releases orphans in the background, with one goroutine for each server that has pending
-// releases. It is safe for concurrent use.
+// Releaser releases abandoned locks in the background, with one goroutine for each server that has
+// pending releases. It is safe for concurrent use.
 type Releaser struct {
 	backend backend.Backend
 	now     clock.Clock
@@ -59,14 +59,15 @@ func NewReleaser(b backend.Backend, now clock.Clock, tasks *task.Group, log *slo
 	return &Releaser{backend: b, now: now, tasks: tasks, log: log, workers: map[string]*worker{}}
 }
 
-// Receipt lets the caller of Submit wait until its orphans are released.
+// Receipt lets the caller of Submit wait for the background releases to finish.
 type Receipt struct {
 	jobs    []*job
-	overdue bool // Wait has given up since the last Submit
+	overdue bool // Wait returned before all releases were confirmed; reset by Submit
 }
 
-// Submit releases orphans in the background, and tracks them in receipt. If a delayed acquire could
-// still take a lock after its release, the release is repeated a little later.
+// Submit releases abandoned locks in the background, and tracks them in receipt. If one of our
+// acquires is still in flight and could take a lock again, that lock is released a second time
+// later.
 func (r *Releaser) Submit(receipt *Receipt, orphans ...Orphan) {
 	jobs := make([]*job, len(orphans))
 	for i, o := range orphans {
@@ -82,9 +83,9 @@ func (r *Releaser) Submit(receipt *Receipt, orphans ...Orphan) {
 	r.submit(jobs...)
 }
 
-// Wait blocks until the backend has confirmed all releases, and returns nil. If the wait for any
-// one release exceeds timeout, or stop is closed, Wait returns the unconfirmed orphan. The Releaser
-// keeps trying in the background.
+// Wait blocks until the backend has confirmed all releases, and returns nil. If any one release
+// takes longer than timeout, or stop is closed, Wait returns the lock that it was waiting for. The
+// Releaser keeps trying in the background.
 func (rc *Receipt) Wait(timeout time.Duration, stop <-chan struct{}) *Orphan {
 	for ; len(rc.jobs) > 0; rc.jobs = rc.jobs[1:] {
 		j := rc.jobs[0]
@@ -99,7 +100,8 @@ func (rc *Receipt) Wait(timeout time.Duration, stop <-chan struct{}) *Orphan {
 	return nil
 }
 
-// Overdue reports whether Wait has given up, and nothing was submitted since.
+// Overdue reports whether Wait has returned before all releases were confirmed. Submitting more
+// releases resets it.
 func (rc *Receipt) Overdue() bool { return rc.overdue }
 
 // Err returns the error of a release that was abandoned at shutdown, or nil.
@@ -109,8 +111,8 @@ func (r *Releaser) Err() error {
 	return r.failure
 }
 
-// Release releases o in the background. Unlike Submit, it does not repeat the release to catch a
-// delayed acquire.
+// Release releases o in the background. Unlike Submit, it sends no follow-up release, so an acquire
+// that is still in flight could take the lock again.
 func (r *Releaser) Release(o Orphan) { r.submit(r.newJob(o, releaseOnce)) }
 
 // Retry retries a failed release in the background. It gives up after expiresIn, when the lock has
@@ -131,8 +133,8 @@ func (r *Releaser) Recheck(o Orphan, delay time.Duration) {
 	}
 }
 
-// ReleaseAfter releases orphans after delay plus backend.RecheckAfter. If shutdown begins before
-// delay has elapsed, the releases are dropped.
+// ReleaseAfter releases the given locks after delay plus backend.RecheckAfter. A shutdown waits for
+// these releases if delay has already elapsed, and drops them otherwise.
 func (r *Releaser) ReleaseAfter(delay time.Duration, orphans ...Orphan) {
 	jobs := make([]*job, len(orphans))
 	for i, o := range orphans {

@@ -11,8 +11,8 @@ import (
 	"github.com/fenced-go/fenced/fencedlock/internal/task"
 )
 
-// step is what a job has yet to do. A recheck is a later release, in case a delayed acquire has
-// taken the lock meanwhile.
+// step is what remains to be done for a background release. To "recheck" is to release again later,
+// in case a delayed acquire has taken the lock meanwhile.
 type step uint8
 
 const (
@@ -22,7 +22,8 @@ const (
 	finished
 )
 
-// job is the release of one orphan. After submit only its worker touches it.
+// job is the background release of one lock or queue entry. Once submitted, it is accessed only by
+// its worker.
 type job struct {
 	Orphan
 	step         step
@@ -152,8 +153,8 @@ func (w *worker) dropAll(batch []*job) []*job {
 	}
 	dropped := w.queue
 	w.setQueue(nil)
-	// The caller logs a warning for each job that we return. Leave out the finished jobs, which
-	// stay in the queue until next removes them.
+	// The queue may still contain finished jobs. Leave them out, or the caller would log them as
+	// failed.
 	return slices.DeleteFunc(dropped, func(j *job) bool { return j.step == finished })
 }
 
@@ -193,8 +194,8 @@ func (w *worker) send(batch []*job) bool {
 	return ok
 }
 
-// advance moves j to its next step after a reply. If the release found no lock, a delayed acquire
-// may still take it, so a releaseAndRecheck job releases again after RecheckAfter.
+// advance updates j after the backend has answered its release. If our own acquire may still be in
+// flight, it could take the lock after this release, so advance schedules a second release.
 func (j *job) advance(status backend.Status, now time.Duration) {
 	if j.step != recheck {
 		close(j.confirmed)
