@@ -31,9 +31,9 @@ const (
 //	locker := server.Locker(t, nil, faults)
 //	faults.Only(locktest.Renew).FailNext(3, nil)
 //
-// It counts single commands, also those in a pipeline, and ignores the commands with which go-redis
-// sets up a connection. Faults are injected above the client's own retries, so the caller sees
-// every fault.
+// Each command in a pipeline counts separately toward the n of [Faults.FailNext] and
+// [Faults.LoseReply]. The commands with which go-redis sets up a connection are ignored. Faults are
+// injected above the client's own retries, so the caller sees every fault.
 //
 // Add a Faults to a client before you create a Locker on that client. Clients and Lockers that
 // share a Faults share its counts.
@@ -71,9 +71,10 @@ func newInjectedError(op, syscall string, errno error) error {
 	return &injectedError{net.OpError{Op: op, Net: "tcp", Err: os.NewSyscallError(syscall, errno)}}
 }
 
-// ServerError returns an error as if Redis had answered it, for
-// [Faults.FailNext]: "READONLY You can't write against a read only replica.",
-// "LOADING Redis is loading the dataset in memory", ….
+// ServerError returns an error that looks like an error reply from Redis, for use with
+// [Faults.FailNext]. Examples of text:
+//   - "READONLY You can't write against a read only replica."
+//   - "LOADING Redis is loading the dataset in memory"
 func ServerError(text string) error { return serverError(text) }
 
 type serverError string

@@ -111,9 +111,9 @@ func (s *Server) Expire(resource string) bool {
 	return expired
 }
 
-// endLocks calls end, which removes the locks among keys. A Locker that has reserved fences can
-// still pass such a lock to its own waiters for up to FirstLease, without asking Redis. In that
-// case, endLocks waits out that time.
+// endLocks calls end, which must delete or replace the given keys. For up to half a second, a
+// Locker may keep passing a deleted lock among its own waiters without asking Redis. If that is
+// possible for any of the keys, endLocks sleeps until that time is over.
 func (s *Server) endLocks(keys []string, end func()) {
 	reserved := slices.ContainsFunc(keys, s.hasReservedFences)
 	end()
@@ -167,9 +167,9 @@ return fence`
 // Steal finds the lock under any key prefix (fencedlock.Options.Prefix). If resource is not locked,
 // Steal uses the default prefix.
 //
-// If the old holder had to wait for the lock, its Locker may pass the lock to its own waiters for
-// half a second without asking Redis. Steal then sleeps for that long, so that this cannot happen
-// after Steal returns.
+// Steal blocks for half a second if the old holder had to wait for the lock. A Locker may pass a
+// contended lock among its own waiters for that long without asking Redis. Blocking ensures that
+// none of them gets the stolen lock after Steal returns.
 func (s *Server) Steal(tb testing.TB, resource string) fencedstore.Fence {
 	tb.Helper()
 	lock := fencedlock.DefaultPrefix + "{" + tagEscaper.Replace(resource) + "}:lock"
@@ -193,6 +193,6 @@ func (s *Server) Steal(tb testing.TB, resource string) fencedstore.Fence {
 	return f
 }
 
-// Wipe loses all data, as Redis without persistence does when it restarts. It may take
-// half a second, as [Server.Steal] does.
+// Wipe deletes all data, like a restart of a Redis without persistence. It may block for half a
+// second; [Server.Steal] explains why.
 func (s *Server) Wipe() { s.endLocks(s.mini.Keys(), s.mini.FlushAll) }
