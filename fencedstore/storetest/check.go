@@ -54,7 +54,8 @@ var sentinels = []error{
 	fencedstore.ErrInvalidFence, fencedstore.ErrUnknownOutcome, fencedstore.ErrNotFound,
 }
 
-// wantError checks that err matches the sentinel class, and no unrelated sentinel.
+// wantError checks that errors.Is(err, class) holds, and that err matches no unrelated sentinel
+// error.
 func wantError(what string, err, class error) error {
 	if !errors.Is(err, class) {
 		return fmt.Errorf("%s: got %w, want %q", what, orAccepted(err), class.Error())

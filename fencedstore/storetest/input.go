@@ -131,8 +131,8 @@ func endingContext(ctx context.Context, e Env) error {
 			value = next
 			usual = time.Since(start)
 		case errors.Is(err, fencedstore.ErrUnknownOutcome):
-			// The write may still be in flight. Claim a higher fence, so that it cannot overwrite
-			// later writes.
+			// The timed-out write may still be in flight, and could overwrite later writes. Claim a
+			// higher fence to prevent that.
 			f.ID++
 			err := firstError(wantAccepted("claim after an unknown outcome", s.Claim(ctx, f)),
 				wantAccepted("the write of unknown outcome again", s.Write(ctx, f, key, []byte(next))))

@@ -161,8 +161,8 @@ func forgottenHolders(ctx context.Context, e harnessEnv) error {
 	low := by(alice, id)
 	high := on("reports", id+10, bob)
 	next := by(bob, id+11)
-	// Open the second handle before Forget runs. This catches a store that learns of forgotten
-	// fences only when it is opened.
+	// Open the second handle before Forget runs, to catch a store that caches state when opened,
+	// and misses a later Forget through another handle.
 	other := secondHandle(e, s)
 	forgets := func(want int64) error {
 		if n, err := e.h.Forget(e.tb, s); n != want || err != nil {

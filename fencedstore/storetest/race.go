@@ -181,8 +181,8 @@ func raceTakeover(ctx context.Context, e Env, afterClaim func(s fencedstore.Stor
 }
 
 // writeUntilRefused returns a function that writes through all stores concurrently, until each
-// refuses f as stale. The function closes the channel writing after the first write. It fails if a
-// store accepts 1,000 more writes after the channel claimed is closed.
+// refuses f as stale. The function closes the "writing" channel after the first write. Once the
+// "claimed" channel is closed, each store must refuse within 1,000 writes.
 func writeUntilRefused(ctx context.Context, stores []fencedstore.Store, f fencedstore.Fence, key string, writing chan<- struct{}, claimed <-chan struct{}) func() error {
 	var begun atomic.Bool
 	begin := func() {
@@ -223,7 +223,7 @@ func claimDrainsKeys(ctx context.Context, e Env) error {
 		if err := wantAccepted("claim 1", s.Claim(ctx, old)); err != nil {
 			return err
 		}
-		writeNumber := make([]atomic.Int64, len(handles)) // per handle; even writes create a key, odd writes delete it
+		writeNumber := make([]atomic.Int64, len(handles)) // one counter per handle; the writes alternately create a key and delete it
 		name := func(w int) string { return fmt.Sprintf("k%d.%d.%d", i, w, writeNumber[w].Load()/2) }
 		seen := make([]error, len(handles))
 		keys := make([]string, len(handles))

@@ -14,23 +14,24 @@ import (
 
 // Harness makes the stores that are tested. Only New is required.
 type Harness struct {
-	// New returns an empty store that shares nothing with any other and
-	// registers its own clean-up.
+	// New returns an empty store that shares nothing with any other. New must register any teardown
+	// with tb.Cleanup.
 	New func(tb testing.TB) fencedstore.Store
 	// Reopen returns another handle on the state of s, ideally through another process or
 	// connection. If Reopen is nil, the cases that need a second handle are skipped, and the
 	// concurrent cases use only s, so they find fewer races.
 	Reopen func(tb testing.TB, s fencedstore.Store) fencedstore.Store
-	// LoseReply returns another handle on the state of s, whose next Write or
-	// Claim takes effect while its answer is lost. After that call, the handle behaves like s. If
-	// LoseReply is nil, the cases that need it are skipped.
+	// LoseReply returns another handle on the same data as s. The handle's next Write or Claim
+	// takes effect, but the reply is lost. After that call, the handle behaves like s. If LoseReply
+	// is nil, the cases that need it are skipped.
 	LoseReply func(tb testing.TB, s fencedstore.Store) fencedstore.Store
-	// Skip maps the names of cases that are not run to the reasons. An unknown name fails the test.
+	// Skip lists the cases to skip: each key is a case's name, and its value is the reason. An
+	// unknown name fails the test.
 	Skip map[string]string
 	// Parallel lets the cases run side by side.
 	Parallel bool
-	// Reports also tests that the store calls [fencedstore.ReportWrite] once for each refused
-	// or lost write, and never for a claim.
+	// Reports enables a test of the store's calls to [fencedstore.ReportWrite]. The store must call
+	// it once for each write that is refused or whose reply is lost, and never for a claim.
 	Reports bool
 
 	// Each field below enables one optional case.
@@ -42,14 +43,17 @@ type Harness struct {
 	// Write and Claim, as a replica does. s is not used again before restore is called. ReadOnly
 	// enables the case "rejected-write-is-a-plain-failure".
 	ReadOnly func(tb testing.TB, s fencedstore.Store) (readOnly fencedstore.Store, restore func())
-	// Interrupt returns another handle on the state of s. When the handle's next Write has reached
-	// the backend, the harness must call meanwhile(), which uses s, and wait for it to return. If
-	// the client can retry, the harness must then provoke a retry, for example by dropping the
-	// connection or redirecting. Interrupt enables the case "applied-write-is-not-refused".
+	// Interrupt returns another handle on the same data as s. When that handle's next Write has
+	// reached the backend, your implementation must:
+	//  1. Call meanwhile, which uses s, and wait for it to return.
+	//  2. If the client can retry, provoke a retry, for example by dropping the connection or
+	//     redirecting.
+	//
+	// Interrupt enables the case "applied-write-is-not-refused".
 	Interrupt func(tb testing.TB, s fencedstore.Store, meanwhile func()) fencedstore.Store
-	// Forget ages all marks of s so that the store's own Forget will remove them, calls that
-	// method, and returns its results. It enables the case "forgotten-holders-stay-refused", whose
-	// fence IDs are timestamps from two days ago, in Unix microseconds.
+	// Forget must make all marks in s old enough to be removed, and then return the results of the
+	// store's Forget method. This field enables the case "forgotten-holders-stay-refused". That
+	// case uses timestamps from two days ago, in Unix microseconds, as fence IDs.
 	Forget func(tb testing.TB, s fencedstore.Store) (int64, error)
 	// Check must set up a backend, and run the store's health check on it. If unsafe is true, it
 	// must first misconfigure the backend so that a stale holder could be accepted again. It
@@ -64,8 +68,9 @@ type Env interface {
 	New() fencedstore.Store
 	// Reopen returns another handle on the state of s, or false if the Env does not support that.
 	Reopen(s fencedstore.Store) (fencedstore.Store, bool)
-	// LoseReply returns another handle on the state of s, whose next Write or Claim takes effect
-	// while its answer is lost. It returns false if the Env does not support that.
+	// LoseReply returns another handle on the same data as s. The handle's next Write or Claim
+	// takes effect, but the reply is lost. LoseReply returns false if the Env does not support
+	// this.
 	LoseReply(s fencedstore.Store) (fencedstore.Store, bool)
 }
 
