@@ -10,21 +10,21 @@ import (
 )
 
 // Evict ends the server sessions that have a guarded transaction open on the resource. It returns
-// their process IDs, which may be none. Their transactions are rolled back; a COMMIT that is under
-// way has an unknown outcome. Other sessions are left alone, including claims that wait. Prepared
-// transactions have no session to end: see [BusyError].Prepared.
+// their process IDs, if any. Their transactions are rolled back; a COMMIT that is under way has an
+// unknown outcome. Other sessions are left alone, including claims that wait. Prepared transactions
+// have no session to end: see [BusyError].Prepared.
 //
-// A lock holder's claim evicts by itself: see [Options].EvictAfter. Evict is for operators,
+// A Locker evicts older holders automatically: see [Options].EvictAfter. Evict is for operators,
 // and for claims without a lease: on a [BusyError], evict and claim again. It evicts even the
 // current holder, so never call it while that holder is healthy. If a session starts another
 // transaction just before Evict signals it, that transaction is rolled back instead.
 //
-// It needs more rights than the other methods: the role needs EXECUTE on
-// fencedstore.evict, and the owner of the schema must be a member of pg_signal_backend,
-// unless all sessions are its own. When a right is missing, nobody is evicted and the
-// error is an [ErrRights]: a *[RightsError] where a GRANT would do. A bad name is an
-// ErrInvalidFence. An ErrUnknownOutcome means that the answer did not arrive; evicting
-// again is safe.
+// Evict needs extra rights. The role needs EXECUTE on fencedstore.evict. To end other roles'
+// sessions, the schema's owner must be a member of pg_signal_backend. If a right is missing, Evict
+// ends no session and returns [ErrRights], as a *[RightsError] if a GRANT would help.
+//
+// A bad name causes ErrInvalidFence. An ErrUnknownOutcome means that the answer did not arrive;
+// evicting again is safe.
 func (s *Store) Evict(ctx context.Context, resource string) ([]int32, error) {
 	return admin.Evict(ctx, admin.Pgx(s.db), resource)
 }
@@ -37,19 +37,19 @@ func (s *SQLStore) Evict(ctx context.Context, resource string) ([]int32, error) 
 // DefaultForgetMax is the default of [ForgetOptions].Max: 1000 resources per call.
 const DefaultForgetMax = admin.MaxForget
 
-// ErrNumbering says that [Store.Forget] or [Store.Raise] expected fence IDs to be timestamps, like
-// those of package fencedlock, but found a mark that is not. That mark is kept. See
+// ErrNumbering says that [Store.Forget] or [Store.Raise] found a mark whose fence ID is not a
+// timestamp, unlike the IDs of package fencedlock. The mark is kept. See
 // [ForgetOptions].OneCounter.
 var ErrNumbering = pgerr.ErrNumbering
 
-// ForgetOptions change [Store.Forget]. A nil *ForgetOptions and the zero value
-// mean the defaults.
+// ForgetOptions configures [Store.Forget]. A nil *ForgetOptions and the zero value mean the
+// defaults.
 type ForgetOptions struct {
-	// Max is how many resources a call forgets at most. Zero means DefaultForgetMax. Values above
-	// that default are rejected, because the call holds a server lock for each resource.
+	// Max limits how many marks one call deletes. Zero means DefaultForgetMax. Larger values are
+	// rejected, because each deletion takes an entry in the server's limited lock table.
 	Max int
-	// OneCounter says that fence IDs do not come from a clock but from one
-	// counter that numbers the tenures of all resources.
+	// OneCounter lets Forget delete marks that are not timestamps. Set it only if a single counter
+	// issues the fence IDs of all resources.
 	OneCounter bool
 }
 
@@ -57,9 +57,9 @@ type ForgetOptions struct {
 // returns how many it deleted. age is at least an hour. Call Forget periodically to keep the table
 // of marks small, and repeat it until it returns less than ForgetOptions.Max.
 //
-// Each call resumes where the last call stopped, so such a loop costs about three scans of the
-// table. While a call finds only marks that are in use, it keeps searching for up to two seconds.
-// After an error the count is a lower bound.
+// Each call resumes where the last one stopped. The whole loop costs about three table scans. While
+// a call finds only marks that are in use, it keeps searching for up to two seconds. After an error
+// the count is a lower bound.
 //
 // Older holders stay locked out. All forgotten resources share one mark, the floor: the
 // highest fence that was forgotten. On a resource without a mark of its own, a fence that
@@ -70,8 +70,10 @@ type ForgetOptions struct {
 // A shared floor works only if the fence IDs of all resources grow together. Otherwise it would
 // refuse new holders of a resource whose IDs lag behind. Fences of package fencedlock qualify: they
 // are microseconds since 1970, and if a store refuses a fence, the Locker retries with one above
-// the store's mark. Other fences, and those ahead of the server's clock, are an [ErrNumbering]
-// unless OneCounter is set.
+// the store's mark.
+//
+// Unless OneCounter is set, Forget returns [ErrNumbering] if it finds a mark that is not such a
+// timestamp, or is ahead of the server's clock.
 //
 // Without EXECUTE on fencedstore.forget, which holders do not need, the error is an [ErrRights].
 // Other errors are a [fencedstore.ErrInvalidArgument], and an ErrUnknownOutcome if the answer to
@@ -92,16 +94,17 @@ func forget(ctx context.Context, db admin.Client, age time.Duration, opts *Forge
 }
 
 // Raise makes every fence below id stale, on all resources, and returns how many marks it raised.
-// Call it after the database was restored, or lost commits in a failover. Tables in row mode are
-// not changed.
+// Call it after the database was restored, or lost commits in a failover. It does not change the
+// marks in a [RowTable].
 //
 // If your fence IDs are timestamps, as those of package fencedlock are, you can pass an id of 0.
 // Raise then takes the later of the server's clock and the newest mark, and adds an hour. With an
 // id of 0, it returns an [ErrNumbering] if any mark is not a timestamp.
 //
 // Raise waits up to a minute for guarded transactions, and then rewrites the marks, which takes
-// minutes for millions of them. Claims and new transactions wait for both steps. Call
-// [Store.Forget] first: Forget deletes only old marks, and a raised mark counts as newly claimed.
+// minutes for millions of them. Claims and new transactions wait for both steps. To shorten the
+// rewrite, call [Store.Forget] first. Afterwards, raised marks count as newly claimed, and are too
+// young to forget.
 //
 // The role needs EXECUTE on fencedstore.raise. After an unknown outcome, call Raise again.
 func (s *Store) Raise(ctx context.Context, id int64) (int64, error) {

@@ -15,12 +15,14 @@ import (
 // cannot write. The error's text names the command to run. Check changes nothing; call it at
 // start-up, because other methods explain these errors less well.
 //
-// Unsafe settings are not an error. Check logs the error of [Store.CheckEviction] as a warning. It
-// logs the findings of [Store.CheckDurability] only if Options.Logger is set, but always logs that
-// method's warnings about a synchronous standby.
+// Unsafe settings are not an error. Check logs these as warnings:
+//
+//   - any error from [Store.CheckEviction]
+//   - settings that let commits bypass a synchronous standby
+//   - the findings of [Store.CheckDurability], if Options.Logger is set
 //
 // Check also logs a warning if the database has Citus or foreign tables, unless it cannot read
-// their catalogues. The guarantee covers only local tables: see [docs/postgres-operations.md].
+// their catalogues. Fencing protects only local tables: see [docs/postgres-operations.md].
 //
 // [docs/postgres-operations.md]: https://github.com/fenced-go/fenced/blob/main/docs/postgres-operations.md
 func (s *Store) Check(ctx context.Context) error {
@@ -51,9 +53,9 @@ func (s *Store) CheckEviction(ctx context.Context) error {
 	return admin.CheckEviction(ctx, admin.Pgx(s.claimDB()))
 }
 
-// Finding is a warning of [Store.CheckDurability].
+// Finding is an unsafe server setting that [Store.CheckDurability] has found.
 type Finding struct {
-	// Name identifies the check, and stays the same in later releases: persistence or replicas.
+	// Name identifies the check: "persistence" or "replicas". Names are stable across releases.
 	Name string
 	// Text states the finding, Advice what to do about it.
 	Text, Advice string
@@ -110,9 +112,9 @@ func (s *SQLStore) CheckDurability(ctx context.Context) ([]Finding, error) {
 	return s.opts.checkDurability(ctx, admin.SQL(s.pool), admin.SQL(s.pool))
 }
 
-// checkDurability implements CheckDurability for both kinds of store. The findings come from the
-// client that makes the claims. The replication warnings, which are only logged, come from the
-// client that runs the application's jobs.
+// checkDurability returns the settings that could lose a claim, and logs those that could lose the
+// application's commits. It takes two clients because claims may have their own pool, with
+// different session settings.
 func (opts *Options) checkDurability(ctx context.Context, claims, jobs admin.Client) ([]Finding, error) {
 	findings, err := admin.CheckDurability[Finding](ctx, claims)
 	if err != nil {

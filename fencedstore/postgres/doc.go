@@ -1,6 +1,6 @@
-// Package postgres makes a Postgres database refuse a lock holder that was paused for too long. The
-// database needs the schema of package migrations. The samples below import this package as
-// fencedpg.
+// Package postgres makes a Postgres database refuse a lock holder that was paused for too long.
+// First install its schema, which is in package migrations. The samples below import this package
+// as fencedpg.
 //
 // Open the database, make a store, and give the store to the Locker:
 //
@@ -26,8 +26,8 @@
 //	})
 //
 // With pgx, use a [Repo] in place of the pool. A Repo has the pool's query methods, and guards
-// every call that has the lock's context. In this sample, InvoiceRepo is your own type, and its
-// field db used to hold the pool:
+// every call that has the lock's context. In this sample, InvoiceRepo is your own type, and the
+// Repo replaces the pool in its db field:
 //
 //	repo := &InvoiceRepo{db: store.RepoWith(&fencedpg.RepoOptions{AllowUnfenced: true})}
 //
@@ -59,8 +59,9 @@
 // # Claim and guard
 //
 // A holder claims its fence once, before it reads anything. A Locker does this for you by calling
-// [Store.Claim]. The claim raises the resource's mark. If older holders have open transactions, the
-// claim waits for those transactions or evicts them.
+// [Store.Claim]. The claim raises the resource's mark, which is the newest fence that the database
+// knows. If older holders have open transactions, the claim waits for those transactions or evicts
+// them.
 //
 // The guard is the first statement of each transaction. It checks that the fence is the newest
 // claim, and blocks newer claims until the transaction ends.

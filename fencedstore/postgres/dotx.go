@@ -26,8 +26,8 @@ var (
 	_ fencedstore.TxStore[*sql.Tx] = (*SQLStore)(nil)
 )
 
-// WithTxOptions returns s as an argument for fencedlock.DoTx, which then begins its transaction
-// with opts. A read-only transaction works at every isolation level.
+// WithTxOptions returns a view of s that makes fencedlock.DoTx begin its transaction with opts.
+// Unlike [Store.InTxOptions], DoTx supports read-only transactions at every isolation level.
 func (s *Store) WithTxOptions(opts pgx.TxOptions) fencedstore.TxStore[pgx.Tx] {
 	return onetx.NewBase(pgxDriver{s, opts})
 }

@@ -70,26 +70,29 @@ func (e *BusyError) Is(target error) bool { return target == ErrBusy }
 // Unwrap returns the server's error.
 func (e *BusyError) Unwrap() error { return e.Err }
 
-// ErrPoolExhausted says that a claim's context ended while all connections were in use.
-// Nothing was sent. If the users of those connections wait for locks, give claims a pool of their
-// own with Options.ClaimDB.
+// ErrPoolExhausted says that a claim's context ended while all connections were in use. Nothing was
+// sent. Goroutines that hold a connection while they acquire a lock can starve their own claims.
+// Use Options.ClaimDB to give claims a separate pool.
 var ErrPoolExhausted = pgerr.ErrPoolExhausted
 
 // ErrLockTableFull says that the server had no room for another lock. The call had no effect, and
 // may be repeated when other transactions have ended. Other sessions can fail with SQLSTATE 53200
 // at the same moment.
 //
-// A guard takes two entries of the server's lock table for each resource, or one in sets of more
-// than 32. All sessions share the table, which has at least max_locks_per_transaction ×
-// max_connections entries. The defaults give 6,400, and the server lends spare memory beyond that:
-// Postgres 15 fits one set of 10,000 fences, but not always two. max_locks_per_transaction = 256
-// leaves room for two. Changing the setting needs a restart; restart the standbys first.
+// Each guarded resource takes two entries in the server's lock table, or one entry if more than 32
+// resources are guarded at once. All sessions share the table, which has at least
+// max_locks_per_transaction × max_connections entries. The defaults give 6,400, and the table can
+// grow into spare shared memory: Postgres 15 fits one set of 10,000 fences, but not always two.
+// max_locks_per_transaction = 256 leaves room for two. Changing the setting needs a restart;
+// restart the standbys first.
 var ErrLockTableFull = pgerr.ErrLockTableFull
 
-// ErrSavepoint says that [Guard] was called inside a savepoint: a rollback to the savepoint would
-// drop the guard unnoticed. Guard the transaction before its first savepoint. A [Repo] and a handle
-// from [OpenSQL] guard again after such a rollback. They return ErrSavepoint only for a savepoint
-// that they have not seen, and for a ROLLBACK TO that is sent together with other statements.
+// ErrSavepoint says that [Guard] was called inside a savepoint, where a rollback would silently
+// drop the guard. Guard the transaction before its first savepoint.
+//
+// [Repo] and [OpenSQL] track savepoints, and restore the guard after a rollback. They return
+// ErrSavepoint only if a savepoint was created without going through them, or if ROLLBACK TO is
+// sent together with other statements.
 var ErrSavepoint = pgerr.ErrSavepoint
 
 // ErrNotReplicated says that a commit's wait for a synchronous standby was cancelled:
@@ -102,14 +105,16 @@ var ErrNotReplicated = pgerr.ErrNotReplicated
 var (
 	// ErrSchema says that the schema is missing or older than this code.
 	ErrSchema = pgerr.ErrSchema
-	// ErrRights says that the role lacks a right. The checks and the operators' calls, such as
-	// Forget, name the missing grants in a *[RightsError] if a GRANT would help.
+	// ErrRights says that the role lacks a privilege. If a GRANT would help, Check, CheckEviction
+	// and administrative calls such as Forget return a *[RightsError] that names it.
 	ErrRights = pgerr.ErrRights
 	// ErrReadOnly says that the session cannot write: the server is a standby, or
-	// default_transaction_read_only is on. Nothing was done, and a pool reconnects. If the server also
-	// lacks the claim, as a former primary does, the error matches [fencedstore.ErrNotClaimed] too. If
-	// your role is read-only by default, add default_transaction_read_only=off to its connection
-	// string.
+	// default_transaction_read_only is on. The call had no effect. The store replaces pooled
+	// connections, in case there is a new primary.
+	//
+	// If the server also lacks the claim, as a former primary does, the error matches
+	// [fencedstore.ErrNotClaimed] too. If your role is read-only by default, add
+	// default_transaction_read_only=off to its connection string.
 	ErrReadOnly = pgerr.ErrReadOnly
 )
 
@@ -144,7 +149,8 @@ type RightsError struct {
 	Missing []string
 }
 
-// Error names the command that prints the missing grants, or else the grants themselves.
+// Error returns a message that says how to grant the missing rights, either with `fenced grants` or
+// with GRANT statements.
 func (e *RightsError) Error() string {
 	const prefix = "postgres: rights missing: "
 	if !strings.Contains(strings.Join(e.Missing, ""), " fencedstore") {
@@ -169,8 +175,8 @@ func (e *RightsError) Is(target error) bool { return target == ErrRights }
 // protected table, but no fence of the resource guarded its transaction. See [Protect].
 type UnfencedError struct {
 	// Resource is the resource whose fence was missing, escaped as [Store.Claim] describes under
-	// "Names". If a table protected with [ProtectBy] refused a TRUNCATE, Resource is the table's
-	// prefix followed by "*".
+	// "Names". For a TRUNCATE that [ProtectBy] forbids, it is ProtectBy's prefix argument followed
+	// by "*".
 	Resource string
 	// Err is the server's error. It names the table.
 	Err error
@@ -223,17 +229,18 @@ func (e *FencesError) Unwrap() error {
 	return &fencedstore.InvalidFenceError{Field: "Resource", Reason: reason}
 }
 
-// CommitOutcome classifies the error of a COMMIT that the caller has sent, as after [Guard] or
-// [GuardSQL]. It knows the errors of pgx, lib/pq and bun's pgdriver, also through an ORM. If the
-// transaction may have been committed, it returns a [fencedstore.ErrUnknownOutcome]. Otherwise it
-// returns err unchanged: nil means committed, and any other error means not committed.
+// CommitOutcome classifies the error from committing your own transaction, such as one guarded with
+// [Guard] or [GuardSQL]. If err leaves open whether the transaction committed, the result is a
+// [fencedstore.ErrUnknownOutcome]. A nil error, or one that proves a rollback, is returned
+// unchanged. CommitOutcome knows the errors of pgx, lib/pq and bun's pgdriver, even if an ORM wraps
+// them.
 //
 // Give it the error of Commit, or what an ORM returns from a transaction whose function
 // returned nil. An error from before COMMIT would look like an unknown outcome.
 //
-// CommitOutcome cannot see the transaction's context. When that ends, lib/pq cancels the wait for a
-// synchronous standby, and so does pgx with a CancelRequestContextWatcherHandler. Commit then returns
-// nil. With such a standby, treat the outcome as unknown if the context has ended.
+// With a synchronous standby, also check the transaction's context, which CommitOutcome cannot see.
+// If the context has ended, treat even nil as an unknown outcome: the driver may have canceled the
+// wait for the standby. lib/pq does that, as does pgx with a CancelRequestContextWatcherHandler.
 func CommitOutcome(err error) error {
 	if err == nil || errors.Is(err, fencedstore.ErrUnknownOutcome) || pgerr.CommitRolledBack(err) {
 		return err

@@ -35,23 +35,23 @@ import (
 // [ErrSavepoint]. That includes the time after a nested transaction was rolled back, because its
 // savepoint stays in place.
 //
-// Guard detects savepoints by calling pg_export_snapshot. As a side effect, the first snapshot is
-// held until the transaction ends, and PREPARE TRANSACTION is refused.
+// Guard detects savepoints by calling pg_export_snapshot. As a side effect, the exported snapshot
+// is held until the transaction ends, and PREPARE TRANSACTION is refused.
 //
 // # Idle timeout
 //
 // Guard lowers the transaction's idle_in_transaction_session_timeout to the time that ctx has left.
-// Under a lock whose stores cannot evict, the timeout is also capped at the rest of the lease. That
-// cap is never less than DefaultIdleTimeout.
+// If the lock's stores cannot evict paused holders, a second limit applies: the rest of the lease
+// or DefaultIdleTimeout, whichever is longer.
 //
-// # Why to guard first
+// # Why the guard comes first
 //
-// If you called Guard only right before COMMIT, a stale holder's writes would still be rolled back,
-// and a paused holder would delay no claim. But until that call, a stale holder could read data and
-// hold row locks.
+// Until Guard runs, a stale holder can read data and hold row locks. If that is acceptable, a Guard
+// just before COMMIT still stops stale writes, and keeps a holder that pauses earlier from delaying
+// claims.
 //
-// Do not replace Guard with your own SELECT of the mark before an UPDATE. That lets a stale write
-// through at any isolation level.
+// Do not replace Guard with your own SELECT of the newest fence before an UPDATE. That lets a stale
+// write through at any isolation level.
 func Guard(ctx context.Context, tx pgx.Tx, f fencedstore.Fence) error {
 	return guardTx(ctx, tx, f)
 }

@@ -12,14 +12,17 @@ type Mark struct {
 	// ID is the newest fence that was claimed. Resources without a mark of their own share one
 	// mark, the floor, which is 0 until [Store.Forget] or [Store.Raise] raises it.
 	ID int64 `json:"id"`
-	// ClaimedAt is when ID was claimed. It is zero if the resource has no mark of its own.
+	// ClaimedAt is when ID was claimed. It is zero if the resource was never claimed, or
+	// [Store.Forget] has deleted its mark.
 	ClaimedAt time.Time `json:"claimed_at,omitzero"`
 	// Sessions are the open transactions that a claim would wait for, oldest first.
 	Sessions []Session `json:"sessions,omitempty"`
 }
 
-// Session is a transaction that is open on a resource. State, Since and Application are those of
-// pg_stat_activity, and zero where the schema's owner may not see them.
+// Session describes an open transaction that is guarded by a resource's fence.
+//
+// State, Since and Application come from pg_stat_activity, which is read with the privileges of the
+// schema's owner. Values hidden from that role are zero.
 type Session struct {
 	// PID is the server process; 0 for a prepared transaction.
 	PID         int32     `json:"pid,omitempty"`
@@ -30,11 +33,12 @@ type Session struct {
 	Prepared string `json:"prepared,omitempty"`
 }
 
-// Inspect returns the marks of resources, in their order and in one round trip. It needs schema 6
-// ([ErrSchema]) and EXECUTE on fencedstore.marks ([ErrRights]).
+// Inspect returns one Mark per resource, in argument order. It takes one round trip. It returns
+// [ErrSchema] if the schema's version is below 6, and [ErrRights] if the role lacks EXECUTE on
+// fencedstore.marks.
 //
-// Inspect reads the server's whole lock table for each resource that has an open transaction. It
-// can take minutes for a large set that is being written.
+// Inspect scans the server's lock table once for each resource that has an open transaction. With
+// very many such resources, it can take minutes.
 func (s *Store) Inspect(ctx context.Context, resources ...string) ([]Mark, error) {
 	return admin.Inspect[Mark](ctx, admin.Pgx(s.db), resources)
 }
@@ -60,8 +64,9 @@ type ProtectedTable struct {
 	ExemptInserts bool
 }
 
-// ProtectedTables lists the protected tables and partitions by name. A partition that was added
-// after the last [Protect] has no entry of its own. The call needs no rights.
+// ProtectedTables lists the protected tables and partitions, sorted by name. A partition added
+// after the last [Protect] is protected by its parent's triggers, but is not listed. The call needs
+// no rights.
 func (s *Store) ProtectedTables(ctx context.Context) ([]ProtectedTable, error) {
 	return admin.ProtectedTables[ProtectedTable](ctx, admin.Pgx(s.db))
 }

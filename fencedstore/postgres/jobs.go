@@ -18,8 +18,8 @@ var ErrInProgress = pgerr.ErrInProgress
 // RunOnce runs fn in a transaction, and records in the same transaction that key is done. So among
 // all callers in all processes, exactly one commits the work for a key, without a lock. That caller
 // gets ran == true once the server has acknowledged the commit. Later callers get false, and their
-// fn is not called. Use RunOnce where the key is known beforehand, such as a night to bill or a
-// message's ID.
+// fn is not called. Use RunOnce where the key is known beforehand, such as a billing date or a
+// message ID.
 //
 // While one caller works, the others wait. They give up with [ErrInProgress] when ctx ends, or
 // after the session's lock_timeout or three quarters of its statement_timeout. If the working
@@ -28,24 +28,29 @@ var ErrInProgress = pgerr.ErrInProgress
 // if that is less.
 //
 // fn may end the transaction only as [Store.InTx] says, and must send all its work through tx: what
-// it does elsewhere may happen more than once. An error of fn is returned as it is. An
-// ErrUnknownOutcome means that the answer to COMMIT did not arrive: call again with the same key,
-// and ran is false if fn's work was committed after all. Any other error means that nothing was
-// done, unless it is a *[CallbackError]. A bad argument is a [fencedstore.ErrInvalidArgument]; a
-// key has from 1 to 512 bytes. [ErrSchema] means that the database lacks the function
-// fencedstore.once, [ErrRights] that the role may not use it.
+// it does elsewhere may happen more than once.
+//
+// An error from fn is returned unchanged. Other errors include:
+//
+//   - ErrUnknownOutcome if the reply to COMMIT was lost. Call again with the same key: ran is false
+//     if the work was committed after all.
+//   - [fencedstore.ErrInvalidArgument] for a bad argument. A key has 1 to 512 bytes.
+//   - [ErrSchema] if the function fencedstore.once is missing.
+//   - [ErrRights] if the role may not execute that function.
+//
+// Except after an unknown outcome or a *[CallbackError], an error means that nothing was committed.
 //
 // If fn takes a lock, pass a [Repo] as db: a bare pool or connection cannot guard the transaction.
 // Unless ctx already has a fence, that Repo needs [RepoOptions].AllowUnfenced.
 //
-// It takes two round trips besides those of fn. A committed key stays until the schema's function
-// forget_once deletes it.
+// RunOnce takes two round trips besides those of fn. A committed key stays until the schema's
+// function forget_once deletes it.
 //
 // A long transaction keeps dead rows from being vacuumed. For more than a few seconds of work, use
 // a [Queue].
 //
 // With database/sql or an ORM, begin the transaction with this statement, after any guard. It
-// returns true if the caller should do the work. The server ends a caller that is idle for
+// returns true if the caller should do the work. The server ends the transaction if it is idle for
 // p_left_ms.
 //
 //	SELECT fencedstore.once('billing/2026-12', p_left_ms => 30000)
@@ -53,14 +58,14 @@ func RunOnce(ctx context.Context, db DB, key string, fn func(tx pgx.Tx) error) (
 	return jobs.RunOnce(ctx, db, key, fn)
 }
 
-// Once is [RunOnce] inside the caller's transaction, which may be that of [Store.InTx]. Call it
-// before the work. If first is true, do the work: no other transaction has committed key, and none
-// can if this one commits. The caller commits, and handles an unknown outcome. After an error the
-// transaction can only be rolled back.
+// Once records key as done, like [RunOnce], but in the caller's transaction, such as one from
+// [Store.InTx]. Call it before the work, and do the work only if first is true. Of all transactions
+// that get true for a key, at most one commits. The caller commits, and handles an unknown outcome.
+// After an error the transaction can only be rolled back.
 //
 // Once lowers the transaction's idle_in_transaction_session_timeout to the time that ctx has left.
-// So the deadline of ctx must cover the whole transaction, not just this call. Under a lock, the
-// timeout is also capped at the rest of the lease. That cap is never less than DefaultIdleTimeout.
+// So the deadline of ctx must cover the whole transaction, not just this call. Under a lock, a
+// second limit applies: the rest of the lease or DefaultIdleTimeout, whichever is longer.
 //
 // Rolling back a nested transaction, which is a savepoint, also rolls back a key that was recorded
 // in it. So call Once and do the work in the same savepoint.
@@ -84,18 +89,17 @@ func Once(ctx context.Context, tx pgx.Tx, key string) (first bool, err error) {
 // fence, and [Queue.Finish] refuses all attempts but the latest.
 //
 // Leases run by the server's clock. A server that loses commits, after a failover or a restore, may
-// hand out the same attempt twice. A crash cannot cause that, even if the session has
-// synchronous_commit off.
+// hand out the same attempt twice. A crash cannot cause that, because Take commits durably even if
+// the session has synchronous_commit off.
 //
 // A Queue has no priorities, and does not use LISTEN and NOTIFY. It needs SELECT and UPDATE on the
-// table, and not the schema fencedstore. It is safe for concurrent use if the DB is.
+// table, and works without the schema fencedstore. It is safe for concurrent use if the DB is.
 type Queue struct{ queue *jobs.Queue }
 
-// QueueOptions change a [Queue]. A nil *QueueOptions and the zero value mean the
-// defaults.
+// QueueOptions configures a [Queue]. A nil *QueueOptions and the zero value mean the defaults.
 type QueueOptions struct {
-	// MaxAttempts is how often a job is handed out; after that it stays in the
-	// table, not done, for people to look at. Zero means no limit.
+	// MaxAttempts limits how many times a job is handed out. The unfinished job then stays in the
+	// table for inspection. Zero means no limit.
 	MaxAttempts int
 }
 
@@ -118,21 +122,20 @@ func NewQueue(db DB, table pgx.Identifier, opts *QueueOptions) (*Queue, error) {
 	return &Queue{queue}, nil
 }
 
-// Take hands out at most n jobs that are due, for the length of lease. It picks
-// those that have been due longest, and returns them in the order of their IDs.
-// Jobs that another Take or Finish is working on are skipped, and nobody waits.
-// Finding no job is not an error. lease is at least a millisecond, and should be
-// several times what the work takes; see [Queue.Postpone]. n is from 1 to 10 000.
-// Other values are a [fencedstore.ErrInvalidArgument].
+// Take hands out at most n jobs that are due, for the length of lease. It picks those that have
+// been due longest, and returns them in the order of their IDs. It skips jobs that another Take or
+// Finish has locked, instead of waiting. Finding no job is not an error. lease is at least a
+// millisecond, and should be several times what the work takes; see [Queue.Postpone]. n is from 1
+// to 10 000. Other values are a [fencedstore.ErrInvalidArgument].
 //
-// It is one round trip, or three where default_transaction_isolation is not read
-// committed. After an ErrUnknownOutcome jobs may be taken that no worker knows of: they
-// are due again when the lease ends.
+// It is one round trip, or three where default_transaction_isolation is not read committed. After
+// an ErrUnknownOutcome, jobs may have been leased without being returned. They are due again when
+// the lease ends.
 //
 // Each call is a commit, so take several jobs at a time.
 //
-// In a table that is partitioned by due, Take fails with SQLSTATE 40001 if another worker moves a
-// job to another partition meanwhile. Nothing was handed out, so repeat the call.
+// In a table that is partitioned by the due column, Take fails with SQLSTATE 40001 if another
+// worker moves a job to another partition meanwhile. Nothing was handed out, so repeat the call.
 func (q *Queue) Take(ctx context.Context, n int, lease time.Duration) ([]Job, error) {
 	taken, err := q.queue.Take(ctx, n, lease)
 	if err != nil {
@@ -157,7 +160,8 @@ var ErrJobDone = pgerr.ErrJobDone
 //
 //   - a *[fencedstore.StaleError] if the job was taken again; its Fence has the attempt as the ID,
 //     and the table and row as the resource
-//   - a *[fencedstore.NotClaimedError] if the database has lost the attempt
+//   - a *[fencedstore.NotClaimedError] if the database has lost the commit of Take, as in a
+//     failover
 //   - a [fencedstore.ErrNotFound] if the row is gone
 //   - nil if this attempt has already finished the job, so Finish may be repeated after an
 //     ErrUnknownOutcome
@@ -166,8 +170,8 @@ var ErrJobDone = pgerr.ErrJobDone
 // lease ends; [Queue.Postpone] gives it back sooner. If fn or COMMIT fails with a serialization
 // failure (SQLSTATE 40001), call Finish again.
 //
-// fn may be nil; otherwise the rules for the function of [RunOnce] apply to it. A job whose Attempt
-// is below 1 was never taken, and is a [fencedstore.ErrInvalidArgument].
+// fn may be nil. It follows the same rules as the callback of [RunOnce]. Finish returns
+// [fencedstore.ErrInvalidArgument] if j.Attempt is below 1.
 //
 // If fn takes a lock, pass a [Repo] to [NewQueue]: a bare pool cannot guard the transaction.
 // Unless ctx already has a fence, that Repo needs [RepoOptions].AllowUnfenced.
@@ -175,9 +179,11 @@ func (q *Queue) Finish(ctx context.Context, j Job, fn func(tx pgx.Tx) error) err
 	return q.queue.Finish(ctx, jobs.Job(j), fn)
 }
 
-// Postpone makes a job due d from now, if the attempt is the latest and has not finished the job.
-// Use a long d to extend the lease, or a short d to give the job back. d must not be negative.
-// Errors are those of [Queue.Finish], and [ErrJobDone].
+// Postpone moves the end of j's lease to now plus d, when the job becomes due again. Use a long d
+// to keep the job, or a short d to give it back. d must not be negative.
+//
+// j must be the job's latest attempt. Errors are those of [Queue.Finish], and [ErrJobDone] if j has
+// finished the job.
 func (q *Queue) Postpone(ctx context.Context, j Job, d time.Duration) error {
 	return q.queue.Postpone(ctx, jobs.Job(j), d)
 }

@@ -12,14 +12,12 @@ import (
 )
 
 // InTxMany is [Store.InTx] for work on several resources at once: all of fs guard the transaction.
-// Each fence must have been claimed. The order of fs does not matter: all transactions lock their
-// resources in the same order, so that two of them never deadlock, whatever claims are queued
-// between them.
+// Each fence must have been claimed. The order of fs does not matter: guards always lock resources
+// in a fixed order, so they cannot deadlock, even while claims are waiting.
 //
-// An empty list and a resource that is named twice are a *[FencesError], before anything
-// is sent. A refusal names the first fence in fs that was refused; an ErrUnknownOutcome
-// names the first of fs. The server's lock table bounds the fences of all open transactions
-// together: see [ErrLockTableFull].
+// If fs is empty or repeats a resource, InTxMany sends nothing and returns a *[FencesError]. A
+// refusal names the first fence in fs that was refused; an ErrUnknownOutcome names the first of fs.
+// Too many fences in open transactions can fill the server's lock table: see [ErrLockTableFull].
 //
 // This call is for advanced use. Prefer [Store.RepoWith] or [OpenSQL], which take all fences from
 // the context.
@@ -53,9 +51,9 @@ func (s *Store) SendBatchMany(ctx context.Context, fs []fencedstore.Fence, b *pg
 	return s.runner.SendBatch(ctx, s.database.Given(ctx, all...), b)
 }
 
-// GuardMany is [Guard] for several fences in one statement, with the rules of
-// [Store.InTxMany]. Pass all fences of the transaction in one call, because GuardMany cannot
-// reorder the locks of earlier guards.
+// GuardMany is [Guard] for several fences in one statement, with the rules of [Store.InTxMany].
+// Pass all fences of the transaction in one call. With separate calls, two transactions may lock
+// their resources in different orders, and block each other.
 //
 // This call is for advanced use. Prefer [Store.RepoWith] or [OpenSQL], which take all fences from
 // the context.

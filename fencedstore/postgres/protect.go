@@ -16,8 +16,8 @@ import (
 	"github.com/fenced-go/fenced/internal/bridge"
 )
 
-// Execer runs one statement: a *pgxpool.Pool, a *pgx.Conn, or a pgx.Tx, such as
-// that of a migration of the application.
+// Execer runs one statement. It is implemented by *pgxpool.Pool, *pgx.Conn and pgx.Tx, so you can
+// pass your migration's transaction.
 type Execer interface {
 	Exec(ctx context.Context, sql string, args ...any) (pgconn.CommandTag, error)
 }
@@ -25,7 +25,7 @@ type Execer interface {
 // DefaultProtectTimeout is the default of [ProtectOptions].LockTimeout.
 const DefaultProtectTimeout = 5 * time.Second
 
-// ProtectOptions change [Protect], [ProtectBy], [Unprotect] and [FenceRows]. A nil
+// ProtectOptions configures [Protect], [ProtectBy], [Unprotect] and [FenceRows]. A nil
 // *ProtectOptions and the zero value mean the defaults.
 type ProtectOptions struct {
 	// WarnOnly lets all writes through, and records those that would have been refused. Use it to
@@ -35,12 +35,13 @@ type ProtectOptions struct {
 	// The view reads the table fencedstore.warned. At repeatable read and serializable, that table
 	// grows with every offending transaction.
 	WarnOnly bool
-	// Always makes the checks apply even to sessions with session_replication_role = replica, which
-	// normally skip triggers. Leave it off on a table that receives logical replication, or the
-	// initial copy and TRUNCATE would be refused.
+	// Always is the option to check fences even in sessions with session_replication_role =
+	// replica, which normally skip triggers. Leave it off on a table that receives logical
+	// replication, or the initial copy and TRUNCATE would be refused.
 	//
-	// Such a session can still write to partitions that were attached after the last call of
-	// Protect. Under ProtectBy, it can also MERGE rows into another partition.
+	// Even with this option, a replica session can write without a fence to partitions that were
+	// attached after the last call of Protect. Under ProtectBy, it can also MERGE rows into another
+	// partition.
 	//
 	// ALTER TABLE … DISABLE TRIGGER followed by ENABLE TRIGGER turns this option off, so call
 	// Protect again afterwards.
@@ -55,9 +56,9 @@ type ProtectOptions struct {
 	LockTimeout time.Duration
 	// ExemptInserts makes ProtectBy accept new rows without a fence, so that you can create
 	// resources that nobody has locked yet. That covers INSERT, COPY, ON CONFLICT DO NOTHING, and
-	// the rows that an upsert or a MERGE inserts. WarnOnly records none of them. Updates, deletes
-	// and moves to another partition are still checked, even for a row that the transaction has
-	// just inserted.
+	// the rows that an upsert or a MERGE inserts. With WarnOnly, such inserts cause no warning.
+	// Updates, deletes and moves to another partition are still checked, even for a row that the
+	// transaction has just inserted.
 	//
 	// Anyone can then add rows to a locked resource, so a holder cannot rely on a row staying
 	// absent. For example, do not exempt a ledger whose rows add up to a balance: an insert would
@@ -70,20 +71,20 @@ type ProtectOptions struct {
 	//   - The row moves between the subpartitions of a partition that was added after ProtectBy and
 	//     has its own partition key.
 	//
-	// The exemption covers all present and future partitions, until the table is protected again
-	// without it. It needs schema 7 ([ErrSchema]). Calls other than ProtectBy refuse it with a
-	// [fencedstore.ErrInvalidArgument].
+	// The exemption covers all present and future partitions, until you call ProtectBy without this
+	// option. Before schema version 7, the option causes [ErrSchema]. In any call but ProtectBy, it
+	// causes [fencedstore.ErrInvalidArgument].
 	ExemptInserts bool
 }
 
 // Protect assigns a whole table to a resource. The database then refuses every change of the table,
-// from any client, unless the resource's newest fence guards the transaction. Guarded work of this
-// package needs nothing else; other clients call fencedstore.guard or fencedstore.enter.
+// from any client, unless the resource's newest fence guards the transaction. Transactions that
+// this package guards need no changes. Other clients call fencedstore.guard or fencedstore.enter.
 //
 // table is a name as in SQL, with a schema and quotes where needed. Partitions, and tables that
 // inherit from it, are protected with it. Protect may be called again at any time, and replaces the
-// earlier settings. Partitions that are attached later are checked row by row, until you call
-// Protect again.
+// earlier settings. Partitions that are attached later are checked once per row instead of once per
+// statement, until you call Protect again.
 //
 // A protected partitioned table cannot be attached to another table (SQLSTATE 42710). To attach it,
 // unprotect it, attach it and protect its new parent, all in one transaction. A partition or child
@@ -92,7 +93,8 @@ type ProtectOptions struct {
 //
 // Call Protect as the table's owner, with the grants that package migrations lists for protecting a
 // table. It is one statement, so it can be part of a migration's transaction, which must be READ
-// COMMITTED (ZF005). In SQL it is fencedstore.protect(table, resource).
+// COMMITTED. Other levels fail with SQLSTATE ZF005. In SQL it is fencedstore.protect(table,
+// resource).
 //
 // A bad argument is a [fencedstore.ErrInvalidArgument]. After a [fencedstore.ErrUnknownOutcome],
 // call Protect again. The server's errors include 55P03 (still busy after LockTimeout), 42P01 (no
@@ -110,8 +112,8 @@ type ProtectOptions struct {
 //	COMMIT;
 //
 // Functions that run in the transaction can read the setting. Changing it by hand gains nothing,
-// because the triggers compare it with the mark. For a client that cannot be changed, see
-// [PGOptions].
+// because the triggers compare it with the newest claimed fence. For a client that cannot be
+// changed, see [PGOptions].
 //
 // # Gaps
 //
@@ -124,10 +126,9 @@ type ProtectOptions struct {
 //     it.
 //   - A role that may set session_replication_role can switch triggers off. See
 //     [ProtectOptions].Always.
-//   - Anyone can TRUNCATE a partition that was attached later, by its name. Call Protect again, or
+//   - Anyone can directly TRUNCATE a partition that was attached later. Call Protect again, or
 //     grant no rights on partitions.
-//   - Anyone can write to an INHERITS child that was created later, by its name. Call Protect
-//     again.
+//   - Anyone can write directly to an INHERITS child that was created later. Call Protect again.
 //   - If the table was attached to an unprotected parent, anyone can write through the parent.
 //     Protect the root.
 //   - [ProtectBy] checks moves between partitions in a trigger named zz_fence_move, and triggers
@@ -162,12 +163,14 @@ func Protect(ctx context.Context, db Execer, table, resource string, opts *Prote
 // before and after the change. TRUNCATE is always refused. A statement that matches no row always
 // passes. [ProtectOptions].ExemptInserts lets new rows in without a fence.
 //
-// The check normally runs once per statement. In a partitioned table, it also runs once for each
-// row that moves to another partition, before the move. This slower check applies to every updated
-// row if the partition key has an expression or a custom equality operator. If column is generated,
-// the check applies to every changed row, and runs after the change.
+// Triggers normally check the fences once per statement. In a partitioned table, a slower per-row
+// check also runs:
 //
-// Call ProtectBy again after adding partitions that are partitioned by further columns.
+//   - before a row moves to another partition
+//   - before every row update, if the partition key has an expression or a custom equality operator
+//   - after every row change, if column is generated
+//
+// Call ProtectBy again after adding a partition that is itself partitioned by another column.
 //
 // A statement searches all fences of its transaction for each resource that it changes, so changing
 // 10,000 resources takes seconds.
@@ -195,9 +198,9 @@ func ProtectBy(ctx context.Context, db Execer, table, column, prefix string, opt
 	return err
 }
 
-// Unprotect undoes [Protect] and [ProtectBy]. A table that is not protected stays as it is. A
-// single partition of a protected table cannot be unprotected (55000): detach it first. Of opts
-// only LockTimeout may be set.
+// Unprotect undoes [Protect] and [ProtectBy]. It is a no-op on an unprotected table. On a partition
+// of a protected table, it fails with SQLSTATE 55000: detach the partition first. LockTimeout is
+// the only option allowed.
 func Unprotect(ctx context.Context, db Execer, table string, opts *ProtectOptions) error {
 	wait, err := opts.lockTimeoutOnly(db, table)
 	if err != nil {
@@ -206,7 +209,7 @@ func Unprotect(ctx context.Context, db Execer, table string, opts *ProtectOption
 	return protect.Alter(ctx, db, pgerr.Call("unprotect "+table), pgsql.Unprotect(table, wait))
 }
 
-// resolve checks the arguments that all calls with ProtectOptions have, and fills in the defaults.
+// resolve validates db, table and opts, and fills in the defaults.
 func (opts *ProtectOptions) resolve(db Execer, table string) (p pgsql.Protection, wait time.Duration, err error) {
 	if opts != nil {
 		p = pgsql.Protection{WarnOnly: opts.WarnOnly, Always: opts.Always, ExemptInserts: opts.ExemptInserts}

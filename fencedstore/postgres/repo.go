@@ -21,11 +21,11 @@ type DBTX interface {
 	CopyFrom(ctx context.Context, table pgx.Identifier, columns []string, src pgx.CopyFromSource) (int64, error)
 }
 
-// RepoOptions change a [Repo]. A nil *RepoOptions and the zero value mean the defaults.
+// RepoOptions configures a [Repo]. A nil *RepoOptions and the zero value mean the defaults.
 type RepoOptions struct {
-	// AllowUnfenced passes calls without a fence to the Store's DB unguarded, so that one
-	// Repo serves the whole service. The DB must then implement [DBTX], as pgx's pools and
-	// connections do. By default such a call is an ErrNoFence and sends nothing.
+	// AllowUnfenced lets a call run unguarded if its context has no fence, so that one Repo can
+	// serve the whole service. The Store's DB must then implement [DBTX], as pgx's pools and
+	// connections do. By default such a call returns ErrNoFence and sends nothing.
 	AllowUnfenced bool
 }
 
@@ -38,10 +38,10 @@ type RepoOptions struct {
 // COMMIT, and commands such as VACUUM that cannot run in a transaction. The server refuses a COMMIT
 // in a procedure (SQLSTATE 2D000). Other errors are those of [Store.SendBatch].
 //
-// Reads are guarded too: a stale holder gets an error instead of data. Check Rows.Err after the
-// last Next or Close, or the error of Row.Scan: it reports a refusal, and whether a query that
-// writes was committed. Rows must be closed, as with pgx: they hold a connection, and keep a newer
-// claim waiting. If Scan cannot convert a value, the query's writes are still committed.
+// Reads are guarded too: a stale holder gets an error instead of data. To learn whether the fence
+// was refused or a query's writes were committed, check the error of Row.Scan, or Rows.Err after
+// the last Next or Close. Rows must be closed, as with pgx: they hold a connection, and keep a
+// newer claim waiting. If Scan cannot convert a value, the query's writes are still committed.
 //
 // # Round trips
 //
@@ -52,22 +52,22 @@ type RepoOptions struct {
 //   - Exec without arguments or with the caller's own query rewriter, unless the pool has the mode
 //     exec or simple_protocol
 //
-// pgx describes a batch's statements in an extra round trip: new statements in the modes
-// cache_statement and cache_describe, and all statements each time in describe_exec.
+// pgx may add a round trip to prepare a batch. In the exec modes cache_statement and
+// cache_describe, that happens only for new statements. In describe_exec, it happens every time.
 //
 // # Differences from the pool
 //
 // [NewConnector] lists the differences that all wrappers have. A Repo has these too:
 //
-//   - A statement that shares a batch with its guard goes to pgx's batch tracer. An argument that
-//     cannot be encoded closes the connection, and in the simple protocol a prepared statement
-//     cannot be called by its name.
+//   - A statement that shares a batch with its guard goes to pgx's batch tracer.
+//   - In such a batch, an argument that cannot be encoded closes the connection.
+//   - In the simple protocol, such a batch cannot call a prepared statement by name.
 //   - If the context ends during a batch, the error is an ErrUnknownOutcome.
 //   - If a callback of a batch fails and the batch was committed, the error is a *[CallbackError].
 //   - Rollback on a lost connection returns nil.
 //   - A Repo refuses even a stale holder's cleanup, such as a deferred RESET. If the Store's DB is
-//     a single connection, it stays open and keeps whatever the holder has SET. So send the RESET
-//     directly on the connection.
+//     a single connection, that connection stays open and keeps whatever the holder has SET. So
+//     send the RESET directly on the connection.
 type Repo struct{ repo *pgxtx.Repo }
 
 // Repo returns a *[Repo] with default options, which refuses every call without a fence.
@@ -135,8 +135,8 @@ func (r *Repo) CopyFrom(ctx context.Context, table pgx.Identifier, columns []str
 // Begin is [Repo.BeginTx] with default options.
 func (r *Repo) Begin(ctx context.Context) (pgx.Tx, error) { return r.BeginTx(ctx, pgx.TxOptions{}) }
 
-// BeginTx begins a transaction that the fences of ctx guard, in one round trip. The caller
-// ends it with Commit or Rollback. Its rules and errors are those of [Store.InTx].
+// BeginTx begins a transaction guarded by the fences in ctx, in one round trip. The caller ends it
+// with Commit or Rollback. Its rules and errors are those of [Store.InTx].
 //
 // If the context of a statement carries further fences, they guard the transaction from that
 // statement on. If they are refused, the transaction is rolled back.

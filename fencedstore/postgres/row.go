@@ -12,10 +12,10 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/rowmode"
 )
 
-// RowTable is a table in row mode: each of its rows is a resource and carries its own
-// mark, in the columns that [FenceRows] adds. A write raises the mark of its row, and
-// needs neither a claim before it nor a guard, so the Locker needs no Stores. Row mode is advanced
-// use, and has the limits below. [Fencing in SQL] has a whole program.
+// RowTable is a table in row mode: each row is a resource and stores its own mark, the newest fence
+// that has written it. [FenceRows] adds the columns for that. A write raises the mark of its row,
+// and needs neither a claim before it nor a guard, so the Locker needs no Stores. Row mode is
+// advanced use, and has the limits below. [Fencing in SQL] has a whole program.
 //
 // Every call is one transaction and one round trip; for several writes in one transaction, use SQL.
 // The fence's Resource is the caller's name for the row, and is not sent.
@@ -41,18 +41,19 @@ import (
 //
 //   - Reads are protected only after [RowTable.Claim].
 //   - An older holder can insert a row that a newer holder found missing.
-//   - Writes that leave the mark's columns alone pass, as do writes to child tables created later.
-//   - A Locker does not see the marks of rows, so it cannot pick a fence that exceeds them. If a
-//     row's mark is ahead of Redis and of the holder's clock, new holders get ErrStale until the
-//     clock has passed it.
+//   - A write is not checked unless it changes the mark's columns. Writes to child tables created
+//     later are never checked.
+//   - A Locker does not see the marks of rows, so it cannot pick a fence that exceeds them. Fence
+//     IDs are timestamps, so if a row's mark lies in the future and exceeds Redis' last ID, new
+//     holders get ErrStale until their clock catches up.
 //   - Where the session has synchronous_commit off, a crash of the server can undo the last writes
 //     together with their marks. Older holders may then write to those rows again. Call
 //     RowTable.Claim for a mark that survives a crash.
 //
 // # Row mode in SQL
 //
-// Other clients set the mark's columns from the fence's ID, which needs a bigint, and the holder's
-// secret:
+// Other clients set the mark's columns themselves. Here, $1 is the fence's ID, a bigint, and $2 is
+// the holder's secret:
 //
 //	UPDATE account SET balance = $3, fence_id = $1, fence_holder = sha256($2)
 //	 WHERE id = 7 AND NOT fence_deleted
@@ -94,7 +95,7 @@ func (s *Store) Rows(table pgx.Identifier, key ...string) (*RowTable, error) {
 // Claim raises the row's mark to f and changes nothing else. If your writes depend on what you
 // read, call Claim before reading: no older holder can change the row afterwards.
 //
-// If the row is marked as deleted, Claim still raises its mark, and returns ErrNotFound. Like
+// If the row is soft-deleted, Claim still raises its mark, and returns ErrNotFound. Like
 // [Store.Claim], it is durable even if the session has synchronous_commit off.
 func (t *RowTable) Claim(ctx context.Context, f fencedstore.Fence, key ...any) error {
 	return t.table.Claim(ctx, f, key)
@@ -106,16 +107,16 @@ func (t *RowTable) Update(ctx context.Context, f fencedstore.Fence, set map[stri
 	return t.table.Update(ctx, f, set, key)
 }
 
-// Upsert inserts a row or sets its columns, and brings a deleted one back. Columns that are not set
-// keep their values, even those from before the deletion: set every column that the new row should
-// not inherit. It returns false when the database left the row as it was. The key needs a unique
-// index, and is written as given, even if it is an identity column. A missing row has no mark, so
-// if two holders insert the same row, the older holder is refused only if it comes second.
+// Upsert inserts a row, or updates it if it exists. It also restores a soft-deleted row, with its
+// old values in any columns that you do not set. Upsert returns false when the database left the
+// row as it was. The key needs a unique index, and is written as given, even if it is an identity
+// column. A missing row has no mark, so if two holders insert the same row, the older holder is
+// refused only if it comes second.
 //
-// The key and set must make a valid new row, even if the row exists: Postgres checks the new row
-// before it looks for a conflict. If set lacks a NOT NULL column that has no default, the server's
-// error is 23502. If the defaults break a CHECK constraint, the error is 23514. To change only some
-// columns of such a row, use [RowTable.Update].
+// Together, the arguments key and set must form a valid new row, even if the row exists: Postgres
+// checks the new row before it looks for a conflict. If set lacks a NOT NULL column that has no
+// default, the server's error is 23502. If the defaults break a CHECK constraint, the error is
+// 23514. To change only some columns of such a row, use [RowTable.Update].
 func (t *RowTable) Upsert(ctx context.Context, f fencedstore.Fence, set map[string]any, key ...any) (bool, error) {
 	return t.table.Upsert(ctx, f, set, key)
 }
@@ -127,10 +128,11 @@ func (t *RowTable) Delete(ctx context.Context, f fencedstore.Fence, key ...any) 
 	return t.table.Delete(ctx, f, key)
 }
 
-// FenceRows prepares a table for row mode. It adds a constraint and the columns fence_id (the row's
-// mark, or 0), fence_holder (the SHA-256 of the holder's secret) and fence_deleted. It also adds
-// triggers that stop every client from lowering a mark, sharing a mark with another holder, or
-// removing a row. It reads and rewrites no rows, and may be called again.
+// FenceRows prepares a table for use as a [RowTable], in which each row stores its own mark. It
+// adds a constraint and the columns fence_id (the row's mark, or 0), fence_holder (the SHA-256 of
+// the holder's secret) and fence_deleted. It also adds triggers that stop every client from
+// lowering a mark, sharing a mark with another holder, or removing a row. It reads and rewrites no
+// rows, and may be called again.
 //
 // Call FenceRows as the table's owner, in a migration; in SQL it is fencedstore.fence_rows. It
 // waits up to opts.LockTimeout for transactions that use the table. No other option may be set.
@@ -139,10 +141,10 @@ func (t *RowTable) Delete(ctx context.Context, f fencedstore.Fence, key ...any) 
 // # Adopting an existing fence_id column
 //
 // If the table already has values in its own fence_id of type bigint NOT NULL, FenceRows succeeds,
-// but those rows have no fence_holder. Updates that do not set it then fail with a check violation
-// (23514). To adopt a column of any integer type, stop the writers that set only fence_id, and run
-// this script, in place of FenceRows or after it. Leave out BEGIN and COMMIT only if your migration
-// tool sends them.
+// but those rows have no fence_holder. Updates that leave fence_holder NULL then fail with a check
+// violation (23514). To adopt a column of any integer type, stop the writers that set only
+// fence_id, and run this script, in place of FenceRows or after it. Leave out BEGIN and COMMIT only
+// if your migration tool sends them.
 //
 //	BEGIN;
 //	DROP TRIGGER IF EXISTS a_fence_mark ON account;
@@ -155,10 +157,10 @@ func (t *RowTable) Delete(ctx context.Context, f fencedstore.Fence, key ...any) 
 //	SELECT fencedstore.fence_rows('account');
 //	COMMIT;
 //
-// The script locks and rewrites the table, and fires none of your triggers. If a view uses one of
-// the two columns, the script fails and changes nothing: drop the view after BEGIN, and create it
-// again before COMMIT. Each row keeps its mark, and accepts only higher fences.
-// If your old IDs are above the new ones, rename the old column before FenceRows instead.
+// The script locks and rewrites the table, and fires none of your triggers. If a view uses fence_id
+// or fence_holder, the script fails and changes nothing: drop the view after BEGIN, and create it
+// again before COMMIT. Each row keeps its mark, and accepts only higher fences. If your old IDs are
+// above the new ones, rename the old column before FenceRows instead.
 //
 // # Partitions and inheritance
 //

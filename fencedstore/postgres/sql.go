@@ -18,15 +18,19 @@ import (
 	"github.com/fenced-go/fenced/internal/onetx"
 )
 
-// ConnectorOptions change [NewConnector] and [OpenSQL]. A nil *ConnectorOptions and the
-// zero value mean the defaults.
+// ConnectorOptions configures [NewConnector] and [OpenSQL]. A nil *ConnectorOptions and the zero
+// value mean the defaults.
 type ConnectorOptions struct {
-	// Strict refuses statements and transactions whose context has no fence, with an
-	// ErrNoFence. Statements in a guarded transaction, Ping, Prepare, package migrate and the calls
-	// of an [SQLStore] still pass. By default all calls without a fence pass through unchanged.
+	// Strict makes statements and transactions fail with ErrNoFence if their context has no fence.
+	// By default they run unguarded. Strict does not affect:
+	//
+	//   - statements inside a guarded transaction
+	//   - Ping and Prepare
+	//   - calls made by an [SQLStore] or by package migrate
 	Strict bool
-	// IdleTimeout is [Options].IdleTimeout for guarded transactions. Zero means no limit if all
-	// Postgres stores of the fence's lock can evict, and DefaultIdleTimeout otherwise.
+	// IdleTimeout is how long a guarded transaction may be idle before the server ends it. See
+	// [Options].IdleTimeout. Zero means DefaultIdleTimeout, or no limit if all of the lock's
+	// Postgres stores can evict paused holders.
 	IdleTimeout time.Duration
 	// BareDriver makes sql.DB.Driver return the underlying driver instead of a guarded one, for
 	// code that asserts the driver's type. A handle that you build on the underlying driver is not
@@ -37,9 +41,9 @@ type ConnectorOptions struct {
 // OpenSQL opens a handle as sql.Open does. The handle guards each statement and transaction with the
 // fences of its context. Pass the handle to [NewSQL], which makes the store for the Locker.
 //
-// opts may be nil. Calls whose context has no fence then pass unguarded. To refuse them, set
-// [ConnectorOptions].Strict. OpenSQL wraps the driver with [NewConnector], whose comment has the
-// details.
+// opts may be nil. By default, a call runs unguarded if its context has no fence. To refuse such
+// calls, set [ConnectorOptions].Strict. OpenSQL wraps the driver with [NewConnector], whose comment
+// has the details.
 func OpenSQL(driverName, dataSourceName string, opts *ConnectorOptions) (*sql.DB, error) {
 	inner, err := sqldriver.OpenConnector(driverName, dataSourceName)
 	if err != nil {
@@ -68,22 +72,22 @@ func OpenSQL(driverName, dataSourceName string, opts *ConnectorOptions) (*sql.DB
 //
 // # Differences from the bare driver
 //
-// For a holder that has not been overtaken, the handle returns the same rows, results and errors as
+// Unless the holder is stale, the resulting *sql.DB returns the same rows, results and errors as
 // the driver. Under a fence there are these exceptions, which apply to a [Repo] too. The later
-// sections apply only to the handle.
+// sections apply only to the *sql.DB.
 //
 // Statements:
 //
 //   - COMMIT, ROLLBACK and PREPARE TRANSACTION as SQL text are an ErrInvalidArgument, and the
 //     transaction is rolled back.
 //   - Outside a transaction, BEGIN and savepoints as SQL text, VACUUM, DISCARD ALL and CREATE INDEX
-//     CONCURRENTLY are an ErrInvalidArgument. If the wrapper passes calls without a fence,
-//     [fencedstore.WithoutFences] runs them unguarded.
+//     CONCURRENTLY are an ErrInvalidArgument. To run them unguarded, use
+//     [fencedstore.WithoutFences], provided that your options allow calls without a fence.
 //   - Any other statement outside a transaction runs in a transaction of its own. So a procedure
 //     that commits gets SQLSTATE 2D000, LOCK is accepted, and a result that the driver cannot read
 //     rolls the statement back. An error among the rows may come from Query instead of Rows.Err.
-//   - After SET ROLE, the new role needs the grants for guards in two cases: if it is set for the
-//     whole session, or if a lock is taken later inside the transaction.
+//   - After SET ROLE, the new role needs the privileges to run the guard in two cases: if it is set
+//     for the whole session, or if a lock is taken later inside the transaction.
 //   - A transaction obeys default_transaction_read_only, although lib/pq begins it with READ WRITE.
 //   - A transaction that is idle for long may be ended: see [Options].IdleTimeout.
 //
@@ -106,8 +110,8 @@ func OpenSQL(driverName, dataSourceName string, opts *ConnectorOptions) (*sql.DB
 //   - In a failed transaction, SQLSTATE 25P02 may come from Query instead of Rows.Err, or the reverse.
 //   - A read-only session is taken for a former primary, and is replaced. A claim, a statement
 //     outside a transaction, or the start of a transaction is then repeated, but a callback never
-//     is. If new sessions are read-only too, the error is an [ErrReadOnly], and those sessions are
-//     not replaced for a second.
+//     is. If new sessions are read-only too, the error is an [ErrReadOnly], and reconnecting pauses
+//     for one second.
 //   - Only the wrapper's own guard causes an ErrStale. If the caller's SQL fails with ZF001 to
 //     ZF003, as fencedstore.row_guard can, the error is about another fence, and is returned
 //     unchanged.
@@ -116,11 +120,12 @@ func OpenSQL(driverName, dataSourceName string, opts *ConnectorOptions) (*sql.DB
 //
 // The guard adds these round trips:
 //
-//   - on pgx's driver, none to a transaction, and two to a statement outside a transaction
-//   - on lib/pq, one to a transaction, and three to a statement outside one; behind a pooler
-//     without binary_parameters=yes, two and four
-//   - on pgdriver, or on any driver below another wrapper, as many as one statement takes, and two
-//     more outside a transaction
+//   - pgx's driver: 0 per transaction, 2 per standalone statement
+//   - lib/pq: 1 per transaction, 3 per standalone statement
+//   - lib/pq behind a pooler, without binary_parameters=yes: 2 per transaction, 4 per standalone
+//     statement
+//   - pgdriver, or any driver below another wrapper: the cost of one statement per transaction,
+//     plus 2 for a standalone statement
 //
 // A tracer for database/sql may be above or below the wrapper, or be built on sql.DB.Driver.
 // Above is better: the wrapper can close a silent connection only if it sees the driver. On
@@ -150,8 +155,9 @@ func OpenSQL(driverName, dataSourceName string, opts *ConnectorOptions) (*sql.DB
 // rows are decoded with the types of their connection. To find those through a tracer, the wrapper
 // sends one empty statement on each connection that needs them.
 //
-// Under a fence, some scans into a slice, map or struct that is no sql.Scanner need a transaction.
-// Outside one, Scan fails, although a write has been committed:
+// Under a fence, some scans into a slice, map or struct need a transaction, unless the destination
+// implements sql.Scanner. In these cases, outside a transaction, Scan fails, although a write has
+// been committed:
 //
 //   - a type of your own that you have registered with pgx, such as a composite type or hstore;
 //     arrays of enums work if their names have no capital letters
@@ -162,9 +168,9 @@ func OpenSQL(driverName, dataSourceName string, opts *ConnectorOptions) (*sql.DB
 //
 // # Sessions
 //
-//   - If a call without a fence leaves a transaction open, as BEGIN as SQL text does, claims take
-//     another connection. A guarded call that gets this connection is an ErrInvalidArgument, and
-//     the transaction goes on.
+//   - If a call without a fence leaves a transaction open, for example with Exec("BEGIN"), claims
+//     take another connection. A guarded call that gets this connection is an ErrInvalidArgument,
+//     and the transaction goes on.
 //   - If a call without a fence fails and leaves a transaction open, its connection may return to
 //     the pool. The wrapper closes that connection before a claim or a guarded call would get it.
 //     That rolls the transaction back.
@@ -213,9 +219,9 @@ func handleOf(store fencedstore.Claimer) *sqlwrap.Handle {
 	return nil
 }
 
-// SQLStore claims fences through database/sql, with any driver that [NewConnector]
-// supports. There is nothing to close. It is safe for concurrent use. Its own calls are never
-// guarded, so they also work on a Strict handle and under a lock.
+// SQLStore claims fences through database/sql, with any driver that [NewConnector] supports. It is
+// safe for concurrent use, and there is nothing to close. Its own statements are exempt from guards
+// and from [ConnectorOptions].Strict, so its methods work with or without a lock.
 type SQLStore struct {
 	guardReporter //nolint:unused // it implements bridge.ReportingStore
 	sqlTxStore
@@ -230,27 +236,28 @@ var (
 )
 
 // NewSQL returns an SQLStore that claims through db, usually the handle from [OpenSQL]. It sends
-// nothing, and the caller closes db. Of opts, IdleTimeout does not apply and ClaimDB must be nil. A
+// nothing, and the caller closes db. opts.IdleTimeout is ignored, and opts.ClaimDB must be nil. A
 // bad argument is a [fencedstore.ErrInvalidArgument].
 //
-// If db is from OpenSQL or [NewConnector], claims open spare connections when its pool is
-// exhausted, as [Options].ClaimDB describes. If you wrap the connector, as with a tracer, or set
-// BareDriver, spare connections work only after the store has sent its first statement. So call
-// [SQLStore.Check] once at startup. To give claims a pool of their own, pass a separate db.
+// If db is guarded, meaning that it comes from OpenSQL or [NewConnector], claims open spare
+// connections when its pool is exhausted, as [Options].ClaimDB describes. If you put a tracer or
+// other layer around the connector, or set BareDriver, spare connections work only after the store
+// has sent its first statement. So call [SQLStore.Check] once at startup. To give claims a pool of
+// their own, pass a separate db.
 //
 // A store on a separate db has two limits:
 //
-//   - fencedlock.DoTx runs its transaction on its store's db, so it refuses a store whose db is not
-//     wrapped. For DoTx, make a second store from the wrapped handle, and list only that store in
+//   - fencedlock.DoTx runs its transaction on its store's db, so that db must be guarded. For DoTx,
+//     make a second store from the guarded *sql.DB, and list only that store in
 //     AcquireOptions.Stores. Such DoTx calls claim through the service's pool, so do not make them
 //     inside another transaction.
-//   - The wrapped handle cannot tell that it and the store use the same database. So under nested
-//     locks, the innermost lock must list the store in its Stores, or queries fail with
-//     [fencedstore.ErrNotClaimed]. An outer lock that was overtaken is still refused, but the
-//     wrapper does not notice if a restore has lost its claim.
+//   - The guarded *sql.DB cannot tell that the store uses the same database. So under nested locks,
+//     the innermost lock must list the store in its Stores, or queries fail with
+//     [fencedstore.ErrNotClaimed]. A stale outer lock is still refused. But if a database restore
+//     loses an outer lock's claim, that lock goes unchecked.
 //
-// If db is not wrapped, each claim first asks the server whether a transaction is open. That costs
-// a round trip, except on pgx's driver. While the database is read-only, a bare
+// If db is not guarded, each claim first asks the server whether a transaction is open. That costs
+// a round trip, except on pgx's driver. While the database is read-only, an unguarded db from
 // stdlib.OpenDBFromPool reconnects for every claim.
 func NewSQL(db *sql.DB, opts *Options) (*SQLStore, error) {
 	if db == nil {

@@ -25,12 +25,12 @@ import (
 
 const pkg = pgerr.Package
 
-// DB is what a [Store] needs of pgx: a *pgxpool.Pool, a *pgx.Conn, or a wrapper around
-// one of them. A pgx.Tx will not do, because a Store begins its own transactions; inside
-// one of the caller's, use [Guard]. For the same reason a connection must have no open
-// transaction: otherwise a call returns a [fencedstore.ErrInvalidArgument] before it
-// sends anything. If a wrapper hides the connection, an open transaction goes unnoticed,
-// and calls report commits that have not happened.
+// DB is what a [Store] needs of pgx: a *pgxpool.Pool, a *pgx.Conn, or a wrapper around one of them.
+// A pgx.Tx will not do, because a Store begins its own transactions. (To guard your own
+// transaction, use [Guard].) For the same reason, a connection must have no open transaction:
+// otherwise a call returns a [fencedstore.ErrInvalidArgument] before it sends anything. If a
+// wrapper hides the connection, an open transaction goes unnoticed, and calls report commits that
+// have not happened.
 type DB interface {
 	BeginTx(ctx context.Context, opts pgx.TxOptions) (pgx.Tx, error)
 	SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResults
@@ -43,11 +43,12 @@ const (
 	DefaultEvictAfter  = time.Second
 )
 
-// Options change a [Store]. A nil *Options and the zero value mean the defaults.
+// Options configures a [Store]. A nil *Options and the zero value mean the defaults.
 type Options struct {
-	// LockTimeout is how long a claim waits for the guarded transactions of older holders. A claim
-	// with a lease, such as a Locker's, then tries again; any other claim fails with a
-	// *[BusyError]. Zero means DefaultLockTimeout; the minimum is a millisecond.
+	// LockTimeout is how long a claim waits for the guarded transactions of older holders. After
+	// the timeout, a claim is retried if its context carries the lock's lease, as it does under a
+	// Locker. Otherwise it fails with a *[BusyError]. Zero means DefaultLockTimeout; the minimum is
+	// a millisecond.
 	//
 	// The wait also ends at the context's deadline, after the session's lock_timeout, or after
 	// three quarters of the session's statement_timeout.
@@ -56,15 +57,14 @@ type Options struct {
 	// the server ends it. It is the backstop for a paused holder that nobody evicts. The minimum is
 	// a millisecond.
 	//
-	// Zero means DefaultIdleTimeout until the store knows that it can evict, and no limit while it
-	// can. The store checks that at a Locker's first claim, and at later claims at most once a
-	// minute.
+	// Zero means DefaultIdleTimeout, or no limit if the store has found that it can evict paused
+	// holders. The store checks this at a Locker's first claim, and then at most once a minute.
 	//
 	// Two limits can shorten the timeout:
 	//
 	//   - the deadline of the context given to InTx
-	//   - the session's idle_in_transaction_session_timeout, except for a query that you send
-	//     outside a transaction and that locks no row
+	//   - the session's idle_in_transaction_session_timeout. To spare slow readers, this limit is
+	//     lifted for a standalone query that locks no row.
 	//
 	// A session is not idle while it runs a statement, sends rows that the holder does not read, or
 	// waits for the rest of a COPY or a large batch. On Postgres 17 and newer, the setting
@@ -73,11 +73,11 @@ type Options struct {
 	// IdleTimeout does not affect this package's own transactions, such as claims, which may be
 	// idle for 5 s.
 	IdleTimeout time.Duration
-	// EvictAfter is how long a lock holder's claim waits for the transactions of older holders
-	// before it ends their sessions. Zero means DefaultEvictAfter; the minimum is a millisecond.
+	// EvictAfter is how long a Locker's claim waits for the transactions of older holders before
+	// terminating their sessions. Zero means DefaultEvictAfter; the minimum is a millisecond.
 	//
-	// If the claim's deadline leaves no time for the full wait, the claim evicts early. In that
-	// case it spares a holder that claimed the resource less than EvictAfter ago.
+	// A claim whose deadline is too close for the full wait evicts early. But it keeps waiting if
+	// the older holder claimed the resource less than EvictAfter ago.
 	EvictAfter time.Duration
 	// DisableEviction stops claims from ending the sessions of older holders. Claims then only
 	// wait.
@@ -93,10 +93,10 @@ type Options struct {
 	// Set ClaimDB if the Store's DB is a wrapper around a pool. Through a wrapper, claims get no
 	// spare connections, and concurrent claims are not batched into one transaction.
 	ClaimDB DB
-	// Logger gets a warning for each eviction, and when an eviction is not possible. Nil means
-	// slog.Default(), except that [Store.Check] then does not log the findings of CheckDurability.
+	// Logger gets a warning whenever a claim evicts an older holder, or is unable to. Nil means
+	// slog.Default(). Setting Logger also makes [Store.Check] log the findings of CheckDurability.
 	Logger *slog.Logger
-	// Hooks are called on events. The default is none.
+	// Hooks, if not nil, are notified when a claim evicts an older holder.
 	Hooks *Hooks
 }
 
@@ -161,20 +161,20 @@ func idleTimeout(option time.Duration, evicts func(fencedstore.Lease) bool) pggu
 	}
 }
 
-// storesEvict reports whether lease's lock has at least one Postgres store, and all such stores can
-// evict.
+// storesEvict reports whether all of the lock's Postgres stores can evict paused holders. It
+// returns false if there are none.
 func storesEvict(lease fencedstore.Lease) bool { return takeover.StoresEvict(lease, evicter.evicts) }
 
-// evicter is implemented by Store and SQLStore, which report whether their claims can evict.
+// evicter is a store that knows whether it can evict paused holders.
 type evicter interface{ evicts() bool }
 
 func (s *Store) evicts() bool { return s.claimer.Evicts() }
 
-// guardReporter is embedded by stores that report their guards, so that a Locker can warn if a lock
-// has guarded nothing.
+// guardReporter is embedded by stores that tell the Locker when they check a fence. The Locker can
+// then warn about a lock whose fence was never used.
 type guardReporter = bridge.GuardReporter //nolint:unused // it is only embedded
 
-// Store guards work in one Postgres database. There is nothing to close.
+// Store claims fences and guards transactions in one Postgres database. There is nothing to close.
 // It is safe for concurrent use if its DB is a pool, but not if it is a single connection.
 type Store struct {
 	guardReporter //nolint:unused // it implements bridge.ReportingStore
@@ -198,16 +198,17 @@ var (
 // opts may be nil, and the caller closes db. New sends nothing; see [Store.Check]. A bad argument is
 // a [fencedstore.ErrInvalidArgument].
 //
-// No call needs two connections at once, so a pool of one works. A claim commits by itself, and
-// needs a connection even if its caller has a transaction open. Up to 128 concurrent claims share
-// one statement and commit.
+// No call needs two connections at once, so a pool of one works. A claim never joins its caller's
+// open transaction, so it needs its own connection. Up to 128 concurrent claims are batched into
+// one statement.
 //
 // A claim that waits for an older holder occupies a connection. So a Locker's waiting claims are
 // limited to half of the pool, or two connections if that is more. Claims over the limit poll about
-// once a second or faster, and still evict after EvictAfter.
+// once a second or faster, and still evict older holders after EvictAfter.
 //
-// There is no such limit for claims without a lease, or if db is a wrapper around a pool. For an
-// [SQLStore] whose *sql.DB has no maximum size, the limit is 16 connections.
+// The limit does not apply if you call Claim yourself without a lock's context, or if db is a
+// wrapper around a pool. For an [SQLStore] whose *sql.DB has no maximum size, the limit is 16
+// connections.
 func New(db DB, opts *Options) (*Store, error) {
 	if storekit.IsNil(db) {
 		return nil, pkg.Invalid("db", "is nil")
@@ -251,10 +252,10 @@ func (s *Store) claimDB() DB {
 // # Waiting and eviction
 //
 // A claim waits for the transactions that older fences already guard, including the caller's own.
-// Transactions that ask for a guard during the wait queue behind the claim, and do not delay it. A
-// claim does not wait if f is already claimed, or if the resource's own mark refuses f.
+// New guards wait behind the claim, so they cannot delay it. A claim skips the wait if f is already
+// claimed, or conflicts with the mark stored for its resource.
 //
-// If ctx carries the lease of f, as in a Locker's claim, Claim evicts those transactions after
+// If ctx carries the lease of f, as in a Locker's claim, Claim evicts the older transactions after
 // Options.EvictAfter, and retries until the deadline of ctx. Any other claim waits for at most
 // Options.LockTimeout.
 //
@@ -286,14 +287,14 @@ func (s *Store) claimDB() DB {
 // IdleTimeout to bound that wait.
 func (s *Store) Claim(ctx context.Context, f fencedstore.Fence) error { return s.claimer.Claim(ctx, f) }
 
-// WatchReplication makes connections of cfg notice commits whose wait for a synchronous standby was
-// cancelled: the server reports them as successful, with only a warning (01000). [RunOnce], and a
-// call of a [Store], a [RowTable] or a [Queue], then returns an ErrUnknownOutcome that also matches
-// [ErrNotReplicated].
+// WatchReplication configures cfg to detect commits that may not have been replicated. If a commit
+// is canceled while it waits for a synchronous standby, Postgres reports success with only a
+// warning (SQLSTATE 01000). With WatchReplication, [RunOnce] and the methods of [Store], [RowTable]
+// and [Queue] instead return an ErrUnknownOutcome that also matches [ErrNotReplicated].
 //
 // Repeat the call to wait for the standby again. The server waits only if the transaction writes,
-// so a repeated callback must write something. Claims always write, and so do calls that find their
-// work already done.
+// so a repeated callback must write something. For this reason, claims always write, and calls that
+// find their work already done make a dummy write.
 //
 // WatchReplication is needed only if other sessions cancel commits, as with pg_cancel_backend. A
 // commit that succeeds after its own context has ended is an ErrUnknownOutcome in any case.

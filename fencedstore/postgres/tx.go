@@ -15,9 +15,9 @@ import (
 // ended. It uses one connection and as many round trips as an unguarded transaction: BEGIN and the
 // guard travel together.
 //
-// If ctx carries f, its other fences guard the transaction too; see "Nested locks" below. This
-// holds for every call that takes a fence, so inside a large set each call guards the whole set.
-// [fencedstore.WithoutFences] leaves the other fences out.
+// If ctx carries f, the other fences in ctx guard the transaction too; see "Nested locks" below.
+// This holds for every call that takes a fence, so under DoMany each call checks the fences of all
+// its resources. [fencedstore.WithoutFences] leaves the other fences out.
 //
 // fn must send what belongs to the transaction through tx: anything else is not guarded.
 //
@@ -54,42 +54,42 @@ import (
 //
 // # Nested locks
 //
-// A context carries the fences of all enclosing locks (see [fencedstore.Tenures]). A call is an
-// ErrStale if the database has a newer claim for any of them. What happens to a fence that the
-// database does not know depends on whether the fence is required:
+// A context carries the fences of all enclosing locks (see [fencedstore.Tenures]). A call returns
+// ErrStale if the database has a newer claim for any of them. If the database has no claim for a
+// fence, the result depends on the lock:
 //
-//   - A fence is required if its lock's Stores include a store on the pool or *sql.DB that runs the
-//     call. If no lock has that store, the fences of the innermost lock or set are required. An
-//     unknown required fence is an ErrNotClaimed.
-//   - All other fences are optional, and cost one more statement. An unknown optional fence is
-//     skipped, even if the database has lost or forgotten its mark.
+//   - If the lock's Stores include a store on the call's pool or *sql.DB, the call returns
+//     ErrNotClaimed. If no lock lists such a store, this rule applies to the innermost lock or set
+//     of locks.
+//   - For any other lock, the fence is skipped, even if the database has lost or forgotten its
+//     claim. Checking such locks costs one more statement.
 //
 // # Locks inside a transaction
 //
 // A lock that is taken inside a transaction guards it from the first statement that has the lock's
 // context. The guard lasts until the transaction ends, even if the lock is released sooner.
 //
-// Once the transaction has begun, InTx adds guards only for such new locks. It adds none for a lock
-// in a statement's context that was taken before the transaction, is already released, or has no
-// Postgres store. A [Repo], a handle from [OpenSQL] and DoTx add guards for those locks too.
+// A statement's context may bring other locks too. InTx ignores those that were acquired before the
+// transaction, are already released, or have no Postgres store. A [Repo], a handle from [OpenSQL]
+// and DoTx add guards for those locks too.
 //
 // These rules apply to a lock that is taken inside a transaction:
 //
 //   - The lock's next holder waits for the transaction, and may evict it. So commit soon after the
 //     release.
-//   - Each guard stays in the server's lock table until the transaction ends. With default settings,
-//     a batch that locks one account after another gets an [ErrLockTableFull] after some thousand
-//     accounts. Commit in smaller batches.
-//   - After SET LOCAL ROLE, the new role needs the grants for guards. That holds for any inner lock
-//     with a Postgres store, even one of another database.
+//   - Each guard stays in the server's lock table until the transaction ends. With default
+//     settings, a batch that locks one account after another gets an [ErrLockTableFull] after a few
+//     thousand accounts. Commit in smaller batches.
+//   - After SET LOCAL ROLE, the new role needs the privileges to run the guard. That holds for any
+//     inner lock with a Postgres store, even one of another database.
 //   - Inside a savepoint, the guard is repeated after a rollback to an earlier savepoint, and at
-//     the commit. Send ROLLBACK TO by itself, or it is an [ErrSavepoint].
+//     the commit. Send ROLLBACK TO by itself, or it fails with [ErrSavepoint].
 //   - If the same resource is locked again before the transaction ends, the transaction blocks that
 //     claim, which fails with an ErrInvalidArgument after Options.EvictAfter. Hold all locks with
 //     DoMany instead. Another caller in the same process can get that error too, if it locks the
 //     resource while the transaction is open.
-//   - At repeatable read and serializable, a lock that is taken after the snapshot is an
-//     ErrInvalidArgument, because the transaction cannot see what the last holder wrote.
+//   - At repeatable read and serializable, the guard fails with ErrInvalidArgument if the lock was
+//     taken after the snapshot, because the transaction cannot see what the last holder wrote.
 //
 // An inner lock may protect no data of the transaction, such as a slot that limits the calls to an
 // API. Under such a lock, give the statements a context from [fencedstore.WithoutFences]. The lock
@@ -108,7 +108,7 @@ func (s *Store) InTx(ctx context.Context, f fencedstore.Fence, fn func(tx pgx.Tx
 //
 // Claims run at read committed, whatever default_transaction_isolation says. At repeatable read and
 // serializable, the snapshot may be older than the guard's advisory lock, so the guard also locks
-// the row of the mark. That has these effects:
+// the row that stores the resource's newest fence. That has these effects:
 //
 //   - If a claim came between the snapshot and the lock, the guard fails with SQLSTATE 40001. The
 //     methods of a [Store] and the wrappers, which are [Repo] and [OpenSQL], then begin again,
@@ -116,11 +116,14 @@ func (s *Store) InTx(ctx context.Context, f fencedstore.Fence, fn func(tx pgx.Tx
 //   - A read-only transaction of InTxOptions fails with SQLSTATE 25006. The wrappers and DoTx make
 //     the transaction read-only after the guard, which works.
 //   - The guard takes the snapshot when the transaction begins, and DEFERRABLE does not wait.
-//   - If you send SET TRANSACTION or LOCK TABLE before the first query, the wrappers and
-//     [Store.InTx] restart the transaction. They replay the earlier settings, savepoints and table
-//     locks, and guard afterwards. So the snapshot is taken after the table lock, except after a
-//     savepoint in a read-only transaction. A holder cannot be evicted while it waits for that
-//     table lock.
+//
+// At those levels, SET TRANSACTION and LOCK TABLE need to run before the snapshot is taken. If you
+// send either one before your first query, the wrappers and [Store.InTx] restart the transaction.
+// They replay your settings, savepoints and table locks, and only then run the guard. So a holder
+// cannot be evicted while it waits for that table lock.
+//
+// A read-only transaction cannot be restarted once it has a savepoint. Its snapshot then predates
+// the table lock.
 func (s *Store) InTxOptions(ctx context.Context, f fencedstore.Fence, opts pgx.TxOptions, fn func(tx pgx.Tx) error) error {
 	return s.runner.InTx(ctx, s.database.Given(ctx, f), opts, fn)
 }
@@ -128,17 +131,22 @@ func (s *Store) InTxOptions(ctx context.Context, f fencedstore.Fence, opts pgx.T
 // SendBatch runs b under the guard of f: guard and batch are one transaction
 // and one round trip. It commits all of b or nothing.
 //
-// Callbacks on the queued queries read the results, as in pgx. SendBatch returns nil only
-// when the server has acknowledged the commit, whatever was read. A *[CallbackError]
-// means that the batch was committed and a callback failed, an ErrUnknownOutcome that the
-// answer did not arrive, and any other error that nothing happened. Refusals are those of
-// [Store.InTx]; no callback runs then. If a callback panics, the panic continues after the
-// connection is released, and the batch may have been committed.
+// Callbacks on the queued queries read the results, as in pgx. Results can arrive before the
+// commit, so rely only on the returned error:
+//
+//   - nil: the server has acknowledged the commit.
+//   - *[CallbackError]: the batch was committed, but a callback failed.
+//   - ErrUnknownOutcome: the server's reply was lost.
+//   - Any other error: nothing was committed.
+//
+// If f is refused, no callback runs, and the errors are those of [Store.InTx]. If a callback
+// panics, the panic continues after the connection is released, and the batch may have been
+// committed.
 //
 // b must not begin or end a transaction, which would end the guard. Before anything is
 // sent, these are refused with a [fencedstore.ErrInvalidArgument]:
 //
-//   - statements that begin or end a transaction, in any case and after any comments
+//   - statements that begin or end a transaction, regardless of letter case or leading comments
 //   - CALL and DO, whose code may commit here: use [Store.InTx], where the server refuses
 //     that (SQLSTATE 2D000)
 //   - commands that need a transaction of their own, such as VACUUM, ANALYZE and CREATE
@@ -155,12 +163,14 @@ func (s *Store) SendBatch(ctx context.Context, f fencedstore.Fence, b *pgx.Batch
 	return s.runner.SendBatch(ctx, s.database.Given(ctx, f), b)
 }
 
-// Exec runs one statement under the guard of f: one transaction, one round trip. The tag is that of
-// the statement; a statement that changes no row succeeds. Errors are those of [Store.SendBatch].
+// Exec runs one statement under the guard of f: one transaction, one round trip. It returns the
+// statement's command tag. Changing no rows is not an error. Errors are those of [Store.SendBatch].
 //
-// Exec takes three round trips if sql has several statements, or if args has a pgx option other
-// than named arguments. It also takes three without args, unless the pool has the mode exec or
-// simple_protocol.
+// Exec takes three round trips if:
+//
+//   - sql has several statements
+//   - args has a pgx option other than named arguments
+//   - args is empty, unless the pool's query exec mode is exec or simple_protocol
 //
 // This call is for advanced use: most code needs only [Store.RepoWith] or [Store.InTx].
 func (s *Store) Exec(ctx context.Context, f fencedstore.Fence, sql string, args ...any) (pgconn.CommandTag, error) {
