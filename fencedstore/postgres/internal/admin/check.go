@@ -1,5 +1,5 @@
-// Package admin has the operators' calls: it checks the schema and the rights, evicts holders, and
-// changes many marks at once. Each call is written once, over a [Client] for pgx or database/sql.
+// Package admin implements the store's administrative calls, such as Check, Evict, Forget and
+// Raise. The [Client] interface lets them run on either pgx or database/sql.
 package admin
 
 import (
@@ -20,8 +20,8 @@ const checkCall pgerr.Call = "check"
 // such as evict, are left out, because not every role needs them.
 var baseFunctions = []string{"version", "claim", "guard", "guard_many", "holders"}
 
-// takeoverFunctions are the SQL functions that eviction and grouped claims need. The migration that
-// adds them grants them to every role that may claim.
+// takeoverFunctions are the SQL functions needed to evict holders and to batch claims. Their
+// migration grants EXECUTE to every role that may claim.
 var takeoverFunctions = []string{"claim_many", "take_over", "evict_older", "terminate"}
 
 // Check returns an error unless the schema, the rights and the session allow claims and guards.
@@ -76,7 +76,7 @@ func CheckEviction(ctx context.Context, db Client) error {
 	return fmt.Errorf("sessions of %s cannot be evicted: %w", unreachable, pgerr.New.Rights(owner, missing))
 }
 
-// FindWarnings returns the warnings of checks. ctx must not be nil.
+// FindWarnings runs the given checks against db, and returns their warnings. ctx must not be nil.
 func FindWarnings(ctx context.Context, db Client, checks ...pgwarn.Check) []pgwarn.Warning {
 	return pgwarn.Find(func(query string, found *bool) error {
 		return queryRow(ctx, db, pgsql.Statement{SQL: query}, found)

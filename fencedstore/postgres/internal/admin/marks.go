@@ -11,7 +11,7 @@ import (
 	"github.com/fenced-go/fenced/internal/panics"
 )
 
-// MaxForget is the most marks that fencedstore.forget deletes in one call.
+// MaxForget is the largest batch size that the SQL function fencedstore.forget accepts.
 const MaxForget = 1000
 
 // Forget deletes up to limit marks that are older than age, and returns their number.
@@ -22,13 +22,13 @@ func Forget(ctx context.Context, db Client, age time.Duration, limit int, oneCou
 	case limit < 1 || limit > MaxForget:
 		return 0, pgerr.Package.Invalid("Max", fmt.Sprintf("is %d, not between 1 and %d", limit, MaxForget))
 	}
-	// fencedstore.forget silently skips locked marks. So if a batch deletes nothing, either no old
-	// marks remain, or all marks that it visited were locked. To tell which, count the server's
-	// locked resources, and go on only if there are enough to explain the empty batches.
-	cutoff := time.Now().Add(-age) // fixed, so that marks that reach the age meanwhile do not prolong the call
+	// An empty batch does not prove that we are done, because the SQL function silently skips the
+	// marks of locked resources. So keep going until the empty batches have asked for more marks
+	// than there are locked resources.
+	cutoff := time.Now().Add(-age) // computed once, so that the set of old marks cannot keep growing
 	var total int64
 	lastDeletion := time.Now()
-	maybeSkipped := 0 // how many marks the batches since lastDeletion may have skipped
+	maybeSkipped := 0 // marks requested since lastDeletion, which may all have been locked
 	for total < int64(limit) {
 		wanted := limit - int(total)
 		deleted, err := changeMarks(ctx, db, "forget", pgsql.Forget(max(age, time.Since(cutoff)), wanted, oneCounter))
@@ -100,7 +100,8 @@ func changeMarks(ctx context.Context, db Client, call pgerr.Call, st pgsql.State
 	return changed, nil
 }
 
-// Inspect returns the marks of resources, each decoded from the JSON of [pgsql.Marks].
+// Inspect queries the mark and the open transactions of each resource, and decodes them into a
+// Mark.
 func Inspect[Mark any](ctx context.Context, db Client, resources []string) ([]Mark, error) {
 	for _, resource := range resources {
 		if err := fencedstore.ValidateResource(resource); err != nil {

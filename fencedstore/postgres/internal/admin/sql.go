@@ -35,8 +35,8 @@ func (c sqlClient) acquire(ctx context.Context) (conn, error) {
 	return &sqlConn{c.pool, acquired}, nil
 }
 
-// sqlConn implements conn for database/sql. It uses an sql.Conn because, unlike an sql.DB, that
-// never retries a statement by itself.
+// sqlConn implements conn for database/sql. It holds an sql.Conn, because an sql.DB could silently
+// retry a statement.
 type sqlConn struct {
 	pool *claimpool.SQLPool
 	conn *sql.Conn

@@ -13,7 +13,7 @@ type table = struct {
 	OnTrial, Disabled, Removable, ExemptInserts bool
 }
 
-// ProtectedTables lists the protected tables and partitions by name.
+// ProtectedTables lists the protected tables and partitions, sorted by name.
 func ProtectedTables[T ~table](ctx context.Context, db Client) ([]T, error) {
 	tables, err := queryAll(ctx, db, pgsql.Statement{SQL: pgsql.ProtectedTables}, func(r row, dest *T) error {
 		var t table
