@@ -29,7 +29,7 @@ type Config struct {
 	takeover.Policy
 	// Logger returns the logger for warnings.
 	Logger func() *slog.Logger
-	// Evicted is called after each eviction, when the claim holds no connection.
+	// Evicted is called after each eviction. The claim releases its connection first.
 	Evicted func(ctx context.Context, e Eviction)
 }
 
@@ -75,8 +75,8 @@ func (c *Claimer) claim(ctx context.Context, t *pendingClaim) error {
 	if !c.canGroup() {
 		return c.claimAlone(ctx, t)
 	}
-	// If the pool is exhausted, always join a group. Groups have their own spare connection, which
-	// is never tied up by a claim that waits for an older holder.
+	// If the pool is exhausted, always join a batch of claims. Batches have their own spare
+	// connection, which no blocked claim can tie up.
 	if !c.pool.Exhausted() {
 		if done, ok := c.groups.TryAlone(); ok {
 			defer done()
@@ -90,11 +90,12 @@ func (c *Claimer) claim(ctx context.Context, t *pendingClaim) error {
 	return c.claimAlone(ctx, t)
 }
 
-// busyPause separates the attempts of a busy claim, so that a short lock_timeout cannot make it spin.
+// busyPause is the delay before retrying a blocked claim. It prevents a hot loop if lock_timeout is
+// short.
 const busyPause = 20 * time.Millisecond
 
-// claimAlone claims t's fence outside a group. If older transactions block a claim that has a
-// lease, it retries until t.GiveUpAt.
+// claimAlone claims t's fence without batching it with other claims. While older transactions block
+// it, a Locker's claim (one with a lease) is retried until t.GiveUpAt.
 func (c *Claimer) claimAlone(ctx context.Context, t *pendingClaim) error {
 	for {
 		err := c.attempt(ctx, t)
@@ -118,7 +119,9 @@ func (c *Claimer) attempt(ctx context.Context, t *pendingClaim) error {
 	case !ok:
 		return c.wrapNoConn(ctx, f, ctx.Err())
 	}
-	defer t.reportEviction(ctx) // runs last, because hooks may need the connection and the permit
+	// Report an eviction only after the deferred releases below, because the application's hook may
+	// need a connection itself.
+	defer t.reportEviction(ctx)
 	defer permit.release()
 	conn, release, err := c.pool.acquire(ctx, claimpool.SingleLane)
 	if err != nil {
@@ -173,8 +176,9 @@ func (c *Claimer) query(ctx context.Context, conn conn, st pgsql.Statement, resu
 type pool interface {
 	claimpool.Usage
 	acquire(ctx context.Context, lane claimpool.Lane) (conn conn, release func(), err error)
-	// shared reports whether the claims of different callers may share a statement. They may not
-	// behind an unknown wrapper, which could choose the database from each caller's context.
+	// shared reports whether claims from different callers may be batched. Batching is unsafe if
+	// the application has wrapped the pool, because the wrapper might choose the database from each
+	// caller's context.
 	shared() bool
 }
 

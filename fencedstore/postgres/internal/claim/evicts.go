@@ -22,16 +22,15 @@ type evictionState struct {
 	at       time.Time
 }
 
-// Evicts reports whether claims are known to be able to evict paused holders. It is false until a
-// lock holder's first claim has checked the schema and the rights.
+// Evicts reports whether the schema and the role's privileges let claims evict paused holders. It
+// returns a cached answer, which is false until a Locker's first successful claim has checked.
 func (c *Claimer) Evicts() bool {
 	state := c.eviction.Load()
 	return state != nil && state.possible
 }
 
-// checkEviction refreshes the cached result of Evicts, if due, after a lock holder's successful
-// claim. Until there is a first result, concurrent callers wait for it. Later, one caller refreshes
-// it and the others do not wait.
+// checkEviction asks the server whether claims can evict older holders, unless the cached answer is
+// still fresh. Concurrent callers wait for the first answer, but not for a refresh.
 func (c *Claimer) checkEviction(ctx context.Context) {
 	if old := c.eviction.Load(); old != nil {
 		if time.Since(old.at) > evictionCheckInterval && c.eviction.CompareAndSwap(old, &evictionState{old.possible, time.Now()}) {

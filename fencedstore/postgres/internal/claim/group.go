@@ -15,16 +15,16 @@ const (
 	// maxGroupSize is the most claims that share one transaction. It is limited because each claim
 	// holds an advisory lock until the commit.
 	maxGroupSize = 128
-	// maxGroupDelay is how long a group waits for the previous request before it is sent anyway.
-	// That request may be stuck on an older holder or a dead connection.
+	// maxGroupDelay limits how long a batch of claims is held back while the previous request is in
+	// flight. That request may be stuck on an older holder or a dead connection.
 	maxGroupDelay = 5 * time.Millisecond
-	// groupRetryInterval is how long claims are not grouped after claim_many was found missing or
-	// not granted.
+	// groupRetryInterval is how long batching stays disabled if the SQL function claim_many is
+	// missing, or the role may not execute it.
 	groupRetryInterval = time.Minute
 )
 
-// groupResult is the outcome of claiming several fences in one statement. If err is nil, each
-// caller whose fence is not in claimed retries alone.
+// groupResult is the outcome of a batch of claims. Even if err is nil, some fences may be missing
+// from the map. Their callers retry individually.
 type groupResult struct {
 	claimed map[string]fencedstore.Fence // by resource
 	err     error
@@ -49,8 +49,8 @@ func (c *Claimer) claimInGroup(ctx context.Context, f fencedstore.Fence) (claime
 	return false, c.wrapNoConn(ctx, f, err)
 }
 
-// sendGroup claims a group's fences in one statement. It calls seal, which closes the group to new
-// claims, only once it has a connection. So groups grow larger when the pool is busy.
+// sendGroup claims a batch of fences in one statement. It acquires a connection before sealing the
+// batch, so that more claims can join while the pool is busy.
 func (c *Claimer) sendGroup(ctx context.Context, seal func() []fencedstore.Fence) groupResult {
 	conn, release, err := c.pool.acquire(ctx, claimpool.GroupLane)
 	if err != nil {

@@ -12,19 +12,17 @@ const (
 	probeWait = time.Millisecond
 	// maxProbePause is the longest pause between two attempts of a blocked claim that has to poll.
 	maxProbePause = time.Second
-	// probeExitWait is how long a polling claim waits for the sessions that it evicts to exit.
-	// Below 200 ms, fencedstore.take_over would also shorten the 50 ms that it gives transactions
-	// to finish before it evicts them: it caps that grace period at a quarter of this value.
+	// probeExitWait is how long a polling claim waits for evicted sessions to exit. Do not lower
+	// it: the server also derives from this value the grace period in which transactions can finish
+	// before they are evicted.
 	probeExitWait = 200 * time.Millisecond
 )
 
-// limiter keeps blocked claims from using up the pool. A claim occupies a connection while it waits
-// for an older holder's transaction. So lock holders' waiting claims are limited to half of the
-// pool, or two connections if that is more.
+// limiter keeps a Locker's claims from using up the pool while they wait for older holders'
+// transactions. Blocked claims may occupy half of the pool, or two connections if that is more.
 //
-// Only a claim with a wait permit may block on the server. The others poll with probes, which are
-// attempts with a minimal lock_timeout. A probe can evict too, so a claim evicts on time even if
-// all wait permits are taken.
+// Claims over the limit poll instead, with a minimal lock_timeout. Polling claims can still evict
+// an older holder, so the limit does not delay eviction.
 type limiter struct{ current atomic.Pointer[semaphores] }
 
 type semaphores struct {
@@ -57,8 +55,8 @@ func (l *limiter) forSize(poolSize int) *semaphores {
 // if ctx ends first. If an earlier attempt was blocked, it also gives up at t.GiveUpAt. A poolSize
 // of 0 means unknown, and sets no limit.
 func (l *limiter) acquire(ctx context.Context, poolSize int, t *pendingClaim) (s permit, ok bool) {
-	// A claim without a lease is exempt from the limit. It gets only one attempt, so it must wait
-	// on the server instead of polling.
+	// Claims over the limit have to poll. claimAlone never retries a claim without a lease, so such
+	// a claim cannot poll, and is exempt.
 	if poolSize == 0 || t.Lease == nil {
 		return permit{}, true
 	}
@@ -68,7 +66,7 @@ func (l *limiter) acquire(ctx context.Context, poolSize int, t *pendingClaim) (s
 		return permit{semaphore: sem.wait}, true
 	default:
 	}
-	// No wait permit is free, but nothing suggests yet that the claim will block. So try at once,
+	// Too many claims are waiting already, but this one may not block at all. Try it immediately,
 	// with a minimal lock_timeout.
 	if !t.skippedByGroup && t.busyErr == nil {
 		return permit{probe: true}, true
@@ -98,7 +96,7 @@ func (l *limiter) acquire(ctx context.Context, poolSize int, t *pendingClaim) (s
 }
 
 // probePause returns the backoff before a blocked claim's next attempt. The backoff grows with the
-// claim's age. It never extends past t.EvictAt, and starts again from zero there.
+// claim's age, but shrinks around the time when eviction is due, so that the eviction is prompt.
 func (t *pendingClaim) probePause() time.Duration {
 	pause := min(time.Since(t.Began), maxProbePause, time.Until(t.GiveUpAt)/2)
 	if t.Evicts() {

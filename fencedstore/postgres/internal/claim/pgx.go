@@ -65,7 +65,7 @@ func (p pgxPool) OpenSpare() (claimpool.Pool[conn], func(), error) {
 // application's wrapper.
 type pgxDB struct {
 	db     pgxconn.DB
-	connMu chan struct{} // serializes claims on a single connection; nil for a wrapper
+	connMu chan struct{} // serializes claims if db is a single connection; otherwise nil
 }
 
 func (p *pgxDB) acquire(ctx context.Context, _ claimpool.Lane) (conn, func(), error) {

@@ -18,7 +18,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgxconn"
 )
 
-// NewSQL returns a Claimer on pool.
+// NewSQL returns a Claimer for database/sql. It does not contact the server.
 func NewSQL(pool *claimpool.SQLPool, config Config) *Claimer {
 	return newClaimer(sqlPool{pool, pool.Handle}, config)
 }
@@ -85,9 +85,9 @@ func (sqlPool) shared() bool { return true }
 
 type sqlConn struct {
 	*claimpool.SQLConn
-	// pgxPoolSize is the connection limit if the sql.DB takes its connections from a pgx pool, and
-	// otherwise 0. It serves as an upper bound on the open sessions, because sql.DB.Stats does not
-	// count those that are idle in the pgx pool.
+	// pgxPoolSize is the connection limit of a sql.DB that is backed by a pgx pool, or 0. It bounds
+	// how many read-only connections to replace after a failover, since sql.DB.Stats misses pgx's
+	// idle connections.
 	pgxPoolSize int
 }
 
@@ -111,13 +111,12 @@ func (c sqlConn) query(ctx context.Context, st pgsql.Statement, explicit bool) (
 		if !c.isReadOnly(ctx, err) {
 			return value, err
 		}
-		// The session is read-only, probably after a failover, so retry on another connection.
-		// Normally at most one pool's worth of connections is replaced, in case new ones are
-		// read-only too.
+		// The session is read-only, probably after a failover, so retry on another connection. To
+		// avoid endless reconnects to a database that stays read-only, limit the replacements to
+		// the pool's size.
 		//
-		// But a sql.DB that keeps no idle connections may be borrowing them from a pool that we
-		// cannot see, such as a pgxpool. That pool's size is unknown, so discard read-only sessions
-		// without a limit.
+		// If the sql.DB keeps no idle connections, it may be backed by another pool of unknown
+		// size. In that case, discard every read-only connection.
 		mayHidePool := c.pgxPoolSize == 0 && c.KeepsNoIdle()
 		retry := others > 0 && (mayHidePool || c.AllowReplacement(c.maxSessions()))
 		if retry || mayHidePool {
@@ -154,9 +153,9 @@ func (c sqlConn) discard(ctx context.Context) {
 	c.Discard()
 }
 
-// queryOnce runs st without retries. It bypasses the query methods of sql.Conn and sql.Tx, because
-// their Close and Rollback block forever after a tracer panics in a query. WithDriver discards the
-// connection instead.
+// queryOnce runs st without retries. It calls the driver directly, to survive a panic in the
+// application's query tracer. After such a panic inside database/sql's query methods, Close and
+// Rollback would block forever.
 func (c sqlConn) queryOnce(ctx context.Context, st pgsql.Statement, explicit bool) (value string, err error) {
 	stop := c.Limit(ctx)
 	defer stop()

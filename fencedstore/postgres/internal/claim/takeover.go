@@ -26,25 +26,25 @@ type pendingClaim struct {
 	fence  fencedstore.Fence
 	config *Config
 
-	skippedByGroup bool  // a grouped claim did not claim this fence, so an older holder probably blocks it
+	skippedByGroup bool  // a batch of claims skipped this fence, probably because the resource is in use
 	busyErr        error // the BusyError of the last attempt, or nil
 
 	evictErr error
 	eviction Eviction // an eviction that is not yet reported; there is none if PIDs is empty
 }
 
-// isEvictionDue reports whether it is time to evict. It allows a millisecond of slack, because
-// lock_timeout is rounded down. An attempt that only polls (probe) does not retry an eviction that
-// was denied.
+// isEvictionDue reports whether it is time to evict the older holder. The preceding wait can end up
+// to a millisecond early, because lock_timeout is rounded down. A polling attempt (probe) does not
+// retry a denied eviction.
 func (t *pendingClaim) isEvictionDue(probe bool) bool {
 	return t.Evicts() && time.Until(t.EvictAt) < time.Millisecond && (!probe || t.evictErr == nil)
 }
 
 // nextLockTimeout returns the lock_timeout for the claim's next attempt.
 //
-// If the attempt has taken the pool's last connection (lastConn), a claim that can evict waits only
-// briefly, so that other claims can use the connection. Losing its place in the server's lock queue
-// does no harm, since it will evict.
+// On the pool's last connection, the timeout is short, so that other claims do not starve. But a
+// claim that times out loses its place in the server's lock queue, so this applies only to claims
+// that can evict older holders.
 func (t *pendingClaim) nextLockTimeout(lastConn bool) time.Duration {
 	wait := t.config.LockTimeout
 	if !t.GiveUpAt.IsZero() {

@@ -8,14 +8,16 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgsql"
 )
 
-// unflushedWait is how long DoTx's fast path waits for a connection, and for older transactions.
-// DoTx then falls back to Claim, which can open a spare connection and evict.
+// unflushedWait limits how long DoTx's fast path, [Claimer.Unflushed], waits for an exhausted pool
+// or for older transactions. DoTx then falls back to Claim, which can open a spare connection and
+// evict older holders.
 const unflushedWait = 100 * time.Millisecond
 
-// PrefersUnflushed reports whether DoTx should try its fast path, [Claimer.Unflushed], before
-// Claim. It returns false in two cases:
-//   - The pool is exhausted. Claim is then cheaper, because it batches concurrent claims.
-//   - It is time to check whether eviction is possible, which only Claim does.
+// PrefersUnflushed reports whether DoTx should try its fast path, [Claimer.Unflushed]. An ordinary
+// Claim is better in two cases:
+//   - The pool is exhausted, and Claim can batch concurrent claims.
+//   - The cached check of the role's right to evict holders is missing or expired. Only Claim
+//     refreshes it.
 func (c *Claimer) PrefersUnflushed() bool {
 	return !c.pool.Exhausted() && !c.isEvictionCheckDue()
 }
@@ -23,8 +25,8 @@ func (c *Claimer) PrefersUnflushed() bool {
 // Unflushed returns the claim statement that DoTx sends in the same round trip as BEGIN. The claim
 // may commit without a disk flush, because committing DoTx's writes flushes the claim too.
 //
-// The statement claims the fences of the innermost lock or set in ctx. The result is false if one
-// statement cannot claim them all.
+// ctx carries the fences that DoTx has just acquired. Unflushed returns false if one statement
+// cannot claim them all.
 func (c *Claimer) Unflushed(ctx context.Context) (pgsql.Statement, bool) {
 	inner, _ := fencedstore.Tenures(ctx)
 	if len(inner) == 1 {
@@ -45,9 +47,9 @@ func (c *Claimer) isEvictionCheckDue() bool {
 	return !c.config.DisableEviction && (state == nil || time.Since(state.at) > evictionCheckInterval)
 }
 
-// UntilExhausted returns the context in which DoTx waits for a connection. The context is canceled
-// once a periodic check finds the pool exhausted. A plain timeout would also abort a connection
-// that is merely slow to open.
+// UntilExhausted returns a context that is canceled once a periodic check finds the pool exhausted.
+// DoTx then stops waiting for a connection and falls back to Claim, which can open a spare one. A
+// plain timeout would also abort a slow dial.
 func (c *Claimer) UntilExhausted(ctx context.Context) (wait context.Context, stop func()) {
 	wait, cancel := context.WithCancel(ctx)
 	var check func()
