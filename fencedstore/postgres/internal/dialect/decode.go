@@ -87,12 +87,11 @@ func isScannedByPgx(dest any) bool {
 // firstUserOID is the lowest OID of a type that is not built into Postgres.
 const firstUserOID = 16384
 
-// typeOID returns the OID for a result of pgx's ColumnTypeDatabaseTypeName: an upper-case type
-// name, or the decimal OID of a type that pgx does not know.
+// typeOID converts a result of pgx's ColumnTypeDatabaseTypeName to an OID. name is an upper-case
+// type name, or a decimal OID if pgx does not know the type.
 //
-// ok is false if types is nil. It is also false for a type that the application has registered,
-// because another schema may have a type of the same name. Enum arrays are accepted, because they
-// all decode alike.
+// It rejects types that the application has registered: their names are not unique across schemas,
+// so we might pick the wrong codec. Enum arrays are an exception, because they all decode alike.
 func typeOID(types *pgtype.Map, name string) (oid uint32, ok bool) {
 	if types == nil {
 		return 0, false

@@ -14,7 +14,8 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/sqlscan"
 )
 
-// Postgres is the dialect of one connector.
+// Postgres supplies the Postgres-specific parts of a guarded database/sql driver. Each
+// driver.Connector has its own instance.
 type Postgres struct {
 	idle     pgguard.IdleFunc
 	canBatch atomic.Bool
@@ -23,8 +24,9 @@ type Postgres struct {
 // New returns the dialect of a connector whose transactions have the given idle timeout.
 func New(idle pgguard.IdleFunc) *Postgres { return &Postgres{idle: idle} }
 
-// CanClaim reports whether h can send a claim in the same round trip as BEGIN. That needs a guarded
-// handle directly on pgx's driver. The result is false until h has opened a connection.
+// CanClaim reports whether h can send a claim in the same round trip as BEGIN. That works only if
+// our connector wraps pgx's driver with nothing in between. It returns false until h has opened a
+// connection.
 func CanClaim(h *sqlwrap.Handle) bool {
 	c := h.Connector()
 	if c == nil {

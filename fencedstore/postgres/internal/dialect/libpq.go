@@ -34,9 +34,9 @@ func (c *statementCache) run(ctx context.Context, sql string, args ...any) error
 		}
 		c.prepared[sql] = stmt
 	}
-	// If its context ends, a prepared statement of lib/pq blocks until its cancel request is done,
-	// which can hang on a silent server. So hide the cancellation. lib/pq still cancels the query,
-	// because the transaction was begun with ctx.
+	// On cancellation, a prepared statement of lib/pq waits for its cancel request, and hangs if
+	// the server is unresponsive. So do not give it a cancelable context. The transaction also
+	// watches ctx, and cancels the query in the background.
 	err := c.conn.RunPrepared(context.WithoutCancel(ctx), stmt, args...)
 	if pgerr.HasCode(err, pgerr.CodeNoStatement) {
 		clear(c.prepared)

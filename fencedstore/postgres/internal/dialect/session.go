@@ -24,7 +24,8 @@ type session struct {
 	dialect *Postgres
 	conn    *sqlwrap.Conn
 	open    openFunc
-	// forcesReadWrite says that the driver may begin with READ WRITE unasked, as lib/pq does.
+	// forcesReadWrite is true if the driver may send BEGIN READ WRITE instead of a plain BEGIN, as
+	// lib/pq does.
 	forcesReadWrite bool
 
 	hiddenTypes *pgtype.Map // caches pgx's type map if a tracing driver hides the connection
@@ -104,7 +105,9 @@ func (s *session) Begin(ctx context.Context, fs txguard.Fences, opts sqlwrap.TxO
 		}
 		return t, nil
 	}
-	opts.ReadOnly = false // the guard may lock a row, so Opening sets READ ONLY after it
+	// The guard may lock a row, which READ ONLY forbids. So begin without that mode; t.Opening sets
+	// it after the guard.
+	opts.ReadOnly = false
 	err = pgerr.Retry(func() error {
 		t.inner, err = s.open(ctx, opts, t.Opening(fs))
 		return err
@@ -125,7 +128,9 @@ func (s *session) Begin(ctx context.Context, fs txguard.Fences, opts sqlwrap.TxO
 func (s *session) wrapBeginError(ctx context.Context, fs txguard.Fences, err error) error {
 	err = pgguard.AsGuardError(fs, s.checkReadOnly(ctx, err))
 	if errors.Is(err, driver.ErrBadConn) && errors.Is(err, fencedstore.ErrNotClaimed) {
-		return err // not reported to observers, because the next connection may accept the fence
+		// database/sql will retry on another connection, which may accept the fence. Skip
+		// WrapBegin, which would report a refused write.
+		return err
 	}
 	return pgerr.WrapBegin(ctx, fs.First(), err)
 }
