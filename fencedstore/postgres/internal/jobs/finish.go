@@ -57,9 +57,9 @@ func (q *Queue) beginFinish(ctx context.Context, conn *pgxconn.Conn, j Job) (tx 
 	return tx, state, err
 }
 
-// lockRow replaces the callback when Finish is repeated for a finished job. The first Finish may
-// not have reached the synchronous standby, so this commit must wait for the standby. Only
-// transactions that write do so, and a row lock counts as a write.
+// lockRow takes a row lock to make tx's commit wait for the synchronous standby, which a commit
+// without writes would not do. Otherwise a repeated Finish could report success before the first
+// Finish has been replicated.
 func (q *Queue) lockRow(ctx context.Context, tx pgx.Tx, j Job) error {
 	if _, err := tx.Exec(ctx, "select from "+q.table+" where id = $1::int8 for key share", j.ID); err != nil {
 		return pgerr.Wrap(ctx, "finish", q.fence(j), err)
@@ -94,8 +94,9 @@ func (q *Queue) Postpone(ctx context.Context, j Job, d time.Duration) error {
 	return fencedstore.ReportWrite(ctx, state.verdict(f))
 }
 
-// queueUpdate adds two statements to b: an UPDATE of j's row, and a SELECT of that row. assignment
-// refers to args as $3 and up. The returned state is filled in when b's results are read.
+// queueUpdate adds an UPDATE and a SELECT of j's row to b. The assignment parameter is the UPDATE's
+// SET clause, whose placeholders start at $3. The returned state is filled in when b's results are
+// read.
 func (q *Queue) queueUpdate(b *pgx.Batch, j Job, assignment string, args ...any) *jobState {
 	s := &jobState{}
 	update := "update " + q.table + " set " + assignment + " where id = $1::int8 and attempt = $2::int8 and done_at is null"

@@ -17,7 +17,7 @@ import (
 	"github.com/fenced-go/fenced/internal/phrase"
 )
 
-// RunOnce runs fn unless key is done, and records key in the same transaction.
+// RunOnce runs fn and records key in one transaction. It skips fn if key is already recorded.
 func RunOnce(ctx context.Context, db pgxconn.DB, key string, fn func(tx pgx.Tx) error) (ran bool, err error) {
 	if err := checkOnce(db, key, fn); err != nil {
 		return false, err
@@ -33,8 +33,9 @@ func RunOnce(ctx context.Context, db pgxconn.DB, key string, fn func(tx pgx.Tx) 
 		return false, call.Wrap(ctx, asOnceError(ctx, err))
 	}
 	if !first {
-		// Skip the work, but still commit. fencedstore.once always writes, so this commit waits
-		// until a synchronous standby has the first caller's work too.
+		// Skip the work, but still commit, in case the first caller's work is not yet replicated.
+		// The key check always writes, so our commit waits until a synchronous standby has all
+		// earlier WAL.
 		fn = nil
 	}
 	committed, err := pgxtx.Run(ctx, conn, tx, call.WrapCommit, fn)
@@ -102,8 +103,8 @@ func checkKey(key string) error {
 	return nil
 }
 
-// asOnceError converts an error of fencedstore.once. If lock_timeout or statement_timeout ended its
-// wait for another caller, the result is an ErrInProgress.
+// asOnceError classifies an error from the SQL function fencedstore.once. A server-side timeout
+// means that another caller still holds the key, and becomes ErrInProgress.
 func asOnceError(ctx context.Context, err error) error {
 	if pgerr.HasCode(err, pgerr.CodeLockTimeout) || (pgerr.HasCode(err, pgerr.CodeCancelled) && ctx.Err() == nil) {
 		err = fmt.Errorf("%w: %w", pgerr.ErrInProgress, err)

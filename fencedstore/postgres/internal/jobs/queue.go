@@ -18,7 +18,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgxconn"
 )
 
-// Queue hands out the rows of a table. See postgres.Queue for the contract.
+// Queue leases jobs from a table to workers. See postgres.Queue for the contract.
 type Queue struct {
 	db          pgxconn.DB
 	table       string // quoted
@@ -110,8 +110,8 @@ func (q *Queue) take(ctx context.Context, conn *pgxconn.Conn, n int, lease time.
 //   - It compares due with now(), because clock_timestamp() cannot use the index.
 //   - It picks the jobs in a CTE, because Postgres evaluates a CTE with FOR UPDATE only once. A
 //     subquery could run repeatedly, and take more than n jobs.
-//   - The casts in RETURNING are for tables with other column types. A value that is not a valid
-//     int8 fails the statement, so no job is taken that the client cannot scan.
+//   - It casts id and attempt to int8 on the server. A bad value then rolls the UPDATE back,
+//     instead of failing in Scan after the jobs are leased.
 func (q *Queue) takeStatement(n int, lease time.Duration) pgsql.Statement {
 	sql := "with due as (select id from " + q.table + " where done_at is null and due <= now()" +
 		" and ($3::int8 = 0 or coalesce(attempt, 0) < $3::int8) order by due, id limit $1::int8 for update skip locked)" +
