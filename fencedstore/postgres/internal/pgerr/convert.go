@@ -10,12 +10,13 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 )
 
-// A driver's error is converted in two steps. The first depends on the statement that failed:
-//   - AsFenceError, if the statement checks the call's fence
+// A driver's error is converted in two steps. First, one of these functions classifies it:
+//   - AsFenceError, if the failed statement checks the call's fence
 //   - AsSetupError, if it only calls a function of the schema fencedstore
 //   - AsUnfencedError, if it is the application's SQL
 //
-// The functions in wrap.go then name the call, and decide whether its outcome is known.
+// Second, a function in wrap.go adds the operation's name, and decides whether the call may have
+// committed.
 
 // refusal pairs the error for the caller (verdict), such as a StaleError, with the driver's error
 // (cause). It prints only verdict, but errors.Is matches both. The functions in wrap.go recognize a
@@ -26,11 +27,10 @@ func (e *refusal) Error() string   { return e.verdict.Error() }
 func (e *refusal) Unwrap() []error { return []error{e.verdict, e.cause} }
 
 // AsFenceError turns the server's refusal of f into a StaleError, FenceReusedError or
-// NotClaimedError. Use it only for a statement that checks f: a claim, a guard, or a write in row
-// mode.
+// NotClaimedError.
 //
-// If a statement after a successful guard is refused, the cause is another fence. Reporting that as
-// ErrStale would make the caller give up a healthy lock.
+// Use it only for our own statements that check f. The application's SQL may check an unrelated
+// fence, and blaming f for that failure would make the caller give up a healthy lock.
 func AsFenceError(f fencedstore.Fence, err error) error {
 	code, detail := SQLState(err)
 	mark, _ := fencedstore.ParseID(detail) // if detail is not a fence ID, mark is 0, which means unknown
@@ -41,7 +41,9 @@ func AsFenceError(f fencedstore.Fence, err error) error {
 		return &refusal{&fencedstore.FenceReusedError{Fence: f}, err}
 	case CodeNotClaimed:
 		notClaimed := &fencedstore.NotClaimedError{Fence: f, Newest: mark}
-		if errors.Is(err, ErrReadOnly) { // probably a former primary, so the message says "read-only" first
+		// A read-only server is probably a former primary that never saw the claim. Start the
+		// message with that root cause.
+		if errors.Is(err, ErrReadOnly) {
 			return &refusal{AsReadOnly(notClaimed), err}
 		}
 		return &refusal{notClaimed, err}

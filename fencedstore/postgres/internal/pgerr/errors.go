@@ -29,10 +29,10 @@ var (
 )
 
 var (
-	// ErrLateCommit says that a commit succeeded only after its context had ended. It is reported
-	// as an unknown outcome.
+	// ErrLateCommit says that a commit succeeded after its context had ended. The outcome counts as
+	// unknown, because the cancellation may have cut short the wait for a synchronous standby.
 	ErrLateCommit = errors.New("the commit outlasted its context, so a synchronous standby may lack it")
-	// ErrNilTx says that the caller passed a nil transaction.
+	// ErrNilTx is what Guard and Once return for a nil tx, instead of panicking.
 	ErrNilTx = errors.New("the transaction is nil")
 	// ErrSuppressed says that a trigger or a rule of the table suppressed a write.
 	ErrSuppressed = errors.New("the database left the row as it was")
@@ -41,13 +41,13 @@ var (
 // The minimum schema version for each feature. A version is a migration's number, and newer schemas
 // stay compatible.
 const (
-	// BaseSchema is needed for claims and guards.
+	// BaseSchema is the minimum version for claims and guards.
 	BaseSchema = 4
-	// TakeoverSchema is needed for eviction and grouped claims.
+	// TakeoverSchema is the minimum version for evicting holders and batching claims.
 	TakeoverSchema = 5
-	// InspectSchema adds fencedstore.marks, which Inspect calls.
+	// InspectSchema is the minimum version for Inspect.
 	InspectSchema = 6
-	// ExemptInsertsSchema adds fencedstore.protect_by_except_inserts.
+	// ExemptInsertsSchema is the minimum version for ProtectOptions.ExemptInserts.
 	ExemptInsertsSchema = 7
 )
 

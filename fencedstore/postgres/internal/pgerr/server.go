@@ -73,8 +73,8 @@ func SQLState(err error) (code, detail string) {
 	return field(err, 'C'), field(err, 'D')
 }
 
-// field returns a field of the server's error from a driver other than pgx, by its letter
-// in the protocol; "" if there is none.
+// field returns one field of a lib/pq or pgdriver error, or "". letter is the field's code in the
+// wire protocol, such as 'H' for the hint.
 func field(err error, letter byte) string {
 	if other, ok := errors.AsType[libpqError](err); ok {
 		return other.Get(letter)
@@ -114,17 +114,18 @@ func MayBeReadOnly(err error) bool {
 }
 
 // MayBeFormerPrimary reports whether err may come from a server that a switchover has made
-// read-only. Such a server also lacks the new claims, so a guard fails there before any write does.
+// read-only. A "not claimed" error counts, because that server lacks the claims made on the new
+// primary.
 func MayBeFormerPrimary(err error) bool {
 	return err != nil && (MayBeReadOnly(err) || HasCode(err, CodeNotClaimed))
 }
 
-// MayBeOutdatedClaim reports whether err is a "fence reused" error, which callers should trust only
-// if the session is writable.
+// MayBeOutdatedClaim reports whether err is a "fence reused" error, after which callers must check
+// that the session is writable.
 //
-// An elected leader checks that its claim still exists by claiming the same ID with a different
-// holder secret, and expects this error. A read-only former primary would give that answer from
-// outdated data, even if there is a new leader.
+// An elected leader provokes this error on purpose, as proof that its claim is still the newest. A
+// read-only former primary has outdated marks, and would keep giving that proof after a new leader
+// has taken over.
 func MayBeOutdatedClaim(err error) bool { return err != nil && HasCode(err, CodeReused) }
 
 // maxAttempts bounds Retry.
@@ -202,9 +203,8 @@ func libpqRolledBack(err error) bool {
 	return false
 }
 
-// isConnectionException reports whether code is in SQLSTATE class 08. A pooler sends such an error
-// when it loses its server, possibly after a commit, and then disconnects. If the connection
-// survives, the error came from the server itself.
+// isConnectionException reports whether code is in SQLSTATE class 08. Such an error alone does not
+// prove a rollback: a pooler sends it on losing its server, even after a commit.
 func isConnectionException(code string) bool { return strings.HasPrefix(code, "08") }
 
 // fatalCodePrefixes match the SQLSTATEs with which a server may end a session during a commit: lost

@@ -10,8 +10,8 @@ import (
 	"github.com/fenced-go/fenced/internal/bridge"
 )
 
-// Wrap converts the error of a call that certainly had no effect. It reports a refused write to the
-// observers, and adds op and f to other errors.
+// Wrap returns the public error for a call that certainly had no effect. Fencing errors, such as
+// ErrStale, are also reported for metrics. Other errors get op and f added to their message.
 func Wrap(ctx context.Context, op string, f fencedstore.Fence, err error) error {
 	if r, ok := errors.AsType[*refusal](AsUnfencedError(err)); ok {
 		if isDoTxMisuse(ctx, r) {
@@ -26,15 +26,15 @@ const doTxMisuseReason = "belongs to DoTx, whose fence works only in its transac
 	" or fencedstore.WithoutFences for work that is not part of it"
 
 // isDoTxMisuse reports whether err comes from using DoTx's context outside DoTx's transaction. DoTx
-// claims a copy of the fence with another secret, so the database refuses the fence in ctx as
-// reused.
+// claims with a Fence.Holder that only its transaction knows, so any other use of the fence fails
+// with ErrFenceReused.
 func isDoTxMisuse(ctx context.Context, err error) bool {
 	reused, ok := errors.AsType[*fencedstore.FenceReusedError](err)
 	return ok && bridge.IsForOneTx(fencedstore.LeaseOf(ctx, reused.Fence))
 }
 
-// WrapOutcome converts the error, if any, of a call that may have committed. The result is an
-// unknown outcome unless [NotCommitted] rules a commit out.
+// WrapOutcome wraps a non-nil err in an UnknownOutcomeError if the call may have committed.
+// Otherwise it calls [Wrap].
 func WrapOutcome(ctx context.Context, op string, f fencedstore.Fence, err error, sent bool) error {
 	switch {
 	case err == nil:
@@ -45,9 +45,9 @@ func WrapOutcome(ctx context.Context, op string, f fencedstore.Fence, err error,
 	return observe(ctx, op, &fencedstore.UnknownOutcomeError{Op: op, Fence: f, Err: storekit.WithCause(ctx, err)})
 }
 
-// WrapStatement converts the error of an application's statement, or of its commit. It wraps
-// refusals and unknown outcomes as [WrapOutcome] does, but leaves ordinary errors, such as
-// constraint violations, unwrapped.
+// WrapStatement returns the public error for an application's statement or its commit. It wraps
+// only fencing errors, such as ErrStale, and unknown outcomes. Ordinary errors, such as constraint
+// violations, pass through.
 func WrapStatement(ctx context.Context, op string, f fencedstore.Fence, err error, sent bool) error {
 	if err == nil || !NotCommitted(err, sent) {
 		return WrapOutcome(ctx, op, f, err, sent)
