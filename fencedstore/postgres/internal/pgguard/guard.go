@@ -66,19 +66,19 @@ func GuardOpen(ctx context.Context, run RunFunc, fs txguard.Fences, idle time.Du
 type Guarder struct {
 	Client Client
 	Idle   IdleFunc
-	// ReadOnly says that the caller asked for a read-only transaction. That mode must take effect
-	// only after the guard, which locks a row at REPEATABLE READ and SERIALIZABLE.
+	// ReadOnly says that the caller asked for a read-only transaction. The guard may have to lock a
+	// row, which READ ONLY forbids, so the mode is set after the guard.
 	ReadOnly bool
-	// PlainQuery says that the transaction was added only to guard one query that locks no row. The
-	// guard then overrides the session's idle timeout, which could fire while the caller slowly
-	// reads the last rows.
+	// PlainQuery says that we began the transaction just to guard one query that locks no row. The
+	// guard then overrides the session's idle timeout. Otherwise a slow reader could be cut off,
+	// since the session counts as idle once the last row is sent.
 	PlainQuery bool
 	// ForcedReadWrite says that the driver may have sent BEGIN READ WRITE unasked, as lib/pq does.
 	// That overrides default_transaction_read_only, which may be all that stops writes to a former
 	// primary after a switchover. So the guard restores the session's default.
 	ForcedReadWrite bool
 
-	access    sqltext.Access // the modes that the caller's statements have set; a rollback may have undone one
+	access    sqltext.Access // each of READ ONLY and READ WRITE that the caller's SQL has ever set
 	restart   *restart       // the state of the latest Restart, or nil
 	isolation string         // the cached isolation level; empty until guardLate reads it
 }
@@ -132,8 +132,8 @@ func (g *Guarder) Guard(ctx context.Context, fs txguard.Fences, at txguard.Posit
 		return txguard.ErrTxFailed
 	case errors.Is(err, fencedstore.ErrInvalidArgument):
 		return err
-	// Only an AtTopLevel guard tests for savepoints. From any other guard, SQLSTATE 25001 has
-	// another cause, and must not become an ErrSavepoint.
+	// Skip wrapError, which takes SQLSTATE 25001 (active_sql_transaction) to mean "inside a
+	// savepoint". That is true only for a top-level guard, which tests for savepoints.
 	case err != nil && at != txguard.AtTopLevel:
 		return pgerr.Wrap(ctx, "guard", fs.First(), AsGuardError(fs, err))
 	}
@@ -158,9 +158,9 @@ func (g *Guarder) guardAtStart(ctx context.Context, fs txguard.Fences) error {
 		return err
 	}
 	if readOnly {
-		// At REPEATABLE READ and SERIALIZABLE, the guard locks a row, so switch to READ WRITE while
-		// it runs. At READ COMMITTED, the switch is unnecessary and could fail: Postgres allows it
-		// only before the first snapshot, and even preparing a query takes a snapshot.
+		// At REPEATABLE READ and SERIALIZABLE, the guard locks a row, so it must run in READ WRITE
+		// mode. Switch only at those levels, because switching is risky: Postgres refuses it once
+		// any query has been run or even prepared.
 		isolation, err := g.Client.QueryText(ctx, showIsolation)
 		if err != nil {
 			return err
@@ -224,9 +224,9 @@ func wrapError(ctx context.Context, fs txguard.Fences, err error) error {
 	return pgerr.Wrap(ctx, "guard", fs.First(), AsGuardError(fs, err))
 }
 
-// IsCallerPrepareError reports whether err says that pgx failed to prepare or encode a statement of
-// a batch, other than the guard. pgx does that before anything runs, so the error arrives in place
-// of the guard's result.
+// IsCallerPrepareError reports whether pgx failed to prepare or encode one of the caller's
+// statements in a batch. pgx returns such an error as the batch's first result, so it could be
+// mistaken for a failed guard.
 func IsCallerPrepareError(err error) bool {
 	early, ok := errors.AsType[pgx.ErrPreprocessingBatch](err)
 	return ok && !pgsql.CallsGuard(early.SQL())

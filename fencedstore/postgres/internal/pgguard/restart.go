@@ -17,8 +17,9 @@ type restart struct {
 	madeWritable bool   // makeWritable has lifted READ ONLY, so the guard must restore it
 }
 
-// Restart implements [txguard.Tx]. It rolls back and begins again if next must run before the
-// transaction takes its snapshot, which the guard's query has already done. That applies to:
+// Restart implements [txguard.Tx]. The guard is a query, so it takes the transaction's snapshot. If
+// the caller's next statement has to precede the snapshot, Restart rolls back and begins again.
+// There are two such statements:
 //   - SET TRANSACTION, which the server refuses after the first query.
 //   - LOCK TABLE at REPEATABLE READ or SERIALIZABLE. The old snapshot would hide whatever other
 //     transactions commit during the wait for the lock.
@@ -51,10 +52,9 @@ func (g *Guarder) needsRestart(ctx context.Context, next sqltext.Prologue, inSav
 	if err != nil || !inSavepoint || !locksLate {
 		return !inSavepoint && (next.SetsMode || locksLate), err
 	}
-	// next locks a table, which normally calls for a restart. But the restart would replay the open
-	// savepoint, and Postgres refuses mode changes inside a savepoint. So restart only if no such
-	// change is needed: next sets no mode, and the transaction is already writable, as the new
-	// guard requires.
+	// The caller is sending LOCK TABLE inside a savepoint. Restarting the transaction would
+	// recreate that savepoint, in which Postgres refuses SET TRANSACTION. So do not restart if the
+	// caller's SQL sets a transaction mode, or if the new guard would have to switch to READ WRITE.
 	readOnly, err := g.Client.QueryText(ctx, showReadOnly)
 	return readOnly == "off" && !next.SetsMode, err
 }
@@ -67,7 +67,9 @@ func (g *Guarder) replay(ctx context.Context, statements []txguard.Statement) (f
 		if code, _ := pgerr.SQLState(err); err != nil && code == "" {
 			return err
 		}
-		if err == nil || failure == nil { // keep the first error, until a successful ROLLBACK TO clears it
+		// Keep the first error. In a failed transaction only ROLLBACK TO can succeed, so a later
+		// success means that the transaction has recovered.
+		if err == nil || failure == nil {
 			failure = err
 		}
 	}
