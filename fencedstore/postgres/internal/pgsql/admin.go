@@ -19,9 +19,9 @@ select format('%I', current_user),
        array_to_string(array(select proname from pg_proc where pronamespace = n.oid and has_function_privilege(oid, 'execute')), chr(10))
   from (select to_regnamespace('fencedstore')::oid) n(oid)`
 
-// UnreachableRoles finds the login roles that may guard but cannot be evicted: neither the current
-// role nor the owner of fencedstore.evict_older may end their sessions. It ignores superusers other
-// than the connected role.
+// UnreachableRoles is a query for the roles that holders can log in as, but whose sessions we
+// cannot evict. Eviction uses the privileges of current_user and of the owner of
+// fencedstore.evict_older. Superusers are ignored, except for session_user.
 const UnreachableRoles = `
 with owner as (select proowner from pg_proc where oid = 'fencedstore.evict_older'::regproc),
      actor as (select oid, rolsuper from pg_roles
@@ -37,8 +37,7 @@ select (table owner)::regrole::text, (table owner) in (select oid from actor), c
 // none is synchronous.
 const Durability = `select current_setting('fsync') = 'off', current_setting('synchronous_standby_names') = '' and exists (select from pg_stat_replication)`
 
-// OwnModes sets the isolation level and access mode that changing marks requires, whatever the
-// session's defaults are.
+// OwnModes overrides the session's default transaction modes with those that Forget and Raise need.
 const OwnModes = "set transaction isolation level read committed, read write"
 
 // Evict ends the sessions that guard resource, and returns their process IDs as JSON.
@@ -46,7 +45,8 @@ func Evict(resource string) Statement {
 	return statement("select to_json(fencedstore.evict($1::text))", EncodeResource(resource))
 }
 
-// Marks returns a row of JSON for each of resources.
+// Marks returns a query for each resource's mark and open transactions, as one JSON row per
+// resource.
 func Marks(resources []string) Statement {
 	names := make([]string, len(resources))
 	for i, resource := range resources {
@@ -55,8 +55,8 @@ func Marks(resources []string) Statement {
 	return statement("select to_json(m) from fencedstore.marks($1::text::text[]) m", arrayLiteral(names))
 }
 
-// Forget visits the next limit marks that are older than age. It deletes those that are not locked,
-// and returns their number.
+// Forget returns a statement that deletes one batch of marks older than age, and counts them. Marks
+// of locked resources are skipped, but count toward limit.
 func Forget(age time.Duration, limit int, oneCounter bool) Statement {
 	return statement("select fencedstore.forget(now() - make_interval(secs => $1::float8), $2::int4, $3::bool)", age.Seconds(), limit, oneCounter)
 }
@@ -67,7 +67,7 @@ select count(distinct objid) from pg_catalog.pg_locks
  where locktype = 'advisory' and classid = 1179538243::oid and objsubid = 2
    and database = (select oid from pg_catalog.pg_database where datname = current_database())`
 
-// Raise returns the statement that raises every mark to at least id, and counts the changed marks.
-// If id is 0, fence IDs must be timestamps: the new mark is the later of the server's clock and the
-// newest mark, plus an hour.
+// Raise returns the statement that raises every mark to at least id, and counts the changes. An id
+// of 0 stands for a timestamp one hour after the server's clock or the highest mark, whichever is
+// later.
 func Raise(id int64) Statement { return statement("select fencedstore.raise(nullif($1::int8, 0))", id) }

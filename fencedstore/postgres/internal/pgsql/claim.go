@@ -6,27 +6,26 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
-// Claim claims f, and waits for older transactions for at most wait.
+// Claim returns a statement that claims f. The wait parameter limits how long older transactions
+// may block it.
 func Claim(f fencedstore.Fence, wait time.Duration) Statement {
 	return Statement{"select fencedstore.claim($1::text, $2::int8, $3::bytea, $4::int8)", fenceArgs(f, wait)}
 }
 
-// ClaimMany returns a statement that claims fs without waiting for holders. Its result is a JSON
-// array with the 1-based positions of the skipped fences. A fence is skipped if its resource is
-// locked, or unless it exceeds both the resource's mark and fencedstore.floor.
+// ClaimMany returns a statement that claims fs without waiting for holders. It skips any fence that
+// might be stale, is already claimed, or whose resource is locked. The result is a JSON array of
+// the skipped positions, counted from 1.
 func ClaimMany(fs []fencedstore.Fence) Statement {
 	return Statement{"select to_json(fencedstore.claim_many($1::text[], $2::int8[], $3::bytea[]))::text", arrayArgs(fs)}
 }
 
-// unflushedPrefix starts a claim query that turns synchronous_commit off, because the commit of the
-// holder's work will flush the claim too. The claim stays synchronous in two cases:
-//   - The session's commits are less durable than a claim must be.
-//   - There is a synchronous standby. If the work writes nothing, its commit would not wait for
-//     the standby.
+// unflushedPrefix starts a claim query that turns synchronous_commit off, because the holder's own
+// commit will flush the claim too. The claim stays synchronous if we cannot rely on that commit:
+//   - The session's synchronous_commit is weaker than "on".
+//   - There is a synchronous standby, which a commit without writes would not wait for.
 //
-// The query must read synchronous_commit before the claim function changes it. To force that order,
-// callers make the function's first argument depend on the value read, whose SQL alias is
-// "setting".
+// The claim function changes synchronous_commit itself. To make Postgres read the original value
+// first, use the alias "setting" in the function's first argument.
 const unflushedPrefix = "select case when setting in ('on', 'remote_apply') and current_setting('synchronous_standby_names') = ''" +
 	" then set_config('synchronous_commit', 'off', true) end" +
 	" from current_setting('synchronous_commit') setting, "
@@ -52,9 +51,8 @@ func TakeOver(f fencedstore.Fence, wait, minAge time.Duration) Statement {
 	}
 }
 
-// CanEvict is a query that yields "true" if this role's claims can evict a holder of any role that
-// may guard. It fails with SQLSTATE 42883 (undefined function) if the schema is too old for
-// eviction.
+// CanEvict is a query that yields "true" if this session can evict holders, whichever role they log
+// in as. It fails with SQLSTATE 42883 (undefined function) if the schema is too old for eviction.
 const CanEvict = `select (unreachable = '' and (select bool_and(has_function_privilege(oid, 'execute')) from pg_proc
   where pronamespace = to_regnamespace('fencedstore') and proname in ('take_over', 'evict_older', 'terminate')))::text
   from (` + UnreachableRoles + `) r(owner, may_execute, unreachable)`

@@ -91,7 +91,7 @@ func (secret) Format(s fmt.State, _ rune) { _, _ = io.WriteString(s, redacted) }
 // MarshalText implements encoding.TextMarshaler, so that JSON output is redacted too.
 func (secret) MarshalText() ([]byte, error) { return []byte(redacted), nil }
 
-// optionEscaper escapes backslashes and white space, at which the server splits start-up options.
+// optionEscaper escapes a value for PGOPTIONS, which the server splits at unescaped white space.
 var optionEscaper = strings.NewReplacer(`\`, `\\`, " ", `\ `, "\t", "\\\t", "\n", "\\\n", "\v", "\\\v", "\f", "\\\f", "\r", "\\\r")
 
 // StartupOption returns a PGOPTIONS value that puts fs into the setting fencedstore.shown, which

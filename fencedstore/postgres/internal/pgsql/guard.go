@@ -9,12 +9,12 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/internal/txguard"
 )
 
-// maxSmallSet is the largest set for which fencedstore.guard_many takes two advisory locks per
-// fence. For larger sets it takes only one per fence.
+// maxSmallSet mirrors a threshold in fencedstore.guard_many. Above this many fences, that function
+// saves space in the server's lock table by taking one advisory lock per fence instead of two.
 const maxSmallSet = 32
 
-// Guard returns the statements that guard a transaction by fs, and set its idle timeout. The
-// first statement is a SELECT.
+// Guard returns the statements that guard a transaction with fs. They also limit its idle time. The
+// first statement is always a SELECT, which callers may extend.
 func Guard(fs txguard.Fences, idle time.Duration) []Statement {
 	if len(fs.All) == 1 && fs.Optional == 0 {
 		return []Statement{{guardSQL, fenceArgs(fs.First(), idle)}}
@@ -38,16 +38,16 @@ func GuardOutsideSavepoints(fs txguard.Fences, idle time.Duration) []Statement {
 	return statements
 }
 
-// ThenDefaultAccess extends st, a SELECT without FROM, to reapply default_transaction_read_only.
-// lib/pq overrides that setting with BEGIN READ WRITE, and could otherwise write to a former
-// primary.
+// ThenDefaultAccess extends st, a SELECT without FROM, to reapply default_transaction_read_only,
+// which lib/pq overrides with BEGIN READ WRITE. After a switchover, that setting may be all that
+// stops writes to the former primary.
 func ThenDefaultAccess(st Statement) Statement {
 	st.SQL += ", case when current_setting('default_transaction_read_only')::bool then set_config('transaction_read_only', 'on', true) end"
 	return st
 }
 
-// ThenSetIdle extends st, the first statement of a guard, to set the transaction's idle timeout to
-// idle, even if the session's timeout is lower.
+// ThenSetIdle extends st, a guard's first statement, to override the transaction's idle timeout.
+// The guard by itself can only lower that timeout.
 func ThenSetIdle(st Statement, idle time.Duration) Statement {
 	limit := min(max(idle.Milliseconds(), 1), math.MaxInt32)
 	if idle == 0 {
@@ -69,8 +69,8 @@ const (
 	// send a slice.
 	guardManySQL = "select fencedstore.guard_many($1::text[], $2::int8[], $3::bytea[], $4::int8)"
 
-	// guardOptionalSQL guards a list of required fences followed by optional ones. It skips an
-	// optional fence whose mark is lower or missing, and locks in the same order as guard_many.
+	// guardOptionalSQL guards with a list of fences, of which the last ones are optional: they are
+	// skipped if they were not claimed in this database. It locks in the same order as guard_many.
 	//
 	// It is a DO block, which needs no migration or grant, but takes no parameters. So
 	// guardOptionalArgsSQL first stores the arguments in transaction-local settings.
@@ -94,10 +94,12 @@ const (
   end loop;
 end $$`
 
-	// guardOptionalLargeSQL replaces guardOptionalSQL for large sets. Guarding fences one by one is
-	// costly there: each guard keeps two locks and copies the growing setting fencedstore.shown. So
-	// this block only tests each optional fence, and undoes the test by raising ZF999. One
-	// guard_many then locks all fences that apply.
+	// guardOptionalLargeSQL does the job of guardOptionalSQL for many fences, where separate guards
+	// would hold too many locks and take quadratic time.
+	//
+	// To learn which optional fences were claimed in this database, it tries each guard in a
+	// subtransaction, and rolls that back by raising a dummy error (ZF999). One guard_many call
+	// then takes the real locks.
 	guardOptionalLargeSQL = `do $$ declare
   resources text[] := current_setting('fencedstore.resources');
   ids int8[] := current_setting('fencedstore.ids');

@@ -6,7 +6,7 @@ import "time"
 // them.
 type Protection struct{ WarnOnly, Always, ExemptInserts bool }
 
-// Protect makes table belong to resource.
+// Protect returns a statement that makes table refuse writes unless resource's fence guards them.
 func Protect(table, resource string, p Protection, wait time.Duration) Statement {
 	return statement("select fencedstore.protect($1::text::regclass, $2::text, $3::bool, $4::bool, $5::int8)",
 		table, EncodeResource(resource), p.WarnOnly, p.Always, milliseconds(wait))
@@ -28,24 +28,24 @@ func Unprotect(table string, wait time.Duration) Statement {
 	return statement("select fencedstore.unprotect($1::text::regclass, $2::int8)", table, milliseconds(wait))
 }
 
-// FenceRows prepares table for row mode.
+// FenceRows returns a statement that adds the columns and triggers for keeping a mark in each row
+// of table.
 func FenceRows(table string, wait time.Duration) Statement {
 	return statement("select fencedstore.fence_rows($1::text::regclass, $2::int8)", table, milliseconds(wait))
 }
 
-// ProtectedTables is the query that lists the protected tables, which it recognizes by their
-// statement-level fencing triggers (tgtype & 1 = 0). A trigger's last argument is its mode, such as
-// "warn". Inserts are exempt if the table has no unconditional INSERT trigger (tgtype & 4).
+// ProtectedTables is a query for the tables that have statement-level fencing triggers (tgtype & 1
+// = 0). Its columns are:
+//   - the table's name
+//   - whether the triggers only warn, which their last argument says
+//   - whether a trigger is disabled on the table, or on any of its partitions or child tables
+//   - whether the role could remove the triggers
+//   - whether inserts are exempt: there is no unconditional INSERT trigger (tgtype & 4)
 //
-// A table counts as disabled if a fencing trigger is disabled on it, or on any table below it. That
-// covers partitions attached after Protect, which have only row triggers and are not listed.
-//
-// Protect and ProtectBy themselves disable the per-row check, the trigger a_fence_row, in
-// partitions where the statement triggers are enough. The CTE spares_rows finds those partitions,
-// so that this is not reported. They have statement triggers, and one of these:
-//   - a trigger that calls fencedstore.enforce, which Protect installs
-//   - the trigger zz_fence_move, which checks rows that move between partitions. ProtectBy installs
-//     it unless its column is generated.
+// Protect and ProtectBy deliberately disable the row trigger a_fence_row where it is redundant, and
+// the query must not report that. The CTE spares_rows finds those partitions. They have statement
+// triggers, and rows that move between partitions either keep their resource (Protect) or are
+// checked by the trigger zz_fence_move (ProtectBy).
 const ProtectedTables = `
 with recursive
   fence as (select t.tgrelid, t.tgname, t.tgtype, t.tgargs, t.tgenabled, t.tgqual, c.relkind, c.relowner, p.proname = 'enforce' as whole

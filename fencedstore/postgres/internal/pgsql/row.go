@@ -11,7 +11,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
-// Row builds the statements that write one row of a table in row mode. Each statement selects three
+// Row builds the statements that write a row that stores its own mark. Each statement selects three
 // values: the number of rows found, whether fence_deleted was already set, and the number of rows
 // changed.
 type Row struct {
@@ -23,7 +23,7 @@ type Row struct {
 	Fence      fencedstore.Fence
 }
 
-// Claim raises the row's mark, durably.
+// Claim returns a statement that durably raises the row's mark to r.Fence.
 func (r *Row) Claim() Statement { return r.update("", Durable) }
 
 // Update sets the columns of a row that is not deleted.
@@ -39,8 +39,8 @@ func (r *Row) Update() Statement {
 func (r *Row) Delete() Statement { return r.update("fence_deleted = true, ", "true") }
 
 // update returns a statement that locks the row, fails if the fence is stale, and writes if
-// condition holds. Locking first ensures that all results describe the same row version. At read
-// committed that is the newest version, even after a wait for the lock.
+// condition holds. Locking first ensures that the checks and the write all see the newest version
+// of the row.
 func (r *Row) update(assignments, condition string) Statement {
 	terms := make([]string, len(r.KeyColumns))
 	for i, column := range r.KeyColumns {

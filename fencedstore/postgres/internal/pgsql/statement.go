@@ -8,7 +8,7 @@ package pgsql
 
 import "time"
 
-// Statement is SQL with its arguments.
+// Statement is a parameterized statement that can be sent through either pgx or database/sql.
 type Statement struct {
 	SQL  string
 	Args []any
@@ -18,8 +18,8 @@ func statement(sql string, args ...any) Statement { return Statement{sql, args} 
 
 // Statements about the session and its transaction.
 const (
-	// MarkTx tags an unguarded transaction so that SameTx can recognize it. A guarded transaction
-	// needs no tag, because the guard sets fencedstore.shown.
+	// MarkTx tags an unguarded transaction, so that SameTx can later tell whether it is still open.
+	// In a guarded transaction, the guard leaves an equivalent tag.
 	MarkTx = "select set_config('fencedstore.marked', 'on', true)"
 	// SameTx is a query that checks that the session is still in the transaction that ran the guard
 	// or MarkTx. Both leave a transaction-local setting, which a COMMIT or ROLLBACK clears.

@@ -24,8 +24,10 @@ func Timeout(ctx context.Context, limit time.Duration) time.Duration {
 }
 
 // CallerIdle returns the idle timeout for a transaction that the application began itself: the time
-// until ctx ends. If ctx has a lease and limit is not 0, the result is capped at max(remaining
-// lease, limit).
+// until ctx ends.
+//
+// Under a lock, a nonzero limit keeps a paused holder from blocking its successor that long. The
+// transaction may then idle only for limit or the rest of the lease, whichever is longer.
 func CallerIdle(ctx context.Context, limit time.Duration) time.Duration {
 	if lease, known := fencedstore.Remaining(ctx); known && limit != 0 {
 		return Timeout(ctx, max(lease, limit))
