@@ -8,9 +8,9 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 )
 
-// pgx has two kinds of configuration, and only this file deals with the difference. ParseConfig
-// fills in every field. New2 and Connect2 leave most fields empty, and set New2Options or
-// Connect2Options instead.
+// This file hides the difference between pgx's two configuration APIs. ParseConfig fills in every
+// field of a config. The newer constructors pgxpool.New2 and pgx.Connect2 leave most fields empty,
+// and keep the settings in New2Options or Connect2Options.
 
 // OpenSpare returns a pool of one connection with the settings of pool. It does not connect.
 func OpenSpare(pool *pgxpool.Pool) (*pgxpool.Pool, error) {
@@ -54,9 +54,9 @@ func execMode(config *pgx.ConnConfig) pgx.QueryExecMode {
 	return parsed.DefaultQueryExecMode
 }
 
-// hasDefaultContextWatcher reports whether conn uses pgx's default handling of a canceled context:
-// pgx stops reading, and the call fails. So if a call on such a connection succeeds, we know that
-// the reply arrived in time, even if the context has ended by the time we check.
+// hasDefaultContextWatcher reports whether conn handles a canceled context in pgx's default way, by
+// failing the call. Other handlers may send a cancel request instead, after which a commit can
+// succeed without having been replicated.
 func hasDefaultContextWatcher(conn *pgx.Conn) bool {
 	config := conn.Config()
 	buildHandler := config.BuildContextWatcherHandler

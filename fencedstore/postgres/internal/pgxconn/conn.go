@@ -33,7 +33,7 @@ type Conn struct {
 	resultConn *pgx.Conn
 }
 
-// Acquire takes a connection of db. An error means that nothing was sent.
+// Acquire takes a connection from db. An error means that nothing was sent.
 func Acquire(ctx context.Context, db DB) (*Conn, error) {
 	if err := pgerr.Package.CheckContext(ctx); err != nil {
 		return nil, err
@@ -87,7 +87,8 @@ func (c *Conn) alive() bool { return c.conn != nil && !c.conn.IsClosed() }
 // nothing was sent.
 func (c *Conn) Sent() bool { return !c.alive() }
 
-// Retry runs try with the retries of both [pgerr.Retry] and [Conn.RetryIfReadOnly].
+// Retry calls try, and repeats it after a serialization failure, a lost prepared statement, or an
+// error from a read-only session.
 func (c *Conn) Retry(ctx context.Context, try func() error) error {
 	return c.RetryIfReadOnly(ctx, func() error { return pgerr.Retry(try) })
 }

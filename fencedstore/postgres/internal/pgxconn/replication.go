@@ -40,9 +40,9 @@ func ResetReplicated(conn *pgx.Conn) {
 	}
 }
 
-// CheckReplicated checks whether a synchronous standby may lack a commit that has just succeeded. It
-// returns ErrNotReplicated if the server warned that its wait was canceled, and otherwise the
-// result of [CheckLate]. conn may be nil.
+// CheckReplicated returns an error if a commit that has just succeeded may not have reached the
+// synchronous standby. The error is ErrNotReplicated if the server warned of that, and otherwise
+// comes from [CheckLate]. conn may be nil.
 func CheckReplicated(ctx context.Context, conn *pgx.Conn) error {
 	if conn != nil && conn.PgConn().CustomData()[unreplicatedKey] != nil {
 		return storekit.WithContextErr(ctx, pgerr.ErrNotReplicated)
@@ -61,9 +61,8 @@ func (c *Conn) CheckReplicated(ctx context.Context) error {
 
 // SkipResult reads and discards the next result of a batch.
 //
-// If c.DB is an application's wrapper that hides the pgx connection, SkipResult also saves the
-// connection from the result's rows. [Conn.CheckReplicated] needs the connection's configuration to
-// tell whether pgx may have canceled a commit's wait for a standby.
+// If the application has wrapped its pool, a result is our only way to reach the *pgx.Conn. So
+// SkipResult also stores that connection for [Conn.CheckReplicated].
 func (c *Conn) SkipResult(results pgx.BatchResults) error {
 	if c.conn != nil {
 		_, err := results.Exec()
