@@ -48,8 +48,8 @@ func (r *Runner) Exec(ctx context.Context, fs txguard.Fences, sql string, args .
 // [pgguard.CheckAutocommit].
 func (r *Runner) exec(ctx context.Context, fs txguard.Fences, text sqltext.Text, sql string, args []any) (pgconn.CommandTag, error) {
 	tag, err := r.execOnce(ctx, fs, text, sql, args)
-	// With default_transaction_read_only, the guard can succeed and only the write fail. execOnce
-	// retries only a failed guard, so retry the write here, now that the pool has been reset.
+	// On a read-only session, the guard may pass and only the write fail. execOnce then resets the
+	// pool, but does not retry. Try again, because a fresh connection may reach the new primary.
 	if errors.Is(err, pgerr.ErrReadOnly) {
 		return r.execOnce(ctx, fs, text, sql, args)
 	}
@@ -77,11 +77,12 @@ func (r *Runner) execOnce(ctx context.Context, fs txguard.Fences, text sqltext.T
 }
 
 // errNotPrepared says that the server refused to prepare a statement that was batched with its
-// guard, so nothing has run. The statement is then resent in an explicit transaction, to get the
-// same error as with plain pgx.
+// guard, so nothing has run. The statement is then resent outside a batch, so that the application
+// gets pgx's usual error instead of a batch error.
 var errNotPrepared = errors.New("postgres: the statement was not prepared")
 
-// execBatched sends one statement in the same batch as its guard. It may return errNotPrepared.
+// execBatched sends one statement in the same batch as its guard. If the server cannot prepare the
+// statement, it returns errNotPrepared, and the caller should retry without a batch.
 func (r *Runner) execBatched(ctx context.Context, fs txguard.Fences, sql string, args []any) (pgconn.CommandTag, error) {
 	res := r.send(ctx, "exec", fs, []*pgx.QueuedQuery{{SQL: sql, Arguments: args}})
 	defer res.abandon()
@@ -139,7 +140,7 @@ func (r *Runner) send(ctx context.Context, op string, fs txguard.Fences, queries
 		}
 	}()
 	res := &results{ctx: ctx, op: op, fence: fs.First(), conn: conn, queries: queries}
-	opening := pgsql.Guard(fs, 0) // a batch needs no idle timeout
+	opening := pgsql.Guard(fs, 0) // 0 means no idle timeout: a batch never idles between statements
 	err = conn.Retry(ctx, func() error {
 		res.inner = conn.SendBatch(ctx, newBatch(opening, queries))
 		for range opening {

@@ -85,6 +85,6 @@ func hasParameters(ctx context.Context, sql string, args []any) bool {
 // errBatchBeginsTx rejects a batch on which Batch.BeginTx was called.
 var errBatchBeginsTx = errors.New("the batch begins a transaction of its own: use InTxOptions")
 
-// beginsTx reports whether Batch.BeginTx was called on b. pgx has no accessor for that, but only
-// such a batch's results have a Tx.
+// beginsTx reports whether Batch.BeginTx was called on b. pgx has no accessor for that, so build
+// dummy results and check whether they carry a transaction.
 func beginsTx(b *pgx.Batch) bool { return pgx.FailedBatchResults(b, errBatchBeginsTx).Tx() != nil }

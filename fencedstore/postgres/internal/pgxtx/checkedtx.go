@@ -98,7 +98,9 @@ func (c *checkedTx) CopyFrom(ctx context.Context, table pgx.Identifier, columns 
 func (c *checkedTx) Prepare(ctx context.Context, name, sql string) (*pgconn.StatementDescription, error) {
 	text := c.state.describe(sql, nil)
 	if text.Prologue.Whole {
-		text = sqltext.Text{} // preparing a SET, LOCK or the like neither runs it nor takes the snapshot
+		// Preparing a statement such as SET or LOCK does not affect the transaction, so do not
+		// record it as executed.
+		text = sqltext.Text{}
 	}
 	if err := c.state.admit(ctx, text); err != nil {
 		return nil, err

@@ -28,7 +28,7 @@ type DBTX interface {
 // Repo guards every call by the fences of its context. See postgres.Repo for the contract.
 type Repo struct {
 	Runner *Runner
-	// AllowUnfenced passes calls without a fence to the Runner's DB.
+	// AllowUnfenced lets a call run unguarded if its context has no fence.
 	AllowUnfenced bool
 }
 

@@ -97,10 +97,9 @@ func (r *results) finish(err error) error {
 	if err == nil {
 		err = r.checkReplicated()
 	}
-	// Here, sent means that the batch may have committed despite err. There are two such cases:
-	//   - err has no SQLSTATE, so it arose in the client, after the server had received the batch.
-	//   - The connection is gone (conn.Sent). Even an error with a SQLSTATE may then come from a
-	//     pooler that lost its server after the commit.
+	// The server has received the batch, so it may have committed despite err. Only a server error
+	// on a connection that is still open proves a rollback: a pooler that loses its server after
+	// the commit also sends a SQLSTATE, but then disconnects.
 	code, _ := pgerr.SQLState(err)
 	sent := code == "" || r.conn.Sent()
 	return r.wrapError(r.conn.DropIfReadOnly(r.ctx, err), sent)
@@ -117,9 +116,9 @@ func (r *results) checkReplicated() error {
 	return err
 }
 
-// wrapError converts the error of a batch that ran in autocommit. Even a batch of SELECTs can have
-// an unknown outcome, because they may call functions that write. But that is not worth an alert,
-// so observers are not told.
+// wrapError returns the public error for a batch that ran in autocommit. Even SELECTs can have an
+// unknown outcome, because they may call functions that write. Their unknown outcomes are left out
+// of the metrics, to avoid false alarms.
 func (r *results) wrapError(err error, sent bool) error {
 	mayWrite := func(q *pgx.QueuedQuery) bool { return !sqlscan.Classify(q.SQL).Reads }
 	if err == nil || pgerr.NotCommitted(err, sent) || slices.ContainsFunc(r.queries, mayWrite) {

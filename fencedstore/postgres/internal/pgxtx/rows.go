@@ -6,8 +6,9 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgerr"
 )
 
-// rows are the rows of one guarded query. pgx would report a Scan error as the whole batch's error,
-// and hide whether the batch committed. So rows scans the values itself.
+// rows implements pgx.Rows for a guarded query, which usually shares a batch with its guard. It
+// scans values itself, because a failure in pgx's Scan would become the batch's error, and hide
+// whether the batch committed.
 type rows struct {
 	pgx.Rows
 	err error        // the error of the query, of a Scan, or of the commit
@@ -28,8 +29,8 @@ func (r *rows) Next() bool {
 	return false
 }
 
-// Close closes the rows. For a single Query it also finishes the transaction, whose outcome is
-// known only now. A commit error replaces any earlier error from reading the rows.
+// Close closes the rows. If they come from Repo.Query or QueryRow, it also finishes the query's
+// transaction. A commit error replaces any earlier error from reading the rows.
 func (r *rows) Close() {
 	defer r.endBatch() // even if a tracer panics
 	r.Rows.Close()

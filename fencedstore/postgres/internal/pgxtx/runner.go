@@ -1,5 +1,6 @@
 // Package pgxtx runs the caller's pgx statements under a guard: in a transaction, in a batch, or
-// through a Repo. Once the guard has ended, it refuses further statements.
+// through a Repo. It refuses statements that would run unguarded because their transaction has
+// ended.
 package pgxtx
 
 import (
@@ -48,8 +49,10 @@ func (r *Runner) InTx(ctx context.Context, fs txguard.Fences, opts pgx.TxOptions
 }
 
 // Begin begins a guarded transaction for DoTx, and returns the function that runs the callback and
-// commits. Unlike [Runner.InTx], it guards every fence in a statement's context, and supports
-// read-only transactions at every isolation level.
+// commits. It supports READ ONLY at every isolation level.
+//
+// Any lock in a later statement's context guards the transaction too, whereas [Runner.InTx] adds
+// only locks acquired after BEGIN.
 func (r *Runner) Begin(ctx context.Context, fs txguard.Fences, opts pgx.TxOptions) (onetx.Run[pgx.Tx], error) {
 	g := r.guarder(ctx)
 	opts = deferReadOnly(g, opts)
@@ -93,15 +96,16 @@ func deferReadOnly(g *pgguard.Guarder, opts pgx.TxOptions) pgx.TxOptions {
 	return opts
 }
 
-// Run calls fn in tx, and then commits or rolls back as [Runner.InTx] does. The caller has begun tx
-// on conn, and has sent pgsql.MarkTx in it. If fn is nil, Run only commits.
+// Run calls fn, if not nil, and then commits or rolls back tx as [Runner.InTx] does. The caller
+// must have begun tx on conn and tagged it with pgsql.MarkTx, so that Run can detect a stray COMMIT
+// in fn.
 func Run(ctx context.Context, conn *pgxconn.Conn, tx pgx.Tx, wrap WrapCommitFunc, fn func(tx pgx.Tx) error) (committed bool, err error) {
 	if fn == nil {
 		fn = func(pgx.Tx) error { return nil }
 	}
 	t := &transaction{conn: conn, tx: tx}
-	// If a Repo began tx, share its state, so that Run notices when a failed guard ends the
-	// transaction.
+	// If tx is already one of our guarded transactions, reuse its state. Otherwise Run would not
+	// notice when a failed guard rolls tx back.
 	if root, ok := tx.(*rootTx); ok {
 		t = root.state
 	}
@@ -155,8 +159,8 @@ func (r *Runner) begin(ctx context.Context, fs txguard.Fences, opts pgx.TxOption
 	return r.track(conn, tx, fs, g, follow), nil
 }
 
-// track wraps tx in a transaction that guards the new fences of later statements, and releases conn
-// when it ends.
+// track sets up the state for tx, which has just begun. If a later statement's context brings new
+// fences, they will guard tx too. Ending tx releases conn.
 func (r *Runner) track(conn *pgxconn.Conn, tx pgx.Tx, fs txguard.Fences, g *pgguard.Guarder, follow txguard.Source) *transaction {
 	g.Client = pgguard.PgxClient{Tx: tx}
 	tracker := txguard.NewTracker(g, fs, r.Database, follow)

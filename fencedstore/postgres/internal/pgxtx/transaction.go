@@ -24,8 +24,8 @@ var (
 	errEscaped    = fmt.Errorf("a statement on its connection ended the transaction: %w", pgx.ErrTxClosed)
 )
 
-// transaction is the state behind the pgx.Tx that the application gets (see checkedTx). It refuses
-// statements once the guard has ended, and records the transaction's outcome.
+// transaction is the state behind the pgx.Tx that the application gets. It records the outcome, and
+// refuses statements that would run unguarded, for example after a stray COMMIT.
 type transaction struct {
 	conn       *pgxconn.Conn
 	tx         pgx.Tx
@@ -38,7 +38,7 @@ type transaction struct {
 	singleQuery sqltext.Text // set if the transaction was begun only to guard this query
 
 	savepoints    int   // counts the nested transactions
-	uncheckedSQL  bool  // a COMMIT may have been sent unnoticed, as through Conn or a query rewriter
+	uncheckedSQL  bool  // SQL that we could not inspect may have included a COMMIT
 	rawAccess     bool  // the caller has used Conn or LargeObjects, whose calls bypass checkedTx
 	execErr       error // the first error that Exec returned
 	ended         bool
@@ -50,7 +50,8 @@ type transaction struct {
 // may have committed despite err.
 type WrapCommitFunc func(ctx context.Context, err error, sent bool) error
 
-// WrapCommitAs returns a WrapCommitFunc that calls [pgerr.WrapCommit] with op and f.
+// WrapCommitAs returns a WrapCommitFunc that attributes a failed commit to the operation op and the
+// fence f.
 func WrapCommitAs(op string, f fencedstore.Fence) WrapCommitFunc {
 	return func(ctx context.Context, err error, sent bool) error { return pgerr.WrapCommit(ctx, op, f, err, sent) }
 }
@@ -84,15 +85,15 @@ func (t *transaction) handle() pgx.Tx { return &rootTx{checkedTx{t.tx, t}} }
 
 func (t *transaction) committed() bool { return t.ended && t.result == nil }
 
-// unguarded reports whether t is a Repo's transaction in which no context has carried a fence so
-// far.
+// unguarded reports whether t can skip our checks: no fence guards it yet, and it does not belong
+// to RunOnce or Queue.Finish.
 func (t *transaction) unguarded() bool { return !t.isJob && !t.tracker.Active() }
 
 // status is 'T' in a transaction, 'E' in a failed one, and 'I' outside any.
 func (t *transaction) status() byte { return t.tx.Conn().PgConn().TxStatus() }
 
-// describe classifies sql. If pgx may send other SQL in its place, as for the name of a prepared
-// statement, describe sets uncheckedSQL.
+// describe classifies sql. It sets t.uncheckedSQL if the real statement is hidden from us, for
+// example if sql is the name of a prepared statement.
 func (t *transaction) describe(sql string, args []any) sqltext.Text {
 	text := sqlscan.Classify(sql)
 	if hidesText(sql, args) && len(text.Commands) == 0 {
@@ -101,8 +102,8 @@ func (t *transaction) describe(sql string, args []any) sqltext.Text {
 	return text
 }
 
-// admit runs before each statement. It guards any new fences in ctx, and returns nil if text may be
-// sent. If a fence or text is refused, it rolls the transaction back.
+// admit returns nil if a statement may be sent. It first guards the transaction with any new fences
+// in ctx. If that guard fails or the SQL is not allowed, admit rolls back.
 func (t *transaction) admit(ctx context.Context, text sqltext.Text, args ...any) error {
 	if t.ended {
 		return t.closedError()
@@ -158,8 +159,8 @@ func hidesText(sql string, args []any) bool {
 
 // verify returns errEscaped if the connection has left the original transaction. It queries the
 // server in only two cases:
-//   - Unchecked SQL may have ended the transaction and begun another.
-//   - The lease is over, so the session may have been evicted. Finding that out only at COMMIT
+//   - SQL that we could not inspect may have ended the transaction and begun another.
+//   - The lease is over, so a successor may have killed the session. Finding that out only at COMMIT
 //     would make the outcome unknown.
 func (t *transaction) verify(ctx context.Context) error {
 	if t.unguarded() {
@@ -230,9 +231,9 @@ func (t *transaction) end(ctx context.Context, result error) {
 	}
 }
 
-// dropIfReadOnly resets the pool after a rollback if the session has become read-only. It also
-// considers execErr, because t.result lacks the statement's error if the caller called Rollback
-// itself.
+// dropIfReadOnly resets the pool if the transaction failed on a read-only session, so that fresh
+// connections can reach the new primary after a failover. If the caller called Rollback itself,
+// only t.execErr has the server's error.
 func (t *transaction) dropIfReadOnly(ctx context.Context) {
 	if pgerr.MayBeFormerPrimary(t.result) {
 		t.result = t.conn.DropIfReadOnly(ctx, t.result)
