@@ -18,7 +18,7 @@ import (
 	"github.com/fenced-go/fenced/internal/bridge"
 )
 
-// Table is a table in row mode. See postgres.RowTable for the contract.
+// Table is a table in which each row stores its own mark. See postgres.RowTable for the contract.
 type Table struct {
 	db       pgxconn.DB
 	database *txguard.Database
@@ -116,9 +116,9 @@ func (t *Table) run(ctx context.Context, op string, f fencedstore.Fence, st pgsq
 		return result{}, pgerr.Wrap(ctx, op, f, err)
 	}
 	defer conn.Release()
-	// ctx may carry the fences of other locks. Guard only those that were claimed in this store.
-	// Guarding the rest could fail with a permission error, because a role that uses only row mode
-	// need not have EXECUTE on fencedstore.guard.
+	// Other locks in ctx guard the write too, but only if they list this store. An application
+	// whose locks never claim here may lack EXECUTE on fencedstore.guard, and would get a
+	// permission error.
 	others, _ := t.database.Others(ctx, f)
 	fs := txguard.Fences{All: others}
 	bridge.ReportGuard(f)
