@@ -10,9 +10,9 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/internal/sqltext"
 )
 
-// Scan describes sql, assuming that standard_conforming_strings is on. If that leaves a string
-// unterminated, only a server with the setting off can run sql, so Scan rereads it with backslash
-// escapes.
+// Scan reports how sql would affect its transaction. It first assumes that
+// standard_conforming_strings is on. An unterminated string literal suggests that the setting is
+// off, so Scan then tries again with backslash escapes.
 func Scan(sql string) sqltext.Text {
 	t := scan(lexer{rest: sql})
 	if t.Unterminated {
@@ -193,7 +193,7 @@ func (s *statement) note(prev, token string) {
 	}
 }
 
-// trueValue matches the start of a setting's value that the server reads as true, with any quotes.
+// trueValue matches the start of a true boolean setting, such as on, 'true' or "yes".
 var trueValue = regexp.MustCompile(`(?i)^(e?'|"|\$\w*\$)?(on|t|y|1)`)
 
 // peekAccess returns the access mode for the value that follows "transaction_read_only =", without
