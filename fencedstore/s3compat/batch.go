@@ -17,8 +17,8 @@ import (
 // errBatchDone is returned by a Batch that is used after its Update has ended.
 var errBatchDone = errors.New("s3compat: the batch has ended")
 
-// Batch collects the changes of one [Store.Update]. It belongs to one
-// goroutine and to the function that it was given to.
+// Batch collects the changes of one [Store.Update]. It is not safe for concurrent use, and is valid
+// only until Update's callback returns.
 type Batch struct {
 	s          *Store
 	inlineRoom int64 // bytes left for inline values
@@ -32,8 +32,8 @@ type Batch struct {
 // all changes it made to b become visible at once; when it returns an error or
 // panics, none does. fn runs once. The fence is checked before fn runs, and again at commit.
 //
-// Errors are those of [fencedstore.Store].Write, wrapped in an *[Error]. When another writer of the
-// same tenure changes the resource meanwhile, the changes are applied on top of it.
+// Errors are those of [fencedstore.Store].Write, wrapped in an *[Error]. If another writer with the
+// same fence commits first, Update applies the batch on top of that writer's changes.
 func (s *Store) Update(ctx context.Context, f fencedstore.Fence, fn func(b *Batch) error) error {
 	if fn == nil {
 		return pkg.Invalid("fn", "is nil")
@@ -62,8 +62,8 @@ func (s *Store) update(ctx context.Context, op string, f fencedstore.Fence, fn f
 	if err = b.joinError(fn(b)); err == nil {
 		err = storekit.WithCause(ctx, b.staging.Wait())
 	}
-	// A newer holder's GC may have aborted our multipart upload. If f is stale, report the refusal
-	// instead of the upload's error.
+	// A newer holder's GC may have aborted our multipart upload. In that case, report the real
+	// cause: f is stale.
 	if bucket.IsUploadGone(err) {
 		if refusal := s.refusalOf(ctx, f); refusal != nil {
 			return fencedstore.ReportWrite(ctx, s.wrapFenced(op, f, refusal))
@@ -78,8 +78,8 @@ func (s *Store) update(ctx context.Context, op string, f fencedstore.Fence, fn f
 	return fencedstore.ReportWrite(ctx, s.wrapFenced(op, f, err))
 }
 
-// refusalOf reads the register, and returns the error with which it refuses f. The result is nil if
-// f is current or the read fails.
+// refusalOf checks f against the mark in the bucket, and returns an error such as ErrStale. It
+// returns nil if f is current or the mark cannot be read.
 func (s *Store) refusalOf(ctx context.Context, f fencedstore.Fence) error {
 	if st, err := s.registers.Read(ctx, f.Resource); err == nil {
 		return commit.CheckWrite(f, st.Register)
@@ -114,8 +114,8 @@ func (b *Batch) checkCall(keys ...string) error {
 // Put sets key to the contents of body, which it reads to the end before it returns. Errors of body
 // are returned as they are; a nil body is a [fencedstore.ErrInvalidArgument].
 //
-// Up to 16 values smaller than Options.PartSize are uploaded at once, under the context of
-// Update. If one fails, a later Put or Update itself returns the error.
+// Values smaller than Options.PartSize are uploaded in the background, up to 16 at a time, under
+// the context of Update. If an upload fails, a later Put or Update itself returns the error.
 func (b *Batch) Put(ctx context.Context, key string, body io.Reader, opts *PutOptions) error {
 	if err := b.checkCall(key); err != nil {
 		return err

@@ -19,8 +19,9 @@
 // # How it works
 //
 // For each resource, the Store keeps one object called the register. The register's content
-// includes the mark and a random ID of the latest write. The Store changes the register only with
-// small conditional PUTs, and never deletes the register. Each such change is called a commit.
+// includes the mark (the newest fence that was claimed) and a random ID for each recent write. The
+// Store changes the register only with small conditional PUTs, and never deletes the register. Each
+// such change is called a commit.
 //
 // A fence ID in the metadata of each object would not be enough, because an ETag is a hash of the
 // content only. Suppose that a newer holder writes the same bytes again, or changes only the
@@ -134,7 +135,7 @@
 //   - If the client cannot get credentials before anything is sent, the Store returns an ordinary
 //     error, and not ErrUnknownOutcome.
 //
-// # Stores
+// # Providers
 //
 // [Open] tests what each endpoint and bucket support. It decides nothing by the provider's name.
 //

@@ -20,19 +20,19 @@ var (
 	ErrConditionsUnsupported = s3err.ErrConditionsUnsupported
 	// ErrStaleReads says that the store has answered a read without reflecting an earlier write.
 	ErrStaleReads = s3err.ErrStaleReads
-	// ErrRegisterGone says that a register was deleted, or replaced by an older copy. A Store that
-	// has seen the lost register does not recreate it, because that would let stale holders in.
-	// Such a Store refuses every call until the bucket has a register with at least as many commits
-	// as the lost register.
+	// ErrRegisterGone says that a resource's register, which holds its mark, was deleted or
+	// replaced by an older copy. A Store that used the register before the loss does not recreate
+	// it, because that would let stale holders in. Such a Store refuses every call until the bucket
+	// has a register with at least as many commits as the lost one.
 	//
-	// A new process has never seen the lost register. There, only [Store.GC] returns this error,
-	// when it finds values that the current register does not know of. See [Store.Repair].
+	// In a process started after the loss, only [Store.GC] returns this error, when it finds values
+	// that the current register cannot account for. See [Store.Repair].
 	ErrRegisterGone = s3err.ErrRegisterGone
 	// ErrCorrupt says that what was read is not what was written. If objects are lost, see
 	// [Store.Repair].
 	ErrCorrupt = register.ErrCorrupt
-	// ErrVersion says that a register was written by a later release in a
-	// format that this one cannot read. For details, use errors.As with *[VersionError].
+	// ErrVersion says that a newer version of this package wrote the resource in a format that this
+	// version cannot read. For details, use errors.As with *[VersionError].
 	ErrVersion = s3err.ErrVersion
 	// ErrTooLarge says that a write exceeds one of these limits:
 	//   - A value needs more than 10,000 parts.
@@ -77,10 +77,10 @@ func (e *Error) Error() string {
 	return fmt.Sprintf("s3compat: %s, bucket %q, key %q: %v", e.Op, e.Bucket, e.Key, e.Err)
 }
 
-// Unwrap returns e.Err.
+// Unwrap lets [errors.Is] and [errors.As] match the cause.
 func (e *Error) Unwrap() error { return e.Err }
 
-// InvalidKeyError is an [ErrInvalidKey].
+// InvalidKeyError explains why a key is malformed. It matches [ErrInvalidKey].
 type InvalidKeyError struct {
 	// Reason says what is wrong, as the rest of a sentence that begins with "the key".
 	Reason string
@@ -93,7 +93,7 @@ func (e *InvalidKeyError) Is(target error) bool {
 	return target == ErrInvalidKey || target == fencedstore.ErrInvalidArgument
 }
 
-// VersionError is an [ErrVersion].
+// VersionError reports a storage format that is too new to read. It matches [ErrVersion].
 type VersionError struct {
 	// Version is the format version of the register that could not be read.
 	Version int
@@ -125,8 +125,7 @@ func (s *Store) wrapFenced(op string, f fencedstore.Fence, err error) error {
 	return s.wrapError(op, s.layout.Key(f.Resource), f, err)
 }
 
-// wrapError wraps a non-nil err in an *Error. For a notFoundError, the Error names the absent key
-// instead of key.
+// wrapError wraps a non-nil err in an *Error. A notFoundError supplies its own Error.Key.
 func (s *Store) wrapError(op, key string, f fencedstore.Fence, err error) error {
 	if err == nil {
 		return nil

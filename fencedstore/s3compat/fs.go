@@ -20,9 +20,9 @@ import (
 // replaced, and GC has removed the old data. Call FS again.
 var ErrSnapshotExpired = errors.New("s3compat: the snapshot has expired")
 
-// FS returns the keys of a resource as a read-only file system, as of this moment: later writes
-// do not show. It can be read for as long as ctx lasts, and for at least Options.Grace; after
-// that, reads may fail with [ErrSnapshotExpired].
+// FS returns the keys of a resource as a read-only file system, as of this moment: later writes do
+// not show. Reads use ctx, so keep it alive while you read. Once the snapshot is older than
+// Options.Grace, reads may fail with [ErrSnapshotExpired].
 //
 // Slashes in keys separate directories. A key is left out if it is not an [fs.ValidPath], has a
 // backslash, or is also a directory. Files implement [io.Seeker] and [io.ReaderAt], and the Sys

@@ -25,25 +25,27 @@ type Collected struct {
 	// Uploads counts the unfinished multipart uploads that were aborted.
 	Uploads int
 	// Waiting counts what was left for a later [Store.GC], such as garbage within the grace period,
-	// or for [Store.Repair]. Uncommitted uploads of the caller's own tenure normally do not count.
+	// or for [Store.Repair]. Uncommitted uploads under the caller's own fence count only if GC
+	// cannot tell them from lost or deleted values.
 	Waiting int
 }
 
-// GC removes the garbage of f's resource: values whose last key was replaced or deleted, and
-// uncommitted uploads of older fences. Both are kept for Options.Grace, for readers. Uncommitted
-// uploads of f's own tenure stay, since one of its writers may be about to commit them.
+// GC removes the garbage of f's resource: values that no key refers to anymore, and uploads that
+// older holders never committed. Both are kept for Options.Grace, so that reads in progress can
+// finish. Uncommitted uploads under f are kept, since the holder may be about to commit them.
 //
 // GC ignores the objects of [Store.Publish]. A claim removes the abandoned uploads of Publish.
 //
 // Any holder may collect, at any time. If GC fails, the result still counts what it has removed,
 // and the next GC continues from there.
 //
-// GC reads all pages of the resource's key index. It also rewrites the pages whose keys have
-// changed recently, so that a later GC removes replaced and deleted small values from the bucket.
+// GC reads the resource's whole key index. Small values are stored in the pages of that index, and
+// can linger there after being replaced or deleted. GC rewrites those pages, and a later GC deletes
+// the old ones.
 //
-// If Options.MaxVersion is 2, the register tracks only the last 256 replaced or deleted objects,
-// and forgets older ones. Only a later holder can collect a forgotten object, and only when Grace
-// has passed since the register last forgot one.
+// If Options.MaxVersion is 2, the list of replaced or deleted objects holds only the last 256. Only
+// a later holder can collect the objects that fell off the list, and only after all of them have
+// been garbage for Grace.
 //
 // # After data loss or a restore
 //
@@ -56,7 +58,7 @@ type Collected struct {
 // objects from before that event, and counts them as Waiting:
 //   - uploads that appear uncommitted
 //   - the copies that PresignGet has made
-//   - if MaxVersion is 2, the objects that the register has forgotten
+//   - if MaxVersion is 2, the objects that fell off the list of 256
 //
 // To remove them, call Repair under a new fence and delete the keys that it creates.
 //
@@ -119,8 +121,8 @@ func (g *collector) commit(ctx context.Context, change func(*register.Draft)) er
 	}}})
 }
 
-// checkLineage returns ErrRegisterGone if the listed objects prove that the register was deleted or
-// rolled back. It also records the finding in the register, so that later GCs fail too until a
+// checkLineage returns ErrRegisterGone if the listed objects prove that the register was rolled
+// back, or deleted and recreated. It saves this finding, so that later GCs also fail until a
 // repair.
 func (g *collector) checkLineage(ctx context.Context, listed []bucket.Listed) error {
 	names := make([]string, len(listed))
@@ -140,7 +142,7 @@ func (g *collector) checkLineage(ctx context.Context, listed []bucket.Listed) er
 	return err
 }
 
-// deleteGarbage deletes the listed objects that are garbage past its grace period.
+// deleteGarbage deletes the unused objects whose grace period has passed.
 func (g *collector) deleteGarbage(ctx context.Context, listed []bucket.Listed) error {
 	var garbage []bucket.Listed
 	for _, o := range listed {

@@ -40,11 +40,12 @@ type Object struct {
 	//
 	// Body ends with an [ErrCorrupt] instead of [io.EOF] if its length is wrong, or if a whole value
 	// has the wrong checksum. It then withholds the last bytes, so that [io.ReadFull] fails too. For a
-	// range, normally only position and size are checked.
+	// range, only position and size are checked, except as described under "Checksums" in the package
+	// documentation.
 	//
-	// A download that is cut, or silent for Options.AttemptTimeout, is resumed where it stopped. If
-	// that keeps failing, the error is an [io.ErrUnexpectedEOF] or the transport's own, and the
-	// stored data may be intact.
+	// If the connection breaks, or stalls for Options.AttemptTimeout, the download resumes where it
+	// stopped. If that keeps failing, the error is an [io.ErrUnexpectedEOF] or the transport's own,
+	// and the stored data may be intact.
 	Body io.ReadCloser
 }
 
@@ -97,8 +98,8 @@ func (s *Store) find(ctx context.Context, resource, key string, fn func(*registe
 	})
 }
 
-// view validates resource and ctx, and calls fn with the current register. It may call fn again if
-// an object is missing: see [commit.Registers.View].
+// view validates its arguments and calls fn with the current register. If fn fails because data is
+// missing from the bucket, view may retry; see [commit.Registers.View].
 func (s *Store) view(ctx context.Context, resource string, fn func(commit.State) error) error {
 	if err := fencedstore.ValidateResource(resource); err != nil {
 		return err
@@ -131,8 +132,8 @@ func infoOf(key string, en *register.Entry) Info {
 	}
 }
 
-// Head describes a key of a resource, or returns [fencedstore.ErrNotFound]. It
-// takes as many requests as [Store.Get] does for a small value.
+// Head is like [Store.Get], but only describes the value, which normally takes one request. It
+// returns [fencedstore.ErrNotFound] if the key does not exist.
 func (s *Store) Head(ctx context.Context, resource, key string) (Info, error) {
 	var info Info
 	err := s.find(ctx, resource, key, func(en *register.Entry) error {

@@ -25,7 +25,7 @@ const (
 	DefaultSettleTimeout  = 30 * time.Second
 	DefaultGrace          = time.Hour
 	DefaultCacheSize      = 32 << 20
-	// MaxRegister is the size of the largest register: 1 MiB.
+	// MaxRegister (1 MiB) limits the size of a register, the object that holds a resource's mark.
 	MaxRegister = register.MaxSize
 	// MaxManifest (16 MiB) limits the size of a resource's key index, including its inline values.
 	// It applies only if Options.MaxVersion is 2. Each key takes about 300 bytes.
@@ -38,35 +38,39 @@ const (
 	// inlineTotal limits the total bytes of the values inside one register, because each commit
 	// uploads all of them again.
 	inlineTotal = 256 << 10
-	// tinyValue is the largest value, in bytes, that is still stored inline after a resource has
-	// outgrown its register or used up inlineTotal. Larger inline values would bloat the pages that
-	// List and GC read.
+	// tinyValue is the size in bytes up to which even a large resource stores values inside its key
+	// index. Bigger values would bloat the index, which List and GC must read.
 	tinyValue = 512
 )
 
-// Options change a [Store]. A nil *Options and the zero value mean the defaults.
+// Options configure a [Store]. A nil *Options and the zero value mean the defaults.
 type Options struct {
 	// Prefix is the folder in the bucket for all objects except those of [Store.Publish]. It is
 	// UTF-8 of at most 400 bytes, without a slash at its ends. Empty means DefaultPrefix.
 	Prefix string
-	// InlineLimit is the size in bytes up to which a value is stored inline: in the register
-	// itself, instead of in an object of its own. Zero means DefaultInlineLimit, a negative number
+	// InlineLimit is the size in bytes up to which a value is stored inline: in the resource's index
+	// of keys, instead of in an object of its own. Zero means DefaultInlineLimit, a negative number
 	// disables inline values, and the maximum is 256 KiB.
 	//
 	// Large resources get a lower limit:
-	//   - By default, the limit drops to 512 bytes once a resource's inline values add up to
-	//     256 KiB, or its key index outgrows the register.
+	//   - By default, the limit drops to 512 bytes once a resource's inline values add up to 256 KiB,
+	//     or its index outgrows one object, typically at a few hundred keys.
 	//   - If MaxVersion is 2, the limit drops to zero once the inline values add up to 256 KiB.
 	InlineLimit int
 	// PartSize is the size of a part of a multipart upload, in bytes. A Put or an Update keeps up
 	// to five parts in memory. S3 allows 10,000 parts, so a value of unknown length is limited to
 	// 10,000 times PartSize. Zero means DefaultPartSize; the minimum is MinPartSize.
 	PartSize int
-	// AttemptTimeout bounds one request, after which it is sent again. A request that transfers a
-	// value or a page, or writes a register, gets one more second for each 64 KiB. A retry after a
-	// timeout gets twice as long, and longer while other slow transfers run. On a link so slow that
-	// first tries time out, values are sent twice: raise AttemptTimeout.
-	// Zero means DefaultAttemptTimeout; the least is a millisecond.
+	// AttemptTimeout is how long a request may take before it is retried. Zero means
+	// DefaultAttemptTimeout; the minimum is a millisecond.
+	//
+	// Some requests get more time:
+	//   - A request that transfers a value or part of the key index, or writes a register, gets an
+	//     extra second per 64 KiB.
+	//   - After a timeout, the retry gets twice that extra time, or more if it shares the network
+	//     with other slow transfers.
+	//
+	// Raise AttemptTimeout if first tries time out on a slow network, or values will be sent twice.
 	AttemptTimeout time.Duration
 	// SettleTimeout limits how long a request is retried while the store is down or overloaded, or
 	// while the outcome of a claim or commit is unknown. The call then fails with ErrUnknownOutcome
@@ -84,7 +88,7 @@ type Options struct {
 	// in the bucket; the cache takes more in memory. Zero means DefaultCacheSize; negative means no
 	// cache.
 	CacheSize int
-	// MaxVersion limits the register format in which keys are stored: 2 or 3. Zero means 3.
+	// MaxVersion is the newest storage format to use for a resource's keys: 2 or 3. Zero means 3.
 	//
 	// Set it to 2 while programs built with fenced 0.1.0 use the same resources, because they
 	// refuse format 3. With MaxVersion 2, each commit uploads the whole key index, and a write
@@ -103,7 +107,7 @@ type Options struct {
 	// BucketKeyEnabled asks for an S3 Bucket Key with aws:kms, which saves requests to KMS.
 	BucketKeyEnabled bool
 	// ACL is the canned ACL of every object, for bucket policies that demand one, such as
-	// bucket-owner-full-control. It needs the right s3:PutObjectAcl. Empty means none.
+	// bucket-owner-full-control. It requires the s3:PutObjectAcl permission. Empty means none.
 	ACL types.ObjectCannedACL
 }
 

@@ -24,9 +24,9 @@ var ErrNoPresigner = errors.New("s3compat: no presigner in the options")
 // Upload lets a client without credentials upload one value, which nobody can see until
 // [Store.CommitUpload].
 type Upload struct {
-	// Method and URL, with Header, are the request to send, with the value as its body. Every
-	// header has to be sent as it is. The request cannot overwrite its object, so it works only
-	// once; see [Store.PresignPut].
+	// Method, URL and Header describe the HTTP request that uploads the value. Send every header
+	// unchanged, and the value as the body. The request works only once, because it cannot
+	// overwrite an existing object; see [Store.PresignPut].
 	Method, URL string
 	Header      http.Header
 	// Name identifies the upload in [Store.CommitUpload].
@@ -34,15 +34,16 @@ type Upload struct {
 }
 
 // PresignPut returns an [Upload] to f's resource. The client must start the upload before expires
-// has elapsed. PresignPut may check f against a cached register, and so miss that f is stale;
+// has elapsed. PresignPut may check f against a cached mark, and so miss that f is stale;
 // [Store.CommitUpload] always refuses a stale fence. PresignPut writes nothing. If the upload is
 // never committed, a later holder's GC removes it.
 //
 // On a bucket with Object Lock, the client that uploads must add Content-MD5.
 //
-// Keep expires within the Options.Grace of every Store that runs GC. Otherwise the Upload can work
-// a second time, after its value was committed, deleted and collected. CommitUpload would accept
-// that second object, while a GC that is still running may remove it.
+// Keep expires within the Options.Grace of every Store that runs GC. Otherwise the URL may still be
+// valid after the value has been deleted and GC has removed its object. A client could then upload
+// the object again, and CommitUpload would accept it. But a GC that is still running could delete
+// the new object as garbage.
 //
 // An expires below a second or above seven days is a [fencedstore.ErrInvalidArgument]. A request
 // that was signed with temporary credentials stops working when they expire.
@@ -100,15 +101,16 @@ func (o *UploadOptions) validate() error {
 	return (&PutOptions{ContentType: o.ContentType, Metadata: o.Metadata}).validate()
 }
 
-// CommitUpload sets a key of f's resource to what was uploaded under name. The name must come from
-// [Store.PresignPut] with the same fence ID: a successor cannot commit an upload that an older
-// holder presigned.
+// CommitUpload makes a presigned upload visible as the value of key. The name argument is the
+// Upload.Name from a call to [Store.PresignPut] with the same fence ID: a successor cannot commit
+// an upload that an older holder presigned.
 //
 // The error is a [fencedstore.ErrNotFound] in these cases:
 //   - Nothing was uploaded.
 //   - The upload was already committed, and its key has since been replaced or deleted.
 //   - Options.MaxVersion is 2, and more than 256 other objects were replaced or deleted while the
-//     upload was uncommitted. Presign a new upload.
+//     upload was uncommitted. The Store then cannot rule out the previous case. Presign a new
+//     upload.
 //
 // Other errors are those of [Store.Update].
 func (s *Store) CommitUpload(ctx context.Context, f fencedstore.Fence, key, name string, opts *UploadOptions) error {
@@ -124,9 +126,9 @@ func (s *Store) CommitUpload(ctx context.Context, f fencedstore.Fence, key, name
 		if register.DataFence(name) != f.ID {
 			return pkg.Invalid("name", "is not an upload of this fence")
 		}
-		// Use Prepare to check that the upload exists, so that the check is repeated if the commit
-		// retries on a newer register. Between two tries, another writer may have committed and
-		// deleted the value, and GC may have removed its object.
+		// Check that the uploaded object exists, and check again if the commit is retried. In
+		// between, another writer may have committed the same upload and deleted its key, allowing
+		// GC to remove the object.
 		var head bucket.Info
 		var headErr error
 		b.write.Prepare = func(ctx context.Context) { head, headErr = s.headUpload(ctx, f, name) }

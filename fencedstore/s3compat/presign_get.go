@@ -24,20 +24,21 @@ type Download struct {
 // DownloadOptions set the response headers of a [Download]. A nil *DownloadOptions and the zero
 // value mean the defaults.
 type DownloadOptions struct {
-	// ContentDisposition is the header of that name, printable ASCII. Empty means an attachment
-	// that is named like the last element of the key.
+	// ContentDisposition sets the Content-Disposition header, and must be printable ASCII. Empty
+	// means an attachment whose file name is the key's last path element.
 	ContentDisposition string
 }
 
-// PresignGet makes a [Download] of the current value of a key, or returns
-// [fencedstore.ErrNotFound]. It needs no fence. expires is between a second and seven days. If the
-// key is replaced or deleted, the URL shows the old value until GC removes it, for at least
-// Options.Grace. A URL that was signed with temporary credentials stops working when they expire.
+// PresignGet returns a [Download] for the current value of a key, or [fencedstore.ErrNotFound]. It
+// needs no fence. expires must be between a second and seven days. A URL that was signed with
+// temporary credentials stops working when they expire.
 //
-// A small value that is stored inline has no object of its own. PresignGet first uploads a copy of
-// such a value, and the copy lasts as long as the value. With Options.ReadOnly, PresignGet cannot
-// upload, and returns [ErrReadOnly]. To avoid inline values, give the writers a negative
-// Options.InlineLimit.
+// If the key is replaced or deleted, the URL serves the old value until GC removes it. GC waits at
+// least Options.Grace.
+//
+// A small value that is stored inline has no object for the URL to point to. For such a value,
+// PresignGet uploads a copy that lasts as long as the value, or returns [ErrReadOnly] if
+// Options.ReadOnly is set. To avoid inline values, give the writers a negative Options.InlineLimit.
 func (s *Store) PresignGet(ctx context.Context, resource, key string, expires time.Duration, opts *DownloadOptions) (Download, error) {
 	opts = cmp.Or(opts, new(DownloadOptions))
 	if !printable(opts.ContentDisposition) {
@@ -67,7 +68,8 @@ func (s *Store) PresignGet(ctx context.Context, resource, key string, expires ti
 	return d, fail(err)
 }
 
-// objectOf returns an object that holds the value of en.
+// objectOf returns the S3 object that holds en's value, uploading one if the value is stored
+// inline.
 func (s *Store) objectOf(ctx context.Context, resource string, en *register.Entry) (bucket.Object, error) {
 	writer := fencedstore.Fence{Resource: resource, ID: en.Fence}
 	switch {

@@ -24,8 +24,8 @@ type PublishOptions struct {
 	// ContentEncoding sets the HTTP header of that name, as do ContentDisposition and CacheControl.
 	// Empty means no header.
 	ContentEncoding, ContentDisposition, CacheControl string
-	// Metadata becomes the x-amz-meta- headers, and has at most 2,000 bytes in all. Publish adds
-	// or replaces the name "fenced-write".
+	// Metadata is sent as x-amz-meta- headers, and is limited to 2,000 bytes in total. Publish
+	// always sets the entry "fenced-write" to a random write ID.
 	Metadata map[string]string
 	// Size is the body's length in bytes, or zero if unknown, as in [PutOptions]. It is required
 	// only if the body exceeds 10,000 times Options.PartSize. Publish then uses larger parts,
@@ -34,16 +34,16 @@ type PublishOptions struct {
 }
 
 // Publish writes an ordinary object under key, which is the full key in the bucket. Any S3 client
-// can read the object. The body may have any size, and needs the memory of at most five parts; see
-// PublishOptions.Size. Publish does not interrupt a Read of the body, even if ctx has ended. The
-// object gets the encryption and the ACL of the Store's [Options], and keeps nothing of the object
-// that it replaces.
+// can read the object. The body may have any size. It is sent as a multipart upload, with at most
+// five parts in memory; see PublishOptions.Size. Publish does not interrupt a Read of the body,
+// even if ctx has ended. The object gets the encryption and the ACL of the Store's [Options], and
+// keeps nothing of the object that it replaces.
 //
 // When Publish returns nil, readers see the object. Once a newer fence of the resource is claimed,
 // no request of this call changes the object. Always write a key under the same resource: two
-// resources do not fence each other. There is no fenced delete, and several keys change one by one.
-// Concurrent calls for one key run one at a time. Under one fence, 128 calls run at once and the
-// others wait.
+// resources do not fence each other. There is no fenced delete, and no atomic write of several
+// keys. Concurrent calls for one key run one at a time. Under one fence, 128 calls run at once and
+// the others wait.
 //
 // Fencing has one exception (see [docs/s3.md]). If the provider is still assembling an old holder's
 // object from its parts, a claim waits for the object. The wait is limited to between 3 and 13
@@ -62,8 +62,8 @@ type PublishOptions struct {
 //   - [ErrInvalidKey] for a key below Options.Prefix, with a control character, or with a segment
 //     that is empty, "." or "..".
 //   - [ErrContended] if another process has written the key during the call.
-//   - [ErrConditionsUnsupported] or [ErrStaleReads] if the provider fails that test, or reports a
-//     failed precondition although the object has not changed.
+//   - [ErrConditionsUnsupported] or [ErrStaleReads] if the provider fails the test of the first
+//     Publish, or reports a failed precondition although the object has not changed.
 //
 // After a [fencedstore.ErrUnknownOutcome] the object may have changed, or may still change until
 // the next claim or the next Publish of the key returns. After any other error it has not changed.

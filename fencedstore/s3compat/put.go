@@ -16,7 +16,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/s3err"
 )
 
-// PutOptions describe a value. A nil *PutOptions and the zero value mean the
+// PutOptions are the optional arguments of Put. A nil *PutOptions and the zero value mean the
 // defaults.
 type PutOptions struct {
 	// ContentType is the media type, printable ASCII. It is empty by default.
@@ -54,7 +54,7 @@ func (o *PutOptions) validate() error {
 // Put sets a key of f's resource to the contents of body, which may have any size. A small value is
 // written into the register. A larger value is uploaded to an object of its own, in parts if
 // necessary, and becomes visible when the register refers to it. Up to four parts are sent at once,
-// so a Put needs at most five parts of memory. Concurrent calls on one resource share a commit, and
+// so a Put holds at most five parts in memory. Concurrent calls on one resource share a commit, and
 // each succeeds or fails by itself.
 //
 // Errors are those of [Store.Update]. After a refusal nothing has changed, and
@@ -64,14 +64,14 @@ func (s *Store) Put(ctx context.Context, f fencedstore.Fence, key string, body i
 	return s.update(ctx, "put", f, func(b *Batch) error { return b.Put(ctx, key, body, opts) })
 }
 
-// Delete removes a key of f's resource. A missing key is not an error. The register stays, with the
-// fence, so that no older holder can bring the key back.
+// Delete removes a key of f's resource. A missing key is not an error. The resource keeps its mark,
+// so no older holder can bring the key back.
 func (s *Store) Delete(ctx context.Context, f fencedstore.Fence, key string) error {
 	return s.update(ctx, "delete", f, func(b *Batch) error { return b.Delete(key) })
 }
 
-// Copy copies the value of one key of f's resource to another key. No data is moved. From
-// another resource, copy with [Store.Get] and [Store.Put].
+// Copy copies the value of one key of f's resource to another key. The keys share the stored
+// object, so no data is moved. To copy between resources, use [Store.Get] and [Store.Put].
 func (s *Store) Copy(ctx context.Context, f fencedstore.Fence, from, to string) error {
 	return s.update(ctx, "copy", f, func(b *Batch) error { return b.Copy(from, to) })
 }
@@ -95,8 +95,8 @@ func (b *Batch) stage(ctx context.Context, key string, body io.Reader, opts *Put
 	return en, err
 }
 
-// inlineRoom returns how many bytes are left of inlineTotal, the resource's budget for inline
-// values. It returns 0 if the resource's entries have moved to a tree of pages.
+// inlineRoom returns how many more bytes of values the resource may store inside its key index. A
+// resource whose index has grown into a tree gets 0.
 func (s *Store) inlineRoom(ctx context.Context, resource string, st commit.State) (int64, error) {
 	if st.Register.Manifest == nil {
 		return inlineTotal - st.Register.InlineSize(), nil
@@ -110,12 +110,14 @@ func (s *Store) inlineRoom(ctx context.Context, resource string, st commit.State
 		return true
 	})
 	if s3err.IsMissing(err) {
-		return 0, nil // st may be outdated; the commit handles a missing page by rereading the register
+		// st may be outdated, which the commit will handle. Zero is safe: values just get their own
+		// objects.
+		return 0, nil
 	}
 	return room, err
 }
 
-// inlineLimit is the size of the largest value that the batch can still keep inline.
+// inlineLimit returns the size above which the batch's next value needs its own S3 object.
 func (b *Batch) inlineLimit() int64 {
 	room := b.inlineRoom
 	if b.s.opts.MaxVersion >= register.VersionPaged {

@@ -17,16 +17,16 @@ const LostAndFound = "lost+found/"
 
 // Repaired is the report of [Store.Repair], or of its dry run, [Store.PreviewRepair].
 type Repaired struct {
-	// Unreadable are the ranges of keys whose pages are missing or corrupt. The keys themselves are
+	// Unreadable lists the key ranges for which the key index is missing or corrupt. Those keys are
 	// lost, but some of their values may be in Found.
 	Unreadable []KeyRange
 	// Missing are the keys whose data is gone, sorted. Repair deletes these keys.
 	Missing []string
-	// Damaged are the keys whose data has the wrong size, sorted. They stay, and reading them is
-	// an [ErrCorrupt]: put or delete them.
+	// Damaged is the sorted list of keys whose data has the wrong size. Repair keeps these keys, and
+	// reads fail with [ErrCorrupt] until you overwrite or delete them.
 	Damaged []string
-	// Found lists all values below [LostAndFound], including those that earlier repairs have found.
-	// Values that were written earlier come first.
+	// Found lists all values whose keys begin with [LostAndFound], including those from earlier
+	// repairs, in the order in which they were written.
 	Found []Found
 }
 
@@ -34,21 +34,21 @@ type Repaired struct {
 type KeyRange struct{ From, To string }
 
 // Found describes a value that [Store.Repair] has recovered: the value was still in the bucket, but
-// no key referred to it. Either its key was in a lost register or page, or the value is just
-// garbage that was replaced, deleted, or refused as a stale write.
+// no key referred to it. Either its key was lost, or the value is just garbage that was replaced,
+// deleted, or refused as a stale write.
 //
-// A recovered value may lack its Metadata and its checksum. A small value that was stored only
-// inside a lost register or page cannot be recovered.
+// A recovered value may lack its Metadata and its checksum. A small value that was stored only in a
+// lost part of the key index cannot be recovered.
 type Found struct {
-	// Key is the value's new key: [LostAndFound] + ID + "/" + Was. The slash and Was are omitted if
-	// Was is empty, or would make the key too long or a duplicate.
+	// Key is the value's new key: [LostAndFound] + ID + "/" + the original key. It ends at the ID
+	// if the original key is unknown, or would make Key too long or a duplicate.
 	Key string
 	// Was holds the value's original key: the key that was given to Put, even if the value was
 	// later copied. The field is empty for a presigned upload, and for most values written by
 	// release 0.2.0 or older.
 	//
-	// Later repairs read the original key from the end of Key. If it was too long to be included
-	// there, only the first Repair reports it.
+	// An original key that is too long to embed in the Key field is not saved, so only the Repair that
+	// recovers the value reports it.
 	Was string
 }
 
@@ -60,26 +60,27 @@ type Found struct {
 // key below [LostAndFound]. This includes replaced, deleted and refused values. An uncommitted
 // upload of an older fence counts as damage, since it looks the same as a value whose key was lost.
 // Copy the recovered values that you want, and delete their keys. Uncommitted uploads of f are left
-// alone, unless a page was lost or the register was restored during f's tenure. Objects of fences
-// newer than f are never recovered.
+// alone, unless part of the key index was lost, or the register was restored after f was claimed.
+// Objects of fences newer than f are never recovered.
 //
 // First stop all programs that write or run GC, restore what you can from a backup, and see
 // [Store.PreviewRepair]. [docs/s3.md] has the steps. Repair lists all objects of the resource, and
-// reads and writes all its pages. It does not look at the objects of [Store.Publish]. Errors are
+// rewrites its whole key index. It does not look at the objects of [Store.Publish]. Errors are
 // those of [Store.Update].
 //
 // Special cases:
 //   - Repair compares sizes, not checksums, so it can overlook a value whose reads fail with
-//     [ErrCorrupt]. If you cannot restore such a value, delete its object. The script in
-//     [docs/internals/s3-layout.md] looks up the object's name, in its variable $data. Repair then
-//     reports the key as missing, and recovers its earlier values.
+//     [ErrCorrupt]. If you cannot restore such a value, delete its object. Repair then reports the
+//     key as missing, and recovers its earlier values. To find the object's name, run the script in
+//     [docs/internals/s3-layout.md] and print $data.
 //   - If you restore a missing object later, acquire the lock anew and call Repair again. GC keeps the
 //     object until then.
 //   - If you delete a recovered value, a second Repair brings it back. To prevent that, wait for
 //     Options.Grace and run GC first.
-//   - GC removes a key's earlier values even if the current value is missing. A GC that is already
-//     running can still delete what Repair recovers.
-//   - To start over, call Repair and then [Batch.Clear]. If only pages are lost, Clear is enough.
+//   - Stop GC as soon as you notice a loss. It removes a key's earlier values even if the current
+//     value is missing. A GC that is already running can still delete what Repair recovers.
+//   - To start over, call Repair and then [Batch.Clear]. If only pages of the key index are lost,
+//     Clear is enough.
 //
 // [docs/internals/s3-layout.md]: https://github.com/fenced-go/fenced/blob/main/docs/internals/s3-layout.md
 // [docs/s3.md]: https://github.com/fenced-go/fenced/blob/main/docs/s3.md
@@ -99,9 +100,11 @@ func (s *Store) Repair(ctx context.Context, f fencedstore.Fence) (Repaired, erro
 	return repairedOf(report), nil
 }
 
-// PreviewRepair returns what [Store.Repair] would report to a new holder. It needs no fence, writes
-// nothing, and works with Options.ReadOnly. An upload that a current holder has yet to commit counts
-// as damage. The report of a resource that does not exist is empty. Errors are those of [Store.List].
+// PreviewRepair returns what [Store.Repair] would report if you acquired the lock now and called
+// it. So it treats the current holder's uncommitted uploads as damage.
+//
+// PreviewRepair needs no fence, writes nothing, and works with Options.ReadOnly. The report is
+// empty if the resource does not exist. Errors are those of [Store.List].
 func (s *Store) PreviewRepair(ctx context.Context, resource string) (Repaired, error) {
 	var report repair.Report
 	err := s.view(ctx, resource, func(st commit.State) (err error) {

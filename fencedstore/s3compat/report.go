@@ -26,8 +26,8 @@ type Report struct {
 	// UniqueETag says that two writes of equal bytes had different ETags. Fencing does not depend
 	// on that.
 	UniqueETag bool
-	// Versioned says that the bucket keeps versions. Registers are written
-	// often: let a lifecycle rule expire the versions that are not current.
+	// Versioned says that the bucket has versioning. Every write then leaves an old object version
+	// behind, so add a lifecycle rule that expires noncurrent versions.
 	Versioned bool
 	// PlainChecksums says that the endpoint is outside AWS. The Store then uses only the checksums
 	// that every provider understands.
@@ -38,11 +38,11 @@ type Report struct {
 
 // Check is the result of one test that [Open] has run on the store.
 type Check struct {
-	// Name states what is tested, as a sentence that should be true.
+	// Name states the expected behavior, such as "GC can delete objects".
 	Name string
-	// OK says that the test passed.
+	// OK is false if the test failed; Detail then says why.
 	OK bool
-	// Detail is what was seen.
+	// Detail describes the provider's response, or the error.
 	Detail string
 }
 

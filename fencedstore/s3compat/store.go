@@ -14,9 +14,9 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
 )
 
-// Store fences objects in one bucket. It caches the registers that it has claimed or written, which
-// saves a read before each commit. A Store is safe for concurrent use, and concurrent writes to one
-// resource share commits.
+// Store fences objects in one bucket. It caches the state of the resources that it has claimed or
+// written, which saves a read before each write. A Store is safe for concurrent use, and commits
+// concurrent writes to one resource together.
 type Store struct {
 	opts      Options
 	layout    register.Layout
@@ -86,18 +86,24 @@ func newStore(api API, name string, opts *Options) (*Store, error) {
 // Report is what [Open] found out about the store.
 func (s *Store) Report() Report { return s.report }
 
-// Claim implements [fencedstore.Claimer]. It reads the register and writes it again under f.
-// Commits of older holders are conditional on an earlier version, so that none succeeds once Claim
-// has returned. It does not wait for writes in flight. If older holders keep committing first,
-// Claim asks them to pause, and tries again until it succeeds or ctx ends. After a thousand failed
-// tries, it returns [ErrContended].
+// Claim implements [fencedstore.Claimer]. It writes f to the resource's register, the object that
+// holds the mark. That changes the register's ETag, so the conditional writes of older holders fail
+// once Claim has returned.
 //
-// Claim also ends each unfinished [Store.Publish] of the resource. It completes an upload that was
-// committed, waits for its object, and aborts the other uploads of older holders. If that fails,
-// the error is a [fencedstore.ErrUnknownOutcome], and the next claim goes on from there.
+// Claim does not wait for writes in flight. If older holders keep writing first, Claim asks them to
+// pause, and retries until it succeeds or ctx ends. After a thousand failed tries, it returns
+// [ErrContended].
 //
-// Claim creates a missing register, unless this Store has seen it before: that is an
-// [ErrRegisterGone].
+// Claim also resolves each unfinished [Store.Publish] of the resource:
+//   - If the upload has passed its final fence check, Claim completes it and waits until the object
+//     is visible.
+//   - Claim aborts the other uploads of older holders.
+//
+// If either step fails, the error is a [fencedstore.ErrUnknownOutcome], and the next claim resumes
+// the work.
+//
+// Claim creates the register if there is none. If this Store knows that one existed, Claim returns
+// [ErrRegisterGone] instead.
 func (s *Store) Claim(ctx context.Context, f fencedstore.Fence) error {
 	if err := s.checkWritable(ctx, f); err != nil {
 		return s.wrapFenced("claim", f, err)
