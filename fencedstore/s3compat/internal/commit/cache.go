@@ -14,8 +14,8 @@ const (
 	// maxCachedBytes limits the total encoded size of the cached registers. Decoded, they take a
 	// few times as much memory.
 	maxCachedBytes = 64 << 20
-	// maxSeen limits the number of resources whose highest Seq is tracked. For an untracked
-	// resource, a read cannot detect that the register was deleted or rolled back.
+	// maxSeen limits the number of resources whose newest register version is remembered. For other
+	// resources, a read cannot detect that the register was deleted or rolled back.
 	maxSeen = 1 << 16
 )
 
@@ -118,7 +118,7 @@ func (c *registerCache) put(entry *cacheEntry, st State) {
 	c.recordSeq(entry.resource, st.Seq())
 }
 
-// invalidate makes the next commit read the register.
+// invalidate discards the cached register, so that the next commit downloads it.
 func (c *registerCache) invalidate(entry *cacheEntry) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
