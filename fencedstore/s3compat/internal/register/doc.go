@@ -2,12 +2,13 @@
 // specifies the bytes. The terms are:
 //   - The register is the object that holds a resource's mark and decides which values are
 //     visible. Each claim or commit writes a new version, numbered by Seq.
-//   - An entry describes the value of one key. An inline value is stored with its entry.
+//   - An entry describes the value of one key. All entries together form the key index. An inline
+//     value is stored with its entry.
 //   - The manifest is a tree of immutable objects, called pages, for entries that outgrow the
 //     register.
-//   - An object is dropped when a commit removes a reference to it. The register lists dropped
-//     objects for GC.
-//   - The log is a chain of pages that lists the dropped objects that do not fit in the register.
+//   - An object is dropped when a commit removes a reference to it. The garbage list records
+//     dropped objects for GC.
+//   - The log is a chain of pages into which the register's garbage list overflows.
 //   - An orphan is an object that is neither referenced nor listed as dropped.
 //   - A copy is an object that PresignGet makes of an inline value.
 //

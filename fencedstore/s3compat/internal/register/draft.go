@@ -11,23 +11,26 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
-// Size limits, in bytes, above which entries move from the register to the manifest's pages.
+// Size limits, in bytes, above which keys move out of the register into separate objects (pages).
 const (
-	// A register without a manifest holds up to smallEntries bytes of entries and smallValues bytes
-	// of inline values. Such a small resource is read or written in a single request.
+	// Up to these totals for key descriptions and inline values, a resource's whole key index stays
+	// in the register, where one request reads or writes it.
 	smallEntries = 64 << 10
 	smallValues  = 512 << 10
-	// maxRecent limits the recent changes that a register with a manifest buffers. Thanks to this
-	// buffer, most commits write no page.
+	// Once the key index is stored in separate pages, the register buffers up to maxRecent bytes of
+	// changes, so that most commits need not upload a page.
 	maxRecent = 32 << 10
 )
 
-// Draft is the next version of a register while it is changed. Its View shows the changes.
+// Draft builds the next version of a register. Reads through its View include the changes made so
+// far.
 type Draft struct {
 	View
 
-	shadowing map[string]*Entry // keys added to reg.Entries that the manifest may also have; the values are unused
-	released  []string          // names of values and pages that lost a reference, to be listed for GC
+	// shadowing is the set of changed keys whose old values must still be looked up in the key
+	// index, and handed to GC.
+	shadowing map[string]*Entry
+	released  []string // objects that this commit stops using, to be listed for GC
 	changed   bool
 	compact   bool
 	lostOwn   bool // set by Salvage if entries committed under the current fence may be lost
@@ -41,14 +44,16 @@ type NewPage struct {
 	Page *Page
 }
 
-// Commit is an encoded draft, ready to upload: first Pages, then Body as the new register.
+// Commit is a new register version, encoded for upload. Upload Pages first, because Body refers to
+// them.
 type Commit struct {
 	Register *Register
 	Body     []byte
 	Pages    []NewPage
 }
 
-// NewDraft begins the version that f writes after base, which is nil if there is no register.
+// NewDraft returns an editable copy of base, to be committed under f. A nil base starts a new
+// register.
 func NewDraft(base *Register, f fencedstore.Fence, now time.Time, pages Loader) *Draft {
 	return &Draft{View: View{base.next(f, now), pages}, shadowing: map[string]*Entry{}, written: map[Ref]NewPage{}}
 }
@@ -80,8 +85,8 @@ func (d *Draft) release(en *Entry) {
 	}
 }
 
-// releaseShadowed finds the manifest's entries that this draft replaces or deletes, and releases
-// their objects for GC. It also removes needless tombstones, for keys that the manifest lacks.
+// releaseShadowed looks up the changed keys in the stored key index, and hands their old values to
+// GC. It also removes the tombstones of keys that turn out not to exist.
 func (d *Draft) releaseShadowed(ctx context.Context) error {
 	if len(d.shadowing) == 0 && d.reg.Manifest != nil {
 		return nil
@@ -98,8 +103,8 @@ func (d *Draft) releaseShadowed(ctx context.Context) error {
 	return err
 }
 
-// Clear removes every key, even if pages are lost. Objects that only a lost page referred to cannot
-// be listed as dropped, so GC treats them as uncommitted uploads.
+// Clear removes every key, even if part of the key index is unreadable. GC later collects that
+// part's values as if they were abandoned uploads.
 func (d *Draft) Clear(ctx context.Context) error {
 	if err := d.unpage(ctx, new([]KeyRange)); err != nil {
 		return err
@@ -115,7 +120,7 @@ func (d *Draft) Clear(ctx context.Context) error {
 // CanCompact reports whether the manifest may hold entries that were replaced or deleted.
 func (v View) CanCompact() bool { return v.reg.Manifest != nil && len(v.reg.Entries) > 0 }
 
-// Compact makes the draft move recent changes into the manifest.
+// Compact tells Finish to flush the changes buffered in the register to the pages of the key index.
 func (d *Draft) Compact() {
 	if d.CanCompact() {
 		d.changed = true
@@ -123,13 +128,11 @@ func (d *Draft) Compact() {
 	}
 }
 
-// Finish encodes the draft, and moves entries to pages as needed. The entries get a format of at
-// most maxVersion. If maxVersion is below [VersionPaged] and they do not fit one page, the error is
-// [ErrTooLarge].
-//
-// A draft that changes no key, such as a claim, takes a fast path unless the register is full: it
-// loads no page and keeps the current format.
+// Finish encodes the new register version, and moves keys into separate pages as needed. maxVersion
+// is the newest format to use for the keys. Formats before [VersionPaged] allow only one page, and
+// Finish returns [ErrTooLarge] if it overflows.
 func (d *Draft) Finish(ctx context.Context, maxVersion int) (*Commit, error) {
+	// Fast path: if no key has changed, as in a claim, keep the current format and load no pages.
 	if !d.changed {
 		if c, err := d.encode(maxVersion); !errors.Is(err, ErrTooLarge) {
 			return c, err
@@ -162,8 +165,8 @@ func (d *Draft) needsFlush() bool {
 	return weight-values > smallEntries || values > smallValues || !d.changed
 }
 
-// finishUnpaged encodes the draft without a tree or log, for Options.MaxVersion 2. All entries go
-// into the register if they fit (format 1), and otherwise into a single page (format 2).
+// finishUnpaged implements Finish for Options.MaxVersion 2. All keys go into the register if they
+// fit (format 1), and otherwise into one separate object (format 2).
 func (d *Draft) finishUnpaged(ctx context.Context) (*Commit, error) {
 	if err := d.unpage(ctx, nil); err != nil {
 		return nil, err
@@ -186,8 +189,8 @@ func (d *Draft) finishUnpaged(ctx context.Context) (*Commit, error) {
 	return d.encode(VersionManifest)
 }
 
-// encode updates the Dropped list and serializes the draft in the lowest possible format. It moves
-// no entries between the register and pages.
+// encode adds newly unused objects to the garbage list, and serializes the register in the oldest
+// format that can represent it. It does not restructure the key index.
 func (d *Draft) encode(maxVersion int) (*Commit, error) {
 	r := d.reg
 	d.dropReleased(maxVersion)

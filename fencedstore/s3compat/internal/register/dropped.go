@@ -9,16 +9,16 @@ import (
 )
 
 const (
-	// MaxDropped is the maximum length of Register.Dropped. A register that is already in the paged
-	// format moves the list to log pages at half this length, to stay small.
+	// MaxDropped limits the length of the garbage list inside a register. In format 3 the list can
+	// overflow into separate objects, so the limit is halved to keep the register small.
 	MaxDropped = 256
-	// maxLogged is the maximum number of dropped objects in one log page.
+	// maxLogged limits the records in one overflow page of the garbage list.
 	maxLogged = 1024
 )
 
-// Dropped is a note for GC: at time At, a commit removed a reference to the object named Data. In
-// formats 1 and 2, no reference remains. In format 3, another key may still refer to the object,
-// because ruling that out would mean reading every page.
+// Dropped is one record of the garbage list: at time At, a commit removed a reference to the object
+// named Data. In register format 3, another key may still use the object, because a commit does not
+// read the whole key index to check.
 type Dropped struct {
 	Data string `json:"data"`
 	At   string `json:"at"`
@@ -37,7 +37,8 @@ func checkDropped(list []Dropped) error {
 	return nil
 }
 
-// LogRef names a page of the log, and the version of the register that added it.
+// LogRef points to an overflow page of the garbage list. Seq is the register version that added the
+// page.
 type LogRef struct {
 	Ref
 	Seq int64 `json:"seq,string"`
@@ -99,17 +100,17 @@ func (r *Register) undropReferenced() {
 	r.Dropped = slices.DeleteFunc(r.Dropped, func(d Dropped) bool { return used[d.Data] })
 }
 
-// raiseLapsed advances r.Lapsed to at, the time of a Dropped record that was discarded or lost
-// before GC processed it.
+// raiseLapsed notes that the garbage list has lost a record with the given timestamp. GC then
+// counts the grace period of unlisted objects from that time, in case they are still being read.
 func (r *Register) raiseLapsed(at string) {
 	if !parseTime(r.Lapsed).After(parseTime(at)) {
 		r.Lapsed = at
 	}
 }
 
-// mayHaveLapsed reports whether an object with the given modification time may be garbage whose
-// Dropped record was lost. r.Lapsed is the time of the newest lost record, so objects written after
-// that time are not affected.
+// mayHaveLapsed reports whether an object written at the given time could be garbage even though it
+// is not on the garbage list. That is possible if the list has lost records, unless the object is
+// newer than all of them.
 func (r *Register) mayHaveLapsed(modified time.Time) bool {
 	at := parseTime(r.Lapsed)
 	return r.Lapsed != "" && (at.IsZero() || !modified.After(at))

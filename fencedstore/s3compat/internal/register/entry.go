@@ -25,7 +25,7 @@ func KeyFault(key string) string {
 	return ""
 }
 
-// Entry is the value of one key. It is not changed once it is in a register or a page.
+// Entry describes the value of one key. It is immutable once stored.
 type Entry struct {
 	Fence    int64             `json:"fence,string"` // the writer's fence ID
 	Size     int64             `json:"size,string"`
@@ -33,7 +33,7 @@ type Entry struct {
 	Type     string            `json:"type,omitempty"`
 	Metadata map[string]string `json:"meta,omitempty"`
 	At       string            `json:"at"`
-	Data     string            `json:"data,omitempty"` // name below the resource's folder
+	Data     string            `json:"data,omitempty"` // the value's S3 key, relative to the resource's folder
 	ETag     string            `json:"etag,omitempty"` // of the data, without quotes
 	Offset   *int64            `json:"offset,omitempty,string"`
 

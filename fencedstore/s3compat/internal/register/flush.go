@@ -13,8 +13,8 @@ const (
 	minPageSize = pageSize / 4
 )
 
-// flush moves the register's entries into the manifest, a copy-on-write B+ tree. It writes only
-// the pages on the way to changed keys. If all entries fit one page, they move back into the register.
+// flush moves the entries buffered in the register into the key index, a copy-on-write B+ tree. It
+// rewrites only the paths from the root to the changed keys.
 func (d *Draft) flush(ctx context.Context) error {
 	r := d.reg
 	items, err := d.merge(ctx, d.root(), itemsOf(r.Entries))
@@ -24,6 +24,7 @@ func (d *Draft) flush(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	// An index this small needs no tree, so keep it in the register.
 	if !isBranch(items) && weigh(items) <= pageSize {
 		r.Entries = entriesOf(items)
 		r.Manifest = nil
@@ -48,7 +49,8 @@ func (d *Draft) merge(ctx context.Context, items, changes []item) ([]item, error
 	if err != nil {
 		return nil, err
 	}
-	var out, run []item // run holds the items of neighboring children that are rewritten
+	// run collects the contents of adjacent child pages, to be split into new pages together.
+	var out, run []item
 	for i, child := range items {
 		var sub []item
 		switch {

@@ -9,10 +9,10 @@ import (
 // Layout names the objects of all resources below a prefix.
 type Layout struct{ Prefix string }
 
-// Name is the name of a register in its folder.
+// Name is the last element of every register's S3 key.
 const Name = "register"
 
-// DataPrefix begins the names of data and pages.
+// DataPrefix is the subfolder for a resource's values and the pages of its key index.
 const DataPrefix = "d/"
 
 // Root returns the prefix of all keys in the layout, with a trailing slash.
@@ -33,9 +33,9 @@ func (l Layout) Resource(folder string) (string, bool) {
 	return Unescape(strings.TrimSuffix(strings.TrimPrefix(folder, l.Root()), "/"))
 }
 
-// Keys of the S3 metadata that holds an object's fence ID and a register's write ID. The metadata
-// helps operators, and reveals torn reads. A register's body has both IDs too, and is
-// authoritative.
+// The S3 metadata keys for an object's fence ID and a register's write ID. They help operators, and
+// let a reader detect a response whose headers and body come from different writes. The IDs in a
+// register's body are authoritative.
 const (
 	MetaFence = "fence-id"
 	MetaWrite = "write-id"
@@ -46,7 +46,7 @@ func Metadata(fenceID int64) map[string]string {
 	return map[string]string{MetaFence: strconv.FormatInt(fenceID, 10)}
 }
 
-// metaKey is the metadata that tells a repair under which key a value was put.
+// metaKey names the S3 metadata field that holds a value's key, so that a repair can recover it.
 const metaKey = "key"
 
 // SetKeyHint stores a value's key in its object's metadata, so that a repair can recover the key.

@@ -6,18 +6,18 @@ import (
 	"slices"
 )
 
-// This file detects that a register was deleted or rolled back to an older copy. Such a register
-// lacks later values, which GC would mistake for uncommitted uploads and delete. But each object's
-// name contains its writer's fence ID and a register version. A pair that is impossible in the
-// register's history reveals the rollback.
+// This file detects that a register was rolled back, or deleted and recreated. Either way it has
+// lost keys, and GC would mistake their values for abandoned uploads and delete them. Each object's
+// name contains its writer's fence ID and a register version, so the loss shows as names that do
+// not fit the register's history.
 
 const (
-	// maxTakeovers is how many takeovers a register lists.
+	// maxTakeovers is the maximum number of past claims that a register remembers.
 	maxTakeovers = 16
-	// recentTakeovers is how many of the newest records always stay in Register.Takeovers. Of the
-	// older records, those with the largest jump in fence ID stay, as the likeliest evidence of a
-	// rollback. For example, if a register at fence 90 is rolled back to fence 5, the next claim
-	// jumps from 5 to 91.
+	// recentTakeovers is how many of the newest claims a register always remembers. Among older
+	// claims it keeps those that raised the mark the most, because a big jump suggests a rollback.
+	// If a mark of 90 is rolled back to 5, the lock still issues 91 next, and the mark jumps from 5
+	// to 91.
 	recentTakeovers = 8
 )
 
@@ -45,19 +45,18 @@ func (r *Register) recordTakeover(from int64) {
 	r.Takeovers = list
 }
 
-// contradicts reports whether an object written under an older fence, at register version seq, is
-// impossible according to r's history. For example, suppose that fence 9 took over from fence 5 at
-// version 20. Then fence 7 never wrote, and fence 5 never wrote at version 21.
+// contradicts reports whether r's history rules out that the given fence wrote an object at
+// register version seq. For example, if fence 9 took over from fence 5 at version 20, then fence 7
+// never wrote, and fence 5 never wrote at version 21.
 func (r *Register) contradicts(fence, seq int64) bool {
 	return fence < r.Origin || seq > r.Seq || slices.ContainsFunc(r.Takeovers, func(t Takeover) bool {
 		return fence < t.To && (fence > t.From || seq > t.Seq)
 	})
 }
 
-// Forgotten looks for proof that the register was deleted or rolled back. Each object's name
-// contains a fence ID and a register version. Forgotten returns, oldest first, the unreferenced
-// objects for which this pair is impossible in the register's history. The caller must pass the
-// names of all objects of the resource.
+// Forgotten returns, oldest first, the unreferenced objects that prove that the register was rolled
+// back or recreated. An example is an object written under fence 7 when the register's mark went
+// straight from 5 to 9. The caller must pass the names of all objects of the resource.
 func (s *Sweep) Forgotten(names []string) (forgotten []string) {
 	// Each name contains a fence ID and a register version, and normally both grow together. If
 	// fence 5 wrote at version 90 but fence 6 at version 40, the register was rolled back. To find
@@ -85,20 +84,20 @@ func (s *Sweep) Forgotten(names []string) (forgotten []string) {
 	return forgotten
 }
 
-// PredatesOrigin reports whether fenceID is older than the start of the register's known history.
-// An unknown object from such a fence must belong to an earlier, lost register, so GC refuses to
-// run until a repair.
+// PredatesOrigin reports whether fenceID is older than the register's recorded history. The
+// register may lack keys written under such a fence, so GC cannot tell their values from garbage.
 func (v View) PredatesOrigin(fenceID int64) bool { return fenceID < v.reg.Origin }
 
-// RaiseOriginAbove records that the register has lost its history up to fenceID. GC calls it on
-// detecting a rollback, so that later GCs also refuse to run, instead of deleting values that a
-// repair could recover. They might not detect the rollback themselves, because new claims push the
-// evidence out of the Register.Takeovers list.
+// RaiseOriginAbove records that the register has lost writes made under fences up to fenceID. Until
+// a repair, GC then refuses to run rather than delete the values of those writes.
+//
+// Without this record, a later GC could miss the loss: detection relies on the register's list of
+// past claims, which new claims overwrite.
 func (d *Draft) RaiseOriginAbove(fenceID int64) {
 	d.reg.Origin = max(d.reg.Origin, min(fenceID, math.MaxInt64-1)+1)
 }
 
-// RaiseDoubt makes GC keep the objects that the register does not mention, if their writer's fence
-// ID is at most fenceID. They may be committed values that a repair can recover. GC still collects
-// other garbage.
+// RaiseDoubt records that keys written under fences up to fenceID may have been lost, for example
+// in a restore from a backup. So that a repair can recover their values, GC keeps those fences'
+// objects unless they are explicitly listed as garbage.
 func (d *Draft) RaiseDoubt(fenceID int64) { d.reg.Doubt = max(d.reg.Doubt, fenceID) }

@@ -11,8 +11,8 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
-// maxSegment keeps a resource's folder below the 255 bytes that file systems
-// allow, and the whole key below the 1024 of S3.
+// maxSegment limits the length of a resource's folder name. File systems allow 255 bytes per name,
+// and S3 allows 1,024 bytes per key.
 const maxSegment = 200
 
 // truncatedLen is how many bytes of an escaped name are kept if it exceeds maxSegment.
@@ -62,8 +62,8 @@ func DataName(fenceID, seq int64) string {
 	return fmt.Sprintf(DataPrefix+"%020d/%012d-%s", fenceID, seq, rand.Text())
 }
 
-// CopyName returns the name of the object to which PresignGet copies the inline value of en. No
-// entry refers to that object. Equal values written under one fence share the name.
+// CopyName returns the name under which PresignGet uploads a small value that has no object of its
+// own. The name is not stored; it is derived from the value's fence and checksum.
 func CopyName(en *Entry) string {
 	return fmt.Sprintf(DataPrefix+"%020d/copy-%s", en.Fence, en.SHA256)
 }
@@ -94,9 +94,8 @@ func DataFence(name string) int64 {
 	return fence
 }
 
-// dataSeq returns the register version in an object's name, or 0 for a [CopyName]. A writer names
-// an object after the version that it last saw, or the next one. Earlier versions predate the
-// object, so they cannot refer to it.
+// dataSeq returns the register version in an object's name, or 0 for a [CopyName]. Register
+// versions below the result predate the object, so they cannot refer to it.
 func dataSeq(name string) int64 {
 	digits, _, _ := strings.Cut(name[strings.LastIndex(name, "/")+1:], "-")
 	seq, _ := strconv.ParseInt(digits, 10, 64)

@@ -8,8 +8,8 @@ import (
 	"slices"
 )
 
-// The first line of a branch page and of a log page. A leaf page has no magic line: it has the same
-// encoding as the single page of format 2.
+// A page's first line identifies its type. Leaf pages have no such line, for compatibility with an
+// older format.
 const (
 	branchMagic = "fenced-branch"
 	logMagic    = "fenced-log"
@@ -17,7 +17,7 @@ const (
 
 // Ref points to a stored page. Readers verify the page against Size and SHA256.
 type Ref struct {
-	Data   string `json:"data"` // name below the resource's folder
+	Data   string `json:"data"` // the page's S3 key, relative to the resource's folder
 	Size   int64  `json:"size,string"`
 	SHA256 string `json:"sha256"` // hex
 }
@@ -29,8 +29,8 @@ func (ref Ref) valid(fence int64) bool {
 	return df != 0 && df <= fence && ref.Size >= 0 && ref.Size <= MaxPageSize
 }
 
-// Page is a decoded page: a leaf or a branch of a manifest, or a part of a log. Pages never
-// change, so they may be cached and shared.
+// Page is a node of the key index, or a chunk of the garbage list, decoded from its own S3 object.
+// Pages are immutable, so they may be cached and shared.
 type Page struct {
 	items []item // sorted by key
 	log   *logPage
@@ -85,7 +85,7 @@ func entriesOf(items []item) map[string]*Entry {
 	return entries
 }
 
-// storedChild is an item of a branch in JSON.
+// storedChild is the JSON form of a B+ tree node's pointer to a child.
 type storedChild struct {
 	Key string `json:"key"`
 	Ref

@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// maxRecordBytes limits the space that unfinished Publish calls take in a register, so that a claim
-// never fails because the register is full.
+// maxRecordBytes limits the total size of the records of unfinished Publish calls, so that the
+// register always has room for a claim.
 const maxRecordBytes = MaxSize / 2
 
 // Record describes an unfinished Publish call. It is immutable once it is in a register.
@@ -21,13 +21,14 @@ type Record struct {
 	Size   int64    `json:"size,omitempty,string"`
 	// Over is the ETag of the object that the Publish overwrites, or empty if the key is new.
 	Over string `json:"over,omitempty"`
-	// Conditional says that CompleteMultipartUpload is sent with If-Match: Over, or with
-	// If-None-Match: * if Over is empty.
+	// Conditional says that CompleteMultipartUpload is sent with If-Match for the previous object's
+	// ETag, or with If-None-Match: * if the key is new.
 	Conditional bool `json:"conditional,omitempty"`
 	// Withdrawn says that nobody may complete the upload, and anybody may abort it.
 	Withdrawn bool `json:"withdrawn,omitempty"`
-	// Until is set if the multipart upload has ended but its object has not appeared. Claims wait
-	// for the object until this time.
+	// Until is set if the multipart upload is gone but its object has not appeared. The provider
+	// may still be assembling it, so claims wait until this time rather than let the object appear
+	// under a new holder.
 	Until time.Time `json:"until,omitzero"`
 }
 
@@ -53,7 +54,7 @@ func (r *Record) weight(key string) int {
 	return n
 }
 
-// Record returns the record of the unfinished Publish to the S3 object key, or nil.
+// Record returns the given key's unfinished Publish, or nil.
 func (v View) Record(key string) *Record { return v.reg.Publishing[key] }
 
 // SetRecord records r as the unfinished Publish of key. It returns [ErrTooLarge] if the records
@@ -80,8 +81,8 @@ func (d *Draft) RemoveRecord(key string, r *Record) {
 	}
 }
 
-// storedVersion returns the format number for the register's first line. An unfinished Publish
-// raises the number, so that older releases refuse the register instead of claiming it without
+// storedVersion returns the format number to write. It is raised while a Publish is unfinished, so
+// that older versions of this library refuse the register. They would otherwise claim it without
 // finishing the Publish.
 func (r *Register) storedVersion() int {
 	if len(r.Publishing) > 0 {
@@ -90,9 +91,7 @@ func (r *Register) storedVersion() int {
 	return r.version
 }
 
-// checkRecords validates r.Publishing after decoding. It also undoes storedVersion: a register with
-// an unfinished Publish is stored as format 4, so checkRecords infers from the content whether
-// r.version was 1, 2 or 3.
+// checkRecords validates r.Publishing after decoding, and normalizes r.version.
 func (r *Register) checkRecords() error {
 	if (r.version == VersionPublishing) != (len(r.Publishing) > 0) {
 		return Corrupt("its version is not that of its content")
@@ -102,6 +101,8 @@ func (r *Register) checkRecords() error {
 			return Corrupt("the record of an unfinished write is not valid")
 		}
 	}
+	// Format 4 only signals an unfinished Publish. Infer from the content whether the keys are
+	// stored in format 1, 2 or 3.
 	switch {
 	case r.version != VersionPublishing:
 	case r.Manifest == nil && r.Log == nil:

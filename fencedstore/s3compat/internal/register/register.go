@@ -19,13 +19,12 @@ import (
 // The versions of the format. A register is written in the oldest format that can represent its
 // content.
 const (
-	// VersionInline has all entries in the register.
+	// VersionInline is the format that stores all keys in the register itself.
 	VersionInline = 1
-	// VersionManifest has all entries in one page.
+	// VersionManifest is the format that stores all keys in one separate object.
 	VersionManifest = 2
-	// VersionPaged has one or both of these:
-	//   - a tree of pages for the entries, with only recent changes kept in the register
-	//   - a log of dropped objects
+	// VersionPaged is the format that can spread the key index over a tree of objects, and the
+	// garbage list over a chain of objects.
 	VersionPaged = 3
 	// VersionPublishing has the layout of format 1, 2 or 3, plus records of unfinished Publish
 	// calls.
@@ -44,10 +43,11 @@ const (
 	MaxHistory = 64
 )
 
-// magic begins a register; version and checksum follow on the same line.
+// magic is the first word of an encoded register. The format number and checksum follow.
 const magic = "fenced-register"
 
-// Register is one version of a register. It is not changed once it is shared.
+// Register is one version of the object that holds a resource's mark and the root of its key index.
+// It is immutable once shared.
 type Register struct {
 	Resource string `json:"resource"` // the name, percent-encoded by Escape
 	Fence    int64  `json:"fence,string"`
@@ -68,17 +68,19 @@ type Register struct {
 	// Collected is the Seq of the newest log page that GC has finished with. That page and older
 	// ones may be gone.
 	Collected int64 `json:"collected,omitempty,string"`
-	// Lapsed is set if Dropped records were lost before GC processed them. No lost record is newer
-	// than this timestamp. Records are lost if a log page is missing, or if Dropped is full and
-	// cannot be moved to the log.
+	// Lapsed is the time up to which the garbage list may be incomplete, because it overflowed or
+	// one of its pages was lost. An object missing from the list may have been in use until then,
+	// so GC counts the grace period from this time. Lapsed is empty if the list is complete.
 	Lapsed string `json:"lapsed,omitempty"`
-	// Origin is the fence ID at which the register's known history begins, or 0 if unknown.
-	// Normally this fence created the register. So if GC finds an unknown object from an older
-	// fence, an earlier register must have existed, and was lost.
+	// Origin is the fence ID at which the register's history begins, or 0 if unknown. It starts as
+	// the fence that created the register, and GC raises it on detecting a rollback.
+	//
+	// An object from a fence below Origin that is neither in use nor listed as garbage may be a
+	// value whose key was lost. If GC finds such an object, it refuses to run until a repair.
 	Origin int64 `json:"origin,omitempty,string"`
-	// Doubt is a fence ID, set after a restore or repair. The register may be missing values that
-	// were committed under this fence or an older one. So GC keeps those fences' objects for a
-	// repair, even if the register does not mention them.
+	// Doubt is the highest fence ID whose keys may have been lost, for example in a restore from a
+	// backup. The values of lost keys look like abandoned uploads. So GC keeps all uploads that
+	// look abandoned up to this fence, and a repair can still recover them.
 	Doubt int64 `json:"doubt,omitempty,string"`
 	// Takeovers lists up to maxTakeovers claims that raised the mark, oldest first. GC uses the
 	// list to detect a rollback of the register. See recentTakeovers for which claims are kept.
@@ -86,7 +88,7 @@ type Register struct {
 	// Publishing has the records of unfinished Publish calls, by S3 object key.
 	Publishing map[string]*Record `json:"publishing,omitempty"`
 
-	version int // the format, ignoring Publishing: 1, 2 or 3; see storedVersion
+	version int // the format in which the keys are stored: 1, 2 or 3
 	size    int64
 }
 
@@ -98,11 +100,11 @@ func (r *Register) Size() int64 {
 	return r.size
 }
 
-// Time is when the version was made.
+// Time returns when this version of the register was written.
 func (r *Register) Time() time.Time { return parseTime(r.At) }
 
-// next is the version that f writes after r, with nothing else changed; r is
-// nil when there is no register.
+// next returns a copy of r with the next Seq, a new write ID, and f as the mark. A nil r yields a
+// new register.
 func (r *Register) next(f fencedstore.Fence, now time.Time) *Register {
 	n := &Register{History: []string{}, version: VersionInline}
 	if r != nil {
@@ -129,8 +131,8 @@ func (r *Register) next(f fencedstore.Fence, now time.Time) *Register {
 	return n
 }
 
-// WriteAt is the ID of the write that made version seq, and false when the
-// history does not go back that far.
+// WriteAt returns the ID of the write that made version seq. It returns false if the history does
+// not go back that far.
 func (r *Register) WriteAt(seq int64) (string, bool) {
 	if seq == r.Seq {
 		return r.Write, true
@@ -153,7 +155,6 @@ func (r *Register) InlineSize() int64 {
 	return n
 }
 
-// encode returns the bytes of the register.
 func (r *Register) encode() ([]byte, error) {
 	out := *r
 	var payload []byte
@@ -170,7 +171,7 @@ func (r *Register) encode() ([]byte, error) {
 	return b, nil
 }
 
-// jsonLine is v as JSON, with a line feed at its end. The types of this package always encode.
+// jsonLine returns v as JSON, followed by a newline. Encoding cannot fail for this package's types.
 func jsonLine(v any) []byte {
 	var b bytes.Buffer
 	enc := json.NewEncoder(&b)
@@ -186,8 +187,8 @@ func checksum(b []byte) string {
 	return hex.EncodeToString(sum[:])
 }
 
-// Decode reads a register and checks all that can be checked without its pages. It fails with
-// an [ErrCorrupt] or a *[VersionError].
+// Decode parses and validates a register, without loading the objects that it refers to. It fails
+// with an [ErrCorrupt] or a *[VersionError].
 func Decode(b []byte) (*Register, error) {
 	head, rest, ok := bytes.Cut(b, []byte("\n"))
 	if !ok {

@@ -11,8 +11,8 @@ import (
 // KeyRange is the half-open range of keys [From, To). An empty To means no end.
 type KeyRange struct{ From, To string }
 
-// unpage moves all entries from the manifest into the register, regardless of size. If lost is not
-// nil, unpage skips missing or corrupt pages, and adds their key ranges to lost.
+// unpage loads the whole key index into d.reg.Entries, however large it is. If lost is not nil,
+// unpage skips missing or corrupt pages, and appends their key ranges to *lost.
 func (d *Draft) unpage(ctx context.Context, lost *[]KeyRange) error {
 	all := map[string]*Entry{}
 	if err := d.takeSubtree(ctx, d.root(), "", all, lost); err != nil {
@@ -29,8 +29,8 @@ func (d *Draft) unpage(ctx context.Context, lost *[]KeyRange) error {
 	return nil
 }
 
-// takeSubtree adds every entry in the subtree of items to all, and releases the subtree's pages.
-// end is the exclusive upper bound of the subtree's keys, used to report unreadable ranges in lost.
+// takeSubtree copies a subtree's entries into the given map, and hands its pages to GC. The end
+// argument is the exclusive upper bound of the subtree's keys, for reporting unreadable ranges.
 func (d *Draft) takeSubtree(ctx context.Context, items []item, end string, all map[string]*Entry, lost *[]KeyRange) error {
 	if !isBranch(items) {
 		maps.Copy(all, entriesOf(items))
@@ -64,33 +64,34 @@ func (d *Draft) takeSubtree(ctx context.Context, items []item, end string, all m
 	return nil
 }
 
-// Salvage begins a repair: it loads all readable entries into the draft, so that the manifest is
-// rebuilt. It returns the key ranges of unreadable pages.
+// Salvage begins a repair. It loads every readable key into memory and discards the old key index,
+// so that Finish builds a new one. It returns the key ranges that it could not read.
 func (d *Draft) Salvage(ctx context.Context) (lost []KeyRange, err error) {
 	d.changed = true
-	// GC refuses to run while there are unknown objects from fences below Origin. Move that bound
-	// from Origin to Doubt, so that GC runs again but still keeps those objects.
+	// Objects that are older than the register's recorded history may be values whose keys were
+	// lost. Tell GC to keep them.
 	d.RaiseDoubt(d.reg.Origin - 1)
-	// Find out whether the register was restored from a backup during the current tenure. Doubt
-	// reaches the current fence in two ways: by such a restore, or by an earlier repair that found
-	// damage. That repair would have cleared Origin and Takeovers, so if either field is set, the
-	// cause was a restore.
+	// If the register was restored from a backup under the current holder, that holder's own keys
+	// may be lost too. Such a restore sets Doubt, the highest fence with possibly lost keys, to the
+	// current fence.
+	//
+	// An earlier repair can set the same value, but it also erases the history of claims (Origin
+	// and Takeovers). So assume a restore only if some history remains.
 	restored := d.reg.Doubt >= d.reg.Fence && (d.reg.Origin != 0 || len(d.reg.Takeovers) > 0)
+	// Let GC run again. It fails if it finds an unlisted object that predates Origin, the first fence
+	// in the register's history. Zero turns that check off.
 	d.reg.Origin = 0
 	err = d.unpage(ctx, &lost)
 	d.lostOwn = restored || len(lost) > 0
 	return lost, err
 }
 
-// Keyless returns the objects that no key refers to, oldest first, for a repair to examine. Call it
-// after Salvage, with the names of all objects.
+// Keyless returns the objects that no key refers to, oldest first, for a repair to examine. It
+// returns nil if the resource is intact. Call it after Salvage with the names of all objects, and
+// set damaged if you have already found damage.
 //
-// If damaged is false and Keyless finds no damage either, it returns nil. Otherwise it also empties
-// the draft's lists of garbage, so the caller must Put or Release each returned object.
-//
-// Keyless normally omits uploads of the current fence that look uncommitted, because a writer may
-// yet commit them. But if a page was lost, or the register was restored during this tenure, they
-// may be committed values, and Keyless returns them too.
+// For a damaged resource, Keyless also empties the garbage list, so the caller must Put or Release
+// each returned object.
 func (d *Draft) Keyless(ctx context.Context, names []string, damaged bool) ([]string, error) {
 	s, err := d.NewSweep(ctx, time.Time{})
 	if err != nil {
@@ -99,6 +100,8 @@ func (d *Draft) Keyless(ctx context.Context, names []string, damaged bool) ([]st
 	for _, name := range d.released {
 		s.used[name] = true
 	}
+	// Skip the current holder's uncommitted uploads, which it may yet commit. But if its keys may
+	// have been lost, such objects could be committed values, and must be recovered.
 	if !d.lostOwn {
 		names = slices.DeleteFunc(slices.Clone(names), func(name string) bool { return DataFence(name) == d.reg.Fence && s.isOrphan(name) })
 	}
@@ -120,8 +123,8 @@ func (d *Draft) Keyless(ctx context.Context, names []string, damaged bool) ([]st
 	}), nil
 }
 
-// showsDamage reports whether a repair has work to do: a log page is missing or corrupt, or one of
-// the named objects may be a committed value that the register no longer lists.
+// showsDamage reports whether a repair is needed: part of the garbage list is unreadable, or one of
+// the objects may be a value whose key was lost.
 func (s *Sweep) showsDamage(names []string) bool {
 	return s.lostLog != nil || len(s.Forgotten(names)) > 0 || slices.ContainsFunc(names, func(name string) bool {
 		_, isCopy := parseCopyName(name)

@@ -10,13 +10,14 @@ import (
 // from there, because its caller may stop early.
 const maxReadAhead = 32
 
-// Range calls yield, until it returns false, for the keys that have prefix and are not below
-// from, in order.
+// Range calls yield, in sorted order, for each key that has the given prefix and satisfies key >=
+// from. It stops when yield returns false.
 func (v View) Range(ctx context.Context, prefix, from string, yield func(key string, en *Entry) bool) error {
 	return (&scan{View: v, prefix: prefix, from: max(prefix, from), yield: yield}).run(ctx)
 }
 
-// scan merges the entries of the register with those of the manifest.
+// scan iterates over the stored key index, overlaid with the recent changes buffered in the
+// register.
 type scan struct {
 	View
 
@@ -24,7 +25,7 @@ type scan struct {
 	yield        func(key string, en *Entry) bool
 	onPage       func(Ref) // optional callback for each page visited
 
-	recent  []item // the register's own entries that have not been yielded yet
+	recent  []item // changes buffered in the register, still to be yielded
 	ahead   int
 	stopped bool
 }
@@ -41,8 +42,8 @@ func (s *scan) run(ctx context.Context) error {
 	return nil
 }
 
-// inRange returns the items that match s.prefix and s.from. For a branch, it returns the children
-// that may contain such keys.
+// inRange returns the items whose keys begin with s.prefix and are >= s.from. For an inner tree
+// node, it returns the children that may contain such keys.
 func (s *scan) inRange(items []item) []item {
 	i, found := search(items, s.from)
 	if isBranch(items) && !found {

@@ -17,19 +17,20 @@ const (
 	Remove                // the object is garbage, and its grace period has passed
 )
 
-// Sweep decides which objects are garbage, based on one version of the register. Later commits
-// cannot revive garbage, except for a repair. A Sweep is not safe for concurrent use.
+// Sweep decides which objects are garbage, based on one version of the register. Its decisions stay
+// valid after later commits, because only a repair can bring garbage back into use. A Sweep is not
+// safe for concurrent use.
 type Sweep struct {
 	reg          *Register
 	cutoff       time.Time
 	used         map[string]bool
-	expired      map[string]bool // for each dropped object, whether it was last dropped before cutoff
-	expiredLog   []LogRef        // the pages at the old end of the log that have only records from before cutoff
-	lostLog      *LogRef         // the missing or corrupt page at which the log breaks off, or nil
-	unusedCopies []string        // PresignGet's copies of deleted or replaced values, to be listed as dropped
+	expired      map[string]bool // for each object on the garbage list, whether its grace period has passed
+	expiredLog   []LogRef        // fully expired pages at the old end of the garbage list
+	lostLog      *LogRef         // the first unreadable page of the garbage list, or nil
+	unusedCopies []string        // PresignGet's copies of deleted or replaced values, to be added to the garbage list
 }
 
-// NewSweep reads all pages to learn which objects are in use or dropped. Objects that became
+// NewSweep reads the whole key index and garbage list, to prepare a GC run. Objects that became
 // garbage before cutoff are past their grace period.
 func (v View) NewSweep(ctx context.Context, cutoff time.Time) (*Sweep, error) {
 	used, err := v.references(ctx, true)
@@ -46,8 +47,8 @@ func (v View) NewSweep(ctx context.Context, cutoff time.Time) (*Sweep, error) {
 			unfinished = ref.Seq
 		}
 	})
-	// With a log page lost, we cannot tell when its objects were dropped. Assume the latest
-	// possible time: that of this register version.
+	// Part of the garbage list is lost, so we cannot tell when its objects became garbage. Assume
+	// the latest commit, so that readers still get their full grace period.
 	if s.lostLog != nil {
 		lapsed := *v.reg
 		lapsed.raiseLapsed(lapsed.At)
@@ -57,7 +58,8 @@ func (v View) NewSweep(ctx context.Context, cutoff time.Time) (*Sweep, error) {
 	return s, err
 }
 
-// addDropped adds list to s.expired, and reports whether all its records are older than s.cutoff.
+// addDropped notes for each listed object whether its grace period has passed. It reports whether
+// that is true of every record in the list.
 func (s *Sweep) addDropped(list []Dropped) bool {
 	all := true
 	for _, d := range list {
@@ -71,7 +73,7 @@ func (s *Sweep) addDropped(list []Dropped) bool {
 	return all
 }
 
-// isOrphan reports whether name is neither in use nor listed as dropped.
+// isOrphan reports whether the named object is neither in use nor on the garbage list.
 func (s *Sweep) isOrphan(name string) bool {
 	_, dropped := s.expired[name]
 	fence := DataFence(name)
@@ -89,23 +91,23 @@ func (s *Sweep) Judge(name string, modified *time.Time) Verdict {
 	sum, isCopy := parseCopyName(name)
 	switch {
 	case isCopy && s.used[sum] && (modified == nil || s.cutoff.Sub(*modified) < MaxLinkLife):
-		// An entry still has the value that PresignGet copied here, and a presigned URL for this
-		// copy may still be valid.
+		// PresignGet uploaded this object as a copy of a value that is still in use, and its
+		// presigned URL may still be valid.
 		return Keep
 	case dropped:
 	case fence <= s.reg.Doubt:
-		return Wait
+		return Wait // this may be a value whose key was lost, so leave it for a repair
 	case fence < s.reg.Fence && isCopy:
-		// Nothing records when this copy of an inline value became unused. Count the grace period
-		// from the latest possible time: that of this register version.
+		// PresignGet uploaded this copy of a value, and nothing records when it became unused. To
+		// be safe, count the grace period from the latest commit.
 		if expired = (Dropped{At: s.reg.At}).Before(s.cutoff); !expired {
 			s.unusedCopies = append(s.unusedCopies, name)
 		}
-	case fence < s.reg.Fence: // the object was never committed, or its Dropped record was lost
+	case fence < s.reg.Fence: // an earlier holder's abandoned upload, or garbage whose record was lost
 		lapsedLongAgo := s.reg.Lapsed == "" || Dropped{At: s.reg.Lapsed}.Before(s.cutoff)
 		expired = modified != nil && modified.Before(s.cutoff) && lapsedLongAgo
 	case modified == nil || !s.reg.mayHaveLapsed(*modified):
-		return Keep // a writer of this tenure may be about to commit it
+		return Keep // the current holder uploaded this object, and may be about to commit it
 	}
 	if expired {
 		return Remove
@@ -113,18 +115,16 @@ func (s *Sweep) Judge(name string, modified *time.Time) Verdict {
 	return Wait
 }
 
-// NeedsCommit reports whether GC must update the register's lists of garbage, with [Draft.Forget].
+// NeedsCommit reports whether GC must call [Draft.Forget] to update the garbage list.
 func (s *Sweep) NeedsCommit() bool {
 	return len(s.expiredLog) > 0 || s.lostLog != nil || len(s.unusedCopies) > 0 ||
 		slices.ContainsFunc(s.reg.Dropped, func(d Dropped) bool { return d.Before(s.cutoff) })
 }
 
-// Forget updates the draft's lists of garbage (Dropped and the log) after a GC run:
-//   - It removes the records whose grace period has passed.
-//   - It adds the objects that PresignGet made and that are no longer needed, for a later GC.
-//
-// The caller must already have deleted every object for which s.Judge returned Remove.
+// Forget removes the records whose grace period has passed from the garbage list. The caller must
+// already have deleted every object for which s.Judge returned Remove.
 func (d *Draft) Forget(s *Sweep) {
+	// PresignGet uploads copies of small values. List the obsolete copies for a later GC.
 	d.released = append(d.released, s.unusedCopies...)
 	done := map[Dropped]bool{}
 	for _, dropped := range s.reg.Dropped {

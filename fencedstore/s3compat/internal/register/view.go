@@ -114,17 +114,13 @@ func (v View) lookUp(ctx context.Context, items, keys []item, found func(item)) 
 	return err
 }
 
-// References returns the names of all data and manifest pages that the version refers to.
+// References returns the names of the objects that hold v's values and key index.
 func (v View) References(ctx context.Context) (map[string]bool, error) {
 	return v.references(ctx, false)
 }
 
-// references returns the set of object names in use.
-//
-// PresignGet copies inline values to objects, which no entry refers to. If copies is true, the set
-// has two more strings per inline value, so that GC keeps those objects:
-//   - the value's [CopyName]
-//   - the value's checksum, to match a copy of the same bytes under another fence
+// references returns the set of object names in use. If copies is true, the set also covers the
+// copies of small values that PresignGet may have uploaded, so that GC keeps them.
 func (v View) references(ctx context.Context, copies bool) (map[string]bool, error) {
 	names := map[string]bool{}
 	s := &scan{View: v, onPage: func(ref Ref) { names[ref.Data] = true }, yield: func(_ string, en *Entry) bool {
@@ -132,6 +128,8 @@ func (v View) references(ctx context.Context, copies bool) (map[string]bool, err
 			names[en.Data] = true
 		} else if copies {
 			names[CopyName(en)] = true
+			// The same value may have been copied under another fence. GC recognizes that copy by
+			// the checksum in its name.
 			names[en.SHA256] = true
 		}
 		return true
