@@ -14,16 +14,16 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
 )
 
-// orphan is an object that no key refers to, whether or not the register had listed it as garbage.
+// orphan is an object that no key refers to, including known garbage.
 type orphan struct {
 	name    string
-	value   *register.Entry            // nil for a page
+	value   *register.Entry            // set if the object holds user data
 	keyHint string                     // the value's original key, from the object's metadata
 	entries map[string]*register.Entry // set if the object is a leaf page
 }
 
-// examine finds out whether the named object is a value or a page. A missing object counts as an
-// empty page.
+// examine finds out whether the named object holds user data or an internal page, such as part of
+// the key index. If the object is gone, the result has nothing to recover.
 func (r *repairer) examine(ctx context.Context, name string) (orphan, error) {
 	o := orphan{name: name}
 	info, err := r.bucket.Head(ctx, r.folder+name)
@@ -46,8 +46,8 @@ func (r *repairer) examine(ctx context.Context, name string) (orphan, error) {
 	return o, nil
 }
 
-// adopt examines the named unreferenced objects. Values get a lost+found key, and pages are
-// released for GC.
+// adopt handles the objects that no key refers to. It recovers user data under lost+found keys, and
+// hands old pages of the key index to GC.
 func (r *repairer) adopt(ctx context.Context, names []string) error {
 	objects := make([]orphan, len(names))
 	err := parallel.Each(ctx, len(names), object.MaxParallel, func(i int) (err error) {
@@ -57,9 +57,8 @@ func (r *repairer) adopt(ctx context.Context, names []string) error {
 	if err != nil {
 		return err
 	}
-	// An unreferenced leaf page may still have a value's entry. The entry includes the checksum and
-	// the user's metadata, which the value's object lacks. So index these entries and their keys by
-	// object name.
+	// A value's S3 object lacks the checksum and the user's metadata. Old pages of the key index
+	// may still have them, along with the key, so collect these details by object name.
 	described := map[string]*register.Entry{}
 	keyOf := map[string]string{}
 	for _, o := range objects {
@@ -78,8 +77,8 @@ func (r *repairer) adopt(ctx context.Context, names []string) error {
 	return r.adoptInline(ctx, objects)
 }
 
-// adoptInline gives lost+found keys to the inline values in orphaned leaf pages. A key-value pair
-// that appears in several pages is adopted once. It is skipped if the key still has that value.
+// adoptInline recovers the small values that were stored inside old pages of the key index. It
+// skips duplicates, and values that are still readable under their original key.
 func (r *repairer) adoptInline(ctx context.Context, leaves []orphan) error {
 	taken := map[[2]string]bool{}
 	for _, o := range slices.Backward(leaves) {
@@ -99,9 +98,9 @@ func (r *repairer) adoptInline(ctx context.Context, leaves []orphan) error {
 	return nil
 }
 
-// putFound adds en to the draft under a new lost+found key. The key begins with the name of the
-// object in which en was found. If possible, it ends with the value's original key (the argument
-// was).
+// putFound stores a recovered value under a new key, "lost+found/ID/original-key". The ID comes
+// from the object in which the value was found. The original key is omitted if it is unknown or
+// unusable.
 func (r *repairer) putFound(name, was string, en *register.Entry) {
 	id := r.prefix + strings.ReplaceAll(strings.TrimPrefix(name, register.DataPrefix), "/", "-")
 	was = r.oldKey(was)

@@ -1,6 +1,6 @@
 // Package repair implements Store.Repair of s3compat. It removes the keys whose objects are gone,
-// and gives new keys to unreferenced values. It changes only a draft of the register, which the
-// caller commits.
+// and gives new keys to unreferenced values. It makes these changes in memory, and the caller
+// commits them.
 package repair
 
 import (
@@ -27,8 +27,9 @@ type Report struct {
 // Found describes a recovered value. Key is its lost+found key, and Was its original key, if known.
 type Found struct{ Key, Was string }
 
-// Run repairs the draft d to match the objects in folder. It deletes the keys whose objects are
-// gone. If it sees damage, it gives each unreferenced value a new key that begins with prefix.
+// Run edits d, the register's next version, to match the objects in folder. It deletes the keys
+// whose objects are gone. If anything appears lost or corrupt, it also gives each unreferenced
+// value a new key that begins with prefix.
 func Run(ctx context.Context, b *bucket.Bucket, folder string, d *register.Draft, prefix string) (Report, error) {
 	listed, err := b.ListObjects(ctx, folder+register.DataPrefix)
 	if err != nil {
