@@ -1,8 +1,8 @@
-// Package bucket makes every S3 request of s3compat, and is the only place that knows about
-// retries. The SDK's own retries are off: if a conditional write succeeds but its reply is lost, a
-// retry fails its condition, which hides the success.
+// Package bucket makes every S3 request of s3compat, and decides which errors are worth a retry.
+// The SDK's own retries are off: if a conditional write succeeds but its reply is lost, a retry
+// fails its condition, which hides the success.
 //
-// A method either says that it sends one request, or retries as [Bucket.Retry] does.
+// Methods retry as [Bucket.Retry] does, unless their documentation says that they send one request.
 //
 // A completion is a CompleteMultipartUpload request, during which the store joins the parts.
 package bucket
@@ -43,7 +43,8 @@ type Config struct {
 	ACL                  types.ObjectCannedACL
 }
 
-// Traits are the ways in which stores differ. The probe sets them before a Bucket is shared.
+// Traits are the ways in which S3 providers differ. s3compat.Open detects them before the Bucket is
+// used concurrently.
 type Traits struct {
 	// Unquoted says that If-Match needs an ETag without its quotes.
 	Unquoted bool
@@ -52,8 +53,8 @@ type Traits struct {
 	// ChecksSignature says that the store compares a body with its signed SHA-256, so that data
 	// needs no other digest. It is cleared if the store later refuses an upload without an MD5.
 	ChecksSignature atomic.Bool
-	// NoConditionalReads says that GET must not have If-None-Match. It is also set after the probe,
-	// if the store refuses that header.
+	// NoConditionalReads says that the provider mishandles If-None-Match on GET. Any read that
+	// discovers this sets the flag.
 	NoConditionalReads atomic.Bool
 }
 

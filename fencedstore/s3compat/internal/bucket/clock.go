@@ -24,7 +24,7 @@ const clockTolerance = time.Minute
 
 func newClock() *Clock { return &Clock{began: time.Now()} }
 
-// Now is the time of the store.
+// Now estimates the current time on the S3 server.
 func (c *Clock) Now() time.Time {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -46,7 +46,8 @@ func (c *Clock) observe(sent time.Time, answer smithy.Metadata) {
 	if took := time.Now().Round(0).Sub(sent.Round(0)); took.Abs() >= clockTolerance {
 		return
 	}
-	// Read Date directly, because a client can disable the SDK's own measurement of clock skew.
+	// Use the response's Date header. The SDK also measures clock skew, but a client can turn that
+	// off.
 	storeTime, ok := middleware.GetServerTime(answer)
 	offset := time.Until(storeTime)
 	c.mu.Lock()

@@ -19,8 +19,8 @@ import (
 // Payload is the body of a write. It is safe for concurrent use.
 type Payload struct {
 	Bytes []byte
-	// SHA256 returns the checksum in hexadecimal. It is cached, because the request's signature and
-	// the value's entry both use it.
+	// SHA256 returns the checksum in hexadecimal. It is cached, because it is both used to sign the
+	// request and stored for readers.
 	SHA256 func() string
 }
 
@@ -40,7 +40,8 @@ func (b *Bucket) withDigest(p Payload, write func(md5 *string, opts ...func(*s3.
 	}
 	err := write(nil, signWith(p.SHA256()))
 	if status, _ := Status(err); status == http.StatusBadRequest && Classify(err) == Refused {
-		b.Traits.ChecksSignature.Store(false) // retry with an MD5, which Object Lock, for example, requires
+		// The bucket may require Content-MD5, as it does with Object Lock. Switch to MD5 and retry.
+		b.Traits.ChecksSignature.Store(false)
 		return &transientError{err}
 	}
 	return err

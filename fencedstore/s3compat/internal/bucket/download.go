@@ -68,7 +68,8 @@ func (d *Download) request() (out *s3.GetObjectOutput, err error) {
 		}
 		timedOut := errors.Is(attemptCtx.Err(), context.DeadlineExceeded)
 		if timedOut && errors.Is(err, context.Canceled) {
-			// Our timeout has canceled the request. Wrapping err would say that the caller did.
+			// Our own timeout fired. Do not wrap context.Canceled, which would suggest that the
+			// caller canceled.
 			err = fmt.Errorf("s3compat: the download did not start in time (%s): %w", err.Error(), context.DeadlineExceeded)
 		}
 		if err != nil {

@@ -15,7 +15,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 )
 
-// Info is what a store tells about an object.
+// Info holds an object's attributes from a GET or HEAD response.
 type Info struct {
 	ETag     string // without quotes; see StrongETag
 	Metadata map[string]string
@@ -90,7 +90,8 @@ func (b *Bucket) get(ctx context.Context, in *s3.GetObjectInput, limit int64) ([
 	return body, infoOf(out), err
 }
 
-// Head describes an object. For an absent one, see [IsAbsentHead].
+// Head returns an object's attributes. If the object does not exist, the error satisfies
+// [IsAbsentHead].
 func (b *Bucket) Head(ctx context.Context, key string) (info Info, err error) {
 	var absent error
 	err = b.RetryWithTimeout(ctx, 0, func(ctx context.Context) (err error) {

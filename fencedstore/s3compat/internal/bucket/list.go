@@ -17,11 +17,11 @@ var (
 	errNoListing = errors.New("s3compat: the store's answer is not a listing")
 )
 
-// Listed is an object of a listing.
+// Listed describes one object in a ListObjectsV2 response.
 type Listed struct {
 	Key      string
 	Size     int64
-	Modified *time.Time // nil if the store does not tell
+	Modified *time.Time // nil if the listing omits it
 }
 
 // ListObjects returns the objects whose keys begin with prefix.
@@ -60,7 +60,7 @@ func (b *Bucket) list(ctx context.Context, in *s3.ListObjectsV2Input, visit func
 // ListedUpload is a multipart upload that has not ended.
 type ListedUpload struct {
 	Upload
-	Initiated *time.Time // nil if the store does not tell
+	Initiated *time.Time // nil if the listing omits it
 }
 
 // ListUploads returns the multipart uploads whose keys begin with prefix.

@@ -47,8 +47,8 @@ func (b *Bucket) CreateUploadOnce(ctx context.Context, o Object) (Upload, error)
 
 // PutPart uploads one part in one request, and returns its ETag. index starts at 0.
 //
-// A retry is safe. If a delayed duplicate gives the part another ETag, completing the upload fails;
-// after the completion, a duplicate has no effect.
+// Retrying cannot corrupt the object. At worst, a delayed duplicate changes the part's ETag, and
+// CompleteMultipartUpload fails.
 func (b *Bucket) PutPart(ctx context.Context, u Upload, index int, p Payload) (etag string, err error) {
 	err = b.withDigest(p, func(md5 *string, opts ...func(*s3.Options)) error {
 		out, err := send(ctx, b, b.api.UploadPart, &s3.UploadPartInput{
@@ -69,7 +69,8 @@ func partNumber(index int) *int32 {
 
 // CompleteUpload completes an upload, and returns the object's ETag. size is the object's expected
 // length. CompleteUpload checks the object with a HEAD request in two cases:
-//   - The reply has no ETag. After a lost reply, for example, the retry fails with NoSuchUpload.
+//   - The request failed or returned no ETag. The object may exist anyway: if a successful reply is
+//     lost, the retry fails with NoSuchUpload.
 //   - The reply's ETag is not trusted yet. Some stores return a wrong ETag here, so every upload is
 //     checked until a reply and its HEAD agree.
 func (b *Bucket) CompleteUpload(ctx context.Context, u Upload, partETags []string, size int64) (string, error) {

@@ -20,8 +20,8 @@ func (b *Bucket) PresignPut(ctx context.Context, sign Signer[*s3.PutObjectInput]
 	return sign(ctx, in, b.presignOptions(expires))
 }
 
-// PresignGet returns a presigned URL that downloads o. The response has o's content type, and
-// disposition as its Content-Disposition.
+// PresignGet returns a presigned URL that downloads o. The response uses o.ContentType and the
+// given Content-Disposition.
 func (b *Bucket) PresignGet(ctx context.Context, sign Signer[*s3.GetObjectInput], o Object, disposition string, expires time.Duration) (string, error) {
 	req, err := sign(ctx, &s3.GetObjectInput{
 		Bucket: &b.Name, Key: &o.Key, ResponseContentType: optional(o.ContentType), ResponseContentDisposition: &disposition,

@@ -71,9 +71,9 @@ var refusalCodes = map[string]bool{
 	"XMinioStorageFull":   true,
 }
 
-// isRefusalIn5xx reports whether a completion certainly had no effect, despite a 5xx status. Either
-// the store is full (507), or it sent a refusal in the body of a 200, which checkBody turned into a
-// 500. A proxy's 507 does not count.
+// isRefusalIn5xx reports whether CompleteMultipartUpload certainly had no effect, despite a 5xx
+// status. Either the store is full (507), or it sent a refusal in the body of a 200, which we turn
+// into a 500. A proxy's 507 says nothing about what the store did.
 func isRefusalIn5xx(err error) bool {
 	status, code := Status(err)
 	return hasStoreError(err) && (status == http.StatusInsufficientStorage || refusalCodes[code])
@@ -86,7 +86,7 @@ func (b *Bucket) CompletionTimeout(size int64) time.Duration {
 }
 
 // RefusesUpload reports whether answer is a permanent refusal to complete an upload. NoSuchUpload
-// does not count, because that upload has already ended.
+// does not count, because an earlier request may have completed the upload.
 func RefusesUpload(answer error) bool {
 	_, code := Status(answer)
 	return answer != nil && !Retryable(answer) && code != "NoSuchUpload"
@@ -108,9 +108,6 @@ func (b *Bucket) UploadsOf(ctx context.Context, key string) (ids []string, err e
 }
 
 // isUnlisted reports whether listing the key's uploads proves that u is no longer open.
-//
-// Cloudflare R2 reportedly gives an upload a new ID in each listing, so an unknown ID could still
-// be u. isUnlisted therefore trusts the IDs only if a second listing repeats them.
 func (b *Bucket) isUnlisted(ctx context.Context, u Upload) bool {
 	ids, err := b.UploadsOf(ctx, u.Key)
 	if err != nil || slices.Contains(ids, u.ID) {
@@ -119,14 +116,17 @@ func (b *Bucket) isUnlisted(ctx context.Context, u Upload) bool {
 	if len(ids) == 0 {
 		return true
 	}
+	// Cloudflare R2 reportedly gives an upload a new ID in each listing, so u may be listed under
+	// another ID. List again to check that the IDs are stable.
 	again, err := b.UploadsOf(ctx, u.Key)
 	slices.Sort(ids)
 	slices.Sort(again)
 	return err == nil && slices.Equal(ids, again)
 }
 
-// ResolveAnswer classifies the answer to a completion of u, and may list the key's uploads to do so.
-// replaced says that another program has changed the key's object.
+// ResolveAnswer interprets the result of CompleteMultipartUpload for u, so that the caller can
+// decide whether to retry, wait or abort. It may list the key's uploads to see whether u is still
+// open. Set replaced if another program has changed the object at u.Key.
 func (b *Bucket) ResolveAnswer(ctx context.Context, u Upload, answer error, replaced bool) completion.Answer {
 	_, code := Status(answer)
 	switch {

@@ -24,13 +24,13 @@ type Object struct {
 	ContentEncoding, ContentDisposition, CacheControl string
 }
 
-// Put writes an object under a new key with one request, and returns its ETag. A retry needs
-// another key.
+// Put creates an object with one request, and returns its ETag. The caller must pick a new key for
+// each try, or a delayed earlier try could change the ETag.
 func (b *Bucket) Put(ctx context.Context, o Object, p Payload) (string, error) {
 	etag, err := b.put(ctx, o, p, "")
 	if b.Traits.NeedsCondition && Classify(err) == Lost {
-		// If-None-Match failed, so the object exists. Nobody else uses this new key, so a proxy
-		// must have sent our request twice.
+		// Nobody else uses this new key, so If-None-Match failed because a proxy sent our request
+		// twice. We did not get the object's ETag, so let the caller retry under another key.
 		err = &transientError{err}
 	}
 	return etag, err
@@ -72,10 +72,10 @@ func (b *Bucket) put(ctx context.Context, o Object, p Payload, oldETag string) (
 	return etag, err
 }
 
-// PutIf sends one conditional PUT, and returns the new ETag. The object must have etag or, if etag
-// is empty, must not exist. [Classify] tells what an error means.
+// PutIf sends one PUT with If-Match, or with If-None-Match: * if etag is empty, and returns the new
+// ETag. [Classify] tells what an error means.
 //
-// lastErr is the error of the previous try, if any. After a timeout, the request gets more time.
+// lastErr is the error of the previous try, if any. If it is a timeout, this try gets more time.
 func (b *Bucket) PutIf(ctx context.Context, o Object, body []byte, etag string, lastErr error) (string, error) {
 	in := b.newPut(o, body)
 	b.setCondition(in, etag)

@@ -70,15 +70,15 @@ func (e *transientError) Error() string { return e.err.Error() }
 
 func (e *transientError) Unwrap() error { return e.err }
 
-// IsTransient reports whether err is a refusal that may be temporary, such as an expired token. It
-// is classified as [Again], but gets at most [MaxTries] tries.
+// IsTransient reports whether err is a refusal that may be temporary, such as an expired token.
+// Such a request gets at most [MaxTries] tries.
 func IsTransient(err error) bool {
 	_, ok := errors.AsType[*transientError](err)
 	return ok
 }
 
-// tokenExpired reports whether the store has refused the credentials of a request as too old. A
-// response to HEAD has no error code, so there any 400 counts.
+// tokenExpired reports whether a request failed because its credentials have expired. HEAD
+// responses carry no error code, so for HEAD it assumes that any 400 means expiry.
 func tokenExpired(err error, head bool) bool {
 	status, code := Status(err)
 	return code == "ExpiredToken" || code == "TokenRefreshRequired" || (head && status == http.StatusBadRequest)

@@ -36,7 +36,9 @@ func (b *Bucket) Retry(ctx context.Context, try func() error) error {
 	for i := 0; i < MaxTries || (b.isOutage(err) && time.Now().Before(end)); i++ {
 		if ctxErr := Pause(ctx, i); ctxErr != nil {
 			if isInconsistentRead(err) {
-				return ctxErr // do not report corrupt or outdated data before all retries have confirmed it
+				// Omit err: it would report lost or corrupt data, although a retry might have
+				// succeeded.
+				return ctxErr
 			}
 			return errors.Join(ctxErr, err)
 		}
@@ -78,9 +80,9 @@ func (b *Bucket) isOutage(err error) bool {
 	return isOverloaded(status, code)
 }
 
-// timeoutFor returns the timeout for a transfer of size bytes that has the link to itself. It
-// depends on size, not on progress: bytes that the transport has read may still wait in its
-// buffers, which hold megabytes.
+// timeoutFor returns the timeout for transferring size bytes with no competing traffic. A
+// progress-based timeout would not work: the transport buffers megabytes, so an upload looks
+// stalled while those buffers drain.
 func (b *Bucket) timeoutFor(size int64) time.Duration {
 	return b.AttemptTimeout + time.Duration(size/minRate)*time.Second
 }
@@ -131,10 +133,10 @@ func (b *Bucket) transfer(ctx context.Context, size int64, try func(ctx context.
 
 // waitAtSharedRate is the timer of a slow transfer: when it returns, the caller cancels the
 // transfer. It waits as long as size bytes take at minRate, or until ctx ends. Slow transfers share
-// the network link, so with two concurrent calls, each waits twice as long.
+// the bandwidth, so with two concurrent calls, each waits twice as long.
 //
-// A transfer counts as slow only after AttemptTimeout. Otherwise many fast transfers would stretch
-// the timeout of a dead connection.
+// Call it only once a transfer has exceeded AttemptTimeout. Every call lengthens the others' waits,
+// so calls for healthy transfers would delay the detection of a dead connection.
 func (b *Bucket) waitAtSharedRate(ctx context.Context, size int64) {
 	const ticksPerSecond = 10
 	b.slowTransfers.Add(1)

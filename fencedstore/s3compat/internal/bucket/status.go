@@ -86,8 +86,8 @@ func isInterrupted(status int, code string) bool {
 	return status == http.StatusRequestTimeout || status == statusClientClosed || code == "RequestTimeout" || code == "ClientDisconnect"
 }
 
-// isOverloaded reports whether a response means that the client should back off and retry.
-// Cloudflare R2, for example, allows one write per key per second.
+// isOverloaded reports whether a response means that the client should back off and retry. Even
+// light traffic can be throttled: Cloudflare R2 allows one write per key per second.
 func isOverloaded(status int, code string) bool {
 	if status >= http.StatusInternalServerError {
 		return status != http.StatusInsufficientStorage
@@ -102,7 +102,7 @@ func isThrottling(code string) bool {
 	return ok
 }
 
-// damagedBodyCodes are the codes of a body that did not arrive as it was sent.
+// damagedBodyCodes are the S3 error codes for a request body that was damaged in transit.
 var damagedBodyCodes = map[string]bool{
 	"BadDigest":                 true,
 	"IncompleteBody":            true,
