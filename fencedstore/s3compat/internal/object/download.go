@@ -57,10 +57,10 @@ func (s *Store) openData(ctx context.Context, key string, en *register.Entry, of
 	return newVerifier(d, n, sum), nil
 }
 
-// checkETag verifies a range read by its ETag. An ETag that differs from the entry's is harmless if
-// the bucket was copied or re-encrypted, but not if the object was overwritten. To tell which,
-// checkETag verifies the checksum of the whole value, and caches a success. It skips values that
-// are too large or have no checksum.
+// checkETag detects an overwritten object during a range read. A changed ETag is not proof, because
+// copying or re-encrypting the bucket can change it too. So on a mismatch, checkETag verifies the
+// checksum of the whole value, and caches a success. It skips values that are too large or have no
+// checksum.
 func (s *Store) checkETag(ctx context.Context, got version, en *register.Entry) error {
 	if got.etag == en.ETag || en.SHA256 == "" || en.Size > maxVerifySize {
 		return nil

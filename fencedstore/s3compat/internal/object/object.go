@@ -1,5 +1,5 @@
-// Package object stores values that are too large for a register as separate S3 objects. It uploads
-// each under a unique name, and verifies it when it is read.
+// Package object uploads and downloads the values that are too large to keep in a register. Each
+// value gets a uniquely named S3 object, and is verified when read.
 package object
 
 import (

@@ -22,7 +22,8 @@ const (
 	partWeight    = MaxParallel / partsInFlight
 )
 
-// Staging holds the objects that one batch uploads for its commit. One goroutine calls its methods.
+// Staging holds the objects that one batch uploads for its commit. It is not safe for concurrent
+// use.
 type Staging struct {
 	store *Store
 	f     fencedstore.Fence
@@ -88,8 +89,8 @@ func (u *Staging) readFirstPart(v Value, prefix []byte, src *source) (buf []byte
 	return buf, len(buf) == partSize, err
 }
 
-// upload stores prefix and the rest of src as the object of en. A value smaller than one part is
-// sent in the background.
+// upload writes a value to a new S3 object, and points en at it. prefix holds the bytes already
+// read from src. A value that fits in a single PUT is sent in the background.
 func (u *Staging) upload(ctx context.Context, en *register.Entry, v Value, prefix []byte, src *source) error {
 	buf, isFull, err := u.readFirstPart(v, prefix, src)
 	if err != nil {
@@ -102,7 +103,7 @@ func (u *Staging) upload(ctx context.Context, en *register.Entry, v Value, prefi
 	return u.running.Go(ctx, 1+len(buf)/(u.store.partSize/partWeight), func() error { return u.putWhole(v.Key, en, buf) })
 }
 
-// Wait waits for the uploads in the background, and returns the first error.
+// Wait blocks until the background uploads finish, and returns the first error.
 func (u *Staging) Wait() error { return u.running.Wait() }
 
 // Close cancels the background uploads. If unused is true, it also deletes the uploaded objects.

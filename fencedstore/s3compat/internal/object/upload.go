@@ -22,8 +22,8 @@ func (s *Store) Describe(f fencedstore.Fence, name, contentType string) bucket.O
 	return bucket.Object{Key: s.layout.Folder(f.Resource) + name, ContentType: contentType, Metadata: register.Metadata(f.ID)}
 }
 
-// Put uploads a page of register entries, or the copy of an inline value that a presigned URL
-// serves. A retry can reuse the name, because readers do not check the ETags of these objects.
+// Put uploads body, retrying under the same name. A delayed try can later change the object's ETag,
+// so use Put only if readers ignore the ETag, as they do for pages of the key index.
 func (s *Store) Put(ctx context.Context, o bucket.Object, body []byte) error {
 	return s.bucket.RetryWithTimeout(ctx, int64(len(body)), func(ctx context.Context) error {
 		return s.bucket.Overwrite(ctx, o, body)
@@ -44,9 +44,8 @@ func (u *Staging) newObject(key string, en *register.Entry) bucket.Object {
 
 // putWhole uploads the value of en in one request.
 //
-// Each retry uses a new name. A delayed request may arrive after its retry, and some stores give
-// equal bytes a new ETag each time. Under one name, the object's ETag would then differ from the
-// one in the register.
+// Each retry uses a new object name. Otherwise a delayed earlier try could overwrite the object and
+// invalidate en.ETag, because some stores assign a new ETag even to identical bytes.
 func (u *Staging) putWhole(key string, en *register.Entry, buf []byte) error {
 	var tried []string
 	err := u.sendBuffer(u.background, buf, func(ctx context.Context, p bucket.Payload) (err error) {
