@@ -9,7 +9,7 @@ import (
 	"github.com/fenced-go/fenced/internal/panics"
 )
 
-// Group is a set of tasks. One goroutine calls its methods.
+// Group runs a set of tasks. Its methods must not be called concurrently.
 type Group struct {
 	permits chan struct{}
 	wg      sync.WaitGroup
@@ -66,7 +66,8 @@ func (g *Group) result() error {
 	return g.err
 }
 
-// Wait waits for all tasks and returns the first error. It raises the first panic, once.
+// Wait waits for all tasks and returns the first error. If a task panicked, Wait panics with the
+// same value; a second Wait does not.
 func (g *Group) Wait() error {
 	g.wg.Wait()
 	g.relay.Raise()
