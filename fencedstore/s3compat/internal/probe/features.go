@@ -43,8 +43,8 @@ func (p *prober) checkFeatures(key string) error {
 	return nil
 }
 
-// writeData checks that a value can be uploaded. It also detects whether a policy demands a
-// condition on every write.
+// writeData checks that a value can be uploaded. It also detects whether the bucket policy requires
+// If-Match or If-None-Match on every write.
 func (p *prober) writeData(ctx context.Context) (string, error) {
 	put := func() error { return p.bucket.Overwrite(ctx, p.object(), p.stored) }
 	err := p.bucket.Retry(ctx, put)
@@ -130,10 +130,12 @@ func (p *prober) writeParts(ctx context.Context) (string, error) {
 	return "data is checked by a second digest", err
 }
 
-// detectSignatureCheck uploads a part and an object, each signed with a wrong SHA-256. A store that
-// refuses both verifies signed bodies, so uploads need no MD5.
+// detectSignatureCheck finds out whether the store verifies a body against its signed SHA-256,
+// which makes an MD5 unnecessary. It signs a part and an object with a wrong hash, and checks that
+// both are rejected.
 func (p *prober) detectSignatureCheck(ctx context.Context, u bucket.Upload) {
-	if p.bucket.IsDirectory() { // uploads to directory buckets use a CRC32, so there is no MD5 to save
+	// This test only decides whether uploads need an MD5, and directory buckets never use one.
+	if p.bucket.IsDirectory() {
 		return
 	}
 	p.bucket.Traits.ChecksSignature.Store(true)

@@ -19,9 +19,9 @@ const (
 	// slowSize is the body size of the write that checkHalfSent stalls halfway. A small body could
 	// sit in buffers without reaching the store.
 	slowSize = 256 << 10
-	// minHold is the minimum time that the half-sent write waits for the competing write's response
-	// before it sends its second half. It cannot wait forever: a store that locks the key, as MinIO
-	// does, answers the competing write only after the half-sent write has finished.
+	// minHold is the baseline timeout for stalling a write halfway while a competing write runs.
+	// Without a timeout the test would deadlock on MinIO, which locks the key until the stalled
+	// write finishes.
 	minHold = 500 * time.Millisecond
 )
 
@@ -34,8 +34,8 @@ func (p *prober) checkHalfSent() (detail string, err error) {
 		if r, err = p.overtake(); err == nil {
 			detail, err = p.judge(r)
 		}
-		// Repeat the test if the slow write got a retryable error, which says nothing about
-		// conditions.
+		// Repeat the test after a retryable error, which does not show whether the store enforces
+		// If-Match.
 		if err != nil || !bucket.Retryable(r.slowErr) {
 			break
 		}
@@ -48,7 +48,7 @@ func (p *prober) checkHalfSent() (detail string, err error) {
 type overtakeResult struct {
 	slowErr  error
 	fastErr  error
-	fastBody []byte // nil if the slow write was answered before it was half-sent
+	fastBody []byte // nil if the competing write was never sent, because the first write ended early
 	fastETag string
 	conflict error // the fast write's first 409
 }
@@ -71,8 +71,8 @@ func (p *prober) overtake() (r overtakeResult, err error) {
 		return r, nil
 	}
 	began := time.Now()
-	// Spend one round trip on an unrelated read, so that the first half has time to reach the
-	// store.
+	// Spend one round trip on an unrelated read, so that the first half of the stalled PUT has time
+	// to reach the store.
 	if err := p.sibling(".absent").verifyStored(); err != nil {
 		return r, err
 	}
@@ -106,8 +106,8 @@ func (p *prober) judge(r overtakeResult) (string, error) {
 		return "", p.diagnose(r.fastErr)
 	}
 	detail := "others wait for a write that is half-sent: " + formatAnswer(cmp.Or(r.conflict, r.fastErr))
-	// The fast write's condition failed, so the slow write took effect, even if it got an error.
-	// Read its ETag.
+	// The competing write failed its If-Match, so the object has changed. Only the write that we
+	// stalled can have changed it, even if that write returned an error. Read the new ETag.
 	_, info, err := p.get()
 	if err == nil {
 		p.etag, err = bucket.StrongETag(info.ETag)

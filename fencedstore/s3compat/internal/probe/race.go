@@ -27,7 +27,8 @@ func (p *prober) createRace() (detail string, err error) {
 	return detail, nil
 }
 
-// matchRace has two writers replace one version at once, several times.
+// matchRace checks repeatedly that exactly one of two concurrent writes with the same If-Match
+// succeeds.
 func (p *prober) matchRace() (detail string, err error) {
 	for range raceRounds {
 		if detail, err = p.raceWrites(p.etag); err != nil {

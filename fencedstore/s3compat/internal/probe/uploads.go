@@ -26,9 +26,10 @@ func Uploads(ctx context.Context, b *bucket.Bucket, layout register.Layout) (con
 	if err != nil {
 		return false, err
 	}
-	// Complete the older upload again; the newer object must survive. Send the current ETag in
-	// If-Match, to test that the object survives even if the condition passes. A stale holder's
-	// If-Match can pass too, if a successor has rewritten the object with its earlier bytes.
+	// Replay the older upload's CompleteMultipartUpload, as a stale holder might. The store must
+	// not apply it twice. Send the current ETag, so that the test does not pass merely because
+	// If-Match fails. If-Match alone is no protection, since an old ETag comes back if the same
+	// bytes are written again.
 	older.Over = p.etag
 	err = b.Retry(ctx, func() error {
 		answer := b.Complete(ctx, p.key, older)
@@ -52,12 +53,12 @@ func Uploads(ctx context.Context, b *bucket.Bucket, layout register.Layout) (con
 type uploadProber struct {
 	prober
 
-	conditional bool // true until the store refuses a conditional completion
+	conditional bool // true until the store refuses a conditional CompleteMultipartUpload
 }
 
 var errNotShown = fmt.Errorf("%w: a completed upload does not show with its metadata", s3err.ErrStaleReads)
 
-// publish replaces the scratch object by an upload of one part.
+// publish writes the scratch object, using a multipart upload with a single part.
 func (p *uploadProber) publish() (r *register.Record, err error) {
 	body := bucket.NewPayload(randomBody())
 	r = &register.Record{Write: rand.Text(), Parts: make([]string, 1), Over: p.etag, Conditional: p.conditional}
@@ -81,7 +82,8 @@ func (p *uploadProber) publish() (r *register.Record, err error) {
 	return r, err
 }
 
-// complete completes an upload. If the store refuses the condition, it tries again without a condition.
+// complete sends CompleteMultipartUpload. If the store rejects If-Match or If-None-Match, it
+// retries without the header.
 func (p *uploadProber) complete(r *register.Record) error {
 	var shown bucket.Shown
 	var failed error
