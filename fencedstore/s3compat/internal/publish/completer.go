@@ -15,15 +15,16 @@ import (
 )
 
 // visibilityMargin is how much longer than CompletionTimeout a claim waits for an object to appear.
-// It allows for clocks that are each off by a minute.
+// One process sets the deadline and another may check it, so the margin must exceed a minute of
+// clock error in each.
 const visibilityMargin = 3 * time.Minute
 
 // cephInProgress appears in Ceph's InternalError message if another request is already completing
 // the upload. That request may be our own, duplicated by a load balancer.
 const cephInProgress = "already in progress"
 
-// completer retries CompleteMultipartUpload for one committed upload. It is done when the object is
-// visible, or can no longer appear.
+// completer retries CompleteMultipartUpload for an upload that has passed the fence check. It is
+// done when the object is visible, or can no longer appear.
 type completer struct {
 	*Publisher
 	target
@@ -37,7 +38,7 @@ type completer struct {
 	answer         error // the result of the last CompleteMultipartUpload request
 	unconditional  bool  // omit If-None-Match, because that condition failed although the key has no object
 	internalErrors int
-	refusal        error // set if the upload was withdrawn because the store refused every completion
+	refusal        error // set if we gave up because the store refused every CompleteMultipartUpload
 }
 
 func (c *completer) run(ctx context.Context) error {
@@ -76,12 +77,12 @@ func (c *completer) run(ctx context.Context) error {
 	}
 }
 
-// giveUp runs after the writer's ctx has ended. If the store keeps refusing to complete the upload,
-// giveUp marks the upload as withdrawn, so that it can be aborted. Only the writer can do this
-// safely: a later claim cannot know whether a request of the writer is still in flight.
+// giveUp abandons our own upload after ctx has ended, if the store keeps refusing to complete it. A
+// later holder could not do this safely. It cannot know whether one of our requests is still
+// assembling the object, which an abort could destroy.
 func (c *completer) giveUp(ctx context.Context) {
-	// Do not withdraw the upload after just a few InternalErrors: the next claim will probably
-	// manage to complete it.
+	// Treat outright refusals, or many InternalErrors, as final. A few InternalErrors are probably
+	// temporary, so keep the upload for the next holder to complete.
 	c.facts.OutOfRetries = c.internalErrors == 0 || c.internalErrors >= bucket.MaxTries
 	if completion.Next(c.facts) != completion.Withdraw {
 		return
@@ -96,7 +97,9 @@ func (c *completer) giveUp(ctx context.Context) {
 	}
 	found, _ := c.Bucket.AbortIfOpen(ctx, c.upload())
 	if found {
-		_ = c.removeRecord(ctx, c.target, c.record) // so that no claim waits for the object
+		// The object can no longer appear. Remove the record, or the next claim would wait minutes
+		// in case it does.
+		_ = c.removeRecord(ctx, c.target, c.record)
 	}
 }
 
@@ -110,7 +113,7 @@ func (c *completer) upload() bucket.Upload {
 	return bucket.Upload{Key: c.key, ID: c.record.Upload}
 }
 
-// attempt sends completions until the next action is not Retry.
+// attempt tries to complete the upload, and retries temporary errors with backoff.
 func (c *completer) attempt(ctx context.Context) error {
 	var tryErr error // not returned to Retry, because c.try has already retried the request that failed
 	err := c.Bucket.Retry(ctx, func() error {
@@ -127,8 +130,8 @@ func (c *completer) attempt(ctx context.Context) error {
 	return tryErr
 }
 
-// try sends one completion, or aborts the upload if it was withdrawn. It then reads the object and
-// the register to update c.facts.
+// try sends one CompleteMultipartUpload, or aborts the upload if it was given up. It then checks
+// whether the object has appeared, and updates c.facts.
 func (c *completer) try(ctx context.Context) error {
 	var answer error
 	if !c.record.Withdrawn {
@@ -158,29 +161,25 @@ func (c *completer) try(ctx context.Context) error {
 	return nil
 }
 
-// abort aborts an upload that its record marks as withdrawn.
-//
-// If the store no longer finds the upload, the object may yet appear. For example, a load balancer
-// sent our CompleteMultipartUpload twice, and the store refused one copy but is executing the
-// other. So abort clears c.refusal, which would tell the caller that nothing was written.
+// abort aborts an upload that nobody may complete anymore.
 func (c *completer) abort(ctx context.Context) error {
 	found, err := c.Bucket.AbortIfOpen(ctx, c.upload())
 	if !found && c.facts.Answer != completion.Invalid {
+		// The upload is gone, but its object may yet appear, so we must not report that nothing was
+		// written. For example, a load balancer sent our CompleteMultipartUpload twice, and the
+		// store refused one copy but is executing the other.
 		c.refusal = nil
 	}
 	return err
 }
 
-// isWaitOver reports whether to stop waiting for the object to appear. Waiting is pointless if the
-// store has refused every request to complete the upload, and otherwise ends at the record's
-// deadline.
+// isWaitOver reports whether to stop waiting for the object to appear: either the store refused
+// every request to complete the upload, or the deadline has passed.
 func (c *completer) isWaitOver(current *register.Record) bool {
 	return c.refusal != nil || (!current.Until.IsZero() && c.Now().After(current.Until))
 }
 
-// complete sends one CompleteMultipartUpload request. After some results, such as a timeout, the
-// store may still be assembling the object, and an abort could destroy it. complete then clears
-// c.facts.Alone, the flag that lets the writer abort after a failure.
+// complete sends one CompleteMultipartUpload request, and records the result.
 func (c *completer) complete(ctx context.Context) error {
 	sent := *c.record
 	if c.unconditional {
@@ -191,18 +190,19 @@ func (c *completer) complete(ctx context.Context) error {
 	case code == "InternalError" && !strings.Contains(c.answer.Error(), cephInProgress):
 		c.internalErrors++
 	case c.answer == nil, code == "NoSuchUpload", bucket.Classify(c.answer) == bucket.Ambiguous:
+		// The store may still be assembling the object. Rule out an abort, which could destroy it.
 		c.facts.Alone = false
 	case bucket.IsTransient(c.answer), bucket.Classify(c.answer) == bucket.Refused:
-		// Record the refusal now, so that giveUp sees it even if ctx ends before c.try has updated
-		// the facts.
+		// The store rejected the request, temporarily or for good. Record that right away, so that
+		// the upload can be aborted even if ctx ends now.
 		c.facts.Answer = completion.Denied
 	}
 	return c.answer
 }
 
-// withAdvice adds a hint for operators to err, because an unfinished upload blocks claims. If the
-// upload is still open, the hint is the command that aborts it. Otherwise the hint says when claims
-// will stop waiting for the object.
+// withAdvice adds a hint for operators to err, because claims are blocked while the upload's object
+// could still appear. The hint is the command that aborts the upload or, if the upload is already
+// gone, the time at which claims will work again.
 func (c *completer) withAdvice(err error) error {
 	switch {
 	case err == nil, isFenceRefusal(err):
@@ -217,7 +217,8 @@ func (c *completer) withAdvice(err error) error {
 	return fmt.Errorf("the upload has ended without its object, so claims wait for it until %s: %w", c.record.Until.Format(time.RFC3339), err)
 }
 
-// isReplaced reports whether a program that is not fenced has changed or deleted the previous object.
+// isReplaced reports whether another program has bypassed fencing, and written or deleted the key
+// since our upload began.
 func (c *completer) isReplaced(ctx context.Context, shown bucket.Shown) bool {
 	if shown.ETag != "" || c.record.Over == "" {
 		return shown.ETag != c.record.Over
@@ -226,8 +227,9 @@ func (c *completer) isReplaced(ctx context.Context, shown bucket.Shown) bool {
 	return bucket.IsAbsent(err)
 }
 
-// explainRefusal returns the error to report for a refused completion. A failed condition is blamed
-// on another writer if the object was replaced, and otherwise on the store.
+// explainRefusal returns the error to report when the store refuses CompleteMultipartUpload. A
+// failed If-Match or If-None-Match is blamed on another writer if the object was replaced, and
+// otherwise on the store.
 func explainRefusal(answer error, replaced bool) error {
 	conditionFailed := bucket.Classify(answer) == bucket.Lost
 	switch {
@@ -240,10 +242,10 @@ func explainRefusal(answer error, replaced bool) error {
 }
 
 // startWaiting handles an upload that is no longer open, but whose object has not appeared. The
-// store may still be joining the parts, which looks the same as a crash or an abort. So
-// startWaiting sets a deadline until which claims wait for the object.
+// store may still be assembling the object, or the upload may have been aborted or lost in a crash.
+// We cannot tell which, so startWaiting sets a deadline for the object to appear.
 //
-// The deadline is stored in the register, so that a claim that times out does not restart the wait.
+// The deadline is stored in the register, so that a retried claim does not restart the wait.
 func (c *completer) startWaiting(ctx context.Context) error {
 	if !c.record.Until.IsZero() {
 		return nil

@@ -14,8 +14,8 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
 )
 
-// FinishAll resolves the unfinished writes that the claim of f has found in the register. It
-// completes committed uploads, and aborts the uncommitted uploads of older holders.
+// FinishAll resolves the unfinished writes that a claim has found. It completes the uploads that
+// have passed the fence check, and aborts the other uploads of older holders.
 func (p *Publisher) FinishAll(ctx context.Context, f fencedstore.Fence, records map[string]*register.Record) error {
 	keys := slices.Collect(maps.Keys(records))
 	err := parallel.Each(ctx, len(keys), object.MaxParallel, func(i int) error {
@@ -36,14 +36,16 @@ func (p *Publisher) FinishAll(ctx context.Context, f fencedstore.Fence, records 
 	return &fencedstore.UnknownOutcomeError{Op: "claim", Fence: f, Err: storekit.WithCause(ctx, unwrapUnknown(err))}
 }
 
-// abortStrayUploads tries to abort all open uploads of t's key except r's own. r must not be
-// committed yet.
+// abortStrayUploads tries to abort all open uploads of t's key except r's own. Call it only before
+// r's upload ID is stored in the register. Until then, no fenced write can be completing an upload
+// of the key, so aborting is safe.
 func (p *Publisher) abortStrayUploads(ctx context.Context, t target, r *register.Record) {
 	ids, _ := p.Bucket.UploadsOf(ctx, t.key)
 	if r.Upload != "" && !slices.Contains(ids, r.Upload) {
 		return // the store may list r's upload under another ID, and we would abort it by mistake
 	}
-	// If r is gone from the register, a later write may have begun, and ids may include its upload.
+	// If the write's record is gone, a later write of the key may have begun. Stop, or we might
+	// abort its upload.
 	if current, _ := p.rereadRecord(ctx, t, r); current == nil {
 		return
 	}
@@ -54,8 +56,8 @@ func (p *Publisher) abortStrayUploads(ctx context.Context, t target, r *register
 	}
 }
 
-// finish completes an upload that another call has committed to the register. Once the object is
-// visible, or can no longer appear, finish removes the upload's record.
+// finish completes an upload that another call left unfinished after passing the fence check. Once
+// the object is visible, or can no longer appear, finish removes the upload's record.
 func (p *Publisher) finish(ctx context.Context, t target, r *register.Record) error {
 	shown, err := p.Bucket.Published(ctx, t.key)
 	if err == nil && shown.Write != r.Write {

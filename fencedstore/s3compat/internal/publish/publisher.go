@@ -11,7 +11,8 @@
 //
 // Other terms:
 //   - A record describes an unfinished write in the register.
-//   - An upload has ended once it is no longer open, even if its object is not visible.
+//   - An upload has ended once the store reports it as completed or gone, even if its object is not
+//     visible.
 //   - To withdraw an upload is to note in its record that nobody may complete it.
 package publish
 
@@ -37,11 +38,11 @@ type Publisher struct {
 	Objects   *object.Store
 	Registers *commit.Registers
 	Layout    register.Layout
-	// Now tells the time of the store.
+	// Now estimates the current time on the S3 server.
 	Now func() time.Time
 
-	localLocks  sync.Map             // maps each locked target or permit to a channel that is closed on release
-	conditional atomic.Pointer[bool] // whether the store accepts conditional completions; nil until the probe succeeds
+	localLocks  sync.Map             // maps each held in-process lock to a channel that is closed on release
+	conditional atomic.Pointer[bool] // whether CompleteMultipartUpload accepts If-Match and If-None-Match; nil until tested
 }
 
 // target is an object key and the fence under which it is written. A Publisher runs one write per
@@ -52,9 +53,8 @@ type target struct {
 	key string
 }
 
-// maxWrites limits the concurrent writes under one fence, because each adds a record to the
-// register. That many records fit even with the longest keys, unless the uploads have very many
-// parts.
+// maxWrites limits the concurrent writes under one fence, so that their records fit in the 512 KiB
+// that the register allows them. Only uploads with very many parts can still exceed that space.
 const maxWrites = 128
 
 // permit identifies one of the maxWrites permits that limit a fence's concurrent writes.
@@ -101,8 +101,8 @@ func (p *Publisher) tryLockLocal(id any) (release func(), freed <-chan struct{})
 	return func() { p.localLocks.Delete(id); close(mine) }, nil
 }
 
-// probe tests the store's multipart uploads, and reports whether the store accepts a condition on a
-// completion. The first successful result is cached.
+// probe tests the store's multipart uploads, and reports whether CompleteMultipartUpload accepts
+// If-Match and If-None-Match. The first successful result is cached.
 func (p *Publisher) probe(ctx context.Context) (conditional bool, err error) {
 	if found := p.conditional.Load(); found != nil {
 		return *found, nil
@@ -136,8 +136,8 @@ func (p *Publisher) removeRecord(ctx context.Context, t target, r *register.Reco
 	})
 }
 
-// rereadRecord returns the current state of the record r, or nil if it was removed. It fails if the
-// register refuses t's fence.
+// rereadRecord returns the current state of the record r, or nil if it was removed. It fails if t's
+// fence is no longer current.
 func (p *Publisher) rereadRecord(ctx context.Context, t target, r *register.Record) (*register.Record, error) {
 	st, err := p.Registers.Read(ctx, t.f.Resource)
 	if err == nil {

@@ -26,7 +26,7 @@ type write struct {
 	*Publisher
 	target
 
-	record        register.Record // changes during the write, so the register must get a copy, not a pointer to this field
+	record        register.Record // modified as the write proceeds, so commit only copies of it
 	mayHaveStrays bool            // the key may have abandoned uploads
 }
 
@@ -77,12 +77,12 @@ type unfinishedError struct{ record *register.Record }
 
 func (*unfinishedError) Error() string { return "s3compat: an earlier write is unfinished" }
 
-// announce adds the write's record to the register, so that a successor knows where to look for an
-// abandoned upload.
+// announce records in the register that a write of the key has begun, so that a successor can find
+// the upload if we crash.
 //
-// The key may still have the record of an earlier write. If that write got as far as committing its
-// upload, its object may appear at any time, so announce first completes that upload. Otherwise
-// announce overwrites the record.
+// An earlier write of the key may be unfinished. If it has passed its final fence check, its object
+// could appear at any time, so announce finishes that write first. Otherwise the new write replaces
+// it.
 func (w *write) announce(ctx context.Context) error {
 	announced := w.record
 	for {
@@ -104,7 +104,7 @@ func (w *write) announce(ctx context.Context) error {
 	}
 }
 
-// upload sends the parts, and fills in the record.
+// upload sends body as a multipart upload without completing it, and saves the details in w.record.
 func (w *write) upload(ctx context.Context, o bucket.Object, body io.Reader, sizeHint int64) error {
 	previous, err := w.Bucket.Published(ctx, w.key)
 	if err != nil {
@@ -147,8 +147,8 @@ func (w *write) explainUploadError(ctx context.Context, err error) error {
 	return err
 }
 
-// commitUpload records the upload in the register, which refuses a stale fence. Afterwards anybody
-// may complete the upload.
+// commitUpload stores the upload's ID in the register, and fails if the fence is stale. Afterwards
+// anybody may make the object visible with CompleteMultipartUpload.
 func (w *write) commitUpload(ctx context.Context) error {
 	committed := w.record
 	return w.commit(ctx, w.target, func(d *register.Draft) error {
@@ -176,9 +176,7 @@ func (w *write) abandon(ctx context.Context) {
 	_ = w.removeRecord(ctx, w.target, &w.record)
 }
 
-// complete makes the committed upload visible, and removes its record from the register. It
-// succeeds only if the removal does too, because the removal checks the fence again. Without that
-// check, the object might have appeared only after a successor had taken over and begun its work.
+// complete makes the uploaded object visible, and removes the write's record from the register.
 func (w *write) complete(ctx context.Context) error {
 	c := &completer{Publisher: w.Publisher, target: w.target, record: &w.record, maxWait: w.Bucket.SettleTimeout}
 	c.facts.Alone = true
@@ -188,6 +186,8 @@ func (w *write) complete(ctx context.Context) error {
 	}
 	err = c.withAdvice(err)
 	if err == nil {
+		// Removing the record checks the fence again. If that fails, do not report success: the
+		// object may have appeared after a successor began its work.
 		err = w.removeRecord(ctx, w.target, &w.record)
 	}
 	switch {
