@@ -8,7 +8,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
 )
 
-// The classes of error.
+// Package s3compat exports and documents these errors under the same names.
 var (
 	ErrConditionsIgnored     = errors.New("s3compat: the store ignores the conditions of writes")
 	ErrConditionsUnsupported = errors.New("s3compat: the store does not support conditional writes")
@@ -18,9 +18,8 @@ var (
 	ErrContended             = errors.New("s3compat: other writers came first too often")
 )
 
-// MissingError says that the object of a value or page does not exist. It always matches
-// [register.ErrCorrupt], but is harmless if a later version of the register no longer refers to the
-// object.
+// MissingError says that the register refers to an object that does not exist. It always matches
+// [register.ErrCorrupt], but is harmless if a later commit has removed that reference.
 type MissingError struct {
 	Name string // the object's key, relative to the resource's folder
 	Err  error
@@ -30,10 +29,10 @@ func (e *MissingError) Error() string {
 	return "s3compat: corrupt: " + e.Name + " is missing: " + e.Err.Error()
 }
 
-// Unwrap returns [register.ErrCorrupt] and the store's error.
+// Unwrap makes a missing object match [register.ErrCorrupt].
 func (e *MissingError) Unwrap() []error { return []error{register.ErrCorrupt, e.Err} }
 
-// IsMissing reports whether err is a *[MissingError].
+// IsMissing distinguishes a missing object, a *[MissingError], from other corruption.
 func IsMissing(err error) bool {
 	_, ok := errors.AsType[*MissingError](err)
 	return ok
