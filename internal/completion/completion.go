@@ -1,6 +1,6 @@
-// Package completion decides what s3compat's Publish does after a completion, that is, a
-// CompleteMultipartUpload request. s3compat and the model of its protocol share this code.
-// docs/internals/s3-layout.md has the same rules as a table.
+// Package completion decides what s3compat's Publish does after a CompleteMultipartUpload request.
+// The protocol model in test/model uses this code too, so that it checks the real rules. A table in
+// docs/internals/s3-layout.md lists them.
 package completion
 
 // Answer classifies the store's response to a request to complete an upload.
@@ -18,13 +18,20 @@ const (
 // Facts are what the caller knows after a request to complete an upload.
 type Facts struct {
 	Answer        Answer
-	Shown         bool // readers see the upload's object
-	RecordRemoved bool // the register no longer has the record
+	Shown         bool // the uploaded object is now visible
+	RecordRemoved bool // another caller has already finished or aborted this write
 	Replaced      bool // an unfenced program has changed or deleted the previous object
-	DeleteMarker  bool // If-None-Match failed on an absent key: the S3 gateway versitygw takes a delete marker for an object
-	Alone         bool // aborting is safe: the caller began the upload, and none of its requests seems to be still running
-	OutOfRetries  bool
-	WaitIsOver    bool // the deadline for the object to appear has passed, or the store refused every request
+
+	// DeleteMarker says that If-None-Match failed although the key has no object. The S3 gateway
+	// versitygw mistakes a delete marker for an object.
+	DeleteMarker bool
+	// Alone says that the caller began the upload, and has seen no sign that the store is
+	// assembling the object. The caller may then abort the upload after a failure.
+	Alone        bool
+	OutOfRetries bool
+	// WaitIsOver says that the object is no longer expected to appear: its deadline has passed, or
+	// the store refused every request to create it.
+	WaitIsOver bool
 }
 
 // Action is the caller's next step.
@@ -33,21 +40,21 @@ type Action int
 // Done and Leave are final. After any other action, the caller updates its Facts and calls [Next]
 // again.
 const (
-	Done          Action = iota // stop: the object has become visible, or never will
-	Retry                       // send the completion again
+	Done          Action = iota // the uploaded object has become visible, or never will
+	Retry                       // send CompleteMultipartUpload again
 	DropCondition               // retry without If-None-Match
-	Withdraw                    // forbid further completions in the register, then abort the upload
+	Withdraw                    // record that nobody may complete the upload, then abort it
 	Leave                       // fail, and leave the upload to the next claim
-	WaitForObject               // wait, because a completion may still be running
+	WaitForObject               // wait, because the store may still be joining the uploaded parts
 )
 
-// Next returns the action that follows from f. Withdraw leads to an abort of the upload, and on
-// some stores an abort destroys an object that is being assembled. So Next returns Withdraw only if
-// the store cannot be assembling the object.
+// Next decides what to do after a CompleteMultipartUpload request. On some stores, aborting an
+// upload while its parts are being joined destroys the object. So Next chooses to abort (Withdraw)
+// only if the responses indicate that no request is joining them.
 func Next(f Facts) Action {
 	retryable := f.Answer == Busy || f.Answer == Broken
-	// Ended does not count as a failure: the S3 gateway versitygw also reports an upload as gone
-	// while it is still assembling the object.
+	// An upload that is reported as gone has not necessarily failed: the S3 gateway versitygw gives
+	// that answer while it is still assembling the object.
 	failed := f.Answer == Broken || f.Answer == Denied
 	switch {
 	case f.Shown, f.RecordRemoved:
