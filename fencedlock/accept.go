@@ -13,13 +13,14 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
-// ErrTicketGone says that a ticket has no lock any more: it was accepted or discarded, it has
-// expired, an operator has forced its release, or Redis has lost it. For details, use errors.As
-// with *[TicketGoneError]. If nodes of a quorum did not answer and may have had the ticket, the
-// error also wraps a *[QuorumError].
+// ErrTicketGone says that a [Ticket] can no longer be exchanged for its lock. The ticket has
+// expired, or was already accepted, discarded, released by force, or lost by Redis. For details,
+// use errors.As with *[TicketGoneError]. If quorum nodes that may have stored the ticket did not
+// answer, the error also wraps a *[QuorumError].
 var ErrTicketGone = errors.New("fencedlock: ticket gone")
 
-// TicketGoneError names the resource that a ticket has lost. It matches [ErrTicketGone].
+// TicketGoneError says for which resource a [Ticket] is no longer valid. It matches
+// [ErrTicketGone].
 type TicketGoneError struct {
 	// Resource names a lock that the ticket no longer holds.
 	Resource string
@@ -32,14 +33,14 @@ func (e *TicketGoneError) Error() string {
 // Is makes errors.Is(e, ErrTicketGone) true.
 func (e *TicketGoneError) Is(target error) bool { return target == ErrTicketGone }
 
-// Accept takes the lock of a ticket from [Lock.HandOver], with a higher fence, and has every store
-// claim it. From then on the stores refuse the sender. Accept never waits for a holder, but waits
-// through an outage as [Locker.Acquire] does, and calls the same hooks. opts may be nil; nothing of
-// the sender's options applies.
+// Accept takes over a lock that was passed on with [Lock.HandOver]. It gets a higher fence, and
+// claims that fence at every store. From then on the stores refuse the sender. Accept never waits
+// for a holder, but waits through an outage as [Locker.Acquire] does, and calls the same hooks.
+// opts may be nil; the sender's options do not carry over.
 //
 // A ticket works once: of several receivers at most one succeeds, and the others get
-// [ErrTicketGone]. That error does not say whether the work was done. The worker of a queue should
-// call [Locker.DoTicket] instead, which handles retries and second deliveries.
+// [ErrTicketGone]. That error does not say whether the work was done. Job queue workers should call
+// [Locker.DoTicket] instead, which handles retries and duplicate messages.
 //
 // If Accept fails for another reason, for example because a store fails to claim, it releases any
 // lock that it has taken. The ticket may then be used up.
@@ -61,12 +62,12 @@ func (l *Locker) Accept(ctx context.Context, t Ticket, opts *AcquireOptions) (*L
 	return a.members[0].lock.newHandle(), nil
 }
 
-// AcceptMany is [Locker.Accept] for a ticket with any number of resources: it returns with all of
-// them, or with none. If one of the locks is gone, it releases the others.
+// AcceptMany is like [Locker.Accept], but the ticket may cover any number of resources. It takes
+// all of their locks or none: if one lock is gone, it releases the others.
 //
-// If several receivers have the same ticket, they race for the resource that sorts first, and the
-// winner takes the rest. So a call that finds the first resource taken leaves time for a possible
-// winner: it releases whatever the ticket still holds only after Options.TTL, in the background.
+// Receivers with the same ticket race for the resource that sorts first, and the winner takes the
+// rest. A loser cannot tell whether a winner is still taking those locks, so it waits for
+// Options.TTL in the background before it releases any that remain.
 func (l *Locker) AcceptMany(ctx context.Context, t Ticket, opts *AcquireOptions) (*LockSet, error) {
 	a, err := l.newAcceptance(ctx, t, opts, waitForLock)
 	if err != nil {
@@ -78,8 +79,8 @@ func (l *Locker) AcceptMany(ctx context.Context, t Ticket, opts *AcquireOptions)
 	return handOutSet(a.lockSet(), nil)
 }
 
-// AcceptDo is [Locker.Do] with a ticket: it accepts as [Locker.Accept] does, calls fn, and releases.
-// fn may pass the lock on with [HandOver].
+// AcceptDo takes the lock that was handed over with t, calls fn, and releases the lock. It combines
+// [Locker.Accept] and [Locker.Do]. fn may pass the lock on with [HandOver].
 func (l *Locker) AcceptDo(ctx context.Context, t Ticket, opts *AcquireOptions, fn func(ctx context.Context, f fencedstore.Fence) error) error {
 	if fn == nil {
 		return invalid("fn", "is nil")
@@ -91,7 +92,8 @@ func (l *Locker) AcceptDo(ctx context.Context, t Ticket, opts *AcquireOptions, f
 	return k.work(ctx, fn).err()
 }
 
-// AcceptDoMany is [Locker.DoMany] with a ticket, which it accepts as [Locker.AcceptMany] does.
+// AcceptDoMany takes the locks that were handed over with t, calls fn, and releases the locks. It
+// combines [Locker.AcceptMany] and [Locker.DoMany].
 func (l *Locker) AcceptDoMany(ctx context.Context, t Ticket, opts *AcquireOptions, fn func(ctx context.Context, fences []fencedstore.Fence) error) error {
 	if fn == nil {
 		return invalid("fn", "is nil")
@@ -103,16 +105,21 @@ func (l *Locker) AcceptDoMany(ctx context.Context, t Ticket, opts *AcquireOption
 	return set.work(ctx, fn).err()
 }
 
-// Discard frees the resources of a ticket that is not needed, such as one that could not be sent. It
-// claims no fence at the stores. Like [Lock.Release], it works even if ctx has ended.
+// Discard cancels a hand-over and unlocks its resources. Call it for a ticket that will not be
+// used, such as one that could not be sent. It does not contact the stores and, like
+// [Lock.Release], works even if ctx has ended.
 //
-// If Discard returns nil, no receiver has taken a lock from the ticket, and none will. An
-// [ErrTicketGone] says that one of the locks was gone. Discard still frees the other locks, so a
-// receiver that is taking them fails. After an [ErrUnavailable], it keeps trying in the background
-// until the ticket ends, or until Close. It refuses the same tickets as [Locker.AcceptMany].
+// The result is:
 //
-// While an attempt of [Locker.DoTicket] is running, Discard returns ErrTicketGone and frees
-// nothing. If the attempt then fails, the ticket locks its resources again.
+//   - nil if no receiver has taken any of the locks. None can do so later.
+//   - [ErrTicketGone] if one of the locks was gone. Discard still frees the rest, so a receiver that
+//     is taking them fails.
+//   - [ErrUnavailable] in an outage. Discard keeps trying in the background until the ticket expires
+//     or the Locker is closed.
+//   - the same error as from [Locker.AcceptMany] if the ticket is invalid for this Locker.
+//
+// Discard cannot cancel a running [Locker.DoTicket]: it returns ErrTicketGone and frees nothing. If
+// that job later fails, the ticket becomes valid again, and the resources stay locked.
 func (l *Locker) Discard(ctx context.Context, t Ticket) error {
 	if err := checkContext(ctx); err != nil {
 		return err
@@ -122,9 +129,8 @@ func (l *Locker) Discard(ctx context.Context, t Ticket) error {
 
 // discard takes the locks from t and releases them. ttl is an upper bound on t's lifetime.
 //
-// d is nil except in one case: a DoTicket accepted ticket A, and its callback handed the locks over
-// to t but failed to send t. discard then passes the locks back to A, so that the job can be
-// retried.
+// d, if not nil, is the DoTicket call whose callback created t but failed to send it. The locks
+// then go back to that call's original ticket, so that its job can be retried.
 func (l *Locker) discard(ctx context.Context, t Ticket, ttl time.Duration, d *delivery) error {
 	ctx = context.WithoutCancel(ctx)
 	a, err := l.newAcceptance(ctx, t, &AcquireOptions{Stores: []fencedstore.Claimer{}}, noWait)
@@ -164,7 +170,8 @@ func (l *Locker) newAcceptance(ctx context.Context, t Ticket, opts *AcquireOptio
 	return a, nil
 }
 
-// takeFrom sets up each member's request to take its lock over from the ticket t.
+// takeFrom turns the acquire requests into transfers: Redis is to give us the locks that were
+// handed over with t, with higher fences.
 func (a *acquisition) takeFrom(t ticket.Ticket) {
 	for _, m := range a.members {
 		from := m.req.Owner
@@ -207,14 +214,13 @@ func (a *acquisition) takeTicket(ctx context.Context) (*member, error) {
 	return nil, nil
 }
 
-// releaseTicketLocks releases, in the background, any of the members' resources that the ticket
-// still holds.
+// releaseTicketLocks releases, in the background, the handed-over locks that this call did not
+// manage to take.
 func (a *acquisition) releaseTicketLocks(members []*member) {
 	a.locker.orphans.Submit(&a.releases, a.ticketOrphans(members)...)
 }
 
-// ticketOrphans returns requests that release the ticket's locks on the members' resources. It
-// skips the locks that we have already taken from the ticket.
+// ticketOrphans builds release requests for the handed-over locks that this call has not taken.
 func (a *acquisition) ticketOrphans(members []*member) []cleanup.Orphan {
 	var orphans []cleanup.Orphan
 	for _, m := range filter(members, func(m *member) bool { return !m.isGranted() }) {

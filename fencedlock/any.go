@@ -14,13 +14,14 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
-// MaxSlots is the most distinct resources that one call can choose from.
+// MaxSlots is the maximum number of distinct resources that [Locker.AcquireAny] and its variants
+// can choose from.
 const MaxSlots = 1024
 
-// AcquireAny is [Locker.Acquire] for whichever of several resources, the slots, is free. The
-// Resource of the lock's fence says which. Duplicates and order are ignored, and with one name the
-// call is Acquire. For an empty list, a bad name or more than [MaxSlots] names, it returns
-// [ErrInvalidArgument] and sends nothing.
+// AcquireAny is like [Locker.Acquire], but locks any one free resource from a list. The resources
+// are called slots. The Resource field of the lock's fence says which slot was locked. Duplicates
+// and order are ignored, and with one name the call is Acquire. For an empty list, a bad name or
+// more than [MaxSlots] names, it returns [ErrInvalidArgument] and sends nothing.
 //
 // Each slot is an ordinary lock. opts apply to the slot that the call gets, and the stores claim
 // only that slot. Give all callers the same list. If the lists differ, as during a rollout, every
@@ -31,11 +32,11 @@ const MaxSlots = 1024
 // may then find a second slot held.
 //
 // Calls of one Locker with the same slots and options share their places in the queues, and are
-// served in the order of arrival. Stores and MaxWait are ignored in that comparison, but Label is
-// not: a request ID in Label prevents the sharing.
+// served in the order of arrival. Their Stores and MaxWait may differ, but their Label must match,
+// so a request ID in Label prevents the sharing.
 //
-// A process with only one waiting caller acquires a slot about every two round trips at best,
-// however many slots there are. For more throughput, run several callers on one Locker.
+// A caller that waits alone needs at least about two round trips for each acquisition, however many
+// slots there are. For more throughput, run several callers on one Locker.
 //
 // The errors are those of Acquire, with these differences:
 //
@@ -55,37 +56,40 @@ func (l *Locker) AcquireAny(ctx context.Context, resources []string, opts *Acqui
 	return handOut(l.acquireAny(ctx, resources, opts, waitForLock))
 }
 
-// TryAcquireAny is AcquireAny without the wait. If all slots are held, the error wraps the
-// *[HeldError] of the one with the least TTL. If no slot is free but Redis has not answered for
-// some, it returns [ErrUnavailable].
+// TryAcquireAny is like [Locker.AcquireAny], but does not wait. If all resources are held, the
+// error wraps the *[HeldError] with the shortest TTL. If none is free but Redis has not answered
+// for some, the error is an [ErrUnavailable].
 //
-// It concludes that all slots are held when two scans in a row find the same holders, or after twelve
-// scans if the holders keep changing. If ctx already holds one of the slots, the call takes another.
+// It concludes that all resources are held when two scans in a row find the same holders, or after
+// twelve scans if the holders keep changing. If ctx already carries the lock of one resource, the
+// call takes another.
 func (l *Locker) TryAcquireAny(ctx context.Context, resources []string, opts *AcquireOptions) (*Lock, error) {
 	return handOut(l.acquireAny(ctx, resources, opts, noWait))
 }
 
-// DoAny is [Locker.Do] for one of several resources, which it acquires as [Locker.AcquireAny] does.
-// So N resources allow N calls at once. A paused holder that has lost its lock may be running
-// beside them. The Resource of f is the slot that fn has.
+// DoAny is like [Locker.Do], but locks any one of resources, as [Locker.AcquireAny] does.
+// f.Resource tells fn which one.
+//
+// With N resources, at most N calls run at once, not counting paused holders that have lost their
+// locks.
 func (l *Locker) DoAny(ctx context.Context, resources []string, opts *AcquireOptions, fn func(ctx context.Context, f fencedstore.Fence) error) error {
 	return l.doAny(ctx, resources, opts, waitForLock, fn)
 }
 
-// TryDoAny is DoAny without the wait: if no slot is free, it fails as [Locker.TryAcquireAny]
-// does, and fn is not called.
+// TryDoAny is like DoAny, but does not wait. If no resource is free, it fails as
+// [Locker.TryAcquireAny] does, and fn is not called.
 //
-// With [AcquireOptions.KeepFor], N slots act as a rate limit: at most N calls start within any period
-// of KeepFor. To wait for the limit instead of failing, use [Locker.DoAny].
+// With [AcquireOptions.KeepFor], N resources act as a rate limit: at most N calls start within any
+// period of KeepFor. To delay excess calls instead of rejecting them, use [Locker.DoAny].
 //
 // Give all callers the same KeepFor, and set AcquireOptions.TTL to that duration too. Otherwise,
-// while a holder is at work, a *[HeldError] can understate the time until its slot is free. In a
-// quorum, also raise Options.TTL to match.
+// while a holder is at work, a *[HeldError] can understate the time until its resource is free. In
+// a quorum, also raise Options.TTL to match.
 //
 // More than N calls can start in these cases:
 //
 //   - A holder is killed, and its TTL is shorter than KeepFor.
-//   - A hand-over or [Lock.ReleaseNow] drops KeepFor.
+//   - A holder calls [HandOver] or [Lock.ReleaseNow], both of which ignore KeepFor.
 //   - A slow claim delays fn, while KeepFor already counts from the grant in Redis. To compensate,
 //     increase KeepFor by the longest time that a claim takes.
 func (l *Locker) TryDoAny(ctx context.Context, resources []string, opts *AcquireOptions, fn func(ctx context.Context, f fencedstore.Fence) error) error {
@@ -103,8 +107,7 @@ func (l *Locker) doAny(ctx context.Context, resources []string, opts *AcquireOpt
 	return k.work(ctx, fn).err()
 }
 
-// acquireAny acquires one of resources. The acquisition has a single member, which is replaced for
-// each slot that the call tries.
+// acquireAny implements AcquireAny and its variants.
 func (l *Locker) acquireAny(ctx context.Context, resources []string, opts *AcquireOptions, mode waitMode) (*Lock, error) {
 	names := slices.Compact(slices.Sorted(slices.Values(resources)))
 	switch {
@@ -191,8 +194,8 @@ func (s seeker) Retry(ctx context.Context, attempt func(failures int) error) err
 	return err
 }
 
-// reportHeld records held as the reason why the call got no slot. It clears m.contended so that
-// setHeldError calls the Contended hook, which was suppressed during the search for a free slot.
+// reportHeld records who blocks an AcquireAny call, and runs the Contended hook. The search for a
+// free resource had set m.contended to mute that hook.
 func (m *member) reportHeld(held *slots.Held) {
 	m.contended = false
 	m.setHeldError((*HeldError)(held))
@@ -200,13 +203,15 @@ func (m *member) reportHeld(held *slots.Held) {
 
 var errKeyFromContext = &backend.ConfigError{Need: "a go-redis hook must rewrite keys in the same way for every context"}
 
-// checkHooksEvery is how often, at most, takeFromQueue repeats a successful check that no go-redis
-// hook puts context values into Redis keys.
+// checkHooksEvery is how long we cache the finding that the go-redis hooks do not build keys from
+// context values.
 const checkHooksEvery = time.Second
 
-// takeFromQueue waits for a slot, and then checks that no go-redis hook rewrites keys using the
-// values of ctx, such as a tenant. Queued slots are acquired in the background without those
-// values, so with such a hook we would hold the wrong key.
+// takeFromQueue waits for a background goroutine to lock one of the resources for this call.
+//
+// That goroutine does not have ctx. If a go-redis hook builds keys from context values (a tenant
+// prefix, say), the goroutine has locked the wrong key. takeFromQueue checks for such a hook, and
+// fails if it finds one.
 func (a *acquisition) takeFromQueue(ctx context.Context, w *slots.Waiter[*member]) error {
 	if err := a.awaitSlot(ctx, w); err != nil {
 		return err
@@ -230,7 +235,7 @@ func (a *acquisition) takeFromQueue(ctx context.Context, w *slots.Waiter[*member
 	return err
 }
 
-// awaitSlot waits until the queue has a slot for the call.
+// awaitSlot waits until one of the requested resources has been locked for this call.
 func (a *acquisition) awaitSlot(ctx context.Context, w *slots.Waiter[*member]) (err error) {
 	m := a.members[0]
 	defer func() { // leave the queue even if a hook panics
@@ -287,17 +292,17 @@ func (a *acquisition) adopt(r slots.Result[*member]) error {
 	return nil
 }
 
-// maxYields limits how many times in a row serveSlot gives up its position in Redis' queue.
-// serveSlot rejoins at the end each time its callers' MaxWait passes, so that other processes can
-// overtake. With a lower limit, many busy processes starve one that rarely calls. With no limit,
-// processes with a longer MaxWait would always stay ahead of us.
+// maxYields limits how many times in a row AcquireAny moves to the back of Redis' queue after
+// MaxWait, to let other processes overtake. If the limit is too low, busy processes stay at the
+// front and starve a process that rarely calls. Without a limit, we would never get past processes
+// with a longer MaxWait.
 const maxYields = 4
 
-// serveSlot repeatedly acquires one slot and delivers it to the first waiting call, until no call
-// is waiting.
+// serveSlot acquires one resource again and again, each time for the AcquireAny call that has
+// waited longest, until no call is waiting.
 //
 // The user's hooks may panic or call Close, so they must not run on this background goroutine.
-// serveSlot reports its events to the queue, and a waiting call runs the hooks.
+// Events are forwarded to a waiting call, which runs the hooks.
 func (l *Locker) serveSlot(ctx context.Context, slot slots.Slot[*member], r slots.Request) {
 	queue := observer{context.Background(), &Hooks{
 		Contended:     func(_ context.Context, held *HeldError) { slot.SetHeld((*slots.Held)(held)) },

@@ -100,7 +100,7 @@ func (r Report) String() string {
 // CheckError is the [ErrConfig] that [Locker.Check] returns if findings are at
 // least as severe as Options.Strict.
 type CheckError struct {
-	// Findings are those at least as severe as Options.Strict, the worst first.
+	// Findings lists the problems that reach the severity set in Options.Strict, worst first.
 	Findings []Finding
 }
 
@@ -124,8 +124,10 @@ func (e *CheckError) Is(target error) bool { return target == ErrConfig }
 //   - clocks that differ by more than a second
 //   - hash slots of a Cluster that no node serves
 //   - client settings that can block renewals
-//   - in a quorum, nodes that do not answer, do not vote yet, are one server under two names, or
-//     have served another set of nodes in the last hour, as they have after you replace a node
+//   - quorum nodes that are unreachable, restarted too recently to vote, or are listed under two
+//     names
+//   - quorum nodes that were used with a different node list in the last hour, which is expected
+//     after you replace a node
 //
 // To test the rights, Check takes a lock of its own on each server, as a holder and as a waiter,
 // and tries a channel of its own. In a quorum it also records the list of nodes. Otherwise it only
@@ -185,8 +187,8 @@ func publicReport(r health.Report) Report {
 	return report
 }
 
-// selfTest acquires resource first as a holder and then as a waiter, so that every command of the
-// scripts runs once. It claims the fences at no store.
+// selfTest checks our ACL permissions by running every Redis command in the Lua scripts. It
+// acquires resource once directly and once through the queue, without contacting the stores.
 func (l *Locker) selfTest(ctx context.Context, resource string) error {
 	holding, holderErr := l.newAcquisition(ctx, []string{resource}, nil, noWait)
 	waiting, waiterErr := l.newAcquisition(ctx, []string{resource}, nil, noWait)
@@ -237,8 +239,8 @@ func (a *acquisition) finishSelfTest(ctx context.Context) error {
 	return errors.Join(publicError("check", m.lock.fence.Resource, err), releaseErr)
 }
 
-// reportSelfTest turns the error of selfTest into a finding, or returns it if Redis is
-// unavailable.
+// reportSelfTest adds a finding to r if err shows a configuration problem. It returns err if the
+// test could not run, for example in an outage.
 func reportSelfTest(r *health.Report, node string, err error) error {
 	switch {
 	case errors.Is(err, ErrConfig), errors.Is(err, ErrUnexpectedReply), isLoginRefused(err):

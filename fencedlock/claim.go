@@ -21,8 +21,8 @@ const (
 	maxFenceReplacements = 3
 	// maxClaimAttempts limits the attempts of a claim that keeps failing with an unknown outcome.
 	maxClaimAttempts = 3
-	// maxConcurrentClaims limits how many fences of a set are claimed in parallel. Parallel claims
-	// can share a store's round trips and commits.
+	// maxConcurrentClaims limits how many locks of one AcquireMany are claimed in parallel.
+	// Parallel claims can share a store's round trips and commits.
 	maxConcurrentClaims = 128
 )
 
@@ -96,9 +96,9 @@ func forEachConcurrently(members []*member, fn func(*member)) {
 	wg.Wait()
 }
 
-// claim has every store claim the fence. If a store knows a newer fence, for example after Redis
-// has lost data, claim takes a higher fence, and all stores claim again. The lease is renewed
-// meanwhile, and claim fails if it ends.
+// claim makes the lock's fence the mark of every store. If a store already knows a newer fence, for
+// example after Redis has lost data, we take a higher fence and start over. Losing the lock
+// meanwhile is an error.
 func (m *member) claim(ctx context.Context, a *acquisition) error {
 	var err error
 	for round := 0; len(m.lock.stores) > 0 && err == nil; round++ {

@@ -70,10 +70,10 @@ func (l *Locker) do(ctx context.Context, resource string, opts *AcquireOptions, 
 //
 // After any error the lock is nil and nothing is held.
 //
-// If ctx ends first, the error matches ctx.Err and [fencedstore.Cause]. If the resource was held
-// when Redis last answered, it also matches [ErrHeld]. Acquire sends nothing if ctx has already
-// ended, and tries once if ctx is about to end. After [Options].MaxWait, the error matches ErrHeld,
-// but not context.DeadlineExceeded or context.Canceled.
+// If ctx ends first, the error matches ctx.Err() and the result of [fencedstore.Cause]. If the
+// resource was held when Redis last answered, it also matches [ErrHeld]. Acquire sends nothing if
+// ctx has already ended, and tries once if ctx is about to end. After [Options].MaxWait, the error
+// matches ErrHeld, but not context.DeadlineExceeded or context.Canceled.
 //
 // Acquire also waits while Redis is unavailable, and logs that every 15 s. It returns [ErrUnavailable]
 // after Options.MaxOutage, or after up to four tries if Redis has never answered an acquire
@@ -84,16 +84,16 @@ func (l *Locker) do(ctx context.Context, resource string, opts *AcquireOptions, 
 // not confirm that release, the error also matches [fencedstore.ErrUnknownOutcome], and the resource
 // may stay locked for one TTL.
 //
-// The error is an [ErrReentrant] if ctx itself holds resource, and an [ErrLost] if the lease ended
-// before the stores had claimed. Other errors are [ErrInvalidArgument], [ErrConfig], [ErrClosed],
-// [ErrUnexpectedReply], [ErrNotReplicated], and those of the stores.
+// The error is an [ErrReentrant] if ctx already carries the lock on resource, and an [ErrLost] if
+// the lease ended before the stores had claimed. Other errors are [ErrInvalidArgument],
+// [ErrConfig], [ErrClosed], [ErrUnexpectedReply], [ErrNotReplicated], and those of the stores.
 //
 // # Waiting
 //
 // Waiters are served in the order of arrival, unless Options.Unfair is set. Waiters of one Locker
 // share one position in Redis' queue, and up to eight of them get the lock in a row before the next
-// process does. A Locker whose calls time out with MaxWait gives the lock to other processes
-// sooner.
+// process does. Once its calls begin to exceed MaxWait, a Locker serves fewer in a row, so that an
+// overloaded process does not starve the others.
 //
 // A lock with less than half of its TTL left is renewed before Acquire returns it.
 //
@@ -135,12 +135,12 @@ type acquisition struct {
 	locker    *Locker
 	mode      waitMode
 	members   []*member       // sorted by resource
-	first     member          // storage for the first member
+	first     member          // inline storage for members[0], to save an allocation
 	one       [1]*member      // storage for members, if there is only one
 	slots     []string        // AcquireAny only: the resources to choose from, sorted
 	delivery  *delivery       // nil unless the call is DoTicket
 	tx        *txClaim        // nil unless the call is DoTx
-	ticketTTL time.Duration   // upper bound on the lifetime of the ticket being accepted
+	ticketTTL time.Duration   // when receiving a hand-over: the longest that its Ticket may stay valid
 	allHeld   bool            // AcquireAny only: the call is failing because every slot is held
 	releases  cleanup.Receipt // tracks the background releases of locks that the call gave back
 	stepBegan time.Duration   // when the call last began to request locks, or to claim
@@ -233,7 +233,7 @@ func (a *acquisition) stepDuration() time.Duration {
 	return a.locker.now().Mono - a.stepBegan
 }
 
-// acquire takes the locks in Redis, has the stores claim their fences, and begins the tenure.
+// acquire takes the locks in Redis, and claims their fences at the stores.
 func (a *acquisition) acquire(ctx context.Context, began time.Duration) (*member, error) {
 	for i, m := range a.members {
 		if done := m.events().waiting(a.mode, i, len(a.members)); done != nil {
@@ -322,9 +322,9 @@ func (a *acquisition) abort(ctx context.Context, failed *member, err error) erro
 	return failed.joinErrors(errs...)
 }
 
-// undo releases the locks that a failed call may have taken. The exception is a DoTicket that
-// failed after accepting its ticket, for example in a claim. If no lock was lost, undo makes that
-// ticket valid again, so that the job can be retried.
+// undo releases the locks that a failed call may have taken. If DoTicket has received its locks and
+// still holds all of them, undo makes the ticket valid again instead, so that the job can be
+// retried.
 func (a *acquisition) undo(ctx context.Context, failed *member, timeout time.Duration) error {
 	if d := a.delivery; d != nil && !d.ticketExpiry.IsZero() {
 		if set := a.lockSet(); set.Err() == nil {
@@ -380,8 +380,8 @@ type releasable interface {
 	Release(ctx context.Context) error
 }
 
-// workUnder calls fn and then releases k, even if fn panics. first is the first lock of k, which
-// represents a whole set in hooks and logs.
+// workUnder calls fn and then releases k, even if fn panics. k may consist of several locks; hooks
+// and logs report only the one given as first.
 func workUnder(ctx context.Context, k releasable, first *Lock, fn func(ctx context.Context) error) (t workResult) {
 	cancel := func() {}
 	returned := false

@@ -41,7 +41,7 @@
 //
 //   - the resource's counter in Redis
 //   - the client's clock, in microseconds
-//   - the mark of any store that has refused an older fence
+//   - the newest fence that a store knows (its mark), if that store has refused the claim
 //
 // So IDs keep rising even when Redis loses its data, if one of two conditions is met: a store knows
 // the earlier IDs from their claims, or the clients' clocks are not far behind. Writes stay safe
@@ -85,13 +85,14 @@
 // one after another, each with its own fence. The Locker then returns the lock to Redis, so that
 // the next process in the queue gets the lock.
 //
-// A call that reaches its MaxWait is a sign of overload. Its Locker then returns the lock to Redis
-// sooner, so that busy processes leave room for quiet ones. For example, if the processes ahead of
-// it held the lock for 100 ms on average, the Locker passes the lock among its own waiters for only
-// half as long, 50 ms. This limit applies until the Locker has no more waiters for the resource.
+// An overloaded process must not starve the others. So once a call exceeds MaxWait, its Locker
+// passes the lock among its own waiters for only half as long as the processes ahead of it did. If
+// they kept the lock for 100 ms on average, the limit is 50 ms. The limit applies until the Locker
+// has no more waiters for the resource.
 //
-// DoAny and AcquireAny make room in another way. When MaxWait passes, their Locker moves to the end
-// of the queue, up to four times in a row, so that other processes can overtake it.
+// DoAny and AcquireAny make room in another way. Each time MaxWait passes, the Locker moves its
+// remaining waiters to the back of the queue, so that other processes can overtake them. It does so
+// up to four times in a row.
 //
 // # Outages
 //

@@ -15,26 +15,26 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
-// maxBlockingTicketAge limits how long DoTicket waits for a lock that another ticket holds: it
-// gives up once that ticket is this old. This breaks a deadlock. The blocking ticket's message may
-// be stuck in the job queue until the waiting worker is free to process it.
+// maxBlockingTicketAge breaks a deadlock in DoTicket. A worker may wait for a lock that was handed
+// over to another job, while that job waits for a free worker. The worker gives up once the
+// hand-over is this old.
 const maxBlockingTicketAge = 5 * time.Second
 
-// DoTicket is the call for a queue's worker: it takes the lock or set of a ticket, calls fn as
-// [Locker.DoMany] does, and releases. Acknowledge the message if it returns nil. After an error,
-// have the queue deliver the message again. opts may be nil; nothing of the sender's options
-// applies.
+// DoTicket runs a job whose locks were handed over through a job queue. It takes the locks with t,
+// calls fn as [Locker.DoMany] does, and releases the locks. Acknowledge the message if DoTicket
+// returns nil. After an error, have the queue deliver the message again. opts may be nil; the
+// sender's options do not carry over.
 //
 // What becomes of the lock depends on how fn ends:
 //
 //   - If fn returns nil, the lock is released.
-//   - If fn fails or panics, or a store fails to claim, the lock goes back to the ticket, and the
-//     next delivery continues under it. For that step, DoTicket waits through an outage of Redis
-//     while ctx and the lease last.
+//   - If fn fails or panics, or a store fails to claim, the resource stays locked, and t becomes
+//     valid again for the next delivery. If Redis is down, DoTicket keeps trying to restore t until
+//     ctx or the lease ends.
 //   - If fn calls [HandOver] for a next stage, the lock goes to the new ticket. If sending fails,
 //     the lock goes back to t.
-//   - If the lock is lost, as by MaxHold, Close or an outage beyond the TTL, or if HandOver fails
-//     before it sends, the resource is free and the ticket is gone.
+//   - If the lock is lost, or HandOver fails before it sends, the resource is free and the ticket
+//     is gone. Causes of a loss include MaxHold, Close and an outage longer than the TTL.
 //
 // Lost replies are retried, and do not use a ticket up. Retries do not extend a ticket: it expires at
 // the time that the sender chose. Call [Locker.Discard] when no delivery will follow, after DoTicket
@@ -52,9 +52,11 @@ const maxBlockingTicketAge = 5 * time.Second
 //
 // While DoTicket queues for the lock, the ticket of another message may hold that lock. Waiting
 // could deadlock, because that message may need this very worker. So DoTicket returns a
-// *[HeldError] once the blocking ticket is five seconds old. Retries keep failing for as long as
-// the resource's messages wait that long for a worker. So check for finished work before DoTicket,
-// retry after a random delay, and run more workers than there are busy resources.
+// *[HeldError] once the blocking ticket is five seconds old.
+//
+// While the job queue's backlog delays that resource's messages by five seconds or more, retries
+// fail in the same way. To avoid this, check for finished work before DoTicket, retry after a
+// random delay, and run more workers than there are busy resources.
 //
 // Use DoTicket in all workers of a queue. If a duplicate message reaches a worker that calls
 // [Locker.AcceptDoMany], that worker can release some of the ticket's locks between two attempts.
@@ -91,16 +93,16 @@ type delivery struct {
 	*LockSet     // nil while acquiring
 	acquisition  *acquisition
 	ticket       Ticket
-	ticketExpiry time.Time // zero unless the call got its locks from the ticket
-	// leftovers is set if the ticket no longer holds its first lock. It lists the ticket's other
-	// locks, which may still exist in Redis and block this call.
+	ticketExpiry time.Time // zero until we have accepted the ticket
+	// leftovers lists the locks that an unusable ticket may have left in Redis. They block this
+	// call until we release them.
 	leftovers []cleanup.Orphan
 	succeeded bool
-	returned  atomic.Bool // returnLocks has passed the locks back to the ticket
+	returned  atomic.Bool // returnLocks has made the ticket valid again, for a retry of the job
 }
 
-// takeForDelivery takes the locks from the ticket. If the ticket is gone, it waits for the locks as
-// DoMany does.
+// takeForDelivery gets the locks for DoTicket. If the ticket is no longer valid, it falls back to
+// waiting for the locks, as DoMany does.
 func (a *acquisition) takeForDelivery(ctx context.Context) (*member, error) {
 	failed, err := a.acceptDelivery(ctx)
 	if !errors.Is(err, ErrTicketGone) {
@@ -113,8 +115,8 @@ func (a *acquisition) takeForDelivery(ctx context.Context) (*member, error) {
 	if blocker != a.members[0] || !blocker.isHeld(waitErr) || ctx.Err() != nil {
 		return blocker, waitErr
 	}
-	// We may be blocked by our own ticket: a concurrent DoTicket that fails puts the locks back
-	// into the ticket. So try to accept it once more.
+	// Another worker may have run the same job and failed, which makes our ticket valid again. The
+	// lock is then reserved for us, so try the ticket once more.
 	a.startOver()
 	own, _ := a.delivery.ticket.decode() // cannot fail: newAcceptance has validated the ticket
 	a.takeFrom(own)
@@ -124,7 +126,7 @@ func (a *acquisition) takeForDelivery(ctx context.Context) (*member, error) {
 	return failed, err
 }
 
-// startOver releases whatever the call has in Redis, and replaces all members with fresh ones.
+// startOver releases whatever the call has in Redis, and resets its requests for a new attempt.
 func (a *acquisition) startOver() {
 	a.locker.abandon(&a.releases, a.members)
 	for _, m := range a.members {
@@ -132,8 +134,8 @@ func (a *acquisition) startOver() {
 	}
 }
 
-// acceptDelivery takes the ticket's locks. It records the ticket's expiry, so that a failed job can
-// restore the ticket with the same expiry.
+// acceptDelivery takes the locks that were handed over to DoTicket. It also records when the ticket
+// expires, so that retries of the job keep the same expiry.
 func (a *acquisition) acceptDelivery(ctx context.Context) (*member, error) {
 	first := a.members[0]
 	a.beginStep()
@@ -141,8 +143,8 @@ func (a *acquisition) acceptDelivery(ctx context.Context) (*member, error) {
 	if err != nil {
 		return first, err
 	}
-	// On a quorum, an accept that is canceled halfway destroys the ticket. So delay the
-	// cancellation of ctx by one request timeout.
+	// Stopping after only some quorum nodes have transferred the lock would make the ticket
+	// unusable. So if ctx is canceled, give the request in flight time to finish.
 	accept, stop := context.WithCancel(context.WithoutCancel(ctx))
 	defer stop()
 	defer context.AfterFunc(ctx, func() {
@@ -159,8 +161,9 @@ func (a *acquisition) acceptDelivery(ctx context.Context) (*member, error) {
 	return failed, err
 }
 
-// readTicketExpiry asks Redis when the ticket that holds m's resource expires. It returns a
-// *TicketGoneError if the holder is not a ticket, and the zero time if the resource is free.
+// readTicketExpiry asks Redis when the pending hand-over of m's resource expires. It returns a
+// *TicketGoneError if the resource has an ordinary holder, and the zero time if the resource is
+// free.
 func (m *member) readTicketExpiry(ctx context.Context) (end time.Time, _ error) {
 	_, err := m.locker.retryUntilAnswered(ctx, nil, func(failures int) (*member, error) {
 		asked := time.Now()
@@ -176,12 +179,11 @@ func (m *member) readTicketExpiry(ctx context.Context) (end time.Time, _ error) 
 	return end, err
 }
 
-// freeLeftovers cleans up after a ticket that has lost its first lock, and so cannot be accepted.
-// The ticket may still hold its other locks, which would block this DoTicket, so freeLeftovers
-// releases them.
+// freeLeftovers releases the remaining locks of a ticket that DoTicket could not use. They would
+// otherwise block this call.
 //
-// It is a no-op until this call has acquired the first lock. Before that, another receiver may have
-// won the ticket, and still be taking the other locks.
+// It is a no-op until we hold the first resource. Workers with the same ticket race for that
+// resource, and its holder may still be taking the remaining locks.
 func (a *acquisition) freeLeftovers(ctx context.Context) {
 	d := a.delivery
 	if d == nil || len(d.leftovers) == 0 || !a.members[0].isGranted() {
@@ -192,8 +194,8 @@ func (a *acquisition) freeLeftovers(ctx context.Context) {
 	a.releases.Wait(a.locker.opts.CommandTimeout, ctx.Done())
 }
 
-// waitUnlessTicketStays waits for the lock, but gives up with a *HeldError if a ticket older than
-// maxBlockingTicketAge holds it.
+// waitUnlessTicketStays waits for the lock. To avoid a deadlock, it returns a *HeldError if the
+// lock was handed over and no receiver takes it within maxBlockingTicketAge.
 func (m *member) waitUnlessTicketStays(ctx context.Context, limit waitqueue.Limit) error {
 	wait, stop := context.WithCancel(ctx)
 	defer stop()
@@ -215,12 +217,12 @@ func (m *member) waitUnlessTicketStays(ctx context.Context, limit waitqueue.Limi
 	return err
 }
 
-// awaitIdleTicket polls the lock until a ticket older than maxBlockingTicketAge holds it. It
-// returns false if ctx ends first.
+// awaitIdleTicket polls until it finds that the lock was handed over, and has gone
+// maxBlockingTicketAge without a receiver. It returns false if ctx ends first.
 func (l *Locker) awaitIdleTicket(ctx context.Context, keys backend.Keys) (backend.LockInfo, bool) {
 	var fenceID int64
-	// A fence ID is a timestamp, and so gives the ticket's age. But the ID may be ahead of our
-	// clock, so also measure the age from when we first saw the ID.
+	// A fence ID is a timestamp, so it tells when the lock was handed over. In case the ID is ahead
+	// of our clock, the age is at least the time since we first saw the ID.
 	var firstSeen time.Time
 	for {
 		lock := l.backend.Inspect(l.requestContext(ctx), []backend.Keys{keys})[0]
@@ -239,8 +241,8 @@ func (l *Locker) awaitIdleTicket(ctx context.Context, keys backend.Keys) (backen
 	}
 }
 
-// Release frees the locks if the job has succeeded. Otherwise it returns them to the ticket, if the
-// ticket is still valid.
+// Release frees the locks if the job has succeeded. After a failure it keeps the resources locked
+// if possible, so that the job can be retried with the same ticket.
 func (d *delivery) Release(ctx context.Context) error {
 	switch {
 	case !d.succeeded:
@@ -251,8 +253,8 @@ func (d *delivery) Release(ctx context.Context) error {
 			_, _ = d.acquisition.renew(ctx, d.acquisition.members)
 		}
 		return d.returnLocks(ctx, d.LockSet)
-	// A failed HandOver has made our ticket valid again for a retry. But the job returned nil, so
-	// no retry will come, and the ticket must be discarded.
+	// The callback's HandOver failed to send, and kept the resources locked for a retry of this
+	// job. But the callback returned nil, so the job queue will not retry. Unlock the resources.
 	case d.returned.Load():
 		if err := d.acquisition.locker.Discard(ctx, d.ticket); !errors.Is(err, ErrTicketGone) {
 			return err
@@ -262,8 +264,8 @@ func (d *delivery) Release(ctx context.Context) error {
 	return d.LockSet.Release(ctx)
 }
 
-// returnLocks passes the locks of set back to the ticket, for the job's next attempt. It releases
-// them instead if d is nil, or if the ticket or a lock has ended.
+// returnLocks hands the locks over again under d's original ticket, so that DoTicket can be
+// retried. It releases the locks instead if d is nil, the ticket has expired, or a lock has ended.
 func (d *delivery) returnLocks(ctx context.Context, set *LockSet) error {
 	if d == nil || time.Until(d.ticketExpiry) < MinTTL || set.Err() != nil {
 		return set.Release(ctx)

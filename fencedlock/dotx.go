@@ -35,11 +35,11 @@ import (
 // store is added to the lock's stores if it is missing there. The lock must not have a second store
 // on the same database.
 //
-// Send every statement through tx. If fn instead uses its context on a wrapped handle, a Repo or
-// the store, the read or write fails with an [ErrInvalidArgument] that also matches
-// [fencedstore.ErrFenceReused]. A bare pool or handle cannot notice that mistake, and runs the
-// statement unguarded and outside the transaction. The lock's other stores accept the context's
-// fence as usual.
+// Send every statement through tx. If fn instead uses its context with the store, a Repo, or a
+// database handle that fenced wraps, the read or write fails with an [ErrInvalidArgument] that also
+// matches [fencedstore.ErrFenceReused]. A plain pool or *sql.DB cannot notice that mistake, and
+// runs the statement unguarded and outside the transaction. The lock's other stores accept the
+// context's fence as usual.
 //
 // A lock that is taken inside fn guards the transaction too, from the first statement that has that
 // lock's context. [HandOver] is refused inside fn, and so is another DoTx on the same database:
@@ -61,10 +61,10 @@ import (
 // # Durability
 //
 // With a synchronous standby, the claim waits for the standby, as in Do. Without a standby, the
-// transaction's commit also makes the claim durable. So if the transaction changes no row and the
-// database crashes soon after, the previous holder can be accepted again. For the same reason, fn
-// must not lower synchronous_commit. If the session starts with a lower setting, DoTx flushes the
-// claim as Do does.
+// transaction's commit also makes the claim durable. But a commit that changes no row does not wait
+// for the disk. A crash soon afterwards can undo the claim, and the previous holder is then
+// accepted again. For the same reason, fn must not lower synchronous_commit. If the session starts
+// with a lower setting, DoTx flushes the claim as Do does.
 func DoTx[T any](ctx context.Context, l *Locker, store fencedstore.TxStore[T], resources []string, opts *AcquireOptions, fn func(ctx context.Context, tx T) error) error {
 	if err := checkContext(ctx); err != nil {
 		return err
@@ -119,8 +119,8 @@ func DoTx[T any](ctx context.Context, l *Locker, store fencedstore.TxStore[T], r
 var errNotRun = errors.New("fencedlock: the function was not called")
 
 // withoutUnknownOutcome hides ErrUnknownOutcome in the error of an acquire or a claim. The caller
-// of DoTx would read it as "the transaction may have committed". The cause of ctx is checked too,
-// because err may quote it: another call may have canceled ctx with an unknown outcome.
+// of DoTx would read it as "the transaction may have committed". The cancellation cause of ctx is
+// checked too, because its text may appear in err's message.
 func withoutUnknownOutcome(ctx context.Context, err error) error {
 	if errors.Is(err, fencedstore.ErrUnknownOutcome) || errors.Is(context.Cause(ctx), fencedstore.ErrUnknownOutcome) {
 		return notRunError{err}
@@ -132,8 +132,8 @@ func withoutUnknownOutcome(ctx context.Context, err error) error {
 // ErrUnknownOutcome.
 type notRunError struct{ cause error }
 
-// Error says "no answer" where the cause reports an unknown outcome, so that nobody thinks the
-// transaction may have committed.
+// Error says that nothing was committed. It reports a lost reply to an acquire or a claim as "no
+// answer", because "unknown outcome" would suggest a possible commit.
 func (e notRunError) Error() string {
 	text := e.cause.Error()
 	if unknown, ok := errors.AsType[*fencedstore.UnknownOutcomeError](e.cause); ok {
@@ -143,8 +143,8 @@ func (e notRunError) Error() string {
 	return fmt.Sprintf("%v, so nothing was committed: %s", errNotRun, withoutPackage(text))
 }
 
-// noAnswerMessage rewords e as "no answer to the <operation>". e's own message speaks of an unknown
-// outcome, which would wrongly suggest that the transaction may have committed.
+// noAnswerMessage rewords e as "no answer to the <operation>". e comes from a claim, but users
+// could take its own message to mean that COMMIT has an unknown outcome.
 func noAnswerMessage(e *fencedstore.UnknownOutcomeError) string {
 	if e.Err == nil {
 		return "no answer to the " + e.Op
@@ -165,7 +165,7 @@ func (e notRunError) As(target any) bool {
 	return !wantsUnknown && errors.As(e.cause, target)
 }
 
-// withStore returns a copy of opts, which may be nil, whose stores include store.
+// withStore returns a copy of opts whose Stores include store. opts may be nil.
 func (l *Locker) withStore(opts *AcquireOptions, store fencedstore.Claimer) *AcquireOptions {
 	o := *cmp.Or(opts, &AcquireOptions{})
 	if o.Stores == nil {
@@ -188,13 +188,13 @@ type txClaim struct {
 	holder string
 	begin  func(ctx context.Context) (claimed bool)
 	cancel context.CancelFunc // cancels the context that was passed to begin
-	// acquired is set just before the callback of DoTx runs. The claim was made with the secret
-	// holder, which the callback's context lacks. So a query that bypasses the transaction fails
-	// with ErrFenceReused. If acquired is set, the store explains that mistake in its error.
+	// acquired is set just before the callback of DoTx runs. Stores read it through IsForOneTx, for
+	// example to give a helpful error if the callback sends a query outside its transaction.
 	acquired bool
 }
 
-// tenure returns k's tenure, with the fence's Holder replaced by the transaction's secret holder.
+// tenure returns k's fence and lease for use by the transaction. The fence gets a separate Holder,
+// so that nothing outside the transaction can write under its claim.
 func (c *txClaim) tenure(k *Lock) fencedstore.Tenure {
 	t := k.asTenure()
 	t.Fence.Holder = c.holder
@@ -246,8 +246,8 @@ func (c *txClaim) claimAndBegin(ctx context.Context, a *acquisition) (claimed bo
 }
 
 // explainSharedDatabase adds advice to err if two of the lock's stores seem to share a database.
-// DoTx claims the same fence ID at both with different holders, so one claim fails with
-// ErrFenceReused.
+// DoTx uses a separate Holder for the transaction's store, so a shared database sees two holders
+// claim one fence ID, and reports ErrFenceReused.
 func (a *acquisition) explainSharedDatabase(err error) error {
 	if len(a.members[0].lock.stores) == 1 || !errors.Is(err, fencedstore.ErrFenceReused) {
 		return err

@@ -26,18 +26,20 @@ import (
 // with the reason [Forced]. Elect then campaigns for a new fence, so fn can simply log a refused
 // write and carry on. If fn returns the refusal instead, even wrapped, it has resigned.
 //
-// Elect learns of refused writes through [fencedstore.Observe], so it misses refused claims and the
-// writes of a child process. List each store separately in Stores. If your own Claimer calls
-// several stores and returns at the first refusal, Elect cannot check the remaining stores.
+// Elect sees only the refused writes that [fencedstore.Observe] reports in this process. It does
+// not notice refused claims, or the writes of a child process.
+//
+// List each store separately in Stores. If your own Claimer calls several stores and returns at the
+// first refusal, Elect cannot check the remaining stores.
 //
 // All candidates must use the same Redis and Prefix. Otherwise each Redis has a leader, and the
 // leaders keep ending each other's terms.
 //
 // Elect keeps trying, with a backoff, while Redis is unreachable or refuses a login that has worked
-// before, and while a store fails to claim, even for a missing schema. It reports the reason to
-// Options.Logger and Hooks.AcquireFailed. It returns at once if retries cannot help: on an
-// [ErrConfig] other than that refused login, and on [ErrInvalidArgument], [ErrUnexpectedReply] and
-// [ErrClosed]. If ctx ends during a campaign, the error matches ctx.Err.
+// before, and while a store fails to claim, even if the cause is a missing schema. It reports the
+// reason to Options.Logger and Hooks.AcquireFailed. It returns at once if retries cannot help: on
+// an [ErrConfig] other than that refused login, and on [ErrInvalidArgument], [ErrUnexpectedReply]
+// and [ErrClosed]. If ctx ends during a campaign, the error matches ctx.Err.
 func (l *Locker) Elect(ctx context.Context, resource string, opts *AcquireOptions, fn func(ctx context.Context, f fencedstore.Fence) error) error {
 	if fn == nil {
 		return invalid("fn", "is nil")
@@ -89,9 +91,8 @@ func (k *Lock) lead(ctx context.Context, fn func(ctx context.Context, f fencedst
 		return fn(ctx, f)
 	})
 	if refusals.Is(t.work) && errors.Is(t.release, errClaimLost) {
-		// fn returned a store's refusal, which must make Elect return. But watchTerm has already
-		// revoked the lease, so the release reports ErrLost. Drop that error, because Elect would
-		// react to ErrLost by acquiring the lock again.
+		// fn resigned by returning a store's refusal, and we revoked the lease for the same reason.
+		// Drop the resulting ErrLost, or Elect would campaign again instead of returning.
 		t.release = nil
 	}
 	return t
@@ -104,13 +105,14 @@ type termWatcher struct {
 	// refusals buffers the error of one refused write until it is checked. Further errors are
 	// dropped while the buffer is full.
 	refusals chan error
-	// sameID is the latest refusal by a store whose mark equals our fence ID, or nil. Only such a
-	// refusal makes claimLost test whether another holder has claimed our ID. The refusal has its
-	// own field, because the channel drops errors when full.
+	// sameID is the latest refusal by a store whose mark equals our fence ID, or nil. It suggests
+	// that another holder has claimed our ID, which needs an extra check. It is saved here because
+	// the channel may drop it.
 	sameID atomic.Pointer[error]
 }
 
-// watchTerm runs a termWatcher until ctx ends or stop is called. ctx is a context of k.
+// watchTerm starts a goroutine that revokes the leader's lock if a store stops accepting its fence.
+// The goroutine runs until ctx ends or stop is called. ctx must come from k.Context.
 func watchTerm(ctx context.Context, k *Lock) (stop func()) {
 	w := &termWatcher{lock: k, refusals: make(chan error, 1)}
 	ctx, cancel := context.WithCancel(ctx)
@@ -150,12 +152,11 @@ func (w *termWatcher) run(ctx context.Context) {
 	}
 }
 
-// check asks the lock's stores whether they still accept the leader's fence, and revokes the lease
-// if not. It retries until they answer.
+// check runs after a refused write. It asks the lock's stores whether they still accept the
+// leader's fence, retrying until they answer, and revokes the lease if not.
 //
-// It sleeps before each attempt, so that the callback of Elect has time to return the error by
-// itself. The sleep also limits the rate of checks if a store outside the lock's Stores keeps
-// refusing writes.
+// Each attempt begins with a sleep, which gives the leader time to resign on its own. The sleep
+// also rate-limits the checks if some unrelated store refuses every write.
 func (w *termWatcher) check(ctx context.Context, refusal error) {
 	k := w.lock
 	for retry.Sleep(k.lease.Terms().TTL/10, ctx.Done(), nil) {
@@ -169,9 +170,9 @@ func (w *termWatcher) check(ctx context.Context, refusal error) {
 		case err != nil:
 			k.events().log(slog.LevelWarn, "a write was refused, and the leader's claim cannot be checked", k.fence.ID, slog.Any("err", err))
 		case lost:
-			// Include only the refusal's text (%s, not %w). Elect stops for good if its callback
-			// returns an error that wraps a refusal, and the callback may well return this error as
-			// its context's cause.
+			// Use %s, not %w, for the refusal. This error becomes context.Cause(ctx), which the
+			// leader's callback may return. Elect would take a wrapped refusal as a resignation,
+			// and stop campaigning.
 			k.lease.Revoke(fmt.Errorf("%w: %s", errClaimLost, refusal.Error()))
 			return
 		default:
@@ -189,7 +190,8 @@ func (w *termWatcher) claimLost(ctx context.Context, refusal error) (bool, error
 	if err := k.Renew(ctx); err != nil {
 		return false, err
 	}
-	// Renew calls no hook, and postpones the scheduled renewal. So report this renewal ourselves.
+	// Only background renewals call the Renewed hook, and Renew has just postponed the next one.
+	// Call the hook here, so that the lock does not look unrenewed.
 	go k.events().Renewed(k.fence.ID, k.Remaining())
 	ctx, cancel := context.WithTimeout(ctx, k.locker.opts.ClaimTimeout)
 	defer cancel()

@@ -28,8 +28,8 @@ var (
 	// unknown. For details, use errors.As with *[UnavailableError].
 	ErrUnavailable = errors.New("fencedlock: Redis unavailable")
 	// ErrConfig says that retries cannot help, because Redis is not set up for the Locker. For
-	// example, a right or a password is missing, or a key holds other data. For details, use
-	// errors.As with *[ConfigError].
+	// example, an ACL permission or a password is missing, or a key holds other data. For details,
+	// use errors.As with *[ConfigError].
 	ErrConfig = errors.New("fencedlock: Redis not set up for locks")
 	// ErrUnexpectedReply says that Redis answered something that the scripts do
 	// not return. For details, use errors.As with *[ReplyError].
@@ -59,8 +59,8 @@ type HeldError struct {
 	// Kept is true if the holder has released the lock, but AcquireOptions.KeepFor keeps the
 	// resource locked. TTL is then the time until the resource is free.
 	Kept bool
-	// Legacy is true when the holder uses the old lock of Options.Legacy. It has no Label and
-	// no FenceID.
+	// Legacy is true if the holder uses the old lock library (see Options.Legacy). Label and
+	// FenceID are then unset.
 	Legacy bool
 }
 
@@ -105,9 +105,9 @@ type LostError struct {
 	Fence fencedstore.Fence
 	// Reason says why the lock ended.
 	Reason Reason
-	// Err is the error of the last failed renewal, or nil. If a hand-over has failed because nodes
-	// of a quorum did not answer, Err wraps the *[QuorumError] that names them. If [Locker.Elect]
-	// has ended the term, Err says why.
+	// Err is the error of the last failed renewal, or nil. If [Lock.HandOver] failed because quorum
+	// nodes did not answer, Err wraps a *[QuorumError] that names them. If [Locker.Elect] revoked
+	// the leader's lock, Err says why.
 	Err error
 }
 
@@ -124,7 +124,7 @@ func (e *LostError) Is(target error) bool {
 	return target == ErrLost || (target == ErrClosed && e.Reason == Closed)
 }
 
-// Unwrap returns Err.
+// Unwrap returns the underlying cause of the loss, which may be nil.
 func (e *LostError) Unwrap() error { return e.Err }
 
 // Reason is why a lock was lost.
@@ -136,13 +136,13 @@ const (
 	Expired Reason = iota + 1
 	// Taken says that another holder now has the lock in Redis.
 	Taken
-	// RenewFailed says that the lease ran out while renewals were failing. In a quorum, it is also
-	// the reason if a hand-over misses its majority because a node does not answer.
+	// RenewFailed says that the lease ran out while renewals were failing. It is also the reason if
+	// [Lock.HandOver] fails because a quorum node does not answer.
 	RenewFailed
 	// HeldTooLong says that MaxHold was reached.
 	HeldTooLong
-	// Forced says that an operator released the lock, or that [Locker.Elect] did so because a store
-	// no longer accepts its fence.
+	// Forced says that an operator released the lock. [Locker.Elect] also uses this reason when a
+	// store no longer accepts the leader's fence.
 	Forced
 	// Closed says that the Locker was closed.
 	Closed
@@ -153,7 +153,7 @@ var publicReasons = [...]Reason{
 	lease.HeldTooLong: HeldTooLong, lease.Forced: Forced, lease.Closed: Closed,
 }
 
-// String names r in words.
+// String returns the phrase used in errors and logs, such as "renewal failed".
 func (r Reason) String() string {
 	switch r {
 	case Expired:

@@ -40,19 +40,19 @@ func (e *FenceMismatchError) Error() string {
 // Is makes errors.Is(e, ErrFenceMismatch) true.
 func (e *FenceMismatchError) Is(target error) bool { return target == ErrFenceMismatch }
 
-// ForceRelease ends the tenure with the given fence ID even if its holder is still
-// at work. It is for operators, who get fenceID from [Locker.Inspect]. When it returns nil, every
-// store of Options.Stores refuses that holder's writes, and the resource is free. The holder's lock
-// ends with reason [Forced] at its next renewal or its release.
+// ForceRelease takes the lock away from the holder with the given fence ID, even if that holder is
+// still working. It is for operators, who get fenceID from [Locker.Inspect]. When it returns nil,
+// every store of Options.Stores refuses that holder's writes, and the resource is free. The
+// holder's lock ends with reason [Forced] at its next renewal or its release.
 //
 // ForceRelease takes over the lock with a higher fence, claims that fence at the stores, and
 // releases the lock to the next waiter. An [ErrFenceMismatch] says that the resource is free, or
-// that another tenure has begun. Other errors are those of [Locker.Acquire].
+// has a new holder. Other errors are those of [Locker.Acquire].
 //
-// Waiters of one Locker pass a lock to each other without asking Redis, so fenceID covers all of
-// them. ForceRelease ends the lock of whichever waiter has it now. That Locker does not notice at
-// once, and may keep passing the lock on for half a second. The stores refuse those later holders
-// too, and their locks also end with reason Forced.
+// A Locker can pass a lock among its own callers, while Redis still shows the first caller's fence
+// ID. Given that ID, ForceRelease ends the lock of whichever caller has it now. That Locker does
+// not notice at once, and may keep passing the lock on for half a second. The stores refuse those
+// later holders too, and their locks also end with reason Forced.
 //
 // If a store fails to claim, the lock is still released in Redis, but that store may go on
 // accepting the old holder. When the store is back, acquire and release the resource once.
@@ -102,13 +102,16 @@ func (m *member) takeOver(ctx context.Context, fenceID int64) error {
 	if err != nil {
 		return err
 	}
-	// Redis replies Absent if nobody holds the lock. After a lost reply, that does not prove that
-	// the resource was free: our earlier attempt may have taken the lock, which then expired.
+	// Absent means that there is no lock to take over. But an earlier attempt whose reply was lost
+	// may have removed the old holder, and our own lock may have expired since. In that case, carry
+	// on.
 	wasFree := reply.Status == backend.Absent && m.unanswered == 0
 	if reply.Status == backend.Held || wasFree {
 		m.lastHeld = &HeldError{Resource: resource, FenceID: reply.Current.FenceID, Label: reply.Current.Label}
 		return m.lastHeld
 	}
-	m.req.MinFence = fenceID + 1 // Force changes only the holder, so now request a higher fence
+	// Force keeps the old holder's fence ID. Request a higher one, so that the stores can refuse
+	// that holder.
+	m.req.MinFence = fenceID + 1
 	return m.try(ctx)
 }

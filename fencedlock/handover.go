@@ -19,19 +19,27 @@ import (
 
 // HandOver ends the lock in this process, and returns a ticket with which one other process can
 // take it: see [Locker.DoTicket]. The resource is never free in between, and its waiters keep their
-// order. It stays locked until the ticket is accepted or discarded, or for validFor, which is from
-// [MinTTL] to [MaxTTL] and is never renewed. Close does not end a ticket.
+// order. It stays locked until the ticket is accepted, is discarded, or expires after validFor.
+// validFor must be between [MinTTL] and [MaxTTL]. A ticket is never renewed, and Close does not end
+// it.
 //
 // The lock's contexts end before HandOver returns, so send the ticket with another context. If
-// that fails, call [Locker.Discard]. A later Release sends nothing; KeepFor does not apply. The stores
-// accept the lock's fence until the receiver has claimed a higher one.
+// sending fails, call [Locker.Discard]. A later Release sends nothing; KeepFor does not apply. The
+// stores accept the lock's fence until the receiver has claimed a higher one.
 //
-// The caller keeps the lock after an [ErrInvalidArgument], after the [ErrConfig] for
-// Options.Legacy, and if ctx had already ended. Any other error releases the lock: [ErrReleased], a
-// *[LostError], [ErrUnavailable] after up to four tries, [ErrNotReplicated], [ErrConfig], or the
+// HandOver fails, and the caller keeps the lock, if:
+//
+//   - an argument is invalid ([ErrInvalidArgument])
+//   - Options.Legacy is set ([ErrConfig])
+//   - ctx had already ended
+//
+// Any other failure releases the lock. The error is then [ErrReleased], a *[LostError],
+// [ErrUnavailable] after up to four tries, [ErrNotReplicated], an [ErrConfig] about Redis, or the
 // error of ctx. If the error also matches [fencedstore.ErrUnknownOutcome], the release goes on in
-// the background until Close, and the resource may stay locked for validFor. If ctx ends during the
-// call, HandOver may wait up to Options.CommandTimeout for the request in flight.
+// the background until Close, and the resource may stay locked for validFor.
+//
+// If ctx ends during the call, HandOver may wait up to Options.CommandTimeout for the request in
+// flight.
 func (k *Lock) HandOver(ctx context.Context, validFor time.Duration) (Ticket, error) {
 	if err := k.check(); err != nil {
 		return Ticket{}, err
@@ -50,10 +58,12 @@ func (s *LockSet) HandOver(ctx context.Context, validFor time.Duration) (Ticket,
 }
 
 // HandOver passes a lock to another process from inside the callback of [Locker.Do] or a variant.
-// It applies [Lock.HandOver] to the innermost lock or set of ctx, and calls send to deliver the
-// ticket. If send fails or panics, the ticket is discarded. Inside [Locker.DoTicket], the ticket
-// that the worker received then gets the lock back, so that the job can be retried. If that ticket
-// was already gone or has expired, the lock is released instead.
+// It calls [Lock.HandOver] on the lock or LockSet most recently added to ctx. send must deliver the
+// resulting [Ticket], with which the other process takes the lock.
+//
+// If send fails or panics, the new ticket is discarded and the lock is released. Inside
+// [Locker.DoTicket], the resource stays locked instead, so that the job can be retried with its
+// original ticket, unless that ticket was already gone or has expired.
 //
 // HandOver returns the error of the hand-over or of send, joined with the error of
 // [Locker.Discard]. If the error matches [ErrTicketGone], a receiver may have accepted the ticket
@@ -80,7 +90,8 @@ func HandOver(ctx context.Context, validFor time.Duration, send func(ctx context
 	return err
 }
 
-// innermostLocks returns the lock or the whole set that ctx works under, or nil.
+// innermostLocks returns the lock most recently added to ctx, or nil. If that lock belongs to a
+// LockSet, it returns the whole set.
 func innermostLocks(ctx context.Context) []*Lock {
 	f, _ := fencedstore.FromContext(ctx)
 	own, ok := fencedstore.LeaseOf(ctx, f).(lockLease)
@@ -93,10 +104,12 @@ func innermostLocks(ctx context.Context) []*Lock {
 	return []*Lock{own.lock}
 }
 
-// handOver passes locks to a new ticket. If send is not nil, it then calls send with the ticket.
+// handOver implements the HandOver function and methods. If send is not nil, it is called with the
+// new Ticket.
 func (l *Locker) handOver(ctx context.Context, validFor time.Duration, send func(context.Context, Ticket) error, locks ...*Lock) (Ticket, error) {
 	first := locks[0]
-	// The receiver does the writes, so suppress the warning "the lock guarded no write".
+	// The process that gets the lock does the writes, so suppress the warning "the lock guarded no
+	// write".
 	first.usage.askedFence.Store(true)
 	first.usage.stopWatching()
 	if err := cmp.Or(checkContext(ctx), checkTTL("validFor", validFor), l.checkNoLegacy("hand over", first.fence.Resource)); err != nil {
@@ -121,8 +134,7 @@ func (l *Locker) handOver(ctx context.Context, validFor time.Duration, send func
 	}
 	defer h.endContexts()
 	// The lock's contexts stay alive during the hand-over, but must not outlast the lock in Redis.
-	// Cancel them when the sender's lease expires or, once there is a ticket, when the ticket
-	// expires.
+	// For now, the lock expires with our lease. The timer is reset below, once validFor applies.
 	expiry := time.AfterFunc(first.lease.ExpiresIn(), h.endContexts)
 	defer expiry.Stop()
 	began := time.Now()
@@ -149,19 +161,21 @@ func (l *Locker) checkNoLegacy(op, resource string) error {
 	return nil
 }
 
-// handOver is the state of one call that passes locks to a ticket.
+// handOver is the state of one call that exchanges held locks for a [Ticket], with which another
+// process can take them.
 type handOver struct {
 	locker   *Locker
 	locks    []*Lock
 	validFor time.Duration
 	ticket   ticket.Ticket
-	// members[i] sends the request that passes locks[i] to the ticket. A ticket is not renewed, so
-	// the members' leases never start.
+	// members[i] holds the Redis request that transfers locks[i]. No lease is started for the
+	// result, because a ticket is never renewed.
 	members []*member
 	cancels []context.CancelCauseFunc // cancel the contexts of the sender's locks
 }
 
-// run passes the locks to the ticket in Redis. The hooks see this step as the locks' release.
+// run transfers the locks in Redis to the ticket's temporary holder, which keeps them for the
+// receiving process. The hooks see this as a release.
 func (h *handOver) run(ctx context.Context) (err error) {
 	err = errNotReturned // makes finish clean up after a panic
 	defer func() { err = h.finish(ctx, err) }()
@@ -186,7 +200,8 @@ func (h *handOver) run(ctx context.Context) (err error) {
 	return err
 }
 
-// lossError returns the sender's *LostError after Redis has refused to pass m's lock to the ticket.
+// lossError builds the *LostError for a lock that turned out to be lost when we tried to hand it
+// over.
 func (h *handOver) lossError(ctx context.Context, m *member) error {
 	own := h.locks[m.index].lease
 	if h.locker.backend.WasForced(h.locker.requestContext(ctx), []backend.LockRef{own.Ref()})[0].Reply == backend.Forced {
@@ -206,9 +221,9 @@ func (m *member) failedNodesError() error {
 	return publicCause(m.op, m.lock.fence.Resource, m.reply.Undecided)
 }
 
-// begin ends the sender's leases, but leaves the locks' contexts alive. It returns with releaseMu
-// locked, so that a concurrent Release blocks until finish is called. If a release has already
-// begun, it unlocks the mutex and returns false.
+// begin ends our leases, but leaves the locks' contexts alive. On success it keeps releaseMu
+// locked, so that a concurrent Release blocks until finish is called. It returns false if a release
+// has already begun.
 func (h *handOver) begin() bool {
 	first := h.locks[0]
 	first.releaseMu.Lock()
@@ -227,8 +242,8 @@ func (h *handOver) begin() bool {
 	return true
 }
 
-// endContexts cancels the contexts of the sender's locks. It is idempotent and safe for concurrent
-// use.
+// endContexts cancels the contexts of the locks being handed over. It is idempotent and safe for
+// concurrent use.
 func (h *handOver) endContexts() {
 	for _, k := range h.locks {
 		k.handingOver.Store(false)
@@ -238,8 +253,7 @@ func (h *handOver) endContexts() {
 	}
 }
 
-// newMember returns a member whose request passes h.locks[i] to the ticket. The member has no
-// hooks.
+// newMember prepares the Redis request that hands over h.locks[i]. The request triggers no hooks.
 func (h *handOver) newMember(i int) *member {
 	k := h.locks[i]
 	t := terms{Terms: lease.Terms{TTL: h.validFor}, label: ticket.LabelPrefix + k.label}
@@ -248,15 +262,15 @@ func (h *handOver) newMember(i int) *member {
 	m.op = "hand over"
 	m.req.Holder = h.ticket.Holder
 	m.req.MinFence = k.fence.ID + 1
-	// Use the lease's owner, not k.fence.Holder. If a local waiter passed us the lock in memory,
-	// Redis still has an earlier holder.
+	// Use the holder ID that Redis knows, not k.fence.Holder. The two differ if an earlier holder
+	// in this process passed us the lock without telling Redis.
 	m.req.From = new(k.lease.Ref().Owner)
 	m.lock.lease.SetOwner(m.req.Owner)
 	return &m
 }
 
-// finish unlocks releaseMu, and reports the release to the hooks. If the hand-over has failed with
-// err, finish also frees the resources. It returns the error for the caller.
+// finish unlocks releaseMu, and tells the hooks that this process no longer holds the locks. If err
+// is not nil, it also releases the locks in Redis. It returns err, plus any cleanup failure.
 func (h *handOver) finish(ctx context.Context, err error) error {
 	lost, _ := errors.AsType[*LostError](err)
 	for _, k := range h.locks {
@@ -277,8 +291,9 @@ func (h *handOver) finish(ctx context.Context, err error) error {
 	return err
 }
 
-// abort frees the resources after a failed hand-over, whether the sender or the ticket holds them.
-// The sender's releases go first, so that a delayed request finds no lock to pass to the ticket.
+// abort unlocks the resources after a failed hand-over. The transfer may or may not have happened,
+// so each lock is released under our holder ID and then under the ticket's. In the opposite order,
+// a delayed transfer could arrive in between, and survive both releases.
 func (h *handOver) abort(ctx context.Context, err error) error {
 	timeout := h.cleanupTimeout(ctx)
 	if errors.Is(err, ErrUnavailable) {
@@ -342,9 +357,9 @@ func (h *handOver) unconfirmedCleanupError(resource string, err error) error {
 	return joinErrors("hand over", resource, err, fmt.Errorf("it may be locked for %v now: %w", longest, fencedstore.ErrUnknownOutcome))
 }
 
-// passLocks transfers each member's lock from its current holder (req.From) to the member, and
-// calls granted after each transfer. It stops at the first failure, with a *TicketGoneError if
-// req.From no longer holds the lock.
+// passLocks asks Redis to transfer each lock from req.From to req.Holder, and calls granted after
+// each transfer. It stops at the first failure, with a *TicketGoneError if req.From no longer holds
+// the lock.
 func (l *Locker) passLocks(ctx context.Context, members []*member, granted func(*member) error) (*member, error) {
 	for batch := range slices.Chunk(members, backend.MaxBatch) {
 		failed, err := l.retryUntilAnswered(ctx, nil, func(failures int) (*member, error) {

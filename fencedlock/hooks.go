@@ -12,31 +12,31 @@ import (
 )
 
 // Hooks observe a [Locker], for metrics and traces. Every field may be nil. Each call of Acquired
-// is followed by exactly one call of Released or Lost, and neither is called otherwise. Use them
-// for a gauge of held locks.
+// is followed by exactly one call of Released or Lost, and neither is called otherwise. Use these
+// three hooks for a gauge of held locks.
 //
 // The ctx of a hook never ends. It has the values of the acquire's context, such as a trace or a
-// tenant, which the lock keeps until it ends.
+// tenant. Those values are retained for the lifetime of the lock.
 //
 // Most hooks delay the caller, because they run on its goroutine or on one that it waits for. Lost,
-// Renewed and RenewFailed run on goroutines of the Locker instead, concurrently and in no order.
-// They delay neither renewals nor the end of a lease, and may still be running when Close returns.
-// At most eight hooks for renewals run at once; further calls wait in memory.
+// Renewed and RenewFailed run on goroutines of the Locker instead, concurrently and in no
+// particular order. They delay neither renewals nor the end of a lease, and may still be running
+// when Close returns. At most eight hooks for renewals run at once; further calls wait in memory.
 //
 // Hooks may call the Locker and its locks. A panic on the caller's goroutine leaves no lock behind.
 // A panic on a goroutine of the Locker ends the program.
 type Hooks struct {
-	// Acquired is called when a lock was acquired and every store has claimed.
+	// Acquired is called once the lock is held and its fence is claimed at every store.
 	Acquired func(ctx context.Context, f fencedstore.Fence, a Acquisition)
-	// AcquireFailed is called when an acquire ends without the lock. err is what the caller gets,
-	// such as [ErrHeld] from TryAcquire, or the reason why [Locker.Elect] tries again. An acquire
-	// of several resources reports only one of them. Calls that are refused before anything is
-	// sent, as for an invalid argument, are not reported.
+	// AcquireFailed is called when an acquire ends without the lock. err is the caller's error,
+	// such as [ErrHeld] from TryAcquire. [Locker.Elect] also reports the failures that it retries.
+	// An acquire of several resources reports only one of them. Errors that occur before anything
+	// is sent, such as invalid arguments, are not reported.
 	AcquireFailed func(ctx context.Context, resource string, err error)
 	// Contended is called once for every acquire that finds the resource held.
 	Contended func(ctx context.Context, err *HeldError)
-	// Claimed is called when a store has claimed. store is its index in the lock's stores (by
-	// default Options.Stores), and took is how long the claim took.
+	// Claimed is called when f has been claimed at a store. store is the index in the lock's stores
+	// (by default Options.Stores), and took is how long the claim took.
 	Claimed func(ctx context.Context, f fencedstore.Fence, store int, took time.Duration)
 	// Refused is called when a store knows a newer fence and refuses to claim.
 	Refused func(ctx context.Context, f fencedstore.Fence, store int, err error)
@@ -49,8 +49,8 @@ type Hooks struct {
 	Released func(ctx context.Context, f fencedstore.Fence, held time.Duration)
 	// Lost is called once for every lock that is lost, even if only Release discovers the loss.
 	Lost func(ctx context.Context, err *LostError)
-	// Renewed is called when Redis has confirmed a background renewal. The lease then lasts for
-	// remaining. [Lock.Renew] does not call it.
+	// Renewed is called when Redis has confirmed a background renewal, with the time now left on
+	// the lease. [Lock.Renew] does not call this hook.
 	Renewed func(ctx context.Context, f fencedstore.Fence, remaining time.Duration)
 	// RenewFailed is called for every background renewal that fails while the lock is still held.
 	RenewFailed func(ctx context.Context, f fencedstore.Fence, err error)
@@ -65,25 +65,26 @@ type Hooks struct {
 	// acquire of several resources waits for one at a time. The returned done, unless nil, is
 	// called when that wait ends.
 	Blocked func(ctx context.Context, resource string) (done func())
-	// RequestFailed is called for every request of an acquire that finds Redis unavailable, even if the
-	// acquire goes on waiting. err matches [ErrUnavailable]. Waiters of one Locker for one resource
-	// share their requests.
+	// RequestFailed is called each time an acquire request finds Redis unavailable, even if the
+	// acquire keeps waiting. err matches [ErrUnavailable]. A Locker's waiters for the same resource
+	// share their requests, so only one of them reports each failure.
 	RequestFailed func(ctx context.Context, resource string, err error)
 	// Answered is called each time Redis grants or refuses an acquire request, including the
 	// requests of a waiter. After RequestFailed, it shows that Redis is reachable again. A round
 	// trip for several locks causes only one call.
 	Answered func(ctx context.Context, resource string)
-	// Interrupted is called before AcquireFailed if the caller's context had ended. pending is how
-	// long the acquire had been waiting for Redis or for the claims. It is 0 if the acquire was
-	// waiting for a holder.
+	// Interrupted is called before AcquireFailed if the caller's context has ended. If Redis or a
+	// store was holding up the acquire at that point, pending says for how long. If another holder
+	// was, pending is 0.
 	Interrupted func(ctx context.Context, resource string, pending time.Duration)
-	// Working is called whenever [Locker.Do], a variant of Do or [Lock.Context] creates a context
-	// for work. It returns parent or a child of parent, for example with a span, and the work's
-	// context derives from the result. For a [LockSet], it is called for the first lock only.
+	// Working lets you add values, such as a span, to the context that [Locker.Do], its variants
+	// and [Lock.Context] create for the work. parent is the context passed to that method; ctx is
+	// as in every hook. Return parent or a child of it. For a [LockSet], Working is called for the
+	// first lock only.
 	Working func(ctx, parent context.Context) context.Context
-	// Worked is called when the function of [Locker.Do] or a variant has ended, before the release.
-	// err is the function's result, and is not nil after a panic. For a [LockSet], it is called for
-	// the first lock only.
+	// Worked is called after the callback of [Locker.Do] or a variant, before the release. err is
+	// the callback's result, or a non-nil error if it panicked. For a [LockSet], Worked is called
+	// for the first lock only.
 	Worked func(ctx context.Context, f fencedstore.Fence, err error)
 }
 
@@ -96,7 +97,8 @@ type Wait struct {
 	// Expiring is true if AcquireOptions.MaxHold is set. It is normal for such a lock to end
 	// without a release.
 	Expiring bool
-	// Index is the lock's place among the Size locks of the call, from 0.
+	// Size is the number of locks that the call acquires, and Index is this lock's zero-based
+	// position among them.
 	Index, Size int
 }
 

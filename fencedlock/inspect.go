@@ -18,14 +18,13 @@ type Status struct {
 	// zero.
 	Held bool
 	// FenceID is the holder's fence ID as Redis knows it, and the argument of
-	// [Locker.ForceRelease]. Waiters of one Locker pass a lock to each other without telling Redis,
-	// so the current holder's ID may be up to seven higher.
+	// [Locker.ForceRelease]. The actual ID may be higher: a Locker can pass the lock among its own
+	// callers up to seven times without telling Redis, adding one each time.
 	FenceID int64
-	// Label is the label of the holder with FenceID, by default host/pid. The label of a [Ticket] is
-	// "ticket of " and the sender's label.
+	// Label is the label of the holder with FenceID, by default host/pid. While the lock is being
+	// handed over (see [Ticket]), the label has the prefix "ticket of ".
 	Label string
-	// Since is when the tenure began, by the clock of its holder: see
-	// [fencedstore.Fence.Time].
+	// Since is when the lock was acquired, by the holder's clock: see [fencedstore.Fence.Time].
 	Since time.Time
 	// Kept is true if the holder has released the lock, but AcquireOptions.KeepFor keeps the
 	// resource locked. TTL is then the time until the resource is free.
@@ -36,13 +35,14 @@ type Status struct {
 	// Queued is the length of the resource's wait queue in Redis. All waiters of one Locker count
 	// as one, and waiters with Options.Unfair are not counted. It is always 0 for a quorum.
 	Queued int
-	// Newest is the newest fence ID issued or reserved; 0 when Redis has
-	// forgotten it.
+	// Newest is the highest fence ID that Redis has issued, or has reserved for a Locker's waiters.
+	// It is 0 if Redis has forgotten the ID.
 	Newest int64
-	// Nodes has the answer of each node of a quorum, in the order given to NewQuorum. It is nil for
-	// one Redis. In a quorum, the fields from Held to TTL describe the tenure that a majority
-	// reports. A new lock may briefly have only a bare majority; if one of those nodes does not
-	// answer, only Nodes shows the lock.
+	// Nodes has each quorum node's answer, in the order given to NewQuorum. It is nil without a
+	// quorum.
+	//
+	// The fields from Held to TTL show a lock only if a majority reports it. So while a node is
+	// unreachable, a newly acquired lock may briefly appear only in Nodes.
 	Nodes []NodeStatus
 }
 

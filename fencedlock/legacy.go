@@ -26,10 +26,11 @@ const legacyPoll = 25 * time.Millisecond
 // other that sets one key with SET NX and an expiry. Those libraries use different keys, so by
 // default an old holder and a Locker can hold the same name at once.
 //
-// With Options.Legacy, every lock also takes the old key before the stores claim. It renews, keeps
-// and releases both keys together. Acquire waits for an old holder, and TryAcquire returns a
-// *[HeldError] whose Legacy is true. A lock that loses its old key is lost. Keep the option for as
-// long as a program with the old lock may run. [docs/moving.md] has the steps of a rollout.
+// With Options.Legacy, every lock also takes the old library's key before it claims its fence.
+// Renewals, releases and KeepFor apply to both keys. Acquire waits for an old holder, and
+// TryAcquire returns a *[HeldError] whose Legacy is true. A lock that loses its old key is lost.
+// Keep the option for as long as a program with the old lock may run. [docs/moving.md] has the
+// steps of a rollout.
 //
 // While the option is set:
 //
@@ -39,7 +40,8 @@ const legacyPoll = 25 * time.Millisecond
 //   - Old callers poll instead of queueing. To give them a chance, the Locker deliberately leaves a
 //     busy resource free for a third of the time, in gaps of up to 250 ms.
 //   - [Locker.Check] looks at the old servers too. Restart them one at a time, and wait for
-//     Options.RenewEvery in between: renewals copy the key back.
+//     Options.RenewEvery in between, so that renewals can restore the old key on the restarted
+//     server.
 //   - [Locker.Inspect], [Locker.List] and [Locker.ForceRelease] ignore the old key.
 //   - [HandOver] and the calls that take a [Ticket] return [ErrConfig].
 //
@@ -48,11 +50,12 @@ const legacyPoll = 25 * time.Millisecond
 //
 // [docs/moving.md]: https://github.com/fenced-go/fenced/blob/main/docs/moving.md
 type Legacy struct {
-	// Servers are clients of the old lock's servers and database: one client of any kind, or one
-	// for each pool of redsync. A lock needs the old key at a majority of them. The caller closes
-	// them.
+	// Servers must connect to the same Redis servers and database as the old library. Pass one
+	// client of any kind, or one for each redsync pool. A lock must set the old library's key on a
+	// majority of the servers. The caller closes the clients.
 	Servers []redis.UniversalClient
-	// Prefix is put before the name of a resource to give the old key. The default is none.
+	// Prefix is the old library's key prefix: its Redis key is Prefix + resource. The default is
+	// none.
 	Prefix string
 }
 
@@ -82,15 +85,14 @@ func (o *Options) withLegacy(b backend.Backend, checker health.Checker, now cloc
 		members = append(members, quorum.Member{Addr: addr, Voter: voter})
 		check.Servers = append(check.Servers, health.LegacyServer{Addr: addr, Node: voter.Node})
 	}
-	// The old library counts a restarted server's vote at once. Set NodesPersist to match that
-	// behavior.
+	// NodesPersist lets a restarted server vote at once, as it does with the old library.
 	check.Quorum = quorum.New(members, quorum.Config{TTL: o.TTL, NodesPersist: true, Timeouts: o.timeouts(), Clock: now, Logger: o.Logger})
 	return legacy.New(b, o.Prefix, check.Quorum, o.Legacy.Prefix, now), check
 }
 
-// requestLegacy sends one request for each member's legacy key, and records any error in m.failure.
-// The members must already hold their locks. That way, waiters keep their order in the lock's
-// queue, and only the holder polls for the legacy key.
+// requestLegacy tries once to take the old library's key (Options.Legacy) for each resource in
+// batch, and records errors in m.failure. Our own locks must already be held, so that waiters keep
+// their order and only the holder polls for the old key.
 func (l *Locker) requestLegacy(ctx context.Context, batch []*member) {
 	var asked []*member
 	var refs []backend.LockRef

@@ -17,9 +17,11 @@ import (
 	"github.com/fenced-go/fenced/internal/bridge"
 )
 
-// Lock is one tenure of one resource. It is renewed until it is released or lost. If you never call
-// [Lock.Release], it is held until the process ends or Options.MaxHold has passed. The Locker warns
-// if you drop such a Lock: see [Options]. It is safe for concurrent use.
+// Lock is an acquired lock on one resource. It is safe for concurrent use.
+//
+// A Lock is renewed until it is released or lost. Without [Lock.Release], it is held until the
+// process ends or Options.MaxHold has passed. The Locker warns if a held Lock is garbage collected:
+// see [Options].
 //
 // A failed Acquire returns a nil Lock. A nil or zero Lock behaves as if it had ended with an
 // ErrInvalidArgument.
@@ -41,12 +43,13 @@ type lockState struct {
 	tx         *txClaim // nil unless a DoTx has begun to claim this lock
 	stores     []fencedstore.Claimer
 	acquiredAt bridge.Moment
-	// observer has the hooks for the lock's events. adoptedBy, if set, is used instead: it has the
-	// hooks of the AcquireAny call that was given this lock after a background acquire.
+	// observer has the hooks for the lock's events. AcquireAny may acquire a lock in the background
+	// before it knows which caller will get it. adoptedBy later overrides observer with that
+	// caller's hooks.
 	observer  observer
 	adoptedBy atomic.Pointer[observer]
-	// lateAcquire is set if an acquire request got no reply. That request may reach Redis after our
-	// release and take the lock again, so the release must be repeated.
+	// lateAcquire is an extra release to send later, or nil. It is needed if an acquire request got
+	// no reply: that request may reach Redis after our normal release, and take the lock again.
 	lateAcquire *cleanup.Orphan
 	// handingOver is set during a hand-over. The lease has then ended, but the lock's contexts stay
 	// alive for the send callback of [HandOver].
@@ -77,9 +80,8 @@ func (k *Lock) check() error {
 // Fence returns the lock's fence. It stays the same after the lock has ended, and stores accept it
 // until a successor has claimed.
 //
-// Calling Fence silences the warning "the lock guarded no write", because the caller may pass the
-// fence to a store or to another process. It does not silence the warning for a holder that also
-// calls [Lock.Context]. [Options] has the rules.
+// If you never call [Lock.Context], calling Fence silences the warning "the lock guarded no write":
+// the Locker assumes that you pass the fence to a store or another process yourself. See [Options].
 func (k *Lock) Fence() fencedstore.Fence {
 	if k.check() == nil {
 		k.usage.askedFence.Store(true)
@@ -211,8 +213,8 @@ var _ bridge.Lease = lockLease{}
 // Remaining returns how long the lock lasts if no renewal succeeds.
 func (l lockLease) Remaining() time.Duration { return l.lock.Remaining() }
 
-// Released reports whether the holder has released the lock. It is false during a hand-over, whose
-// send callback may still write under the lock.
+// Released reports whether the holder has released the lock. It stays false while [HandOver] runs,
+// so that the callback passed to HandOver can still write.
 func (l lockLease) Released() bool {
 	return errors.Is(l.lock.Err(), ErrReleased) && !l.lock.handingOver.Load()
 }
@@ -226,7 +228,8 @@ func (l lockLease) IsForOneTx() bool { return l.lock.tx != nil && l.lock.tx.acqu
 // AcquiredAt returns the moment at which the acquire, including its claims, was complete.
 func (l lockLease) AcquiredAt() bridge.Moment { return l.lock.acquiredAt }
 
-// checkReentry returns a *ReentrantError if ctx holds any of the sorted resources.
+// checkReentry returns a *ReentrantError if ctx already carries a held lock on one of the
+// resources. resources must be sorted.
 func (l *Locker) checkReentry(ctx context.Context, resources ...string) error {
 	for _, t := range slices.Concat(fencedstore.Tenures(ctx)) {
 		own, isLock := t.Lease.(lockLease)

@@ -26,8 +26,8 @@ import (
 )
 
 // Locker acquires locks in one Redis deployment, or at a quorum of servers. It is safe for
-// concurrent use. A process needs one per Redis and set of options; locks of several Lockers with
-// the same prefix exclude each other.
+// concurrent use, so a process needs a second Locker only for another Redis or other options.
+// Lockers with the same Redis and Options.Prefix compete for the same locks.
 type Locker struct {
 	opts    Options
 	now     clock.Clock
@@ -47,13 +47,14 @@ type Locker struct {
 	unusedWarnings quota.Names
 	// overloadWarnings rate-limits the warning "the deadline ended under the lock".
 	overloadWarnings quota.Names
-	// refusedWarnings rate-limits the warning about a refused fence, if there is no Options.Logger.
+	// refusedWarnings keeps warnings about refused fences from flooding slog.Default. An explicit
+	// Options.Logger gets all of them.
 	refusedWarnings quota.Names
 	// abandonedWarnings rate-limits the warning "the lock was never released".
 	abandonedWarnings quota.Names
-	// checkHooksAt is the monotonic time at which takeFromQueue next checks the go-redis hooks. A
-	// hook that puts a context value, such as a tenant, into Redis keys would make AcquireAny's
-	// background goroutines lock the wrong key.
+	// checkHooksAt is the monotonic time of the next check for go-redis hooks that build keys from
+	// context values. AcquireAny's background goroutines lack the caller's context, so such a hook
+	// would make them lock the wrong key.
 	checkHooksAt atomic.Int64
 }
 
@@ -63,16 +64,16 @@ type Locker struct {
 //
 // New returns an [ErrInvalidArgument] for a nil client and for options that cannot be used.
 //
-// Prefer a Cluster or [NewQuorum] to a *redis.Ring. A Ring that cannot reach a server moves its
-// names to another server, while other clients do not. Two holders then have the same lock, and
-// only the stores stop the older holder.
+// Prefer a Cluster or [NewQuorum] to a *redis.Ring. A Ring that cannot reach a server maps that
+// server's keys to another one, while other clients may not. Two holders then have the same lock,
+// and only the stores stop the older holder.
 //
 // # How the Locker uses the client
 //
 // Any go-redis hook that works with redis.Script.Run works here, even if it is added later. A
 // go-redis hook must wait for the command that it forwards. A hook that rewrites keys must do so in
-// the same way for every context; large sets need it to rewrite pipelines too. See
-// [docs/internals/dependencies.md].
+// the same way for every context. If you lock many resources at once, the hook must rewrite
+// pipelines too. See [docs/internals/dependencies.md].
 //
 // A panic in a store's claim reaches the caller, and leaves no lock behind. A panic in a go-redis hook
 // of rdb can end the program, because renewals and other commands run on goroutines of the Locker.
@@ -86,8 +87,8 @@ type Locker struct {
 //   - Concurrent calls share pipelines, except on a Ring or with a hook that rewrites keys.
 //   - An unanswered renewal is retried on a temporary connection, unless MaxActiveConns is set.
 //     That connection uses the client's Dialer, TLSConfig and credentials, but no dial hooks.
-//   - With go-redis 9.22 or newer, an added dial hook replaces a silent sentinel after 2.5 s plus
-//     ReadTimeout. Only new connections wait for that.
+//   - With go-redis 9.22 or newer, the Locker adds a dial hook that replaces an unresponsive
+//     sentinel after 2.5 s plus ReadTimeout. Only new connections wait for that.
 //   - If a Cluster's primary fails or hangs, the hash slot map is reloaded, at most twice a second.
 //
 // [docs/internals/dependencies.md]: https://github.com/fenced-go/fenced/blob/main/docs/internals/dependencies.md
@@ -140,14 +141,13 @@ func (l *Locker) onLoss(lost *lease.Lease, reason lease.Reason) {
 // not wait for running callbacks of [Locker.Do], which could then overlap with the next holder. So
 // cancel those calls first, and wait until they return.
 //
-// Waiting and later calls of Acquire return [ErrClosed]. Close stops the Locker's
-// goroutines and leaves the client open. It also frees locks that canceled calls may have taken,
-// which can take a second. Close returns within a few seconds. An [ErrUnavailable] says that some
-// locks could not be released, and will expire. Repeated calls of Close wait for the first to
-// finish, and return nil.
+// Pending and future calls of Acquire return [ErrClosed]. Close stops the Locker's goroutines and
+// leaves the client open. It also frees locks that canceled calls may have taken, which can take a
+// second. Close returns within a few seconds. An [ErrUnavailable] says that some locks could not be
+// released, and will expire. Repeated calls of Close wait for the first to finish, and return nil.
 //
-// Close the Redis client only when running calls of Acquire and Release have returned too, because
-// they release their own locks.
+// Keep the Redis client open until running calls of Acquire and Release have returned. They still
+// need it to release their locks.
 func (l *Locker) Close() error {
 	if !l.tasks.Stop() {
 		<-l.closed

@@ -12,7 +12,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
-// MaxResources is the most distinct resources that one call can acquire.
+// MaxResources is the maximum number of distinct resources that one call can acquire.
 const MaxResources = 10_000
 
 // AcquireMany is [Locker.Acquire] for several resources: it returns with all of them, or
@@ -21,13 +21,13 @@ const MaxResources = 10_000
 //
 // It asks for up to 256 locks in one round trip, and they may be on different servers. If a
 // resource is held, it gives back the other locks and waits for that resource, so a busy resource
-// does not block the rest. After three such waits it keeps some locks while it waits, so that
-// smaller sets cannot starve it. Two calls never deadlock. A lock that is lost during a wait is
-// taken again.
+// does not block the rest. After three such waits it holds on to the locks that sort before the
+// busy resource for a while, so that smaller sets cannot starve it. Two calls never deadlock. A
+// lock that is lost during a wait is taken again.
 //
-// opts apply to each lock. MaxHold and KeepFor count from when the set is complete. Only then
-// do the stores claim, up to 128 fences at once. Hooks are called for each lock, but AcquireFailed
-// only for the lock that failed.
+// opts apply to each lock. MaxHold and KeepFor count from when the set is complete. The fences are
+// claimed after that, up to 128 at a time. Hooks are called for each lock, but AcquireFailed only
+// for the lock that failed.
 func (l *Locker) AcquireMany(ctx context.Context, resources []string, opts *AcquireOptions) (*LockSet, error) {
 	return handOutSet(l.acquireMany(ctx, resources, opts, waitForLock))
 }
@@ -107,9 +107,9 @@ func (s *LockSet) work(ctx context.Context, fn func(ctx context.Context, fences 
 	return workUnder(ctx, s, s.locks[0], func(ctx context.Context) error { return fn(ctx, s.Fences()) })
 }
 
-// LockSet is the locks of one [Locker.AcquireMany]. Each is renewed until it is lost or the
-// set is released, so call [LockSet.Release] even after a loss. It is safe for concurrent
-// use. A nil or zero LockSet acts as a nil [Lock] does.
+// LockSet holds the locks from one call of [Locker.AcquireMany]. If one lock is lost, the others
+// are still renewed, so always call [LockSet.Release]. A LockSet is safe for concurrent use. A nil
+// or zero LockSet behaves like a nil [Lock].
 type LockSet struct {
 	locks []*Lock // sorted by resource
 }
@@ -123,9 +123,8 @@ func (s *LockSet) check() error {
 
 // Fences returns the fences of the locks, sorted by resource, in a new slice.
 //
-// Like [Lock.Fence], it silences the warning "the lock guarded no write", because the caller may
-// pass the fences to a store or to another process. A holder that also calls [LockSet.Context] can
-// still get the warning.
+// If you never call [LockSet.Context], calling Fences silences the warning "the lock guarded no
+// write". As with [Lock.Fence], the Locker assumes that you pass the fences on yourself.
 func (s *LockSet) Fences() []fencedstore.Fence {
 	if s.check() == nil {
 		s.locks[0].usage.askedFence.Store(true)
@@ -179,7 +178,8 @@ func (s *LockSet) Context(parent context.Context) (context.Context, context.Canc
 	return s.bind(parent, tenures)
 }
 
-// bind returns a child of parent that carries tenures, and ends when any lock does.
+// bind adds the given fences and leases to parent. The returned context is canceled when any lock
+// of the set ends.
 func (s *LockSet) bind(parent context.Context, tenures []fencedstore.Tenure) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancelCause(fencedstore.WithTenures(parent, tenures...))
 	ids := make([]uint64, len(s.locks))

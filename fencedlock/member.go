@@ -46,8 +46,8 @@ func (l *Locker) newMember(o observer, resource string, t terms, mode waitMode) 
 	return member{locker: l, lock: k, mode: mode, op: "acquire", req: backend.AcquireRequest{Owner: owner, TTL: t.TTL}}
 }
 
-// replacement returns a fresh member that takes m's place and requests resource. It has a new
-// holder, so a delayed release of m cannot remove its lock.
+// replacement returns the state for a fresh attempt to lock resource, with m's options. The attempt
+// gets a new holder ID, so that a delayed release of m cannot remove the new lock.
 func (m *member) replacement(resource string) *member {
 	k := m.lock
 	next := m.locker.newMember(k.observer, resource, terms{Terms: k.lease.Terms(), label: k.label, stores: k.stores}, m.mode)
@@ -62,7 +62,8 @@ func (m *member) events() events { return m.lock.events() }
 // isGranted reports whether the lease has started.
 func (m *member) isGranted() bool { return m.footprint == footprint.Locked }
 
-// isMissing reports whether the member still has to acquire the lock or its legacy key.
+// isMissing reports whether we still have to acquire the lock or, with Options.Legacy, the old
+// library's key.
 func (m *member) isMissing() bool {
 	if !m.isGranted() {
 		return true

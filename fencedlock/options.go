@@ -45,13 +45,13 @@ const (
 //
 // A Locker logs the following four warnings even without a Logger.
 //
-// The warning "the lock guarded no write" comes when a lock with stores is released or reaches
+// The warning "the lock guarded no write" is logged when a lock with stores is released or reaches
 // MaxHold, in two cases:
 //
 //   - The holder has asked for neither the lock's context nor its fence.
 //   - The holder has the context, a store is Postgres or MySQL, and this process has run no guarded
-//     SQL statement with the fence, neither a read nor a write. A store of your own type counts as
-//     Postgres or MySQL only if it embeds the pointer to that store.
+//     SQL statement with the fence, neither a read nor a write. Your own wrapper around such a
+//     store counts only if it embeds the *Store.
 //
 // The second case is not reported if the holder may have had no chance to run a query:
 //
@@ -59,22 +59,22 @@ const (
 //   - The callback of Do or a variant returned an error, or its caller canceled the context.
 //   - A lock from Acquire was lost, or the context passed to [Lock.Context] has ended.
 //
-// A name gets the warning once a day. Names that differ in one word, such as order/1 and order/2,
-// get ten warnings a day together, and the Locker logs at most 200 a day.
+// The warning is limited to one a day for each resource, and 200 a day for the Locker. Resources
+// whose names differ in one word, such as order/1 and order/2, share a limit of ten a day.
 //
-// The warning "the deadline ended under the lock" means that you should set or lower MaxWait. It
-// comes if a call has spent over half of its time waiting for other holders, and its deadline then
-// passes during the claim or the work. It has the same daily limits, counted separately.
+// The warning "the deadline ended under the lock" means that you should set or lower MaxWait. It is
+// logged if a call has spent over half of its timeout waiting for other holders, and its deadline
+// then passes during the claim or the work. It has the same daily limits, counted separately.
 //
-// The warning "the lock is still held, but a store has refused its fence" comes once for a lock
-// that is renewed after such a refusal. The holder must acquire again to get a new fence.
-// Without a Logger, it also has the daily limits above.
+// The warning "the lock is still held, but a store has refused its fence" is logged once for a lock
+// that is renewed after such a refusal. The holder must acquire again to get a new fence. Without a
+// Logger, the daily limits also apply.
 //
-// The warning "the lock was never released" comes once for a lock that is still renewed, although the
-// program has dropped its [Lock] or [LockSet]. The lock stays held. The warning has the daily limits
-// above. It needs a garbage collection and then a renewal, so an idle process warns only after two
-// minutes or more. It misses a Lock that is still reachable, as in a map or a context's value. It
-// also leaves out a lock with AcquireOptions.MaxHold, and one whose [Lock.Done] was called.
+// The warning "the lock was never released" is logged once if a [Lock] or [LockSet] is garbage
+// collected while still held. The lock stays held, and the daily limits apply. Detection takes a
+// garbage collection and then a renewal, which is two minutes or more in an idle process. There is
+// no warning if the Lock is still reachable (from a map or a context, say), if
+// AcquireOptions.MaxHold is set, or if [Lock.Done] was called.
 type Options struct {
 	// TTL is the lease: how long a lock outlives a holder that vanished. It is
 	// from MinTTL to MaxTTL; fractions of a millisecond are cut off. The
@@ -83,9 +83,9 @@ type Options struct {
 	// RenewEvery is how often a held lock is renewed, 1 ms at least. It must be short enough for the
 	// answer to arrive within the TTL. The default is a third of the TTL.
 	RenewEvery time.Duration
-	// MaxHold limits how long a lock can be held. The lock is then lost with reason HeldTooLong,
-	// and others get the resource after the release, or at most one TTL later. By default there is
-	// no limit.
+	// MaxHold limits how long a lock can be held. At the limit, renewals stop and the lock is lost
+	// with reason HeldTooLong. The resource stays locked in Redis until the holder calls Release or
+	// the TTL runs out. By default there is no limit.
 	MaxHold time.Duration
 	// MaxWait limits how long a call waits for other holders, in total over all its resources. The
 	// call then returns an [ErrHeld], and nothing stays locked or queued. [Locker.Elect] ignores
@@ -107,9 +107,9 @@ type Options struct {
 	// DefaultPrefix. Stores do not see the prefix. If Lockers with different prefixes share a
 	// store, give their resources different names, or they make each other's fences stale.
 	Prefix string
-	// Label names this process to people: in the errors that other Lockers get, in Inspect, and in
-	// logs. At most MaxLabel bytes of printable text. The default is host/pid. Do not begin it with
-	// "ticket of ", or others mistake the lock for a [Ticket].
+	// Label is a human-readable name for this process. It appears in the errors that other Lockers
+	// get, in Inspect, and in logs. At most MaxLabel bytes of printable text. The default is
+	// host/pid. Do not begin it with "ticket of ", or others mistake the lock for a [Ticket].
 	Label string
 	// Stores claim the fence of every new lock, in parallel, before Acquire
 	// returns it. The default is none. A store that is not listed refuses your writes, and still
@@ -118,16 +118,17 @@ type Options struct {
 	// Every lock writes to all these stores, and fails if one is down. So if a lock needs only some
 	// stores, such as its tenant's shard, pass those in AcquireOptions.Stores instead.
 	Stores []fencedstore.Claimer
-	// ClaimTimeout is how long the stores may take to claim a new lock, which is renewed
-	// meanwhile. If one takes longer, the lock is released, and Acquire returns the error of
-	// that store. Keep it above the time that a claim may wait for an older holder. For a Postgres
-	// or MySQL store that cannot evict, that is the holder's IdleTimeout. The default is
-	// DefaultClaimTimeout.
+	// ClaimTimeout limits how long a store may take to claim a new lock's fence. The lock is
+	// renewed meanwhile. On a timeout, Acquire releases the lock and returns the store's error. The
+	// default is DefaultClaimTimeout.
 	//
-	// A claim is canceled when ClaimTimeout passes or the caller's context ends. If the store still
-	// has not returned a second later, the lock is released. Acquire keeps waiting for that store, and
-	// then fails. In [Locker.DoTicket], such a release would destroy the ticket, so only ClaimTimeout
-	// triggers it there.
+	// Allow enough time for a claim to wait for the previous holder. If a Postgres or MySQL store
+	// cannot evict that holder, the wait can last for the holder's IdleTimeout.
+	//
+	// A claim is canceled when ClaimTimeout passes or the caller's context ends. If the store
+	// ignores the cancellation for a second, the lock is released in the background, and Acquire
+	// fails once the store returns. [Locker.DoTicket] waits for ClaimTimeout before such a release
+	// even if its context has ended, so that the ticket can survive for a retry.
 	ClaimTimeout time.Duration
 	// Unfair makes waiters poll at random times instead of queueing. Any waiter may then overtake
 	// any other, but a waiter that has gone delays nobody. The default is a queue, first come,
@@ -140,13 +141,14 @@ type Options struct {
 	// rounded up: four of five if Lossy is 1 or 2. In return, a restarted node votes at once. With
 	// the default, 0, a restarted node waits before it votes.
 	Lossy int
-	// NodesPersist is for [NewQuorum]. It says that every node keeps its data across a restart
-	// (appendonly yes, appendfsync always), and so may vote at once. By default a restarted node
-	// does not vote until it has been up for the TTL (a second at least) plus two seconds. It
-	// cannot be set together with Lossy. [Locker.Check] verifies the nodes' settings.
+	// NodesPersist tells [NewQuorum] that every node keeps its data across a restart (appendonly
+	// yes, appendfsync always), and so may vote at once. By default a restarted node must first be
+	// up for the TTL plus two seconds, and for at least three seconds. NodesPersist cannot be
+	// combined with Lossy. [Locker.Check] verifies the nodes' settings.
 	NodesPersist bool
-	// Strict makes [Locker.Check] return an error for findings of this severity or
-	// worse. By default it never does. The notice about missing Pub/Sub channels is never an error.
+	// Strict makes [Locker.Check] return an error for findings of this severity or worse. By
+	// default no finding is an error. A missing Pub/Sub permission never is, because waiters can
+	// poll instead.
 	Strict Severity
 	// Hooks are called on events, for metrics and traces. The default is none.
 	Hooks *Hooks
@@ -170,9 +172,9 @@ type Options struct {
 	//     the waiter may miss its reservation, and queue again.
 	//   - In a quorum, a node gets only a fifth of the TTL to connect and answer.
 	CommandTimeout time.Duration
-	// ConnectTimeout is the further time that an attempt may take to get a connection: the
-	// wait for the pool, dialing, TLS and login. It is from 1 ms to a minute. The default is
-	// DefaultConnectTimeout.
+	// ConnectTimeout is the time allowed for getting a connection, on top of CommandTimeout. It
+	// covers the wait for the pool, dialing, TLS and login, and ranges from 1 ms to a minute. The
+	// default is DefaultConnectTimeout.
 	ConnectTimeout time.Duration
 	// MaxOutage is how long Acquire and Do keep trying while Redis is unavailable, before they
 	// return ErrUnavailable. By default they wait until their context ends.
@@ -181,12 +183,12 @@ type Options struct {
 	// then return ErrConfig. MaxOutage replaces that limit too, so set it if a password rotation
 	// takes longer.
 	MaxOutage time.Duration
-	// Legacy makes every lock exclude the holders of redsync, redislock or a similar library, while
-	// a service moves from it. The default is to ignore them.
+	// Legacy is for migrating from redsync, redislock or a similar library. It makes that library's
+	// locks and this Locker's locks exclude each other. By default they are independent.
 	Legacy *Legacy
 	// CounterTTL is how long Redis keeps a resource's last fence ID after issuing it. It is at
-	// least a minute, and the default is DefaultCounterTTL. Each ID takes about 170 bytes. An ID
-	// that is ahead of the clock, say by an hour, is kept an hour longer.
+	// least a minute, and the default is DefaultCounterTTL. Each ID takes about 170 bytes. IDs are
+	// timestamps, and an ID that lies an hour in the future is kept an hour longer.
 	//
 	// Once the ID has expired, the next ID comes from the client's clock. So IDs rise even without
 	// a store, as long as the clients' clocks differ by less than CounterTTL.
@@ -199,8 +201,8 @@ type AcquireOptions struct {
 	// TTL replaces Options.TTL. In a quorum it must not exceed Options.TTL, unless Options.Lossy or
 	// Options.NodesPersist is set.
 	TTL time.Duration
-	// Label replaces Options.Label. Others may briefly see the label of an earlier holder of the
-	// same Locker.
+	// Label replaces Options.Label. When the lock passes between callers of one Locker, other
+	// processes may briefly still see an earlier caller's label.
 	Label string
 	// KeepFor keeps the resource locked for this long after the acquisition, even if the lock is
 	// released sooner. It is at most MaxTTL. By default a release frees the resource at once.
@@ -209,24 +211,24 @@ type AcquireOptions struct {
 	// about the same time. With Do or Acquire, the next host would wait and then run the job again.
 	// Choose less than the job's interval, such as half. Otherwise the next run is skipped too.
 	//
-	// It also applies after failed work, unless you call [Lock.ReleaseNow], and to locks that Close
-	// releases. The lock of a holder that vanishes still ends with its TTL. In a quorum, restarts can
-	// end a kept lock early: see [NewQuorum].
+	// KeepFor applies even if the work fails, or if Close releases the lock. To skip it, call
+	// [Lock.ReleaseNow]. The lock of a holder that vanishes still ends with its TTL. In a quorum,
+	// restarts can end a kept lock early: see [NewQuorum].
 	//
-	// The end of KeepFor wakes nobody, so a waiter can take up to two seconds to notice. A waiter
-	// that has KeepFor itself polls more often.
+	// The end of KeepFor wakes nobody, so a waiter can take up to two seconds to notice. Waiters
+	// poll more often if their own options set KeepFor.
 	KeepFor time.Duration
-	// Stores replace those of Options; to have none, pass an empty slice.
+	// Stores, if not nil, replaces Options.Stores. Pass an empty, non-nil slice to use no stores.
 	Stores []fencedstore.Claimer
 	// MaxHold makes the lock expire at a fixed time after its acquisition. The lock then ends with
 	// reason HeldTooLong, and the resource is freed without a call of Release. It overrides
 	// Options.MaxHold.
 	//
 	// If the holder crashes, Redis frees the resource at that same time, or when the TTL runs out
-	// if that is sooner. In this case, a MaxHold below half a second counts as half a second.
+	// if that is sooner. After a crash, a MaxHold below half a second counts as half a second.
 	//
-	// If such a lock must outlast its process, release it with KeepFor. Or set TTL to the same
-	// duration as MaxHold, and exit without Close.
+	// To keep the resource locked after the process exits, set KeepFor and release the lock. Or set
+	// TTL to the same duration as MaxHold, and exit without Close.
 	MaxHold time.Duration
 	// MaxWait replaces Options.MaxWait.
 	MaxWait time.Duration
@@ -282,8 +284,9 @@ func (o *Options) complete() (Options, error) {
 // logger.
 var noLogger = slog.New(slog.DiscardHandler)
 
-// mistakeLogger returns the logger for warnings about misuse. Without Options.Logger it returns
-// slog.Default, because the warnings are rate-limited and nothing else would reveal the mistakes.
+// mistakeLogger returns the logger for warnings about misuse. It falls back to slog.Default,
+// because the mistakes would otherwise go unnoticed. Callers rate-limit the warnings to avoid
+// flooding that log.
 func (o *Options) mistakeLogger() *slog.Logger {
 	if o.Logger == noLogger {
 		return slog.Default()
@@ -478,8 +481,8 @@ const (
 // Renewals do not wait. If a promoted replica has missed a renewal, the lease ends there up to
 // Options.RenewEvery early, unless the next renewal arrives first.
 //
-// It needs a *[redis.Client] or a *[redis.ClusterClient]; with others, and with
-// [NewQuorum], it is refused.
+// Durability requires a *[redis.Client] or a *[redis.ClusterClient], and cannot be used with
+// [NewQuorum].
 type Durability struct {
 	// Replicas is how many replicas must have received the lock (WAIT).
 	Replicas int
@@ -487,9 +490,11 @@ type Durability struct {
 	// least one replica is always required. It costs one more round trip.
 	AllReplicas bool
 	// Local waits until the primary has synced the lock to its append-only file (WAITAOF, Redis 7.2
-	// or newer). The required replicas must then sync it too. All these servers need appendfsync
-	// always: with everysec, many acquires would fail with ErrNotReplicated, and the others would
-	// take half a second. A server without appendonly causes an [ErrConfig].
+	// or newer). With Replicas or AllReplicas, those replicas must sync it too.
+	//
+	// Set "appendfsync always" on all these servers. With "everysec", many acquires fail with
+	// ErrNotReplicated, and the others take half a second. A server without appendonly causes an
+	// [ErrConfig].
 	Local bool
 	// Timeout is how long to wait for the replicas and the disk, from 1 ms to
 	// MaxReplicationTimeout. The default is DefaultReplicationTimeout. WAIT is sent along with each
@@ -506,7 +511,7 @@ var ErrNotReplicated = errors.New("fencedlock: not replicated")
 type NotReplicatedError struct {
 	// Resource is the name of the lock.
 	Resource string
-	// Want and Got are how many replicas had to have the lock, and how many did.
+	// Want is the number of replicas required, and Got is the number that acknowledged the lock.
 	Want, Got int
 	// WantLocal says that the primary had to sync the lock to its disk, and GotLocal that it did.
 	WantLocal, GotLocal bool

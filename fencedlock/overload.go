@@ -9,20 +9,19 @@ import (
 const overloadWarning = "the deadline ended under the lock, after most of it was spent behind other holders: " +
 	"set MaxWait low enough to leave time for the work"
 
-// lateStart describes a call that spent over half of the time until its deadline waiting for the
-// lock. On an overloaded resource that happens to every call, because the oldest waiter is served
-// first.
+// lateStart describes a call that spent over half of its timeout waiting for the lock. This is a
+// sign of overload: in a long FIFO queue, every call reaches the front just before its deadline.
 type lateStart struct {
 	busy     *Lock // the lock that the call waited for longest
 	deadline time.Time
 	waited   time.Duration
 }
 
-// waitStats sums up the waits of a call for other holders.
+// waitStats records how long a call was blocked by other holders.
 type waitStats struct {
 	total   time.Duration
 	longest time.Duration
-	busiest int // the index of the member with the longest wait
+	busiest int // index of the resource with the longest wait
 }
 
 func (s *waitStats) add(m *member, waited time.Duration) {

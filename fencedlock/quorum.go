@@ -22,10 +22,9 @@ const (
 // called nodes. There must be 3 to 64 nodes, and none may replicate to another. Any minority of
 // them may be down. opts may be nil. NewQuorum sends nothing.
 //
-// The majority is that of the nodes given, whether or not they can be reached. All
-// Lockers of a resource must have the same nodes and the same Options.TTL, Lossy
-// and NodesPersist. Each node is the *redis.Client of one server. Connect without a proxy, which
-// could hide a restart.
+// A majority means more than half of all the nodes given, including unreachable ones. All Lockers
+// of a resource must have the same nodes and the same Options.TTL, Lossy and NodesPersist. Each
+// node is the *redis.Client of one server. Connect without a proxy, which could hide a restart.
 //
 // Calls do not wait for a node that is down. A Locker notices a dead node within
 // Options.CommandTimeout; until then, callers that split the remaining votes can be delayed.
@@ -43,13 +42,15 @@ const (
 // Restart one node at a time, and wait until [Locker.Check] has no finding named "quorum". Renewals
 // copy held locks back to the node. Two kinds of lock are not renewed, and so can end early:
 //
-//   - A lock that [AcquireOptions.KeepFor] keeps ends once a majority has lost it, even if the
-//     restarts are minutes apart. To survive one restart, the release copies the lock to all nodes,
-//     and keeps trying for about a second. A node misses its copy if it is unreachable for that
-//     second, or is still locked for a client that has crashed. If the releasing process dies in
-//     that second, only a bare majority may have the lock.
-//   - A [Ticket] is never copied to nodes that lack it, so nodes that restart or are down can end
-//     it. Receivers that race can split the vote, which also ends the ticket.
+//   - A lock released with [AcquireOptions.KeepFor] ends once a majority of the nodes have lost it,
+//     even if they restart minutes apart.
+//   - A lock that is being handed over (see [Ticket]) is never copied to nodes that lack it, so
+//     nodes that restart or are down can end it. Receivers that race can split the vote, which also
+//     ends the ticket.
+//
+// So that KeepFor survives one restart, the release tries for about a second to copy the lock to
+// all nodes. A node gets no copy if it is unreachable for that second, or is still locked for a
+// crashed client. If the releasing process dies meanwhile, only a bare majority may have the lock.
 //
 // # Tickets while a node is down
 //
@@ -93,7 +94,6 @@ func (o *Options) quorumConfig(now clock.Clock) quorum.Config {
 	}
 }
 
-// validateQuorum checks that the options are valid for a quorum of n nodes.
 func (o *Options) validateQuorum(n int) error {
 	switch {
 	case n < minNodes || n > maxNodes:
@@ -160,8 +160,9 @@ func (e *QuorumError) Error() string {
 	return fmt.Sprintf("%d of %d nodes are needed; %s", e.Need, e.Of, strings.Join(texts, "; "))
 }
 
-// Unwrap returns the temporary errors of the nodes. Permanent errors, such as an [ErrConfig], are
-// only in Nodes, because a retry can still reach a majority without those nodes.
+// Unwrap returns only the nodes' temporary errors; Nodes has the rest. Otherwise one node's
+// [ErrConfig] would make the whole failure look permanent, although a retry can reach a majority
+// without that node.
 func (e *QuorumError) Unwrap() []error {
 	var errs []error
 	for _, n := range e.Nodes {

@@ -43,8 +43,9 @@ func (k *Lock) Release(ctx context.Context) error {
 	return k.locker.release(ctx, k)[0].err
 }
 
-// ReleaseNow is [Lock.Release] without [AcquireOptions.KeepFor]. Call it after work that has
-// failed, so that another holder can try at once. It does not undo an earlier Release.
+// ReleaseNow is like [Lock.Release], but ignores [AcquireOptions.KeepFor]. Call it after failed
+// work, so that another holder can try at once. If Release has already applied KeepFor, the
+// resource stays locked.
 func (k *Lock) ReleaseNow(ctx context.Context) error {
 	if err := cmp.Or(checkContext(ctx), k.check()); err != nil {
 		return err
@@ -60,7 +61,7 @@ type lockRelease struct {
 	lost      error // non-nil if the lock was known to be lost before the release
 	req       backend.ReleaseRequest
 	reply     backend.Result[backend.Status]
-	foundLoss bool  // only Redis' reply revealed that the lock was lost
+	foundLoss bool  // we thought that we held the lock, but Redis replied that it was gone
 	err       error // the error to return to the caller
 }
 
@@ -167,9 +168,9 @@ func (l *Locker) sendReleases(ctx context.Context, batch []*lockRelease) (outage
 	}
 }
 
-// detectLosses sets foundLoss for locks that Redis no longer had at their release, and asks Redis
-// whether they were released by force. It skips a lock whose lease has run out by now, because that
-// lock may have expired only after the work was done.
+// detectLosses sets foundLoss for locks that were already gone when we released them, and asks
+// Redis whether they were released by force. A lease that ran out during the release itself is not
+// a loss, because the work was already done.
 func (l *Locker) detectLosses(ctx context.Context, batch []*lockRelease) {
 	var missing []*lockRelease
 	var refs []backend.LockRef
@@ -191,8 +192,7 @@ func (l *Locker) detectLosses(ctx context.Context, batch []*lockRelease) {
 	}
 }
 
-// finish sets r.err from Redis' reply. If Redis was unavailable, it has the release retried in the
-// background.
+// finish sets r.err from Redis' reply, and schedules a background retry if Redis was unavailable.
 func (r *lockRelease) finish() {
 	k := r.lock
 	l := k.locker

@@ -33,8 +33,8 @@ type waitMode uint8
 const (
 	noWait waitMode = iota
 	waitForLock
-	// waitForElection waits for other holders, but fails if an outage lasts, so that Elect can
-	// report the error and try again.
+	// waitForElection waits for other holders, but not through an outage longer than
+	// reportOutageEvery, so that Elect can report the error and try again.
 	waitForElection
 	// waitForSlot is the mode of the background acquires for AcquireAny. It waits like waitForLock,
 	// but never cancels a request in flight. A canceled request could reach Redis after the release
@@ -44,10 +44,10 @@ const (
 
 // retryUntilAnswered is the retry loop for requests that acquire or pass a lock.
 //
-// attempt gets the number of failures so far. If it fails, it must also return the member that
-// failed. A transient error is reported to that member's hooks and to the waiters behind w (which
-// may be nil), and is retried after a backoff. Any other error is converted to its public type and
-// returned.
+// It calls attempt with the number of failures so far. With any error, the callback must also
+// return which resource failed. A transient error is reported to the hooks and to the waiters
+// behind w (which may be nil), and is retried after a backoff. Any other error is converted to its
+// public type and returned.
 //
 // The loop gives up:
 //   - when ctx ends, or the Locker or the Redis client is closed
@@ -141,9 +141,9 @@ func (m *member) backOff(ctx context.Context, w *waitqueue.Waiter, run *retrySta
 	return nil
 }
 
-// isWaitCutShort reports whether a waiter's request failed because ctx ran out, and not because
-// Redis is down. ctx may not have ended yet, because a socket or a quorum times out slightly before
-// the deadline.
+// isWaitCutShort reports whether a waiter's request failed only because ctx has ended or is about
+// to, and not because Redis is down. Sockets and quorums can time out slightly before the deadline
+// of ctx.
 func (m *member) isWaitCutShort(ctx context.Context, w *waitqueue.Waiter, sentAt time.Duration, failure error) bool {
 	took := m.locker.now().Mono - sentAt
 	silence := took

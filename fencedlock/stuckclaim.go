@@ -23,12 +23,14 @@ var errStuckClaim = errors.New("the lock was released")
 func (a *acquisition) watchClaim(ctx context.Context) (stop func()) {
 	cancel := func() {}
 	if a.delivery != nil && !a.delivery.ticketExpiry.IsZero() {
-		// If DoTicket is merely canceled, its ticket must survive for a retry, and releasing the
-		// locks would destroy the ticket. So ignore ctx, and treat the claim as stuck only after
-		// ClaimTimeout.
+		// Releasing the locks of a hanging claim would also invalidate DoTicket's ticket, which a
+		// canceled job needs for its retry. So ignore the cancellation of ctx, and release only
+		// after ClaimTimeout.
 		ctx, cancel = context.WithTimeoutCause(context.Background(), a.locker.opts.ClaimTimeout, lockerr.ErrLateClaim)
 	}
-	returned := make(chan struct{}) // unbuffered, so that stop waits for freeStuckLocks
+	// The channel is unbuffered, so that the function returned below blocks until a running
+	// freeStuckLocks has finished.
+	returned := make(chan struct{})
 	stopWatching := context.AfterFunc(ctx, func() {
 		if retry.Sleep(claimGrace, returned, nil) {
 			a.freeStuckLocks(contextError(ctx))

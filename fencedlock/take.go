@@ -12,9 +12,9 @@ import (
 )
 
 const (
-	// waitsBeforeKeeping is how many times AcquireMany releases all the locks that it has before it
-	// waits for a busy resource. To avoid starvation, later waits keep the locks whose names sort
-	// before the busy resource.
+	// waitsBeforeKeeping protects AcquireMany from starvation. For this many waits, it holds no
+	// locks while it waits for a busy resource. In later waits, it keeps the locks whose names sort
+	// before that resource.
 	waitsBeforeKeeping = 3
 	// initialKeepTime is the initial limit on how long AcquireMany keeps the locks that it already
 	// has, while it waits for a busy resource.
@@ -35,12 +35,12 @@ func (a *acquisition) take(ctx context.Context) (*member, error) {
 	return a.takeAll(ctx)
 }
 
-// takeAll requests all locks together. If a lock is held, takeAll releases the other locks, waits
-// for the held lock (the blocker), and tries again.
+// takeAll requests all locks together. If somebody else holds one, takeAll releases the rest, waits
+// for the busy lock, and tries again.
 //
-// This loop could go on forever. So after waitsBeforeKeeping waits, the call keeps the locks whose
-// names sort before the blocker, which cannot deadlock. It keeps them for a limited time, to avoid
-// blocking others. If a wait exceeds that limit, the limit is raised for the later waits.
+// That could go on forever, so later rounds keep the locks that sort before the busy one. Locking
+// in sorted order cannot deadlock. To avoid blocking others, the locks are kept only for a limited
+// time, which grows whenever it proves too short.
 func (a *acquisition) takeAll(ctx context.Context) (*member, error) {
 	l := a.locker
 	keep := initialKeepTime
@@ -79,8 +79,8 @@ func (a *acquisition) takeAll(ctx context.Context) (*member, error) {
 	}
 }
 
-// waitKeeping waits for the lock of blocker, while the call holds the locks in kept. If the wait
-// takes longer than keep, it releases those locks and goes on waiting.
+// waitKeeping waits for one busy resource (blocker) while holding on to other locks (kept). After a
+// timeout (keep), it releases those locks and goes on waiting.
 func (a *acquisition) waitKeeping(ctx context.Context, blocker *member, kept []*member, keep time.Duration, limit waitqueue.Limit) error {
 	a.blocked = true
 	if done := blocker.events().blocked(); done != nil {
@@ -105,15 +105,15 @@ func (a *acquisition) waitKeeping(ctx context.Context, blocker *member, kept []*
 	return blocker.wait(ctx, limit)
 }
 
-// requestMissing requests the locks that the call does not hold yet. It returns the first member
-// that must wait or has failed, or nil once the call holds all locks.
+// requestMissing requests the locks that the call does not hold yet. It returns the first one that
+// has failed or must be waited for, or nil once we hold them all.
 func (a *acquisition) requestMissing(ctx context.Context) (*member, error) {
 	if m := a.members[0]; len(a.members) == 1 && m.queuesAtOnce() {
 		return m, nil
 	}
 	for {
-		// Wait for our earlier releases, or we would be blocked by our own locks. Skip the wait if
-		// it has already timed out.
+		// Wait for our earlier releases, or we would be blocked by our own locks. If a previous
+		// wait for them timed out, do not wait again.
 		if !a.releases.Overdue() {
 			a.releases.Wait(cleanup.ReleaseTimeout(a.locker.backend.Timeouts()), ctx.Done())
 		}
@@ -143,9 +143,9 @@ func (a *acquisition) requestMissing(ctx context.Context) (*member, error) {
 	}
 }
 
-// requestBatch requests the locks of batch, and retries transient failures. After two failures,
-// unless the mode is noWait, it releases the call's other locks, and retries only the lock that
-// failed.
+// requestBatch requests the locks of batch, and retries transient failures. After two failures, a
+// waiting call retries only the failing lock. It releases its other locks, so that they block
+// nobody during the outage.
 func (a *acquisition) requestBatch(ctx context.Context, batch []*member) (*member, error) {
 	// Stop if ctx has ended, unless nothing was sent yet: even a call with a very short deadline
 	// gets one attempt.
@@ -163,8 +163,8 @@ func (a *acquisition) requestBatch(ctx context.Context, batch []*member) (*membe
 			batch = []*member{failed}
 		}
 		if len(batch) == 0 {
-			// Nothing is left to retry. This happens with Options.Legacy: we got the locks, failed
-			// to get the old library's keys, and then lost the locks. isMissing skips lost locks.
+			// Nothing is left to retry: with Options.Legacy, we lost our locks while requesting the
+			// old library's keys. The caller will notice the loss, and acquire the locks again.
 			return nil, nil
 		}
 		failed, err = a.locker.tryAll(ctx, batch, failures == 0)
@@ -172,7 +172,8 @@ func (a *acquisition) requestBatch(ctx context.Context, batch []*member) (*membe
 	})
 }
 
-// giveBack releases the locks that members may hold, and replaces those members with fresh ones.
+// giveBack releases any locks that we may hold on the given resources, and resets their state so
+// that they can be requested again.
 func (a *acquisition) giveBack(members []*member) {
 	members = filter(members, func(m *member) bool { return m.footprint.MayHaveLock() })
 	a.locker.abandon(&a.releases, members)
@@ -232,7 +233,8 @@ func firstFailure(batch []*member) (*member, error) {
 	return unavailable, unavailable.failure
 }
 
-// request sends the request of each member once, and sets its reply and failure.
+// request sends the acquire requests of batch once, and stores each result in m.reply and
+// m.failure.
 func (l *Locker) request(ctx context.Context, batch []*member) {
 	if len(batch) == 1 {
 		l.requestAtServer(ctx, batch)
@@ -256,7 +258,7 @@ func (l *Locker) requestAtServer(ctx context.Context, batch []*member) {
 		}
 		reqs[i] = m.req
 	}
-	var behind []*member // hand-overs to resend, because their fence was not above Redis' counter
+	var behind []*member // requests to resend with a higher fence, because Redis found theirs too low
 	for i, result := range l.backend.Acquire(ctx, reqs) {
 		m := batch[i]
 		result.Reply.SentAt = cmp.Or(result.Reply.SentAt, sent)
@@ -271,7 +273,7 @@ func (l *Locker) requestAtServer(ctx context.Context, batch []*member) {
 	}
 }
 
-// send repeats the member's request until Redis answers. w may be nil.
+// send retries m's acquire request until Redis answers. w may be nil.
 func (m *member) send(ctx context.Context, w *waitqueue.Waiter) error {
 	_, err := m.locker.retryUntilAnswered(ctx, w, func(failures int) (*member, error) {
 		m.locker.request(m.attemptContext(ctx, failures == 0), []*member{m})

@@ -8,17 +8,18 @@ import (
 	"github.com/fenced-go/fenced/fencedlock/internal/waitqueue"
 )
 
-// queuesAtOnce reports whether a call for a single lock should join the queue without first trying
-// to acquire. Trying first avoids subscribing to wake-up messages if the lock is free. That saves
-// nothing if the Locker is already subscribed, or has other waiters for the resource.
+// queuesAtOnce reports whether to join the queue without first trying the lock. It is true if the
+// Locker already has a Pub/Sub subscription or other waiters for the resource. Otherwise we try
+// first, to avoid subscribing for a free lock.
 func (m *member) queuesAtOnce() bool {
 	l := m.locker
 	return !m.isGranted() && m.mode != noWait && !l.opts.Unfair && l.waiters.Active(m.req.Keys.Lock)
 }
 
-// wait blocks until m holds the lock and, with Options.Legacy, the legacy key. It also returns nil
-// if the lock is lost while m waits for the legacy key. If limit is reached first, it returns
-// m.lastHeld.
+// wait blocks until m holds the lock, or returns a *HeldError once limit is reached.
+//
+// With Options.Legacy, it then waits for the old library's key too. Losing the lock during that
+// wait is not an error, because the caller checks the lock and acquires it again.
 func (m *member) wait(ctx context.Context, limit waitqueue.Limit) (err error) {
 	switch {
 	case m.isGranted():
@@ -50,13 +51,13 @@ func (m *member) poll(ctx context.Context, limit waitqueue.Limit) error {
 	}
 }
 
-// waitInQueue joins the Locker's local queue, and waits until m holds the lock. The lock comes from
-// Redis, or is inherited in memory from a local holder. A lock with a legacy key cannot be
-// inherited.
+// waitInQueue joins the Locker's local queue, and waits until m holds the lock. Either Redis grants
+// the lock, or a holder in this process passes it on directly. Options.Legacy disables that
+// shortcut.
 func (m *member) waitInQueue(ctx context.Context, limit waitqueue.Limit) error {
 	canInherit := m.unanswered == 0 && m.locker.legacy == nil
-	// Pass a slot between local waiters only briefly, or one busy process could keep all slots and
-	// starve the others.
+	// For AcquireAny, limit how long this process may keep a lock by passing it among its own
+	// waiters. Otherwise one busy process could monopolize all the resources.
 	brief := m.mode == waitForSlot
 	w := m.locker.waiters.Join(m.lock.lease, limit, canInherit, brief)
 	defer w.Leave()
@@ -71,9 +72,9 @@ func (m *member) waitInQueue(ctx context.Context, limit waitqueue.Limit) error {
 			m.leavePlaceToNext(w)
 		}
 		if overdue && m.footprint == footprint.Queued {
-			// After MaxWait, our queue entry must be gone when the call returns. The cleanup waits
-			// only for the release of locks, and removes mere queue entries in the background. So
-			// mark the entry as possibly granted.
+			// After MaxWait, our queue entry must be gone before the call returns. Pretend that we
+			// may have the lock, which makes the cleanup wait for the removal instead of leaving it
+			// to the background.
 			m.footprint.Apply(footprint.OnMaybeGranted)
 		}
 		return err
@@ -126,8 +127,8 @@ func (m *member) waitInRedis(ctx context.Context, w *waitqueue.Waiter, limit wai
 			m.lock.lease.SetOwner(m.req.Owner)
 		default:
 			if reply.Grant.FenceID == announced.FenceID {
-				// Only the wake-up message says how many further fence IDs Redis has reserved for
-				// our local waiters.
+				// Prefer the grant from the wake-up message. Unlike the reply, it includes the
+				// spare fence IDs that let us pass the lock to local waiters without asking Redis.
 				m.reply.Grant = announced
 			}
 			w.ReportGranted(reply.SentAt.Mono)
@@ -155,8 +156,8 @@ func (m *member) leavePlaceToNext(w *waitqueue.Waiter) {
 	}
 }
 
-// takePlace takes over the entry in Redis' queue that an earlier local waiter left when it gave up,
-// if any.
+// takePlace preserves this process's position in Redis' queue: if the previous local waiter gave
+// up, m reuses that waiter's queue entry.
 func (m *member) takePlace(w *waitqueue.Waiter) {
 	p := w.TakePlace()
 	if p == nil {

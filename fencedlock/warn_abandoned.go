@@ -14,8 +14,8 @@ type abandonWatch struct {
 	active atomic.Bool
 }
 
-// handOut prepares the result of an acquire for the user. On success, it returns a new *Lock for k,
-// whose garbage collection reveals a forgotten Release (see newHandle).
+// handOut returns a copy of k for the user, or err. Only the user references the copy, so if it is
+// garbage collected while held, the user has forgotten to call Release.
 func handOut(k *Lock, err error) (*Lock, error) {
 	if err != nil {
 		return nil, err
@@ -23,8 +23,8 @@ func handOut(k *Lock, err error) (*Lock, error) {
 	return k.newHandle(), nil
 }
 
-// handOutSet prepares the result of an acquire for the user. On success, it returns a copy of set
-// with new *Lock values, whose garbage collection reveals a forgotten Release (see newHandle).
+// handOutSet returns a copy of set for the user, or err. Only the user references the copied Locks,
+// so if they are garbage collected while held, the user has forgotten to call Release.
 func handOutSet(set *LockSet, err error) (*LockSet, error) {
 	if err != nil {
 		return nil, err
@@ -47,8 +47,8 @@ func (k *Lock) newHandle() *Lock {
 	return handle
 }
 
-// warnIfAbandoned warns, once for each lock, if the caller's Lock was garbage collected without a
-// release. It runs after scheduled renewals, and does not release the lock.
+// warnIfAbandoned warns once if the user's copy of k was garbage collected without a Release. It
+// runs after scheduled renewals, and does not release the lock.
 func (k *Lock) warnIfAbandoned(fenceID int64) {
 	dropped := k.abandon.active.Load() && k.abandon.handle.Value() == nil
 	if !dropped || k.Err() != nil || !k.abandon.active.Swap(false) {

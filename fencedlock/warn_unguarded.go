@@ -18,8 +18,8 @@ type usage struct {
 	// parent is the context most recently passed to Lock.Context, or nil if Context was never
 	// called.
 	parent atomic.Pointer[context.Context]
-	// watch records whether a store has run a guard with the fence. It is nil unless trackUsage has
-	// started a watch, and after stopWatching.
+	// watch records whether a store has checked any statement against the fence. It is nil while we
+	// are not watching.
 	watch atomic.Pointer[bridge.GuardWatch]
 }
 
@@ -31,8 +31,8 @@ func (a *acquisition) trackUsage() {
 		return
 	}
 	first.usage.claimed.Store(true)
-	// There is no need to watch for guarded statements under DoTx, whose transaction is always
-	// guarded. And watching works only if some store reports its guards.
+	// Watch for guarded statements, so that we can warn if there are none. Skip this for DoTx,
+	// whose transaction is always guarded, and if no store supports watching.
 	if a.tx != nil || !bridge.AnyReportsGuards(first.stores) {
 		return
 	}
@@ -43,8 +43,8 @@ func (a *acquisition) trackUsage() {
 	first.usage.watch.Store(bridge.WatchGuards(fences))
 }
 
-// stopWatching stops recording whether a store has guarded a statement with the fence. Without that
-// record, isUnused assumes that a holder that called Lock.Context has used the lock.
+// stopWatching stops watching for guarded statements. From now on, their absence no longer causes
+// the warning "the lock guarded no write".
 func (u *usage) stopWatching() {
 	if w := u.watch.Swap(nil); w != nil {
 		w.Stop()
@@ -54,17 +54,17 @@ func (u *usage) stopWatching() {
 // isUnused reports whether the lock is known to have guarded nothing.
 func (u *usage) isUnused() bool {
 	if u.parent.Load() == nil {
-		// The holder never called Lock.Context. A call of Lock.Fence then counts as use, because
-		// the holder may have sent the fence to another process.
+		// The holder never called Lock.Context, so we expect no guarded queries here. If it called
+		// Lock.Fence, assume that it used the fence elsewhere, such as in another process.
 		return u.claimed.Load() && !u.askedFence.Load()
 	}
 	w := u.watch.Load()
 	return w != nil && !w.Guarded()
 }
 
-// checkUsage logs "the lock guarded no write" if the holder's work has ended without using the
-// lock. cutShort means that the work failed or was canceled, perhaps before its first query. A
-// holder that called Lock.Context then gets no warning.
+// checkUsage logs "the lock guarded no write" if the holder has finished without using the lock.
+// Set cutShort if the work failed or was canceled. The work may not have reached its first query,
+// so a lack of queries alone causes no warning.
 func (k *Lock) checkUsage(cutShort bool) {
 	if cutShort {
 		k.usage.stopWatching()
