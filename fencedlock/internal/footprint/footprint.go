@@ -1,5 +1,5 @@
-// Package footprint tracks what Redis may hold for one holder while it acquires. That decides
-// what a failed call has to clean up.
+// Package footprint tracks whether an acquire may have left a lock or a queue entry in Redis, so
+// that a failed call knows what to clean up.
 package footprint
 
 // State says whether Redis may have a queue entry or the lock for one holder. The main transitions:
@@ -10,11 +10,11 @@ package footprint
 //	Queued ────▶ QueuedOrLocked ────┘
 type State uint8
 
-// The states of a holder.
+// What an acquire may have left in Redis.
 const (
 	Nothing        State = iota
-	Queued               // Redis may have a queue entry; if the acquire fails, it dequeues in the background
-	MaybeLocked          // Redis may have granted the lock; if the acquire fails, it releases before returning
+	Queued               // Redis may have our queue entry; on failure, we remove it in the background
+	MaybeLocked          // Redis may have granted the lock; on failure, we release it before returning
 	QueuedOrLocked       // Redis may have a queue entry, or may have granted the lock to that entry
 	Locked               // Redis has granted the lock, and the lease has started
 )
@@ -28,7 +28,7 @@ const (
 	OnMaybeGranted                // a request was granted or got no reply, so Redis may have our lock
 	OnRefusal                     // Redis replied that somebody else holds the lock
 	OnStart                       // the holder's lease has started
-	OnPlaceTakenOver              // another local waiter has taken over the holder's queue entry
+	OnPlaceTakenOver              // we gave our queue entry to another waiter in this process
 	numEvents
 )
 
