@@ -14,13 +14,13 @@ import (
 // maxPendingReplies is the buffer size of Waiter.replies. Replies that do not fit are dropped.
 const maxPendingReplies = 16
 
-// refreshPoll is how often a waiter that has reached MaxWait checks whether Redis has answered the
-// final requests for its slots.
+// A call that reaches MaxWait asks Redis one last time whether a resource is free. refreshPoll is
+// how often it checks for the replies.
 const refreshPoll = 2 * time.Millisecond
 
-// requeueInterval limits the load on Redis if MaxWait is very short. When MaxWait passes, a slot's
-// goroutine moves to the end of Redis' queue. With N slots, each goroutine first keeps its position
-// for at least N times this interval.
+// requeueInterval keeps a very short MaxWait from flooding Redis. After each MaxWait we rejoin
+// Redis' queue for every resource, but on average no more than one resource is requeued per
+// interval.
 const requeueInterval = 10 * time.Millisecond
 
 // Request describes the slots and options that a call waits for. Calls share a queue if their
@@ -39,10 +39,9 @@ type queueKey struct {
 
 func (r Request) key() queueKey { return queueKey{fmt.Sprintf("%q", r.Names), r.Label, r.Terms} }
 
-// queue is a FIFO of the calls that wait for the same slots with the same options. While it has
-// waiters, each slot has one goroutine, which acquires the slot and gives it to the first waiter.
-// The calls share these goroutines, so the cost of serving a call does not grow with the number of
-// slots.
+// queue is a FIFO of the AcquireAny calls that wait for the same resources with the same options.
+// One goroutine per resource acquires that resource and gives it to the first waiter. This saves
+// each call from joining and leaving a Redis queue for every resource.
 type queue[L any] struct {
 	*Slots[L]
 	Request
@@ -67,9 +66,9 @@ func (s *Slots[L]) JoinExisting(r Request) *Waiter[L] {
 	return nil
 }
 
-// Join appends a waiter to the queue for r. If there is no such queue, Join creates one with the
-// given states, and runs serve in one goroutine for each slot. serve's context is canceled when the
-// last waiter leaves.
+// Join appends a waiter to the queue for r. If there is no such queue, Join creates one, and starts
+// a goroutine running serve for each of r.Names. serve's context is canceled when the last waiter
+// leaves. states is the result of the preceding Search.
 func (s *Slots[L]) Join(r Request, states States, serve func(context.Context, Slot[L])) *Waiter[L] {
 	key := r.key()
 	s.mu.Lock()
@@ -119,8 +118,8 @@ func (q *queue[L]) goroutineDone() {
 	}
 }
 
-// awaitStopping waits up to limit for queues that have lost their last waiter, and use any of
-// names. Until its goroutines exit, such a queue may hold a slot that nobody needs.
+// awaitStopping waits up to limit for emptied queues to shut down, because they may still hold
+// locks that nobody needs. It ignores queues that share no resource with names.
 func (s *Slots[L]) awaitStopping(ctx context.Context, names []string, limit time.Duration) {
 	s.mu.Lock()
 	stopping := slices.Clone(s.stopping)
@@ -137,8 +136,8 @@ func (s *Slots[L]) awaitStopping(ctx context.Context, names []string, limit time
 	}
 }
 
-// currentStates returns a copy of q.states, updated with the more recent holder or outage that
-// package waitqueue knows for each slot.
+// currentStates returns the latest known holder or outage of each slot. It prefers the information
+// in package waitqueue, because q.states may be out of date.
 func (q *queue[L]) currentStates() States {
 	q.mu.Lock()
 	states := slices.Clone(q.states)
@@ -154,8 +153,8 @@ func (q *queue[L]) currentStates() States {
 	return states
 }
 
-// refresh triggers a new request for each slot whose last reply is old, because the slot may have
-// become free since. It reports whether to keep waiting for a reply. See
+// refresh gives a call that is about to time out a last chance: it asks Redis again for each
+// resource that was not polled recently. It reports whether a reply is still pending. See
 // [waitqueue.Queues.Refresh].
 func (q *queue[L]) refresh(limit waitqueue.Limit) (pending bool) {
 	for _, name := range q.Names {
@@ -166,19 +165,20 @@ func (q *queue[L]) refresh(limit waitqueue.Limit) (pending bool) {
 	return pending
 }
 
-// Slot is the handle through which one slot's goroutine reports to its queue.
+// Slot is one of the resources that a queue waits for. The goroutine that acquires the resource
+// uses it to deliver locks and errors to the waiting calls.
 type Slot[L any] struct {
 	Name  string
 	queue *queue[L]
 	index int
 }
 
-// MaxWait returns how long the slot's goroutine may keep its position in Redis' queue before it
-// must rejoin at the end. The result is at least the longest timeout of the waiting calls, or 0 (no
-// limit) if any call has no timeout.
+// MaxWait returns how long we may wait in Redis' queue for this resource before rejoining at the
+// back. It is at least the longest timeout of the waiting calls, or 0 (no limit) if any call has
+// none.
 //
-// Rejoining is for fairness. A busy process always has waiting calls, so it would keep its
-// position, while a process that rarely calls starts at the end each time.
+// Without rejoining, a busy process would keep its position across timeouts. It would starve a
+// quiet process, which starts at the back with each call.
 func (s Slot[L]) MaxWait() time.Duration {
 	longest := time.Duration(len(s.queue.Names)) * requeueInterval
 	s.queue.mu.Lock()
@@ -232,8 +232,8 @@ func (s Slot[L]) Deliver(lock L, fenceID int64) bool {
 // isOutage is true, the waiters fail only if all other slots are unreachable too.
 func (s Slot[L]) Fail(err error, isOutage bool) {
 	q := s.queue
-	// If two queues share a slot, only one of them sends requests to Redis and sees them fail.
-	// currentStates includes the outages that the other queue has seen, which q.states lacks.
+	// q.states may miss an outage: if another queue waits for the same resource, that queue may be
+	// the one sending the requests. currentStates includes those failures too.
 	states := q.currentStates()
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -271,8 +271,8 @@ type reply struct {
 	outage error
 }
 
-// FirstToExpire returns the held slot with the shortest TTL, or nil. Unlike [Waiter.States], it
-// uses only what this queue has recorded.
+// FirstToExpire returns the held slot with the shortest TTL, or nil. It uses cached information,
+// which may be older than that of [Waiter.States].
 func (w *Waiter[L]) FirstToExpire() *Held {
 	w.queue.mu.Lock()
 	defer w.queue.mu.Unlock()
@@ -284,8 +284,8 @@ func (w *Waiter[L]) States() States { return w.queue.currentStates() }
 
 // Await blocks until one of these happens:
 //   - The waiter gets a lock or an error: served is true, and Leave returns the result.
-//   - MaxWait has passed, and a reachable slot is known to be held: overdue is the one with the
-//     shortest TTL.
+//   - MaxWait passes: overdue describes the holder whose lock expires first. If no reachable server
+//     has reported a holder, Await keeps waiting.
 //   - ctx ends, or the Locker is closed.
 //
 // Meanwhile, Await calls report on the caller's goroutine for each [Slot.Report] that it receives.

@@ -43,7 +43,7 @@ type search[L any] struct {
 	*Slots[L]
 	seeker      Seeker
 	names       []string
-	waits       bool // the call queues if it finds no slot, so it may skip unresponsive servers
+	waits       bool // the call queues if the search fails, and so can try unresponsive servers later
 	states      States
 	current     int           // index in names of the slot being requested
 	candidates  []int         // the slots that may be free, in the order to request them
@@ -123,10 +123,11 @@ func (f *search[L]) switchAfterFailure(ctx context.Context) bool {
 	return !f.waits || f.isResponsive(f.current) || f.states.FirstToExpire() == nil
 }
 
-// confirmAllHeld scans again until it gets a slot, or two scans in a row find the same fence in
-// every slot. One scan can mislead: a rival that moves from slot 1 to slot 2 between our reads
-// makes both look held. A slot that this Locker is still releasing looks held too, so
-// confirmAllHeld first waits for such releases.
+// confirmAllHeld double-checks that no resource is free. One scan can mislead: a rival that moves
+// from A to B between our reads makes both look held. So it rescans until two scans in a row find
+// the same fences, and stops early if it acquires a resource.
+//
+// It first waits for this Locker's pending releases, because those resources look held too.
 func (f *search[L]) confirmAllHeld(ctx context.Context) error {
 	f.awaitStopping(ctx, f.names, f.readTimeout)
 	for range maxScans - 1 {
@@ -169,8 +170,8 @@ func (f *search[L]) isResponsive(slot int) bool {
 	return !silent
 }
 
-// popCandidates removes and returns up to n candidates. It returns slots on unresponsive servers
-// only if there are no others.
+// popCandidates removes and returns up to n candidates. It skips those on unresponsive servers,
+// unless no others are left.
 func (f *search[L]) popCandidates(n int) (taken []int) {
 	f.candidates = slices.DeleteFunc(f.candidates, func(slot int) bool {
 		if len(taken) == n || !f.isResponsive(slot) {

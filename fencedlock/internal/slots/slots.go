@@ -1,6 +1,6 @@
-// Package slots implements the search and the queue of AcquireAny. A slot is one of several
-// resources, of which a call needs any one. The package looks for a free slot, and queues the calls
-// that find none. Each slot is an ordinary lock, which the caller acquires through callbacks.
+// Package slots implements AcquireAny, which locks any one resource from a list. Each resource in
+// the list is called a slot. The package looks for a free slot, and queues the calls that find
+// none. A slot is an ordinary lock, which the caller acquires through callbacks.
 package slots
 
 import (
@@ -27,8 +27,8 @@ type Config struct {
 // use. L is the caller's type for an acquired lock.
 type Slots[L any] struct {
 	cfg Config
-	// unresponsive is the set of Cluster servers that did not answer their latest request from a
-	// search. Their slots are tried last.
+	// unresponsive is the set of Cluster servers that failed to answer when a search last contacted
+	// them. Resources on these servers are tried last.
 	unresponsive sync.Map
 
 	mu       sync.Mutex // never held during a call into another part of the Locker
@@ -36,7 +36,7 @@ type Slots[L any] struct {
 	stopping []*queue[L] // queues without waiters, whose goroutines may still be releasing slots
 }
 
-// New returns Slots without waiters.
+// New returns the Slots for one Locker. No goroutine starts until a call has to wait.
 func New[L any](cfg Config) *Slots[L] {
 	return &Slots[L]{cfg: cfg, queues: map[queueKey]*queue[L]{}}
 }
