@@ -1,5 +1,5 @@
-// Package ticket encodes and decodes the tickets of hand-overs. docs/internals/formats.md describes
-// the format.
+// Package ticket encodes and decodes tickets: the secrets with which one process takes over locks
+// from another. docs/internals/formats.md describes the format.
 package ticket
 
 import (
@@ -19,7 +19,7 @@ import (
 const (
 	// TextPrefix is the prefix of every encoded ticket.
 	TextPrefix = "fenced-ticket-1."
-	// LabelPrefix is the label prefix that marks a lock in Redis as held by a ticket.
+	// LabelPrefix begins the label of a lock that was handed over and awaits its receiver.
 	LabelPrefix = "ticket of "
 	// fixedBytes is the size of the prefix's hash, the holder, the fence and the checksum.
 	fixedBytes = 8 + 16 + 8 + 4
@@ -101,12 +101,13 @@ func Decode(text string, maxBytes, maxResources int) (Ticket, error) {
 	return t, nil
 }
 
-// Holds reports whether a ticket holds lock.
+// Holds reports whether the lock was handed over and still awaits its receiver.
 func Holds(lock backend.LockInfo) bool { return strings.HasPrefix(lock.Label, LabelPrefix) }
 
-// LockIn returns the lock in s, and reports whether a ticket holds it. If a quorum shows no holder
-// while a node is unreachable, LockIn returns the newest ticket on any node, because the
-// unreachable node may complete that ticket's majority.
+// LockIn returns the lock in s, and reports whether it was handed over and awaits its receiver.
+//
+// While a quorum node is unreachable, a valid lock may be visible on only a minority. If no holder
+// has a majority then, LockIn returns the newest handed-over lock on any node.
 func LockIn(s backend.Snapshot) (lock backend.LockInfo, ok bool) {
 	anySilent := slices.ContainsFunc(s.Nodes, func(n backend.NodeSnapshot) bool { return n.Err != nil })
 	if s.Held || !anySilent {
@@ -121,12 +122,11 @@ func LockIn(s backend.Snapshot) (lock backend.LockInfo, ok bool) {
 	return lock, ok
 }
 
-// MayHaveWinner is called after we have failed to accept a ticket. It reports whether another
-// receiver may have won the ticket, or still can. lock is the state of the ticket's first resource,
-// for which receivers race.
+// MayHaveWinner reports whether another process may have accepted, or may still accept, a hand-over
+// that we failed to accept. lock is the state of the first resource, for which receivers race.
 //
-// On false, the caller releases the ticket's other locks at once. So a wrong answer can make the
-// winner fail, but never lets two receivers win.
+// The result only decides how soon the caller releases the remaining locks. At worst, a wrong
+// answer makes the winner fail.
 func MayHaveWinner(lock backend.Result[backend.Snapshot]) bool {
 	undecided := func(n backend.NodeSnapshot) bool { return n.Err != nil || Holds(n.Reply.LockInfo) }
 	return lock.Err != nil || lock.Reply.Held || slices.ContainsFunc(lock.Reply.Nodes, undecided)
