@@ -9,12 +9,12 @@ import (
 
 // Group is a set of goroutines with a stop signal. It is safe for concurrent use.
 type Group struct {
-	mu   sync.Mutex // keeps Go from starting a goroutine after Stop
+	mu   sync.Mutex // keeps Group.Go from starting a goroutine after Stop
 	stop chan struct{}
 	wg   sync.WaitGroup
 }
 
-// NewGroup returns an empty Group.
+// NewGroup returns a running Group. To shut it down, call Stop and then Wait.
 func NewGroup() *Group { return &Group{stop: make(chan struct{})} }
 
 // Go runs f on a goroutine that Wait waits for. After Stop it runs f on the caller's
