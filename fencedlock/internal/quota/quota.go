@@ -16,8 +16,8 @@ const (
 	maxInTotal   = 200
 )
 
-// Names allows one warning a day for each name, up to a limit. The zero value is ready, and safe for
-// concurrent use.
+// Names allows one warning a day for each name, and caps the daily total. The zero value is ready,
+// and safe for concurrent use.
 type Names struct {
 	mu        sync.Mutex
 	periodEnd time.Duration
@@ -41,9 +41,8 @@ func (n *Names) Allow(name string, now time.Duration) bool {
 	}
 	name = strings.Clone(name) // do not retain a large string of which name is a substring
 
-	// Find the prefixes that name continues with a new word, because only their counts grow. If
-	// "a/b/1" has had a warning, then "a/b/2" adds nothing new after "a/", but adds "2" after
-	// "a/b/".
+	// Count this warning against a prefix only if the segment after that prefix is new. After a
+	// warning for "a/b/1", the name "a/b/2" counts against the limit of "a/b/", but not of "a/".
 	grown := prefixes(name)
 	for len(grown) > 1 && n.nextWords[grown[1]] > 0 {
 		grown = grown[1:]
@@ -59,8 +58,8 @@ func (n *Names) Allow(name string, now time.Duration) bool {
 }
 
 // prefixes returns the prefixes of name that end in a separator, shortest first: "shop:" and
-// "shop:order-" for "shop:order-17". If the first word has a digit, it is probably an ID and not a
-// job's name. The list then starts with "", so that all such names share one limit.
+// "shop:order-" for "shop:order-17". A first segment with a digit, as in "17/orders", is probably
+// an ID. Such names also get the prefix "", so that they are rate-limited as one group.
 func prefixes(name string) []string {
 	var all []string
 	for i, r := range name {
