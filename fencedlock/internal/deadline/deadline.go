@@ -1,8 +1,9 @@
-// Package deadline bounds Redis commands without a timer for each.
+// Package deadline provides contexts that time out Redis commands, usually without the cost of a
+// timer.
 //
-// go-redis copies a context's deadline to the socket, so Done matters only while it waits
-// for a connection. It calls Done once before it takes an idle connection, and again before
-// it waits. The contexts here start their timer on that second call.
+// go-redis enforces a deadline through the socket, so a timer is needed only to wait for a free
+// connection. go-redis calls Done once for a quick check, and a second time if it must wait. These
+// contexts start their timer on the second call.
 package deadline
 
 import (
@@ -18,8 +19,8 @@ type lazyContext struct {
 
 	mu     sync.Mutex
 	polled bool // Done was called
-	// timer enforces the deadline. It is created lazily by the second call of Done, which go-redis
-	// makes only if it must wait for a connection.
+	// timer enforces the deadline while go-redis waits for a free connection. It is nil until then:
+	// see Done.
 	timer context.Context
 }
 
@@ -43,8 +44,8 @@ func DetachUntil(ctx context.Context, at time.Time) context.Context {
 	return &lazyContext{Context: ctx, deadline: at, detached: true}
 }
 
-// Arm converts a context of this package to an ordinary one, whose timer starts at once. Use it
-// before selecting on Done, whose first call would otherwise ignore the deadline.
+// Arm returns a version of ctx whose Done channel reliably closes at the deadline. Call it before
+// you block on a context from Within or Detach, because those start their timer lazily.
 func Arm(ctx context.Context) (context.Context, context.CancelFunc) {
 	c, lazy := ctx.(*lazyContext)
 	switch {
@@ -75,8 +76,8 @@ func Run(ctx context.Context, f func()) bool {
 // Deadline returns the deadline without starting a timer.
 func (c *lazyContext) Deadline() (time.Time, bool) { return c.deadline, true }
 
-// Done starts the timer on its second call, which go-redis makes only if it must wait for a
-// connection. The first call's channel ignores the deadline.
+// Done ignores the deadline on its first call, to save a timer: go-redis only polls that channel.
+// The second call means that go-redis must wait for a connection, so it starts the timer.
 func (c *lazyContext) Done() <-chan struct{} {
 	c.mu.Lock()
 	defer c.mu.Unlock()
