@@ -13,8 +13,8 @@ type Instant struct {
 	Wall time.Duration // since 1970
 }
 
-// Proposal returns the fence ID that a client proposes to Redis at time i: the microseconds since
-// 1970, plus 1.
+// Proposal returns the fence ID that a client proposes to Redis at time i: the smallest positive ID
+// above the Unix time in microseconds.
 func (i Instant) Proposal() int64 { return max(int64(i.Wall/time.Microsecond), 0) + 1 }
 
 // Clock returns the current time.
