@@ -8,15 +8,15 @@ import (
 	"time"
 )
 
-// Lease is what a lock tells stores about a fence in a context. Its methods are called
-// from any goroutine.
+// Lease gives a store information about the lock that issued a fence. Its methods must be safe for
+// concurrent use.
 type Lease interface {
 	// Remaining returns how long the lease lasts if it is not renewed, 0 when it is over.
 	Remaining() time.Duration
 	// Released reports whether the holder gave the lock back. It is false for a lost lock.
 	Released() bool
-	// Stores returns the stores at which the lock claimed the fence. The holder may have
-	// claimed it at others. The caller must not modify the slice.
+	// Stores returns the stores at which the fence was claimed when the lock was acquired. The list
+	// omits stores where the application called Claim itself. The caller must not modify the slice.
 	Stores() []Claimer
 }
 
@@ -35,17 +35,18 @@ func (t Tenure) released() bool { return t.Lease != nil && t.Lease.Released() }
 type contextKey struct{}
 
 // NewContext returns a child of ctx that carries f in addition to the fences of ctx. If ctx has a
-// fence for the same resource, f replaces it. If ctx already has f, the child keeps its lease.
+// fence for the same resource, f replaces it. Any [Lease] that ctx already has for f is preserved.
 // NewContext panics on a nil parent, as package context does.
 func NewContext(ctx context.Context, f Fence) context.Context {
 	lease, _ := fromContext(ctx).find(f)
 	return WithTenures(ctx, Tenure{Fence: f, Lease: lease})
 }
 
-// NewLeaseContext is [NewContext] for a fence whose lease is known. remaining returns how
-// long the lease still lasts if it is not renewed, 0 when it is over; it is called from
-// any goroutine. NewLeaseContext is for implementers of locks. While the lease lasts, a claim with
-// this context may evict older holders. A nil remaining means that the lease is not known.
+// NewLeaseContext is like [NewContext], but also attaches a lease to f. It is for implementers of
+// locks. While the lease lasts, a claim with this context may evict older holders that block it.
+//
+// The remaining function returns the time left without a renewal, or 0 once the lease is over. It
+// must be safe for concurrent use. Pass nil if the lease is unknown.
 func NewLeaseContext(ctx context.Context, f Fence, remaining func() time.Duration) context.Context {
 	t := Tenure{Fence: f}
 	if remaining != nil {
@@ -67,8 +68,8 @@ func (leaseFunc) Released() bool { return false }
 func (leaseFunc) Stores() []Claimer { return nil }
 
 // WithTenures is like [NewContext], but adds the fences of several locks that were acquired
-// together. [Tenures] treats them all as innermost, not as nested in one another. If added is
-// empty, WithTenures returns ctx.
+// together. The locks are not nested in one another, so [Tenures] returns them all in its inner
+// result. If added is empty, WithTenures returns ctx.
 func WithTenures(ctx context.Context, added ...Tenure) context.Context {
 	if len(added) == 0 {
 		return ctx
@@ -94,16 +95,17 @@ func FromContext(ctx context.Context) (Fence, error) {
 	return f, f.Validate()
 }
 
-// Tenures returns the fences that a call with ctx runs under, in new slices. Both are
-// empty if it carries none.
+// Tenures returns the fences in ctx, with their leases. Locks can be nested, so there are two
+// results:
+//   - inner has the fences of the innermost lock or set of locks. A store must check them all.
+//   - outer has the fences of the enclosing locks, outermost first. These locks, such as a
+//     leader's lock, may be unrelated to the store. So the store checks an outer fence only if
+//     that fence or a newer one was claimed there.
 //
-// inner has the fences of the innermost lock or set, and a store guards all of them. outer has
-// those of the enclosing locks, outermost first. A store guards an outer fence that was claimed
-// there, and refuses it if there is a newer claim. It skips any other outer fence: a leader's lock,
-// for example, may have nothing to do with this store.
+// The slices are copies, and are empty if ctx has no fence.
 //
-// An enclosing lock that was released is left out while the inner lock is held, so that the inner
-// work can outlive it. An enclosing lock that was lost is never left out.
+// While the inner lock is held, released outer locks are omitted, so that the inner work can
+// outlive them. A lost lock is never omitted.
 func Tenures(ctx context.Context) (inner, outer []Tenure) {
 	ts := fromContext(ctx)
 	if ts == nil {
@@ -116,8 +118,8 @@ func Tenures(ctx context.Context) (inner, outer []Tenure) {
 	return inner, outer
 }
 
-// LeaseOf returns the lease of f in ctx. It agrees with [Tenures], but does not copy the other
-// fences. It returns nil if ctx does not carry f, or the lease is not known.
+// LeaseOf returns the lease of f in ctx, or nil if ctx does not carry f or the lease is unknown. It
+// is equivalent to searching the results of [Tenures], but copies nothing.
 func LeaseOf(ctx context.Context, f Fence) Lease {
 	ts := fromContext(ctx)
 	lease, isOuter := ts.find(f)
@@ -127,26 +129,32 @@ func LeaseOf(ctx context.Context, f Fence) Lease {
 	return lease
 }
 
-// Revision is an opaque version of the fences in a context. If a context has the same revision as
-// an earlier context, it has no new fence, so a store need not call [Tenures] again for each
-// statement. Compare revisions with ==. The zero value stands for no fences.
+// Revision lets a store detect new fences without calling [Tenures] for every statement. If a
+// context has the same Revision as an earlier context, it carries no new fence. Compare revisions
+// with ==. The zero value stands for no fences.
 type Revision struct {
 	tenures *tenures
-	// Releasing the innermost lock can add fences to an unchanged context: Tenures then stops
-	// hiding the outer locks that were released. So the release must change the revision.
+	// innerReleased is true once the innermost of several nested locks has been released. It is
+	// part of the revision because the result of Tenures depends on it.
 	innerReleased bool
 }
 
-// RevisionOf returns the revision of the fences of ctx. Its cost does not depend on the number of
-// fences. Call RevisionOf before [Tenures], or a change between the two calls could go unnoticed.
+// RevisionOf returns the current [Revision] of the fences in ctx. Its cost does not depend on the
+// number of fences.
+//
+// Releasing a lock can change what [Tenures] returns for the same context. To avoid missing such a
+// change, call RevisionOf before Tenures.
 func RevisionOf(ctx context.Context) Revision {
 	ts := fromContext(ctx)
 	return Revision{tenures: ts, innerReleased: ts != nil && ts.parent != nil && ts.inner[0].released()}
 }
 
-// Remaining returns how long the lease behind the innermost fence of ctx lasts if it is
-// not renewed, and whether that is known. For a set of locks it is the shortest. It is an
-// estimate for bounding waits, never a permission to write: only the store can give that.
+// Remaining returns the time left on the lease of the innermost lock in ctx, assuming no renewal.
+// For a set of locks, the shortest lease counts. known is false if ctx does not have that
+// information.
+//
+// The result is an estimate for choosing timeouts. Only the store can decide whether a write is
+// allowed.
 func Remaining(ctx context.Context) (left time.Duration, known bool) {
 	ts := fromContext(ctx)
 	if ts == nil {
@@ -164,9 +172,10 @@ func Remaining(ctx context.Context) (left time.Duration, known bool) {
 	return left, known
 }
 
-// Cause is like [context.Cause], but hides fence errors that belong to other calls. If the cause is
-// a refusal or an unknown outcome, Cause keeps only its text. Without this, when one ErrStale
-// cancels a group of calls, every call of the group would seem to be refused.
+// Cause is like [context.Cause], but the result never matches ErrStale, ErrFenceReused,
+// ErrNotClaimed or ErrUnknownOutcome in errors.Is. Such a cause is reduced to its message.
+// Otherwise, when one call's ErrStale cancels an errgroup, all the other calls would appear to have
+// been refused too.
 func Cause(ctx context.Context) error {
 	cause := context.Cause(ctx)
 	for _, verdict := range []error{ErrStale, ErrFenceReused, ErrNotClaimed, ErrUnknownOutcome} {
@@ -177,7 +186,8 @@ func Cause(ctx context.Context) error {
 	return cause
 }
 
-// hearsay has the message of another call's error, but does not match that error in errors.Is.
+// hearsay is an error reduced to its message. Cause returns it so that errors.Is cannot match the
+// original error, such as an ErrStale.
 type hearsay string
 
 func (e hearsay) Error() string { return string(e) }

@@ -35,8 +35,9 @@ var (
 	// writes.
 	//
 	// If the database has a synchronous standby, acquire the lock again before you retry a write.
-	// The first attempt may have committed on the primary only. A retry that finds the work done
-	// writes nothing, and so does not wait for the standby. The new lock's claim does wait.
+	// The first attempt may have committed on the primary only. A retry would find the work done
+	// and report success, although a failover could still lose it. The new lock's claim prevents
+	// that by waiting for the standby to catch up.
 	ErrUnknownOutcome = errors.New("fencedstore: outcome unknown")
 	// ErrInvalidArgument says that an argument or an option cannot be used. The call had no effect.
 	// Every ErrInvalidFence also matches ErrInvalidArgument. For details, use errors.As with
@@ -46,12 +47,13 @@ var (
 	ErrNotFound = errors.New("fencedstore: not found")
 )
 
-// StaleError is an [ErrStale].
+// StaleError reports that a store refused a fence as too old. It matches [ErrStale].
 type StaleError struct {
 	// Fence is the fence that the store refused.
 	Fence Fence
-	// Newest is the resource's high-water mark: the newest ID claimed. After Forget has deleted the
-	// mark, it is the highest deleted ID of any resource, which can be Fence.ID.
+	// Newest is the highest ID claimed for the resource. If Forget has deleted the resource's mark,
+	// Newest is instead the highest ID that Forget has deleted for any resource. In that case
+	// Newest can equal Fence.ID.
 	Newest int64
 }
 
@@ -65,7 +67,8 @@ func (e *StaleError) Error() string {
 // Is makes errors.Is(e, ErrStale) true.
 func (e *StaleError) Is(target error) bool { return target == ErrStale }
 
-// FenceReusedError is an [ErrFenceReused].
+// FenceReusedError reports that another holder has claimed the same fence ID. It matches
+// [ErrFenceReused].
 type FenceReusedError struct {
 	// Fence is the fence that the store refused. Its ID equals the resource's high-water mark.
 	Fence Fence
@@ -78,12 +81,12 @@ func (e *FenceReusedError) Error() string {
 // Is makes errors.Is(e, ErrFenceReused) true.
 func (e *FenceReusedError) Is(target error) bool { return target == ErrFenceReused }
 
-// NotClaimedError is an [ErrNotClaimed].
+// NotClaimedError reports that a store has no claim for a fence. It matches [ErrNotClaimed].
 type NotClaimedError struct {
 	// Fence is the fence that the store refused.
 	Fence Fence
-	// Newest is the resource's high-water mark, below Fence.ID; 0 when nothing
-	// was ever claimed.
+	// Newest is the highest ID claimed for the resource, or 0 if there is none. It is less than
+	// Fence.ID.
 	Newest int64
 }
 
@@ -97,9 +100,10 @@ func (e *NotClaimedError) Error() string {
 // Is makes errors.Is(e, ErrNotClaimed) true.
 func (e *NotClaimedError) Is(target error) bool { return target == ErrNotClaimed }
 
-// InvalidFenceError is an [ErrInvalidFence].
+// InvalidFenceError says which part of a fence is malformed. It matches [ErrInvalidFence].
 type InvalidFenceError struct {
-	// Field is the malformed part: Resource, ID, Holder or text.
+	// Field is "Resource", "ID" or "Holder", or "text" if the whole input of ParseFence is
+	// malformed.
 	Field string
 	// Reason says what is wrong, as the rest of a sentence that begins with Field. It quotes no
 	// input.
@@ -115,11 +119,12 @@ func (e *InvalidFenceError) Is(target error) bool {
 	return target == ErrInvalidFence || target == ErrInvalidArgument
 }
 
-// ArgumentError is an [ErrInvalidArgument] of any package of this module.
+// ArgumentError describes a bad argument or option. It matches [ErrInvalidArgument], and is shared
+// by all packages of this module.
 type ArgumentError struct {
 	// Package names the package that rejected the argument, such as "postgres".
 	Package string
-	// Name is the argument, or a field of an options struct.
+	// Name is the name of the invalid argument or option.
 	Name string
 	// Reason says what is wrong, as the rest of a sentence that begins with Name.
 	Reason string
@@ -135,7 +140,8 @@ func (e *ArgumentError) Is(target error) bool { return target == ErrInvalidArgum
 // Unwrap returns the more specific error.
 func (e *ArgumentError) Unwrap() error { return e.Err }
 
-// UnknownOutcomeError is an [ErrUnknownOutcome].
+// UnknownOutcomeError describes a call that may or may not have taken effect. It matches
+// [ErrUnknownOutcome].
 type UnknownOutcomeError struct {
 	// Op is what was asked for: "claim", "write", "commit", …
 	Op string

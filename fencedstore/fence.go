@@ -29,12 +29,12 @@ type Fence struct {
 	// Resource names what is protected: any non-empty string of at most
 	// MaxResource bytes, compared byte for byte.
 	Resource string
-	// ID orders the tenures of one resource: a later tenure has a greater ID.
-	// It is positive. IDs have gaps, and do not count tenures.
+	// ID is a positive number that increases each time the resource's lock is acquired. IDs are not
+	// consecutive.
 	ID int64
-	// Holder is the holder's secret: whoever knows it can write as the holder. It tells
-	// apart two tenures with the same ID, which a lock service may issue after it has
-	// lost its data. It has 1 to MaxHolder bytes; see NewHolder.
+	// Holder is the holder's secret: whoever knows it can write as the holder. It also tells two
+	// holders apart if a lock service loses its data and issues the same ID twice. It has 1 to
+	// MaxHolder bytes; see NewHolder.
 	Holder string
 }
 
@@ -75,16 +75,16 @@ func ValidateResource(resource string) error {
 	return nil
 }
 
-// Time reads the ID as microseconds since 1970. For a fence of package fencedlock, that is when the
-// tenure began, by the holder's clock. It is for people reading logs. Never compare two fences by
-// it: IDs may run ahead of the clock.
+// Time interprets the ID as microseconds since 1970, as an aid to reading logs. For a fence from
+// package fencedlock, the result is when the lock was acquired, by the holder's clock. IDs may run
+// ahead of the clock, so never use Time to compare fences.
 func (f Fence) Time() time.Time { return time.UnixMicro(f.ID) }
 
 // LogValue implements [slog.LogValuer]. The holder's secret is left out.
 //
-// Package slog calls it only for a Fence that is an attribute's own value. Inside a slice, a
-// map or a struct, the JSON handler calls [Fence.MarshalText] and so prints the holder's secret.
-// Log several fences with [LogFences], and give a struct that has one a LogValue method.
+// Package slog calls it only for a Fence that is an attribute's own value. Inside a slice, a map or
+// a struct, the JSON handler calls [Fence.MarshalText] and so prints the holder's secret. Log
+// several fences with [LogFences]. If a struct contains a Fence, implement LogValue on the struct.
 func (f Fence) LogValue() slog.Value {
 	return slog.GroupValue(slog.String("resource", f.Resource), slog.Int64("id", f.ID))
 }
@@ -108,11 +108,13 @@ type loggedFence struct {
 // String formats f for slog's text handler.
 func (f loggedFence) String() string { return fmt.Sprint(Fence{Resource: f.Resource, ID: f.ID}) }
 
-// Format implements [fmt.Formatter]: every verb prints
-// fence 42 on "invoices", without the holder's secret, so that a fence is safe
-// in a log line or an error text. Only [Fence.String] and
-// [Fence.MarshalText] carry the secret. Package fmt cannot call Format on an unexported
-// field of a struct, and prints such a Fence whole.
+// Format implements [fmt.Formatter]. It omits the holder's secret, so that a fence is safe in logs
+// and error messages. Every verb prints the same form:
+//
+//	fence 42 on "invoices"
+//
+// Only [Fence.String] and [Fence.MarshalText] include the secret. But beware of printing a struct
+// with an unexported Fence field: package fmt cannot call Format there, and reveals the secret.
 func (f Fence) Format(s fmt.State, _ rune) {
 	_, _ = fmt.Fprintf(s, "fence %d on %q", f.ID, f.Resource)
 }

@@ -54,8 +54,8 @@ func ReportWrite(ctx context.Context, err error) error {
 	return err
 }
 
-// ReportEviction is for adapters. It tells the observers how many sessions of older holders the
-// claim of f has ended.
+// ReportEviction notifies the observers that the claim of f has evicted older holders. sessions is
+// the number of database sessions that it ended. Only store implementations need to call it.
 func ReportEviction(ctx context.Context, f Fence, sessions int) {
 	for o := range eachObserver {
 		if o.Evicted != nil {

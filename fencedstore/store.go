@@ -10,16 +10,16 @@ import (
 //
 // A Claimer is safe for concurrent use by several goroutines and processes.
 type Claimer interface {
-	// Claim raises the high-water mark of f.Resource to f, in a durable step of its own.
-	// When Claim has returned nil, f is the newest fence here, and every guarded write of
-	// an older fence has either finished or can no longer succeed: no older holder can
-	// overwrite what this one reads from now on.
+	// Claim durably records f as the mark (the newest fence) of f.Resource, separately from any
+	// write. Once Claim returns nil, every guarded write with an older fence has either finished or
+	// can no longer succeed. So no older holder can overwrite what the caller reads next.
 	//
-	// Claim accepts an ID above the mark. It also accepts the newest claim again, so repeating a
-	// claim is safe. It refuses a lower ID with a *[StaleError] and an equal one of another holder
-	// with a *[FenceReusedError]; a refusal changes nothing. A malformed fence is an
-	// [ErrInvalidFence] before anything is sent. When the answer is lost it returns an
-	// [ErrUnknownOutcome]. It returns soon after ctx has ended.
+	// Claim succeeds if f.ID is above the mark, or if f already is the mark, so it is safe to
+	// retry. It returns soon after ctx ends. Its errors include:
+	//   - *[StaleError] if f.ID is below the mark. Nothing changes.
+	//   - *[FenceReusedError] if another holder has claimed the same ID. Nothing changes.
+	//   - [ErrInvalidFence] if f is malformed. Nothing is sent.
+	//   - [ErrUnknownOutcome] if the store's answer is lost.
 	Claim(ctx context.Context, f Fence) error
 }
 
@@ -28,16 +28,17 @@ type Claimer interface {
 // own.
 type Store interface {
 	Claimer
-	// Write sets key to value under the guard of f, or deletes key when value
-	// is nil (an empty value that is not nil is kept as such). Check and write
-	// are one atomic step.
+	// Write atomically checks f and sets key to value. A nil value deletes the key, while an empty
+	// non-nil value is stored. Write never makes or removes a claim, even when it deletes the key.
 	//
-	// f must be the resource's newest claim, by its ID and the holder's secret. A lower ID is a
-	// *[StaleError], an equal ID of another holder a *[FenceReusedError], and
-	// a fence that was never claimed here a *[NotClaimedError]: a guard never
-	// raises the mark. A refused write has no effect at all. The mark outlives
-	// the key. When the answer is lost Write returns an [ErrUnknownOutcome];
-	// the same call with the same fence may be repeated.
+	// f must match the resource's newest claim in both ID and Holder. Otherwise Write has no
+	// effect, and returns:
+	//   - *[StaleError] if a higher ID was claimed
+	//   - *[FenceReusedError] if another holder claimed the same ID
+	//   - *[NotClaimedError] if f was never claimed at this store
+	//
+	// If the store's answer is lost, Write returns [ErrUnknownOutcome], and may be retried with the
+	// same fence.
 	Write(ctx context.Context, f Fence, key string, value []byte) error
 	// Read returns the value of key, or [ErrNotFound]. Reads are not guarded: a holder calls Claim
 	// before it reads, and from then on no older holder can change the value.

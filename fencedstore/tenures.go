@@ -5,7 +5,7 @@ import (
 	"sync"
 )
 
-// maxLinearSearch is the most tenures that are searched without an index.
+// maxLinearSearch is the number of fences above which lookups use an index.
 const maxLinearSearch = 16
 
 // tenures holds the fences of a context, as a linked list with one node per nested lock or set.
@@ -21,8 +21,8 @@ type tenures struct {
 	byResource map[string][]Tenure // index of inner; built on first use
 }
 
-// outer returns the tenures of the enclosing locks, outermost first. It omits a tenure if a more
-// deeply nested lock has the same resource. The caller must not modify the slice.
+// outer returns the fences of all but the innermost level of nested locks, outermost first. An
+// inner fence shadows outer fences for the same resource. The caller must not modify the slice.
 func (ts *tenures) outer() []Tenure {
 	if ts.parent == nil {
 		return nil
@@ -45,8 +45,9 @@ func (ts *tenures) outer() []Tenure {
 	return ts.flattened
 }
 
-// find returns the lease of f, and whether f belongs to an enclosing lock. The lease is nil if ts
-// lacks f, or if a more deeply nested fence for the same resource shadows f. ts may be nil.
+// find searches the nested locks for f, from the innermost outward, and returns its lease. isOuter
+// is true if f is found beyond the innermost level. The lease is nil if f is absent, or shadowed by
+// another fence for the same resource. ts may be nil.
 func (ts *tenures) find(f Fence) (lease Lease, isOuter bool) {
 	for level := ts; level != nil; level = level.parent {
 		replaced := false
@@ -65,8 +66,8 @@ func (ts *tenures) find(f Fence) (lease Lease, isOuter bool) {
 	return nil, false
 }
 
-// candidates returns the tenures to search for resource: all of ts.inner if it is short, and
-// otherwise the matches from an index.
+// candidates returns the entries of ts.inner that may match resource. A short list is returned
+// whole, to avoid building an index.
 func (ts *tenures) candidates(resource string) []Tenure {
 	if len(ts.inner) <= maxLinearSearch {
 		return ts.inner

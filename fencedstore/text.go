@@ -37,7 +37,7 @@ func (f Fence) MarshalText() ([]byte, error) {
 	return f.appendText(nil), nil
 }
 
-// UnmarshalText implements [encoding.TextUnmarshaler] by [ParseFence].
+// UnmarshalText implements [encoding.TextUnmarshaler] by calling [ParseFence].
 func (f *Fence) UnmarshalText(text []byte) error {
 	p, err := ParseFence(string(text))
 	if err != nil {
@@ -125,7 +125,8 @@ func appendEscaped(b []byte, s string) []byte {
 	return b
 }
 
-// unescape inverts appendEscaped and refuses every other spelling.
+// unescape decodes the output of appendEscaped. It rejects non-canonical encodings, such as %41 for
+// "A".
 func unescape(s string) (string, bool) {
 	if !strings.ContainsFunc(s, func(r rune) bool { return r >= utf8.RuneSelf || !isUnescaped(byte(r)) }) {
 		return s, true
