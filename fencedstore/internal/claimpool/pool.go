@@ -39,8 +39,8 @@ type SpareSource[C any] interface {
 type Lane int
 
 const (
-	// SingleLane selects the spare connection for claims that are sent individually, not in a
-	// batch. Such a claim may block on an older holder's transaction.
+	// SingleLane selects the extra connection that unbatched claims use when the pool is exhausted.
+	// They get their own because they may block on an older holder's transaction.
 	SingleLane Lane = iota
 	// GroupLane selects the spare connection for work that must not queue behind a blocked claim,
 	// such as Postgres' batched claims and MySQL's evictions.
@@ -56,8 +56,8 @@ const (
 	spareRetryInterval = time.Second
 )
 
-// Acquire takes a connection from pool. If the pool stays exhausted, Acquire takes a spare
-// connection outside the pool instead. lane selects the spare.
+// Acquire takes a connection from pool. If the pool stays exhausted, Acquire falls back to one of
+// two extra connections outside the pool. The lane argument says which of the two.
 func Acquire[C any](ctx context.Context, pool Pool[C], lane Lane) (conn C, release func(), err error) {
 	source := pool.SpareSource()
 	if source == nil {

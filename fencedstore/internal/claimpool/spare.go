@@ -10,8 +10,8 @@ import (
 // so only this timeout closes a spare.
 const spareIdleTimeout = time.Second
 
-// spares holds the open spare connections. It is global so that a pool gets at most one spare per
-// lane, however many stores share the pool.
+// spares holds the extra connections that were opened for exhausted pools. It is global so that
+// stores that share a pool also share its extra connections.
 var spares = spareSet{open: map[spareKey]*sparePool{}}
 
 type spareKey struct {

@@ -54,9 +54,9 @@ func (p *SQLPool) Acquire(ctx context.Context) (*SQLConn, func(), error) {
 	return c, func() { _ = c.Close() }, nil
 }
 
-// Conn returns a connection that is not in a transaction. A connection with an open transaction
-// goes back to the pool untouched, because the application may still send its COMMIT through the
-// pool.
+// Conn returns a connection that is not in a transaction. An application that calls
+// db.Exec("BEGIN") leaves a transaction open on a pooled connection. Conn skips that connection
+// without closing it, because db.Exec("COMMIT") may still follow.
 func (p *SQLPool) Conn(ctx context.Context) (*sql.Conn, error) {
 	ctx = p.Handle.Unguarded(ctx)
 	var skipped []*sql.Conn
@@ -114,8 +114,8 @@ func (p *SQLPool) check(ctx context.Context, conn *sql.Conn) error {
 	})
 }
 
-// closeIfStuck calls [sqldriver.Conn.CloseIfStuck] on the driver connection of conn. It is a no-op
-// for a wrapped DB, whose wrapper closes stuck connections itself.
+// closeIfStuck starts the watchdog of [sqldriver.Conn.CloseIfStuck] on the underlying driver
+// connection. That method ignores connections from package sqlwrap, which run their own watchdog.
 func closeIfStuck(ctx context.Context, conn *sql.Conn) (stop func()) {
 	stop = func() {}
 	_ = conn.Raw(func(raw any) error {
@@ -135,8 +135,8 @@ func (p *SQLPool) Exhausted() bool {
 	return stats.MaxOpenConnections > 0 && stats.InUse >= stats.MaxOpenConnections
 }
 
-// SpareSource implements [Pool]. It returns nil unless sqlwrap wraps the DB: opening a spare needs
-// the connector, which a plain sql.DB does not expose.
+// SpareSource implements [Pool]. Opening a connection outside the pool requires the DB's connector,
+// which sql.DB does not expose. So the result is nil unless the DB uses a sqlwrap.Connector.
 func (p *SQLPool) SpareSource() SpareSource[*SQLConn] {
 	if c := p.Handle.Connector(); c != nil {
 		return connectorSource{c}
@@ -144,8 +144,8 @@ func (p *SQLPool) SpareSource() SpareSource[*SQLConn] {
 	return nil
 }
 
-// AcquireSQLSpare takes the spare connection for wrapper and lane directly, without trying the pool
-// first. It tries to connect only once.
+// AcquireSQLSpare is like [Acquire], but skips the pool and goes straight to an extra connection
+// outside it. It tries to connect only once.
 func AcquireSQLSpare(ctx context.Context, wrapper *sqlwrap.Connector, lane Lane) (*SQLConn, func(), error) {
 	spare, err := acquireSpare(ctx, connectorSource{wrapper}, lane)
 	if err != nil {
@@ -165,14 +165,13 @@ func (s connectorSource) OpenSpare() (Pool[*SQLConn], func(), error) {
 	return NewSQLPool(sqlwrap.NewHandle(db), nil), func() { _ = db.Close() }, nil
 }
 
-// SQLConn is a connection of an [SQLPool].
+// SQLConn is a connection on which a store runs its own statements, such as claims.
 type SQLConn struct {
 	*sql.Conn
 	pool *SQLPool
 }
 
-// Unguarded returns the context to use for statements on c. The wrapper sends such statements
-// without a guard.
+// Unguarded returns the context to use for statements on c. It exempts them from fence checks.
 func (c *SQLConn) Unguarded(ctx context.Context) context.Context { return c.pool.Handle.Unguarded(ctx) }
 
 // Limit keeps calls on c from blocking for more than [sqldriver.Grace] after ctx has ended. The
@@ -197,13 +196,11 @@ func (c *SQLConn) KeepsNoIdle() bool {
 	return stats.MaxIdleClosed > 0 && stats.Idle == 0 && !c.pool.hadIdle.Load()
 }
 
-// AllowReplacement reports whether the caller may replace a connection that turned out to be
-// read-only, and if so counts the replacement.
+// AllowReplacement reports whether the caller may discard a read-only connection and try another.
 //
-// After a failover, every pooled connection may still lead to the former primary, so up to
-// poolConns replacements are allowed. If those do not help, replacements pause for
-// [sqlwrap.ResetEvery]. The limit is a count because a plain sql.DB does not reveal which
-// connections are old.
+// After a failover, every pooled connection may still lead to the former primary, and sql.DB does
+// not reveal which ones do. So up to poolConns calls return true, enough to replace the whole pool.
+// Further calls return false until [sqlwrap.ResetEvery] has passed.
 func (c *SQLConn) AllowReplacement(poolConns int) bool {
 	p := c.pool
 	p.mu.Lock()
@@ -226,7 +223,7 @@ func (c *SQLConn) NoteLostReply() { c.pool.lostReplyAt.Store(new(time.Now())) }
 // Discard closes the connection for good.
 func (c *SQLConn) Discard() { _ = c.Raw(func(any) error { return driver.ErrBadConn }) }
 
-// Reconnect replaces a discarded connection by another of the pool.
+// Reconnect gives c a new connection from the pool. Call it after Discard.
 func (c *SQLConn) Reconnect(ctx context.Context) error {
 	next, err := c.pool.Conn(ctx)
 	if err == nil {
