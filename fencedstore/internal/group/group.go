@@ -26,9 +26,10 @@ type Queue[T, R any] struct {
 	MaxSize int
 	// MaxDelay is how long a request in flight holds back the next one.
 	MaxDelay time.Duration
-	// Send sends the request for one group, on a goroutine of its own. The group grows until Send
-	// calls seal, which returns the items whose callers still wait. ctx has the context values of
-	// the group's first caller, and ends when all callers have stopped waiting.
+	// Send sends one batch of items as a single request, and runs on its own goroutine. It calls
+	// seal to close the batch and get the items. Items of callers that gave up are left out.
+	//
+	// ctx has the first caller's context values, and ends when all callers have given up.
 	Send func(ctx context.Context, seal func() []T) R
 
 	mu   sync.Mutex
@@ -51,7 +52,7 @@ func (f flight) active() bool {
 }
 
 type group[T, R any] struct {
-	items   []*T // nil for a caller that has left
+	items   []*T // one per caller; set to nil when that caller stops waiting
 	waiting int
 	sealed  bool
 	cancel  context.CancelFunc
@@ -84,11 +85,11 @@ func (q *Queue[T, R]) Waiting() int {
 	return q.open.waiting
 }
 
-// Do adds item to a group, and waits for the group's result or the end of ctx. sealed reports
-// whether Send has received the item.
+// Do adds item to the next batch, and waits until the batch has a result or ctx ends. If sealed is
+// false, the item was not sent.
 //
-// If Send panics, the group's earliest caller that still waits gets the panic, and the others get
-// [ErrPanicked]. If no caller waits, the panic is dropped.
+// If q.Send panics, the earliest caller still waiting gets the panic, and the others get
+// [ErrPanicked]. If no caller is waiting, the panic is dropped.
 func (q *Queue[T, R]) Do(ctx context.Context, item T) (result R, sealed bool, err error) {
 	g, i := q.join(ctx, item)
 	select {
@@ -101,8 +102,8 @@ func (q *Queue[T, R]) Do(ctx context.Context, item T) (result R, sealed bool, er
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if g.failed {
-		// Prefer the earliest caller for the panic: Send uses the context values of the caller that
-		// started the group, and one of those values may be the cause.
+		// Re-raise the panic in the earliest caller that is still waiting. Send ran with the first
+		// caller's context values, and one of them may have caused the panic.
 		first := slices.IndexFunc(g.items, func(item *T) bool { return item != nil })
 		if i == first {
 			g.relay.Raise()
