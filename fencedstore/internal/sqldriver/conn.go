@@ -135,7 +135,7 @@ func NoRetry(err error) error {
 
 type noRetryError struct{ error }
 
-// Is implements errors.Is.
+// Is matches whatever the wrapped error matches, except driver.ErrBadConn.
 func (e noRetryError) Is(target error) bool {
 	return target != driver.ErrBadConn && errors.Is(e.error, target)
 }

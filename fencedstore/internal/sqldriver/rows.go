@@ -50,9 +50,11 @@ func rowSize(row []driver.Value) int {
 	return size
 }
 
-// ReadAhead buffers about limit bytes of rows. If all rows fit, ended is true, and err is the
-// result of the onEnd callback. Otherwise each call of Next refills the buffer, because a server
-// may drop a client that stops reading.
+// ReadAhead buffers about limit bytes of rows. If the whole result fits, ended is true, and err
+// comes from the callback given to [NewRows].
+//
+// Otherwise every call of Next tops the buffer up. Draining the buffer first would leave the
+// connection unread for so long that the server might close it.
 func (r *Rows) ReadAhead(limit int) (ended bool, err error) {
 	r.freeBytes = limit
 	r.fill()
@@ -118,7 +120,7 @@ func (r *Rows) end(err error) {
 	}
 }
 
-// streaming reports whether the driver is still in the result set that the caller reads.
+// streaming reports whether the current result set may have more rows to fetch from the driver.
 func (r *Rows) streaming() bool { return r.source != nil && len(r.nextSets) == 0 }
 
 func (r *Rows) errAtEnd() error { return cmp.Or(r.err, io.EOF) }

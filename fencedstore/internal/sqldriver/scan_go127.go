@@ -9,8 +9,8 @@ import (
 	"uuid"
 )
 
-// WithDriverScan returns r as driver.Rows that forward driver.RowsColumnScanner, if the driver
-// implements it. Do not combine it with ReadAhead.
+// WithDriverScan returns r with support for driver.RowsColumnScanner, if the driver has it. Do not
+// use it with ReadAhead, because the driver cannot scan rows that r has buffered.
 func (r *Rows) WithDriverScan() driver.Rows {
 	if scanner, ok := r.source.(driver.RowsColumnScanner); ok {
 		return &driverScanRows{Rows: r, scanner: scanner}

@@ -16,16 +16,19 @@ func (c Conn) IgnoresContext() bool {
 	return name == LibPQ || name == Pgdriver
 }
 
-// CloseIfStuck starts a watchdog that closes the connection [Grace] after done is closed, to
-// unblock a stuck call. It is a no-op unless [Conn.IgnoresContext] is true. Only those drivers
-// allow Close during a read.
+// CloseIfStuck starts a watchdog for drivers that ignore context cancellation (see
+// [Conn.IgnoresContext]). Once done is closed, the watchdog waits out the [Grace] period, and then
+// closes the connection to unblock the caller. It is a no-op for other drivers, which do not allow
+// Close during a read.
 //
 // Call stop exactly once. After stop returns, the watchdog no longer touches the connection.
 func (c Conn) CloseIfStuck(done <-chan struct{}) (stop func()) {
 	if done == nil || !c.IgnoresContext() {
 		return func() {}
 	}
-	stopped := make(chan struct{}) // unbuffered, so that stop waits for Close
+	// The channel is unbuffered, so stop blocks until the goroutine receives from it. That keeps
+	// stop from returning while c.Close is running.
+	stopped := make(chan struct{})
 	go func() {
 		select {
 		case <-done:
@@ -42,8 +45,8 @@ func (c Conn) CloseIfStuck(done <-chan struct{}) (stop func()) {
 	return func() { stopped <- struct{}{} }
 }
 
-// CancelAfter returns a child of ctx that is also canceled once the other context has been done for
-// the grace period.
+// CancelAfter returns a child of ctx. When the other context ends, a grace period starts, after
+// which the child is canceled.
 func CancelAfter(ctx, other context.Context, grace time.Duration) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancel(ctx)
 	stop := context.AfterFunc(other, func() { time.AfterFunc(grace, cancel) })
