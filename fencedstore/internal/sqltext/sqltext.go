@@ -15,10 +15,10 @@ const (
 	End
 	// Savepoint sets, releases or rolls back to a savepoint.
 	Savepoint
-	// MayCommit can commit by itself, like Postgres' CALL.
+	// MayCommit marks a statement that can commit internally, such as Postgres' CALL.
 	MayCommit
-	// Standalone cannot run in a transaction block, like VACUUM. On MySQL it also covers statements
-	// that may end the transaction, like CALL.
+	// Standalone marks a statement that cannot run in a transaction block, such as VACUUM. On MySQL
+	// it also marks a statement that may end the transaction, such as CALL.
 	Standalone
 	// ClientCopy streams rows from or to the client, like COPY FROM STDIN. lib/pq starts the COPY
 	// during Prepare, so the guard must be sent before Prepare.
@@ -45,7 +45,8 @@ type Text struct {
 	SQL string
 	// Statements counts the statements that are not empty.
 	Statements int
-	// Commands are the statements that have a Kind, in order.
+	// Commands lists, in order, the statements that need special handling, such as COMMIT or
+	// SAVEPOINT.
 	Commands []Command
 	// Unterminated says that the text ends inside a string, a quoted name or a comment.
 	Unterminated bool
@@ -59,8 +60,8 @@ type Text struct {
 	Prologue Prologue
 }
 
-// Prologue is a run of statements that take no snapshot, and that a rollback undoes: settings, table
-// locks, savepoints and notifications.
+// Prologue describes the setup statements at the start of an SQL string: settings, table locks,
+// savepoints and notifications. They read no table data, and a rollback undoes them.
 type Prologue struct {
 	SQL string
 	// Whole is true if the prologue is the entire SQL string.
@@ -72,9 +73,9 @@ type Prologue struct {
 	Locks, SetsMode, Savepoints bool
 }
 
-// MayNeedToRunFirst reports whether running a query, such as a guard, before p could break p. On
-// Postgres, the first query fixes the isolation level, and may take a snapshot that misses the
-// commits that a later LOCK TABLE waits for.
+// MayNeedToRunFirst reports whether p may have to run before the guard's query. On Postgres, the
+// isolation level cannot change after the first query. And LOCK TABLE must come before that query
+// takes the snapshot, or the transaction could read outdated rows from the locked table.
 func (p Prologue) MayNeedToRunFirst() bool { return p.Locks || p.SetsMode }
 
 // Join merges the descriptions of SQL strings that are sent as one batch.
@@ -121,8 +122,9 @@ type Command struct {
 	Kind Kind
 	// Name is the statement's keywords, such as "commit".
 	Name string
-	// Ambiguous says that the scanner found the statement by assuming another sql_mode than MySQL's
-	// default, such as NO_BACKSLASH_ESCAPES. On a default server it may be part of a string.
+	// Ambiguous is true if the command was found by parsing the SQL under a non-default sql_mode,
+	// such as NO_BACKSLASH_ESCAPES. In MySQL's default mode, the same words may be inside a string
+	// literal.
 	Ambiguous bool
 }
 
