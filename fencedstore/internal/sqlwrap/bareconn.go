@@ -30,8 +30,8 @@ func (c *Conn) Driver() driver.Conn { return c.Conn.Conn }
 // finishGrace is how long [Conn.Finish] waits for the server after its context has ended.
 const finishGrace = 250 * time.Millisecond
 
-// Finish sends a statement that ends a transaction or cleans up after one, even if ctx has ended.
-// If the answer is overdue, the driver closes the connection.
+// Finish sends a COMMIT, ROLLBACK or cleanup statement, even if ctx has ended. Once ctx has ended,
+// the server has 250 ms to answer before the driver closes the connection.
 func (c *Conn) Finish(ctx context.Context, query string) error {
 	return c.RunWithGrace(ctx, finishGrace, query)
 }
@@ -42,9 +42,9 @@ func (c *Conn) Finish(ctx context.Context, query string) error {
 type TextTx struct {
 	Ctx  context.Context
 	Conn *Conn
-	// Traced is the transaction of a tracer between this wrapper and the driver, or nil. TextTx
-	// ends Traced last, so that the tracer sees the end. On the server, that second COMMIT or
-	// ROLLBACK is a no-op.
+	// Traced is the underlying driver's Tx if that driver is a tracer, and otherwise nil. After
+	// sending its own COMMIT or ROLLBACK, TextTx also ends Traced, so that the tracer sees the
+	// transaction finish. The duplicate statement is a no-op on the server.
 	Traced driver.Tx
 }
 

@@ -29,7 +29,8 @@ type checkout struct {
 	used bool            // a statement was sent, and may have changed the session's settings
 }
 
-// DriverConn returns the driver's own connection for the argument of sql.Conn.Raw.
+// DriverConn unwraps the value that sql.Conn.Raw passes to its callback, and returns the underlying
+// driver's connection.
 func DriverConn(raw any) any {
 	if c, ok := raw.(*guardedConn); ok {
 		return c.Driver()
@@ -37,8 +38,9 @@ func DriverConn(raw any) any {
 	return raw
 }
 
-// CheckIdle returns an ErrInvalidArgument if a transaction was left open on raw, the connection
-// from sql.Conn.Raw. It returns nil if raw is not wrapped. ctx must come from [Handle.Unguarded].
+// CheckIdle returns an ErrInvalidArgument if a transaction was left open on raw, a connection from
+// sql.Conn.Raw. It skips the check unless raw was opened by a [Connector] and ctx comes from
+// [Handle.Unguarded].
 func CheckIdle(ctx context.Context, raw any) error {
 	if c, ok := raw.(*guardedConn); ok {
 		return c.checkIdle(ctx, txguard.Fences{})
@@ -87,10 +89,9 @@ func (c *guardedConn) ResetSession(ctx context.Context) error {
 	return nil
 }
 
-// discardIfUsed handles a call that was refused with err before it reached the server. The call may
-// have been meant to undo a setting, such as search_path. So the connection is discarded if its
-// current user has already sent a statement. discardIfUsed returns err, and is a no-op if err is
-// nil.
+// discardIfUsed keeps session settings from leaking to the next borrower of the connection. If we
+// reject a call such as a deferred RESET search_path, the earlier SET stays in effect. So if err is
+// not nil and this borrower has run any statement, the connection is discarded. The result is err.
 func (c *guardedConn) discardIfUsed(err error) error {
 	if err != nil && c.checkout.used {
 		c.Discard()
@@ -117,8 +118,8 @@ func (c *guardedConn) BeginTx(ctx context.Context, opts driver.TxOptions) (drive
 	if err := c.beginExplicit(ctx, fs, txOpts); err != nil {
 		return nil, c.discardIfUsed(err)
 	}
-	// Only DoTx (isOne) needs the result of Commit recorded. If the DB is wrapped twice, the inner
-	// wrapper has no fences, and leaves the recording to the outer wrapper.
+	// Only a guarded transaction of fencedlock.DoTx needs its commit result recorded. If the DB is
+	// wrapped twice, the outer wrapper does both the guarding and the recording.
 	if !isOne || fs.None() {
 		return c.tx, nil
 	}
@@ -126,9 +127,8 @@ func (c *guardedConn) BeginTx(ctx context.Context, opts driver.TxOptions) (drive
 	return observedTx{c.tx, one}, nil
 }
 
-// beginExplicit opens c.tx for BeginTx. If ctx has a fence, or the library itself is the caller, it
-// also starts a watchdog that closes the connection if it gets stuck. The watchdog runs until the
-// transaction ends.
+// beginExplicit opens c.tx for BeginTx. For fenced calls and the library's own calls, it also
+// starts a watchdog, so that the transaction cannot hang indefinitely after ctx has ended.
 func (c *guardedConn) beginExplicit(ctx context.Context, fs txguard.Fences, opts TxOptions) error {
 	if !needsLimit(ctx) {
 		return c.begin(ctx, fs, opts)
@@ -149,7 +149,7 @@ func (c *guardedConn) checkIdle(ctx context.Context, fs txguard.Fences) error {
 	if passesThrough || !c.mayHaveStrayTx {
 		return nil
 	}
-	stop := c.CloseIfStuck(ctx.Done()) // ResetSession and CheckIdle set no time limit of their own
+	stop := c.CloseIfStuck(ctx.Done()) // keep the query below from hanging after ctx ends
 	defer stop()
 	open, err := c.session.InTransaction(withOuterWrapper(ctx))
 	switch {
@@ -261,8 +261,9 @@ func (c *guardedConn) Query(query string, args []driver.Value) (driver.Rows, err
 	return c.QueryContext(c.rawContext(), query, sqldriver.Named(args))
 }
 
-// rawContext returns a context for Exec and Query, which take none. It carries the fences that were
-// passed to sql.DB.Conn. It has no fences if the pool opened the connection in the background.
+// rawContext returns a context for Exec and Query, which take none. It reuses the fences of the
+// context given to sql.DB.Conn. If the pool opened the connection in the background, we never saw
+// that context, and there are no fences.
 func (c *guardedConn) rawContext() context.Context {
 	return context.WithoutCancel(cmp.Or(c.checkout.ctx, context.Background()))
 }

@@ -16,7 +16,8 @@ import (
 // Config configures a [Connector].
 type Config struct {
 	Package storekit.Package
-	// ErrSavepoint is the store's error for a guard that a rollback to a savepoint would drop.
+	// ErrSavepoint is returned if a ROLLBACK TO would undo a guard, and leave the rest of the same
+	// SQL string unguarded.
 	ErrSavepoint error
 	// NewDialect is called once per Connector, including the Connectors that its Driver creates for
 	// other DSNs.
@@ -48,7 +49,7 @@ type Connector struct {
 	resets  resetClock
 }
 
-// NewConnector wraps inner.
+// NewConnector wraps inner so that the fences in each call's context guard the call.
 func NewConnector(inner driver.Connector, config Config) *Connector {
 	c := &Connector{Connector: inner, config: config, dialect: config.NewDialect()}
 	c.db = txguard.Database{Package: config.Package, IsHere: c.isHere, ErrSavepoint: config.ErrSavepoint}
@@ -89,13 +90,11 @@ func (c *Connector) isHere(store fencedstore.Claimer) bool {
 	return h != nil && h.Connector() == c
 }
 
-// fencesFor returns the fences that must guard a new transaction with ctx, or none if it runs
-// unguarded.
-//
-// If ctx comes from [Handle.Unguarded], fencesFor also records c in that Handle. When a tracing
-// driver wraps c, the Handle cannot find c through sql.DB.Driver.
+// fencesFor returns the fences in ctx that must guard a new transaction, if any.
 func (c *Connector) fencesFor(ctx context.Context) (txguard.Fences, error) {
 	if unguarded.Marked(ctx) {
+		// Tell the store's Handle which Connector it is using, because a tracing driver can hide c
+		// from sql.DB.Driver.
 		if h, ok := ctx.Value(handleKey{}).(*Handle); ok {
 			h.connector.Store(c)
 		}

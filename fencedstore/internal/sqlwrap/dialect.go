@@ -38,9 +38,9 @@ type Dialect interface {
 
 // Session is the state of a [Dialect] for one connection. The wrapper makes one call at a time.
 type Session interface {
-	// Begin begins a transaction and guards it by fs, as [txguard.Tx] specifies. Without fences
-	// it must do just what the driver does. After an error no transaction is open, or the
-	// connection is discarded.
+	// Begin begins a transaction, and runs the guard for fs as [txguard.Tx] specifies. Without
+	// fences it must behave exactly like the driver. On failure, it must leave no transaction open,
+	// or else discard the connection.
 	Begin(ctx context.Context, fs txguard.Fences, opts TxOptions) (Tx, error)
 
 	// InTransaction asks the server whether an unguarded statement has left a transaction open.
@@ -65,12 +65,12 @@ type Decoder interface {
 	Decode(ctx context.Context, typeName string, value driver.Value, dest any) error
 }
 
-// TxOptions describe a transaction to be begun.
+// TxOptions extends driver.TxOptions with what [Session.Begin] needs for a guarded transaction.
 type TxOptions struct {
 	driver.TxOptions
-	// Implicit is true if the wrapper begins the transaction for a single statement. Like
-	// autocommit, the transaction must use the session's default modes, whatever the driver's
-	// BeginTx sends. Its Commit and Rollback must return soon after the context ends.
+	// Implicit is true if the transaction only exists to guard a single autocommit statement. It
+	// must use the session's default isolation level and access mode, even if the driver's BeginTx
+	// would override them. Commit and Rollback must return soon after the context ends.
 	Implicit bool
 	// Text describes the single statement of an implicit transaction.
 	Text sqltext.Text
@@ -93,8 +93,8 @@ type Tx interface {
 
 	// Classify converts an error from preparing or running a guarded statement, or from reading its
 	// rows, into the error for the caller. If the server may have ended the transaction, later
-	// calls of Admit and Verify must fail. An implicit transaction is rolled back before Classify
-	// is called.
+	// calls of Admit and Verify must fail. For an autocommit statement, Classify is called after
+	// the rollback.
 	Classify(ctx context.Context, err error) error
 
 	// Verify is called before a guarded Commit. It returns an error if the transaction cannot

@@ -10,8 +10,8 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/internal/sqldriver"
 )
 
-// Driver implements driver.Connector. By default the returned driver opens guarded connections,
-// because tracing libraries use it to open their own.
+// Driver implements driver.Connector. By default it returns a guarding driver. Tracing libraries
+// open connections through the result, and would otherwise bypass the guards.
 func (c *Connector) Driver() driver.Driver {
 	if c.config.BareDriver || calledBy(c.config.BareDriverFor) {
 		return c.Connector.Driver()
@@ -19,8 +19,8 @@ func (c *Connector) Driver() driver.Driver {
 	return &c.driver
 }
 
-// calledBy reports whether a function of pkg has called Connector.Driver, directly or through
-// sql.DB.Driver.
+// calledBy reports whether the current call of Connector.Driver comes from package pkg, directly or
+// through sql.DB.Driver.
 func calledBy(pkg string) bool {
 	var callers [4]uintptr
 	frames := runtime.CallersFrames(callers[:runtime.Callers(3, callers[:])])
@@ -51,8 +51,8 @@ func (d *guardedDriver) Open(dsn string) (driver.Conn, error) {
 }
 
 // OpenConnector implements driver.DriverContext. It reuses the Connector for a known DSN, because
-// isHere recognizes a store by comparing Connectors. Since the Connector is shared, the result
-// hides its Close method.
+// we compare Connectors to tell whether two sql.DBs use the same database. The result has no Close
+// method, so that one DB cannot close the shared Connector.
 func (d *guardedDriver) OpenConnector(dsn string) (driver.Connector, error) {
 	for _, c := range []*Connector{d.parent, d.other.Load()} {
 		if c != nil && c.config.DSN != nil && *c.config.DSN == dsn {

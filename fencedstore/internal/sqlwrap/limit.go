@@ -8,12 +8,12 @@ import (
 	"github.com/fenced-go/fenced/internal/unguarded"
 )
 
-// Time limits: if the server stops answering, some drivers block forever, and the blocked caller
-// keeps its lock. So the wrapper ends a call at most sqldriver.Grace after the call's context, or
-// its transaction's context, has ended.
+// This file implements timeouts. If the server stops answering, some drivers block forever, and the
+// blocked caller keeps its lock. So once the context of a call or its transaction has ended, the
+// wrapper waits at most sqldriver.Grace longer.
 //
-// The limit applies to calls with a fence and to the library's own calls. If such a call begins a
-// transaction or runs a statement in it, the limit applies to the rest of that transaction.
+// Only fenced calls and the library's own calls need this timeout. After one such call in a
+// transaction, the timeout covers all the rest of the transaction.
 
 func needsLimit(ctx context.Context) bool {
 	return fencedstore.RevisionOf(ctx) != fencedstore.Revision{} || unguarded.Marked(ctx)
@@ -35,8 +35,8 @@ func (c *guardedConn) limitCall(ctx context.Context) (_ context.Context, stop fu
 	return sqldriver.CancelAfter(ctx, c.tx.ctx, sqldriver.Grace)
 }
 
-// limitStatement starts a statement's time limit, like limitCall. If the statement is the first in
-// an explicit transaction to need a limit, it also starts the transaction's time limit.
+// limitStatement keeps a fenced or internal statement from hanging after ctx has ended. Inside an
+// explicit transaction, it extends that protection to the rest of the transaction.
 func (c *guardedConn) limitStatement(ctx context.Context) (_ context.Context, stop func()) {
 	isExplicit := c.tx != nil && !c.tx.opts.Implicit
 	if isExplicit && !c.inLimitedTx() && needsLimit(ctx) {
@@ -58,12 +58,10 @@ func (t *guardedTx) endLimit() {
 	}
 }
 
-// preparedContext returns the context with which to run a prepared statement.
-//
-// When its context ends, a lib/pq prepared statement sends a cancel request and waits for the
-// answer, forever if the server hangs. So if ctx ends together with a guarded transaction's
-// context, preparedContext strips the cancellation. lib/pq still cancels the statement through the
-// transaction's context, without blocking the caller.
+// preparedContext works around a hang in lib/pq. Canceling a prepared statement blocks the caller
+// until the server answers, possibly forever. Canceling a transaction does not block, and stops the
+// statement too. So if ctx ends together with a guarded transaction's context, preparedContext
+// strips the cancellation from ctx.
 func (c *guardedConn) preparedContext(ctx context.Context) context.Context {
 	isGuarded := c.tx != nil && c.tx.tracker.Active()
 	if isGuarded && c.Package() == sqldriver.LibPQ && ctx.Done() == c.tx.ctx.Done() {
@@ -72,16 +70,16 @@ func (c *guardedConn) preparedContext(ctx context.Context) context.Context {
 	return ctx
 }
 
-// closeLimit returns the Done channel that will bound the Close of a statement being prepared, or
-// nil for no bound. Stmt.Close waits for the server, but has no context of its own.
+// closeLimit picks a context to time out a later Stmt.Close, which waits for the server but takes
+// no context. It returns that context's Done channel, or nil for no timeout.
 func (c *guardedConn) closeLimit() <-chan struct{} {
 	switch {
-	// Close needs its own bound even for a statement of a transaction: database/sql closes such
-	// statements after the commit, when the transaction's time limit no longer applies.
+	// database/sql closes a transaction's statements after the commit, when the transaction's
+	// watchdog has already stopped. So Close must watch the same context itself.
 	case c.inLimitedTx():
 		return c.tx.ctx.Done()
-	// Only a connection that was taken under the lock gets a bound. Any other connection may
-	// outlive the lock, and must not be closed when the lock's context ends.
+	// Use the context that took the connection from the pool, not that of Prepare. A connection
+	// taken without a fence may still be in use after the holder's context has ended.
 	case c.checkout.ctx != nil && needsLimit(c.checkout.ctx):
 		return c.checkout.ctx.Done()
 	}

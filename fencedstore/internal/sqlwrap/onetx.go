@@ -12,15 +12,15 @@ import (
 	"github.com/fenced-go/fenced/internal/panics"
 )
 
-// OneTx is the transaction of fencedlock.DoTx. The user's function may end the transaction itself,
-// and sql.ErrTxDone does not tell a commit from a rollback. So Begin passes the OneTx to the
-// wrapper in the context, and the wrapper records the result of Commit in it.
+// OneTx runs the transaction of fencedlock.DoTx. The user's function may end the transaction
+// itself, and sql.ErrTxDone does not tell a commit from a rollback. So OneTx has the driver
+// connection report the result of Commit directly.
 type OneTx struct {
 	Package storekit.Package
 	// WrapCallbackError wraps the error of a user's function that committed the transaction itself, and then
 	// failed.
 	WrapCallbackError func(err error) error
-	// Claim is an optional claim to commit in the round trip of BEGIN. See [TxOptions].
+	// Claim, if not nil, is committed just before BEGIN, in the same round trip. See [TxOptions].
 	Claim *txguard.Statement
 	// Conn is closed when the transaction has ended, or could not begin. It may be nil.
 	Conn *sql.Conn

@@ -43,7 +43,8 @@ func (c *guardedConn) query(ctx context.Context, st statement, send func(context
 	ctx, stop := c.limitStatement(ctx)
 	var rows *sqldriver.Rows
 	defer func() {
-		if rows == nil { // otherwise the rows call stop when they end
+		// If there are rows, stop() is deferred until they are closed.
+		if rows == nil {
 			stop()
 		}
 	}()
@@ -52,8 +53,9 @@ func (c *guardedConn) query(ctx context.Context, st statement, send func(context
 		return nil, err
 	}
 	source, err := sendIn(ctx, tx, send)
-	// If an unguarded statement writes, or may leave a transaction open, endUnguarded must see its
-	// error. That error may not arrive until the rows are read.
+	// A query's error may not arrive until its rows are read. Even without a guard, we need that
+	// error in two cases: a protected table may refuse a write, or a failed statement may leave a
+	// transaction open.
 	needsFinalErr := st.text.Writes || st.text.Has(mayLeaveOpen)
 	needsEnd := needsFinalErr || c.isLimited(ctx)
 	switch {
@@ -80,13 +82,13 @@ func (c *guardedConn) query(ctx context.Context, st statement, send func(context
 
 // stream returns rows that the caller reads directly from the server.
 //
-// Some callers forget to close a result without columns, such as that of an UPDATE. MySQL's driver
-// would then still be watching this call's context when the next statement begins, and would close
-// the connection. So in a transaction with a time limit, stream closes such a result at once.
+// In a transaction with a timeout, it closes a result without columns, such as an UPDATE's, right
+// away. MySQL's driver watches our timeout context until the rows are closed, and drops the
+// connection if the next statement starts before then.
 func (c *guardedConn) stream(rows *sqldriver.Rows) driver.Rows {
 	if c.inLimitedTx() && !rows.HasColumns() {
-		// The result has no rows, so reading ahead closes it. The caller gets any error later, from
-		// rows.Next or rows.Close.
+		// Close the empty result now, by reading to its end, in case the caller forgets to.
+		// rows.Next or rows.Close will report any error.
 		_, _ = rows.ReadAhead(1)
 		return rows
 	}
@@ -111,17 +113,17 @@ func sendIn[T any](ctx context.Context, tx *guardedTx, send func(context.Context
 // returns. Committing in Rows.Close would be too late: callers seldom check its error, and may
 // update the same rows while they iterate.
 const (
-	// maxReadBuffer is the buffer size in bytes for a statement that is not known to write. A
-	// larger result is streamed, and the transaction that the wrapper began for the statement
-	// commits only when the rows end.
+	// maxReadBuffer is how many bytes of rows are buffered for a query that appears to be
+	// read-only. A larger result is streamed, and the commit is delayed until the rows end.
 	maxReadBuffer = 16 << 20
 	// maxWriteBuffer is the buffer size in bytes for a statement that writes. If the result is
 	// larger, the statement fails and is rolled back.
 	maxWriteBuffer = 256 << 20
 )
 
-// bufferAndCommit buffers the rows of a guarded query outside an explicit transaction. If all rows
-// fit, their onEnd callback commits before bufferAndCommit returns.
+// bufferAndCommit reads the result of an autocommit query into memory, and commits the transaction
+// that was begun to guard it. If the result is too large, a write fails, while a read commits
+// later, when its rows end.
 func (c *guardedConn) bufferAndCommit(ctx context.Context, text sqltext.Text, rows *sqldriver.Rows) (driver.Rows, error) {
 	var result driver.Rows = rows
 	if decoder, ok := c.session.(Decoder); ok {

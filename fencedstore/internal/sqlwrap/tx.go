@@ -22,8 +22,9 @@ type guardedTx struct {
 	tracker *txguard.Tracker
 	opts    TxOptions
 
-	// stopLimit stops the transaction's CloseIfStuck watchdog. It is nil if the transaction has no
-	// time limit of its own. An implicit transaction relies on its statement's limit.
+	// stopLimit stops the watchdog that keeps the transaction from hanging, or is nil if there is
+	// none. A transaction begun for one autocommit statement uses that statement's watchdog
+	// instead.
 	stopLimit func()
 
 	endedBySQL bool  // a statement such as Exec("COMMIT") ended the transaction before it had a fence
@@ -107,8 +108,8 @@ func (t *guardedTx) Commit() error {
 	}
 	t.conn.Discard()
 	err = &fencedstore.UnknownOutcomeError{Op: "commit", Fence: t.tracker.First(), Err: sqldriver.NoRetry(err)}
-	// A SELECT may have called a function that writes, so its outcome is unknown too. But it is not
-	// worth alerting the observers.
+	// Do not report a lone SELECT to metrics and alerts, since it rarely writes. The caller still
+	// gets the error, because the SELECT may have called a function that writes.
 	if t.opts.Text.Reads {
 		return err
 	}
@@ -133,11 +134,12 @@ func (t *guardedTx) verify() error {
 func (t *guardedTx) Rollback() error {
 	defer t.endLimit()
 	t.conn.tx = nil
-	// Once a transaction's context has ended, database/sql refuses its statements, even one that
-	// would restore a setting such as search_path. So do not reuse the connection.
+	// Once a transaction's context has ended, database/sql rejects even cleanup statements such as
+	// RESET search_path. Discard the connection, so that its next user does not inherit the
+	// setting.
 	//
-	// The exception is an autocommit statement that merely timed out under a valid lease. It keeps
-	// its connection, as it would without the wrapper.
+	// If an autocommit statement merely timed out, keep the connection, as the plain driver would.
+	// The caller still holds the lock, and so can still clean up.
 	if t.tracker.Active() && (!t.opts.Implicit || txguard.LeaseOver(t.ctx)) {
 		_ = t.conn.discardIfUsed(t.ctx.Err())
 	}
