@@ -10,7 +10,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
-// Package is the name of an adapter, with which its errors begin.
+// Package is a store's package name, such as "postgres". It prefixes error messages.
 type Package string
 
 // Invalid returns the error for a bad argument or option.
@@ -95,8 +95,8 @@ func IsNil(v any) bool {
 }
 
 // RefusedRetry returns the Err for an UnknownOutcomeError when a write's retry was refused, but its
-// first attempt may have succeeded. The result keeps only the refusal's message. If it matched
-// ErrStale, for example, the caller would conclude that nothing was written.
+// first attempt may have succeeded. It deliberately does not wrap the refusal: a caller that sees
+// ErrStale would wrongly conclude that nothing was written.
 func RefusedRetry(refusal error) error {
 	return errors.New("a retry was refused, but the first attempt may have succeeded: " + refusal.Error())
 }

@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// MaxFloor is the highest ID whose mark Forget may delete. New fences must exceed every deleted ID,
-// so MaxFloor leaves room for one more ID below the limit of package fencedlock, 1<<62.
+// MaxFloor is the highest fence ID that Forget may delete. Later fences must exceed every deleted
+// ID, so deleting a higher one would leave no usable IDs: fencedlock only issues IDs below 1<<62.
 const MaxFloor = 1<<62 - 2
 
 // IsClockID reports whether id is a time from July 2017 until now, in microseconds since 1970.
@@ -27,13 +27,13 @@ func CheckForget(age time.Duration, limit, maxLimit int, invalid func(name, reas
 }
 
 // ForgetBatch finds up to limit old marks, and deletes those that are not in use. It resumes where
-// the previous batch stopped, and starts over after the last mark. found has a unique name for each
-// mark that was found, whether deleted or not.
+// the previous batch stopped, and wraps around at the end. It returns a unique key for every mark
+// that it found, and the number that it deleted.
 type ForgetBatch func(limit int) (found []string, deleted int64, err error)
 
-// ForgetUpTo calls batch repeatedly, until the number of deleted marks reaches limit or no new
-// marks turn up. A single batch can fall short because it skips marks in use, and callers of Forget
-// take a short count to mean that nothing is left.
+// ForgetUpTo calls batch until it has deleted limit marks, or finds no new ones. One call is not
+// enough, because a batch skips marks that are in use. The caller of Forget would mistake the short
+// count for "nothing is left".
 func ForgetUpTo(limit int, batch ForgetBatch) (total int64, _ error) {
 	seen := map[string]bool{}
 	for total < int64(limit) {

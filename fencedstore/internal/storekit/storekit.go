@@ -1,5 +1,5 @@
-// Package storekit has the parts from which every store is built: the checks of arguments, the wording
-// of errors, claims at several stores, and the loop of Forget.
+// Package storekit has helpers that the stores share. They validate arguments, build errors, claim
+// a fence at several stores, and delete old marks in batches.
 package storekit
 
 import (
