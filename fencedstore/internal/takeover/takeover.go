@@ -11,7 +11,8 @@ import (
 // ExitWait is how long a claim waits for the evicted sessions to roll back.
 const ExitWait = time.Second
 
-// Policy has the options of a store that concern a takeover, with the defaults filled in.
+// Policy controls how long a claim waits for an older holder, and whether it evicts that holder.
+// Defaults must already be filled in.
 type Policy struct {
 	LockTimeout     time.Duration
 	EvictAfter      time.Duration
@@ -20,8 +21,8 @@ type Policy struct {
 
 // Plan is the schedule of one claim.
 type Plan struct {
-	// Lease is the lease of the fence being claimed, or nil. A claim without a lease does not
-	// evict.
+	// Lease is the lease of the fence being claimed. If it is nil, the claim never evicts older
+	// holders.
 	Lease fencedstore.Lease
 	Began time.Time
 	// GiveUpAt is when the claim stops waiting for older transactions, and fails. It is zero for a
@@ -29,13 +30,13 @@ type Plan struct {
 	GiveUpAt time.Time
 	// EvictAt is when the claim starts to evict the sessions that block it, or zero for never.
 	EvictAt time.Time
-	// MinAge protects a recent holder when a short deadline has moved EvictAt earlier: that holder
-	// is evicted only if its claim is at least MinAge old. MinAge is Policy.EvictAfter in that
-	// case, and otherwise zero.
+	// MinAge is how old the blocking holder's claim must be before that holder is evicted. It is
+	// normally zero. If a short context deadline forces an early EvictAt, MinAge is
+	// Policy.EvictAfter, to spare a holder that has only just started.
 	MinAge time.Duration
 }
 
-// Plan returns the schedule of a claim of f that begins now.
+// Plan decides when a claim of f, starting now, will evict older holders and when it will give up.
 func (p Policy) Plan(ctx context.Context, f fencedstore.Fence) Plan {
 	now := time.Now()
 	plan := Plan{Lease: fencedstore.LeaseOf(ctx, f), Began: now}
@@ -62,8 +63,8 @@ func (p Policy) Plan(ctx context.Context, f fencedstore.Fence) Plan {
 	return plan
 }
 
-// Evicts reports whether the claim may evict. It is false once the lease is over or in doubt,
-// because only the lock's holder may evict.
+// Evicts reports whether the claim may kill the sessions that block it. Only the lock's current
+// holder may do that, so the result is false if the lease may have expired.
 func (p *Plan) Evicts() bool { return !p.EvictAt.IsZero() && p.Lease.Remaining() > 0 }
 
 // StoresEvict reports whether the lease has at least one store of type S, and the evicts callback
