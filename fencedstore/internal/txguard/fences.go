@@ -1,9 +1,9 @@
-// Package txguard decides which fences guard a transaction. It is independent of the database and
-// the client.
+// Package txguard decides which fences guard a transaction, and when to check them. It is
+// independent of the database and the client.
 //
 // A required fence must have been claimed in the database. An optional fence is checked only if it
-// was claimed there. A prologue is a leading run of statements that touch no data, such as SET or
-// LOCK TABLE.
+// was claimed there. Checks may have to wait until after the transaction's prologue: leading
+// statements that touch no data, such as SET or LOCK TABLE.
 package txguard
 
 import (
@@ -17,14 +17,14 @@ import (
 
 // Fences is the list of fences that guard one transaction.
 type Fences struct {
-	// All has the required fences, followed by the optional ones. It is empty for a call without a
-	// fence.
+	// All lists the fences, if any. Those that must have been claimed in this database come first.
 	All []fencedstore.Fence
 	// Optional is the number of optional fences, at the end of All. An optional fence is checked
 	// only if it was claimed in this database.
 	Optional int
-	// Lease is the lease of one of the caller's locks, or nil. At BEGIN, it belongs to All[0]. For
-	// a later guard, it may belong to any lock in the statement's context.
+	// Lease is used to choose the transaction's idle timeout, and may be nil. At BEGIN it is the
+	// lease of All[0]. For fences added later, it may belong to any lock in the statement's
+	// context.
 	Lease fencedstore.Lease
 
 	revision fencedstore.Revision // identifies the context's fences, so that a Tracker can skip an unchanged context
@@ -43,14 +43,15 @@ func (fs Fences) Required() int { return len(fs.All) - fs.Optional }
 // can differ from those at BEGIN, for example if the caller has since acquired another lock.
 type Source func(statement context.Context) Fences
 
-// Database chooses the fences that guard calls to one database. Its methods that return [Fences]
-// also report them to [bridge.ReportGuard].
+// Database decides which of a context's fences must guard a call to one database. Every [Fences]
+// result is also reported to [bridge.ReportGuard].
 type Database struct {
 	Package storekit.Package
-	// IsHere reports whether a store is known to claim in this database. A nil IsHere means false
-	// for every store.
+	// IsHere reports whether a store is known to use this database. A nil IsHere means false for
+	// every store.
 	IsHere func(fencedstore.Claimer) bool
-	// MayBeHere reports whether a store is for this kind of database. Only TakenInside needs it.
+	// MayBeHere reports whether a store might use this database, for example because both are
+	// Postgres. It may be nil unless [Database.TakenInside] is called.
 	MayBeHere func(fencedstore.Claimer) bool
 	// ErrSavepoint is the error to return if a rollback to a savepoint would drop a guard.
 	ErrSavepoint error
@@ -60,12 +61,13 @@ func (db Database) claimedHere(t fencedstore.Tenure) bool {
 	return t.Lease != nil && db.IsHere != nil && slices.ContainsFunc(t.Lease.Stores(), db.IsHere)
 }
 
-// Fences returns the fences of ctx, without validating them. Each fence is either required (its
-// guard fails if this database has no claim) or optional. The first matching rule decides:
-//   - If this database is among the lock's stores, the fence is required, to detect a lost claim.
-//   - The fence of an enclosing lock is optional.
+// Fences returns the fences of the nested locks in ctx, without validating them. If a fence was
+// never claimed in this database, the guard either fails (a required fence) or skips it (an
+// optional fence). The first matching rule decides:
+//   - If the lock lists this database as a store, the fence is required, to detect a lost claim.
+//   - An outer lock's fence is optional.
 //   - The innermost fence is optional if its lock is known to use only other stores, and an
-//     enclosing lock uses this database.
+//     outer lock uses this database.
 //   - Otherwise the innermost fence is required.
 func (db Database) Fences(ctx context.Context) Fences {
 	revision := fencedstore.RevisionOf(ctx)
@@ -90,12 +92,11 @@ func (db Database) Fences(ctx context.Context) Fences {
 	return fs
 }
 
-// TakenInside returns a [Source] for calls such as InTx, whose caller passes the initial fences as
-// arguments. Call it with the transaction's context, just before BEGIN.
+// TakenInside returns a [Source] that picks up locks acquired inside a transaction. Call it with
+// the transaction's context, just before BEGIN.
 //
-// The Source yields a lock's fence only if the lock was acquired after BEGIN, and one of the lock's
-// stores may be this database. It ignores older locks, because the arguments already decide which
-// of those guard the transaction.
+// It is for calls such as InTx, whose arguments already decide which older locks guard the
+// transaction. The Source ignores those locks, and any lock whose stores cannot be this database.
 func (db Database) TakenInside(ctx context.Context) Source {
 	began := bridge.Now()
 	return func(statement context.Context) Fences {
@@ -123,9 +124,9 @@ func (db Database) TakenInside(ctx context.Context) Source {
 	}
 }
 
-// Given returns the Fences for a call such as InTx, whose caller passes fences as arguments. Each
-// of those must have been claimed in this database. If one of them is also in ctx, the locks that
-// ctx holds on other resources guard the call too.
+// Given returns the Fences for a call such as InTx, which takes its fences as arguments. These must
+// have been claimed in this database. If ctx shows that they are held along with other locks, as
+// when locks are nested, those locks guard the call too.
 func (db Database) Given(ctx context.Context, given ...fencedstore.Fence) Fences {
 	fs := Fences{All: given, Lease: fencedstore.LeaseOf(ctx, given[0]), revision: fencedstore.RevisionOf(ctx)}
 	required, optional := db.Others(ctx, given...)
@@ -137,9 +138,11 @@ func (db Database) Given(ctx context.Context, given ...fencedstore.Fence) Fences
 	return fs
 }
 
-// Others returns the fences in ctx for resources that the given fences do not cover. A fence goes
-// in the first result if this database is among its lock's stores, and otherwise in the second.
-// Both results are empty unless ctx also carries one of the given fences.
+// Others returns the fences of the other locks that are held along with the given fences. A fence
+// is returned as required if its lock is known to use this database, and otherwise as optional.
+//
+// If ctx carries none of the given fences, its locks are considered unrelated, and Others returns
+// nothing.
 func (db Database) Others(ctx context.Context, given ...fencedstore.Fence) (required, optional []fencedstore.Fence) {
 	inner, outer := fencedstore.Tenures(ctx)
 	if len(inner)+len(outer) < 2 {

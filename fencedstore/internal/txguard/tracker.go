@@ -26,13 +26,13 @@ type Tracker struct {
 	postponed bool                      // the guards are delayed until a statement such as SET TRANSACTION has run
 	pending   bool                      // some entry of guards may still have to be sent to the server
 	lease     fencedstore.Lease         // the lease of the most recently added fences
-	revision  fencedstore.Revision      // the last revision seen; a context with the same revision adds no fence
+	revision  fencedstore.Revision      // identifies the last context's fences, so that an unchanged context can be skipped
 
-	pastPrologue bool        // a statement has run that may touch data, which rules out a restart
+	pastPrologue bool        // a statement may have touched data, so the transaction can no longer be restarted
 	prologue     []Statement // the SET, LOCK TABLE and similar statements to replay after a restart
-	guardRan     bool        // a guard has run since the last restart, and taken the snapshot
+	guardRan     bool        // a guard query has run since the latest BEGIN, so it may be too late for SET TRANSACTION
 	hasSavepoint bool        // a statement has set a savepoint
-	hasLateLocks bool        // Close must remove the Tracker from lateLocks
+	hasLateLocks bool        // a lock was added after BEGIN, so Close must unregister it from lateLocks
 }
 
 type guardState struct {
@@ -48,7 +48,7 @@ type status int8
 const (
 	pending status = iota // the guard must be sent before the next statement
 	held
-	retired // not to be sent again after a ROLLBACK TO, because the lock was released
+	retired // a ROLLBACK TO undid the guard, and its lock was released, so it is no longer needed
 )
 
 // NewTracker returns a Tracker for tx, which the initial fences already guard. The source, if not
@@ -76,11 +76,14 @@ func (t *Tracker) First() fencedstore.Fence { return t.guards[0].fence }
 // Tracker never restarts the transaction, because a restart would undo their writes.
 func (t *Tracker) DisableRestart() { t.pastPrologue = true }
 
-// Before must be called before each SQL string that the caller sends. It guards any new fences of
-// ctx, and tracks savepoints. args are the statement's arguments, kept in case it must be replayed.
+// Before must be called before each SQL string is sent. It runs the guard for any new fence in ctx,
+// and tracks savepoints. It keeps args in case the transaction has to be restarted and the
+// statement replayed.
 func (t *Tracker) Before(ctx context.Context, text sqltext.Text, args ...any) error {
 	if len(args) > 0 && !text.Prologue.Whole {
-		text.Prologue = sqltext.Prologue{} // args belong to the whole string, so a leading SET or LOCK TABLE cannot run separately
+		// We sometimes split off a leading SET or LOCK TABLE, to run it before the guards. Do not
+		// split SQL that has arguments, since they belong to the entire string.
+		text.Prologue = sqltext.Prologue{}
 	}
 	if text.Access != 0 {
 		t.tx.NoteAccess(text.Access)
@@ -133,11 +136,11 @@ func (t *Tracker) prepare(ctx context.Context, next sqltext.Prologue) error {
 // Covers reports whether a statement with ctx needs no further guard.
 func (t *Tracker) Covers(ctx context.Context) bool { return t.join(ctx) == nil && !t.pending }
 
-// After sends any guards that were delayed so that a statement such as SET TRANSACTION could run
-// first. Call it only if that statement succeeded and left no rows to read.
+// After should be called when a statement has succeeded and left no rows to read. It sends any
+// guards that had to wait for that statement, such as a SET TRANSACTION.
 //
-// Skipping the call is safe, because the guards are then sent before the next query or the commit.
-// But until then, a successor cannot evict the transaction.
+// Skipping the call is safe: the guards are then sent before the next query or the commit. But
+// eviction finds a transaction by its guards, and so would miss this one until then.
 func (t *Tracker) After(ctx context.Context) error {
 	if !t.postponed {
 		return nil
@@ -168,8 +171,9 @@ func (t *Tracker) dropSavepointGuards() {
 	}
 }
 
-// retireReleased keeps the guard of a released lock from being repeated after a ROLLBACK TO has
-// dropped it. That is safe, because the rollback also undid the writes that the guard protected.
+// retireReleased stops checking the fences of released locks after a ROLLBACK TO. Normally, a guard
+// that the rollback undid is sent again. A released lock does not need that, because its writes
+// were undone too.
 func (t *Tracker) retireReleased() {
 	if !t.pending {
 		return
@@ -213,11 +217,9 @@ func (t *Tracker) join(ctx context.Context) error {
 	return nil
 }
 
-// hasSecretCopy reports whether a copy of f, made by DoTx, already guards the transaction.
-//
-// DoTx guards with copies of its fences that have a different Holder, so looking up f itself would
-// find nothing. All copies share one Holder, so the lookup borrows it from the transaction's first
-// fence.
+// hasSecretCopy reports whether f already guards the transaction under a different Holder. DoTx
+// replaces the Holder of all its fences with one secret value, so that only its own transaction can
+// use the claims. The context still carries the original fences.
 func (t *Tracker) hasSecretCopy(ctx context.Context, f fencedstore.Fence) bool {
 	if !t.Active() || !bridge.IsForOneTx(fencedstore.LeaseOf(ctx, f)) {
 		return false
@@ -254,10 +256,6 @@ func (t *Tracker) add(f fencedstore.Fence, lease fencedstore.Lease) *guardState 
 
 // restartFor restarts the transaction if the upcoming SQL string begins with a statement that must
 // precede the guards, such as SET TRANSACTION.
-//
-// In a string such as "LOCK TABLE t; UPDATE ...", the guards belong between the two statements. So
-// restartFor also runs the LOCK TABLE separately, ahead of the guards. It runs a second time when
-// the caller sends the whole string.
 func (t *Tracker) restartFor(ctx context.Context, next sqltext.Prologue) error {
 	if t.pastPrologue || !next.MayNeedToRunFirst() || !t.Active() || (next.Whole && !t.guardRan) {
 		return nil
@@ -276,6 +274,8 @@ func (t *Tracker) restartFor(ctx context.Context, next sqltext.Prologue) error {
 	if next.Savepoints {
 		t.hasSavepoint = true
 	}
+	// In "LOCK TABLE t; UPDATE ...", the guards belong between the two statements, so run the LOCK
+	// TABLE now. The caller will repeat it as part of the full string.
 	if err := t.tx.Run(ctx, next.SQL); err != nil {
 		t.pastPrologue = true
 		return &StatementError{err}

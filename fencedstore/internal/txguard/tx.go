@@ -16,31 +16,31 @@ var (
 	ErrTxFailed = errors.New("the transaction has already failed")
 )
 
-// StatementError is a failure of the caller's own SQL, not of a guard. Given "LOCK TABLE t; UPDATE
-// ...", the [Tracker] may run the LOCK TABLE separately, ahead of the guards, and that can fail.
+// StatementError reports that the application's own SQL failed inside [Tracker.Before], which may
+// run a leading statement such as LOCK TABLE ahead of the guards.
 //
-// Return Err as the statement's error, and do not send the SQL string. The transaction need not be
-// rolled back.
+// The caller of Before should return Err instead of running the application's SQL. The transaction
+// need not be rolled back.
 type StatementError struct{ Err error }
 
 // Error implements error.
 func (e *StatementError) Error() string { return e.Err.Error() }
 
-// Statement is an SQL string with its arguments.
+// Statement is SQL saved to be run later, such as a claim or a SET to replay.
 type Statement struct {
 	SQL  string
 	Args []any
 }
 
-// Position says what a transaction has run before a guard.
+// Position tells [Tx.Guard] how far the transaction has progressed.
 type Position int
 
 const (
 	// AtStart means that no query has run yet. Statements such as SET or LOCK TABLE do not count.
 	AtStart Position = iota
-	// AtTopLevel means that queries have run, and the [Tracker] knows of no savepoint. If the
-	// caller has set one without going through the Tracker, a rollback to it could drop the guard
-	// unnoticed. [Tx.Guard] must fail in that case.
+	// AtTopLevel means that queries have run, and the [Tracker] has seen no savepoint. The caller
+	// could have bypassed the Tracker, so [Tx.Guard] must fail if the server reports a savepoint.
+	// Otherwise a ROLLBACK TO could drop the guard unnoticed.
 	AtTopLevel
 	// InSavepoint means that a savepoint was set. The [Tracker] repeats the guard after each
 	// ROLLBACK TO.
@@ -54,13 +54,12 @@ type Tx interface {
 	// fails, and ErrTxFailed if an earlier error has aborted the transaction.
 	Guard(ctx context.Context, fs Fences, at Position) error
 
-	// Restart starts the transaction over if the upcoming statements (next) cannot run after a
-	// guard's query, as with SET TRANSACTION. It is called only before the caller has read or
-	// written data.
+	// Restart starts the transaction over if the upcoming statements (next) must run before any
+	// guard, as SET TRANSACTION must. It is called only before the caller has read or written data.
 	//
-	// The new transaction has the same modes and no guard. Restart reruns the caller's earlier
-	// statements (replay) in it. One of them may fail as it did the first time, provided that a
-	// replayed ROLLBACK TO then undoes the failure.
+	// The new transaction has the same isolation level and access mode, and no guard. Restart
+	// reruns the caller's earlier statements (replay) in it, and ignores an error if a replayed
+	// ROLLBACK TO recovers from that error.
 	Restart(ctx context.Context, next sqltext.Prologue, replay []Statement, inSavepoint bool) (restarted bool, err error)
 
 	// NoteAccess announces that the caller's next SQL string sets READ ONLY or READ WRITE. It is
