@@ -25,7 +25,7 @@ func AnyReportsGuards(stores []fencedstore.Claimer) bool {
 	return false
 }
 
-// GuardWatch records whether any fence of one lock or set has guarded a call. It is safe for
+// GuardWatch records whether a holder has used any of its fences to guard a call. It is safe for
 // concurrent use.
 type GuardWatch struct {
 	fences  []fencedstore.Fence
@@ -39,7 +39,8 @@ var (
 	watches   = make(map[fencedstore.Fence]*GuardWatch)
 )
 
-// WatchGuards begins to watch fences. The GuardWatch stays in memory until [GuardWatch.Stop].
+// WatchGuards starts recording whether any of the fences is used to guard a call. The GuardWatch
+// stays in memory until [GuardWatch.Stop].
 func WatchGuards(fences []fencedstore.Fence) *GuardWatch {
 	w := &GuardWatch{fences: fences}
 	watchesMu.Lock()

@@ -22,7 +22,7 @@ func AcquiredBefore(lease fencedstore.Lease, m Moment) bool {
 	return ok && l.AcquiredAt() < m
 }
 
-// IsForOneTx reports whether lease belongs to a lock of DoTx. lease may be nil.
+// IsForOneTx reports whether the lease's lock was acquired by fencedlock.DoTx. lease may be nil.
 func IsForOneTx(lease fencedstore.Lease) bool {
 	l, ok := lease.(Lease)
 	return ok && l.IsForOneTx()
