@@ -1,13 +1,13 @@
 // Package onetx connects fencedlock.DoTx with the stores that can run its transaction.
 //
-// The package is internal because it can claim without a flush to disk. A crash can undo such a
-// claim, so the claim is safe only if nothing but that one transaction can use the fence.
+// It is internal because its claims can skip the flush to disk, and so can be lost in a crash. That
+// is safe for DoTx, where the same crash aborts the only transaction that uses the fence.
 package onetx
 
 import "context"
 
-// Run calls fn, and commits if fn returns nil. If fn fails or panics, Run rolls back. It must be
-// called exactly once.
+// Run calls fn in an open transaction. It commits if fn returns nil, and rolls back if fn fails or
+// panics. Call each Run exactly once.
 type Run[T any] func(ctx context.Context, fn func(tx T) error) error
 
 // Driver begins transactions of type T. A transaction is guarded by the fences of the context that
@@ -20,13 +20,13 @@ type Driver[T any] interface {
 	Begin(ctx context.Context) (Run[T], error)
 	// CanClaim reports whether ClaimAndBegin is worth trying now.
 	CanClaim() bool
-	// ClaimAndBegin claims the innermost lock's fences and begins a transaction, in one round trip.
-	// The claim does not wait for a flush to disk. On failure, ClaimAndBegin returns nil and
-	// notifies no observer.
+	// ClaimAndBegin claims the fences most recently added to ctx and begins a transaction, in one
+	// round trip. The claim does not wait for a flush to disk. On failure, ClaimAndBegin returns
+	// nil, and reports nothing to any fencedstore.Observer.
 	ClaimAndBegin(ctx context.Context) Run[T]
 }
 
-// Store is implemented by embedding a [Base].
+// Store is a database in which DoTx can run a transaction. Embed a [Base] to implement it.
 type Store[T any] interface{ txDriver() Driver[T] }
 
 // Base holds a Driver, and adds no exported name to the struct that embeds it.
