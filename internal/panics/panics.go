@@ -30,7 +30,7 @@ func (r *Relay) Raise() {
 	}
 }
 
-// maxCleanUp is how long CleanUp delays a panic.
+// maxCleanUp limits how long CleanUp waits for the cleanup function during a panic.
 const maxCleanUp = time.Second
 
 // CleanUp runs the given cleanup function, and must be deferred directly. During a panic it waits
