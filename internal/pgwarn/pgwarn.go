@@ -1,6 +1,6 @@
-// Package pgwarn finds Postgres configurations in which some kinds of job can lose updates. These
-// are only warnings, not failed checks: a failed check may keep a service from starting, even if it
-// runs no such job.
+// Package pgwarn detects Postgres configurations that can lose updates, such as foreign tables. It
+// returns warnings rather than errors, because the risk depends on the workload, and an error could
+// keep an unaffected service from starting.
 package pgwarn
 
 import "github.com/fenced-go/fenced/internal/remedy"
@@ -47,7 +47,8 @@ var (
 	}
 )
 
-// Replication are the checks for commits that a synchronous standby may lack.
+// Replication lists the checks for settings that let a commit succeed before it reaches a
+// synchronous standby.
 var Replication = []Check{localCommits, anyStandby}
 
 // All has the Replication checks, plus the checks for tables on other servers.
