@@ -10,8 +10,8 @@ const (
 	// MigrateUpOr is part of the advice "run migrate.Up or `fenced migrate up`". cmd/fenced strips
 	// it from error messages, because an operator cannot call a Go function.
 	MigrateUpOr = "migrate.Up or "
-	// CheckEviction is the method that an error message recommends if the database role may not
-	// evict.
+	// CheckEviction is the method that error messages recommend when the database role lacks
+	// permission to evict older holders.
 	CheckEviction = "Store.CheckEviction"
 )
 
@@ -19,6 +19,6 @@ const (
 const (
 	// Store names one of a lock's stores. Its arguments are the store's index and the store.
 	Store = "store %d (%T)"
-	// Once names a RunOnce call. Its argument is the key.
+	// Once is the prefix for errors from RunOnce. The %q stands for the call's key.
 	Once = "once %q"
 )
