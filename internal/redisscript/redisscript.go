@@ -8,7 +8,8 @@ import (
 	"github.com/redis/go-redis/v9"
 )
 
-// New is [redis.NewScript]. The SHA-1 only names the script, and is not used for security.
+// New calls [redis.NewScript] with FIPS 140 enforcement turned off. NewScript needs SHA-1, which
+// FIPS-only mode forbids, but uses the hash only to identify the script.
 func New(source string) (script *redis.Script) {
 	fips140.WithoutEnforcement(func() { script = redis.NewScript(source) })
 	return script
