@@ -48,15 +48,12 @@ func As(err error) (f fencedstore.Fence, newest int64, ok bool) {
 }
 
 // ClaimLost reports whether any of the stores no longer accepts f. A leader calls it after a
-// refusal of f, since the refusal may have come from an unrelated store. reportedMark is the mark
-// in that refusal. The caller must have confirmed that it is still the leader.
+// refused write, since the refusal may have come from an unrelated store. reportedMark is the
+// newest fence ID according to that refusal. The caller must have confirmed that it is still the
+// leader.
 //
-// A Claimer cannot be asked for its mark, so ClaimLost sends a probe: a claim with the ID and lease
-// of f, but another holder. A store that refuses the probe reveals its mark, and changes nothing.
-//
-// A remote service with several stores reveals only the highest mark, so the first call can miss a
-// store that lost the claim. But the probe becomes that store's mark. After the store's next
-// refusal, reportedMark is therefore f.ID, which makes ClaimLost claim f itself and see the loss.
+// A Claimer has no read method, so ClaimLost sends a trial claim with the ID of f but another
+// holder. A store that still has our claim refuses the trial claim, and reports f.ID as its mark.
 func ClaimLost(ctx context.Context, stores []fencedstore.Claimer, f fencedstore.Fence, reportedMark int64) (bool, error) {
 	holder := sha256.Sum256([]byte("probe of " + f.Holder)) // deterministic, so that a retry sends the same probe
 	probe := fencedstore.Fence{Resource: f.Resource, ID: f.ID, Holder: hex.EncodeToString(holder[:16])}
@@ -70,15 +67,16 @@ func ClaimLost(ctx context.Context, stores []fencedstore.Claimer, f fencedstore.
 		case refused && mark != f.ID:
 			return true, nil
 		case refused && reportedMark != f.ID:
+			// Our claim looks intact. But s may be a service with several stores, one of which lost
+			// our claim and has just accepted the trial claim. That store's next refusal will
+			// report f.ID, so the next ClaimLost call will reach the check below.
 			continue
 		}
-		// The probe was inconclusive:
-		//   - If it was accepted, the store has lost the claim, or just ignores this resource.
-		//   - If it was refused, the mark has f.ID, but may come from another holder or from Forget.
-		//
-		// So claim f itself, which succeeds only if f is still the mark or the store ignores the
-		// resource. A store that had lost the claim now has the probe as its mark, and refuses f as
-		// a reused ID.
+		// The trial claim above was inconclusive, so claim f itself:
+		//   - If the store had lost our claim, it accepted the trial claim, and now refuses f as a
+		//     reused ID.
+		//   - If another holder has claimed f.ID, or Forget has deleted the mark, it refuses f too.
+		//   - If our claim is intact, or the store ignores this resource, it accepts f.
 		err = s.Claim(ctx, f)
 		if Is(err) {
 			return true, nil
