@@ -16,14 +16,14 @@ import (
 //   - [ErrRights]: the account may not claim.
 //   - [ErrReadOnly]: read_only is on, or innodb_read_only as on Aurora's readers. A lagging replica
 //     would accept a stale fence.
-//   - [ErrUnsafe]: the marks are not in InnoDB, so a guard would lock nothing.
+//   - [ErrUnsafe]: fenced's tables do not use InnoDB, so a guard would lock nothing.
 //   - ErrUnsafe: several servers take writes, as in Galera, and row locks are local to a server.
 //   - ErrUnsafe: the server is TiDB, where a guard would lock nothing.
-//   - ErrUnsafe: autocommit is off or completion_type is not NO_CHAIN, so the wrapper cannot tell
+//   - ErrUnsafe: autocommit is off or completion_type is not NO_CHAIN, so this package cannot tell
 //     where a transaction ends.
 //
-// It logs the findings of [SQLStore.CheckDurability] as warnings. It also warns if the DB is not
-// wrapped.
+// It logs the findings of [SQLStore.CheckDurability] as warnings. It also warns if the DB does not
+// come from OpenSQL or NewConnector.
 func (s *SQLStore) Check(ctx context.Context) error {
 	findings, err := withConn(ctx, s, "check", func(c *conn) ([]Finding, error) {
 		// Check for TiDB first, because the advice of the other checks would not help on TiDB.
@@ -114,7 +114,7 @@ func (c *conn) variables(ctx context.Context, names ...string) (map[string]strin
 	return values, err
 }
 
-// Finding is a warning of [SQLStore.CheckDurability].
+// Finding describes a risky setting that [SQLStore.CheckDurability] has found.
 type Finding struct {
 	// Name is a stable identifier of the check: persistence, binlog, replicas or engine.
 	Name string

@@ -105,8 +105,8 @@ func (c *claim) attempt(ctx context.Context) (err error) {
 		}
 		conn.release()
 	}()
-	// Read the mark without a lock first. A stale claim must not queue for the row lock, because
-	// the current holder's guards would queue behind it.
+	// Start with a non-locking read, to reject a stale claim early. If that claim waited for the
+	// row lock, it would block the current holder's transactions.
 	f := c.fence
 	current, err := conn.readMark(ctx, conn, f.Resource)
 	if err != nil {

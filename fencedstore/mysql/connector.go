@@ -12,8 +12,8 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 )
 
-// ConnectorOptions change [NewConnector] and [OpenSQL]. A nil *ConnectorOptions and the
-// zero value mean the defaults.
+// ConnectorOptions configures [NewConnector] and [OpenSQL]. A nil *ConnectorOptions and the zero
+// value mean the defaults.
 type ConnectorOptions struct {
 	// Strict refuses statements and transactions whose context has no fence, with an ErrNoFence. By
 	// default they run unguarded. Even with Strict, these need no fence:
@@ -21,15 +21,15 @@ type ConnectorOptions struct {
 	//   - Ping, Prepare and SELECT VERSION()
 	//   - the calls of package migrate and of an [SQLStore]
 	Strict bool
-	// IdleTimeout is how long a guarded transaction may wait for its holder's next statement before
-	// the server closes the connection. It is the backstop for a paused holder that nobody can
-	// evict, and is rounded up to seconds. A limit costs two round trips per transaction.
+	// IdleTimeout is how long a guarded transaction may sit idle before the server closes its
+	// connection. It is the backstop for a paused holder that nobody can evict. The timeout is
+	// rounded up to seconds, and costs two round trips per transaction.
 	//
-	// If IdleTimeout is zero, there is normally no limit, because the next holder's claim evicts a
-	// paused holder. But zero means DefaultIdleTimeout in these cases:
+	// Zero chooses automatically. There is normally no timeout, because the next holder's claim
+	// evicts a paused holder. DefaultIdleTimeout applies where eviction is not assured:
 	//   - The lock has no [SQLStore], or has an SQLStore with DisableEviction.
-	//   - The fence does not come from a Locker in this process, as under "fenced run" or behind
-	//     an API.
+	//   - The fence does not come from a Locker in this process, but from "fenced run" or an HTTP
+	//     request, for example.
 	IdleTimeout time.Duration
 	// BareDriver makes sql.DB.Driver return the underlying driver, for code that asserts its type.
 	// Handles that are opened with that driver are not guarded. By default sql.DB.Driver returns a
@@ -37,14 +37,14 @@ type ConnectorOptions struct {
 	BareDriver bool
 }
 
-// OpenSQL opens a handle as sql.Open does. The handle guards each statement and transaction with the
-// fences of its context. Pass the handle to [NewSQL], which makes the store for the Locker.
+// OpenSQL is like sql.Open, but each statement and transaction on the returned DB is guarded by the
+// fences in its context. See [NewConnector] for details. Pass the DB to [NewSQL] to get the store
+// for the Locker.
 //
-// opts may be nil. Calls whose context has no fence then pass unguarded. To refuse them, set
-// [ConnectorOptions].Strict. OpenSQL wraps the driver with [NewConnector], whose comment has the
-// details.
+// driverName is "mysql", or the name of a driver that wraps it. opts may be nil.
 //
-// driverName is "mysql", or that of a wrapper around that driver.
+// By default, a call whose context has no fence runs unguarded. To refuse such calls, set
+// [ConnectorOptions].Strict.
 func OpenSQL(driverName, dataSourceName string, opts *ConnectorOptions) (*sql.DB, error) {
 	inner, err := sqldriver.OpenConnector(driverName, dataSourceName)
 	if err != nil {
@@ -59,14 +59,14 @@ func OpenSQL(driverName, dataSourceName string, opts *ConnectorOptions) (*sql.DB
 
 // NewConnector wraps a connector of github.com/go-sql-driver/mysql for sql.OpenDB. Every statement
 // and transaction is then guarded by the fences of its context (see [fencedstore.Tenures]),
-// whichever ORM or generated code sends it. [NewSQL] makes the store that claims them. The marks
-// are in the database that the connector selects. A bad argument is an
+// whichever ORM or generated code sends it. [NewSQL] makes the store that claims them. The table
+// fenced_marks must be in the database that the connector selects. A bad argument is an
 // [fencedstore.ErrInvalidArgument].
 //
-// Until a newer holder claims, the handle behaves like the driver; the package overview lists the
-// differences. A statement outside a transaction gets its own transaction, which commits before the
-// rows are returned. A transaction is guarded when it begins. If the context of a statement carries
-// further fences, they guard the transaction from that statement on.
+// Until a newer holder claims, the sql.DB behaves as with the plain driver; the package overview
+// lists the differences. A statement outside a transaction gets its own transaction, which commits
+// before the rows are returned. A transaction is guarded when it begins. If the context of a
+// statement carries further fences, they guard the transaction from that statement on.
 //
 // A guard adds two round trips to a transaction, and four to a statement outside one. Each further
 // 64 fences add about one round trip.
@@ -78,13 +78,13 @@ func OpenSQL(driverName, dataSourceName string, opts *ConnectorOptions) (*sql.DB
 //
 // If the server rolls a transaction back, as after a deadlock, its later statements and Commit fail
 // with [ErrRolledBack]. A COMMIT whose reply is lost is an ErrUnknownOutcome, which database/sql
-// does not retry. The refusal of a protected table is an ErrNoFence. Other errors of statements
-// come unchanged from the driver.
+// does not retry. An unguarded write to a protected table fails with ErrNoFence. Other errors of
+// statements come unchanged from the driver.
 //
 // In sql.Conn.Raw, prefer the connection's ExecContext to its Exec. Exec takes no context, so it
-// uses the fences that were passed to sql.DB.Conn. It has no fences if sql.DB.Conn waited for the
-// pool to open a connection. The connection's method Unwrap() driver.Conn returns the driver's own
-// connection, which is not guarded.
+// uses the fences of the context given to sql.DB.Conn. If that call waited for the pool to open a
+// connection, the driver never sees the context, and Exec has no fences. The connection's method
+// Unwrap() driver.Conn returns the driver's own connection, which is not guarded.
 func NewConnector(inner driver.Connector, opts *ConnectorOptions) (driver.Connector, error) {
 	return newConnector(inner, nil, opts)
 }

@@ -90,8 +90,8 @@ func checkKeepsGuard(text sqltext.Text) error {
 	command := cmp.Or(text.Find(sqltext.Standalone), text.Find(sqltext.Begin|sqltext.End))
 	advice := "to run it unguarded, send it outside the transaction, with fencedstore.WithoutFences(ctx) on a handle that is not Strict"
 	switch {
-	// No command is left if all the dangerous ones were Ambiguous: they appear only when the SQL's
-	// backslashes are parsed under a non-default sql_mode.
+	// Every command that could end the transaction was removed above as ambiguous. Whether it is a
+	// real statement or part of a string literal depends on the server's sql_mode.
 	case command == "":
 		return pkg.Invalid("sql", "has a backslash before a quote, so sql_mode decides where its statements end: "+
 			`double the quote, as in 'O''Brien', or pass the value as an argument`)
@@ -108,9 +108,9 @@ func checkKeepsGuard(text sqltext.Text) error {
 // ClassifyUnguarded implements [sqlwrap.Dialect].
 func (*dialect) ClassifyUnguarded(err error) error { return asUnfencedError(err) }
 
-// idleLimit returns the idle timeout of a guarded transaction, or 0 for none. An explicit
-// IdleTimeout always applies. Without one, a lock needs no timeout if eviction is enabled in its
-// MySQL stores, and any other lock gets DefaultIdleTimeout. lease may be nil.
+// idleLimit returns the idle timeout for a guarded transaction, or 0 for none. The timeout keeps a
+// paused holder from blocking its successor. So by default there is none if the successor can evict
+// the holder instead. lease may be nil.
 func (d *dialect) idleLimit(lease fencedstore.Lease) time.Duration {
 	if d.idleTimeout == 0 && !takeover.StoresEvict(lease, func(s *SQLStore) bool { return !s.opts.DisableEviction }) {
 		return DefaultIdleTimeout
@@ -267,14 +267,12 @@ func (s *session) beginGuarded(ctx context.Context, fs txguard.Fences, opts sqlw
 	return t, err
 }
 
-// begin opens t.inner, which may be open even after an error. It also reads the marks of the
-// optional fences, and returns the fences that apply to this database.
-//
-// Inside the transaction, that read would take the snapshot too early, so it normally runs before
-// BEGIN. But a user's SET TRANSACTION affects only the next transaction, and the read would count
-// as that transaction. If such a setting may be pending, begin reads after BEGIN. COMMIT AND CHAIN
-// then drops the snapshot and keeps the setting.
+// begin opens t.inner, which may be open even after an error. It also filters the given fences,
+// dropping those of locks that do not use this database.
 func (t *tx) begin(ctx context.Context, optional []fencedstore.Fence, opts driver.TxOptions) (outer []fencedstore.Fence, err error) {
+	// Read the marks before BEGIN if possible, so that our read does not take the snapshot ahead of
+	// the user's first statement. But if the user has sent SET TRANSACTION, a read before BEGIN
+	// would use up that setting.
 	mustKeepMode := t.mayHaveMode && len(optional) > 0
 	t.mayHaveMode = false
 	if !mustKeepMode {

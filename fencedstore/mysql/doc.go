@@ -19,10 +19,10 @@
 //
 // # How it works
 //
-// Each resource has its mark in one row of the table fenced_marks. A claim updates that row. At the
-// start of each transaction, the guard reads the row with a shared lock. So a newer claim waits
-// until the transaction has ended. The guard also takes a named lock (GET_LOCK). A successor uses
-// the named lock to find the connection of a paused holder.
+// Each resource has its mark, the newest claimed fence, in one row of the table fenced_marks. A
+// claim updates that row. At the start of each transaction, the guard reads the row with a shared
+// lock. So a newer claim waits until the transaction has ended. The guard also takes a named lock
+// (GET_LOCK). A successor uses the named lock to find the connection of a paused holder.
 //
 // # Only wrapped handles are fenced
 //
@@ -71,8 +71,8 @@
 //   - An error of BeginTx is wrapped in another error. An error that occurs after the context has
 //     ended is wrapped too, and also matches the context's cause.
 //   - If the server is read-only, the wrapper assumes that a failover has happened, and the pool
-//     reconnects. If the new connection is read-only too, the call fails with [ErrReadOnly],
-//     and the pool keeps its new connections for a second.
+//     reconnects. If the new connection is read-only too, the call fails with [ErrReadOnly], and
+//     reconnecting pauses for a second.
 //
 // # Sessions
 //
@@ -106,19 +106,20 @@
 // transactions can still commit after the claim. To prevent that, add the store to the outer lock's
 // Options.Stores.
 //
-// You can take a lock inside an open transaction. The lock then guards the transaction from the
-// first statement that has the lock's context. Two checks are delayed in that case, until the
-// transaction's next plain SELECT. A plain SELECT reads a table, and has no FOR UPDATE or FOR
-// SHARE. If there is no plain SELECT, the checks run at Commit.
+// # Locks taken inside a transaction
 //
-//   - The first check tests whether the fence of an outer lock is stale. This check is delayed only
-//     if the outer lock's Options.Stores lacks the MySQL store. Until the check has run, the outer
+// A lock that you take inside an open transaction guards it from the first statement that uses the
+// lock's context. But two checks are delayed until the next SELECT that reads a table without FOR
+// UPDATE or FOR SHARE, or else until Commit:
+//
+//   - The outer-lock check fails if an outer lock's fence is stale. This check is delayed only if
+//     the outer lock's Options.Stores lacks the MySQL store. Until the check has run, the outer
 //     fence does not guard the transaction. So if you have used [Protect] to assign a table to the
 //     outer lock's resource, that table refuses your writes until then.
-//   - The second check concerns the isolation level repeatable read, which is the default. If the
-//     transaction has read data before it took the lock, the transaction cannot see what the
-//     previous holder wrote. The SELECT or Commit then fails with ErrInvalidArgument. Use
-//     sql.LevelReadCommitted for such transactions.
+//   - The snapshot check matters at REPEATABLE READ, the default isolation level. A transaction
+//     that read data before it took the lock cannot see what the previous holder wrote. The SELECT
+//     or Commit then fails with ErrInvalidArgument. Use sql.LevelReadCommitted for such
+//     transactions.
 //
 // Both checks also cover an inner or outer lock whose store uses another *sql.DB. The transaction's
 // snapshot may be too old to show that lock's claim, so the wrapper looks up a missing claim on a
@@ -130,15 +131,14 @@
 // the pool (see [NewSQL]) if the pool is exhausted, or if no lock in the context has a store on
 // this *sql.DB.
 //
-// Some locks never claim in MySQL: those with no stores, or only with stores of the packages
-// filestore, memstore, postgres, redisstore and s3compat. For such a lock, the wrapper skips the
-// lookup unless the snapshot has a mark for the resource.
+// A lock is assumed not to use MySQL if it has no stores, or only stores from the packages
+// filestore, memstore, postgres, redisstore and s3compat. Its claim is looked up only if the
+// snapshot shows an earlier claim of the same resource.
 //
-// You may still claim such a lock yourself, with [SQLStore.Claim]. The transactions that are open
-// in your process then look up the claims of all locks that were taken inside them. If another
-// process claims for you, the second check can miss the first claims of a resource, and its first
-// claims after [SQLStore.Forget]. To close that gap, add that process's Claimer to the lock's
-// Options.Stores.
+// It is still safe to claim such a lock yourself with [SQLStore.Claim], which turns the lookup back
+// on for all open transactions in your process. But if another process claims for you, the snapshot
+// check can miss the claim when the resource is new, or was deleted by [SQLStore.Forget]. To close
+// that gap, add that process's Claimer to the lock's Options.Stores.
 //
 // [docs/mysql.md]: https://github.com/fenced-go/fenced/blob/main/docs/mysql.md
 package mysql

@@ -20,8 +20,9 @@ const pkg storekit.Package = "mysql"
 // The classes of error, besides those of package fencedstore. Match them with [errors.Is].
 var (
 	// ErrBusy says that a claim gave up waiting: a guarded transaction of an older holder did not
-	// end, or the table of marks is locked against writes. Nothing was claimed. For details, use
-	// [errors.As] with *[BusyError]. [SQLStore.Raise] returns ErrBusy too, without those details.
+	// end, or the table fenced_marks is locked against writes. Nothing was claimed. For details,
+	// use [errors.As] with *[BusyError]. [SQLStore.Raise] returns ErrBusy too, without those
+	// details.
 	ErrBusy = errors.New("an older transaction did not end")
 	// ErrPoolExhausted says that a claim's context ended while all connections were in use.
 	// Nothing was sent.
@@ -45,8 +46,8 @@ var (
 	// done. The text names the setting and its remedy.
 	ErrUnsafe = errors.New("unsafe setting")
 	// ErrNumbering says that [SQLStore.Forget] or [SQLStore.Raise] found a fence ID that is not a
-	// timestamp. By default, both require timestamps. The count that the call returns says how many
-	// marks it had already changed.
+	// timestamp. By default, both require timestamps. The call may have changed some marks before
+	// it failed, and returns their number along with the error.
 	ErrNumbering = errors.New("fences are not numbered by a clock")
 )
 

@@ -7,26 +7,25 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
-// Evict ends the connections that have a guarded transaction open on the resource, and returns
-// their IDs, which may be none. Their transactions are rolled back, or have an unknown outcome if
-// COMMIT is already under way.
+// Evict kills any connections that have a guarded transaction open on the resource, and returns
+// their IDs. Their transactions are rolled back, or have an unknown outcome if COMMIT is already
+// under way.
 //
-// A lock holder's claim evicts by itself: see [Options].EvictAfter. Evict is for operators, and for
-// claims without a lease: on a [BusyError], evict and claim again. It evicts any holder, so never
-// call it while the current one is healthy.
+// A lock holder's claim evicts automatically: see [Options].EvictAfter. Evict is for operators, and
+// for claims without a lease: on a [BusyError], evict and claim again. It evicts even the current
+// holder, so never call it while that holder is healthy.
 //
-// An account may end its own connections. For those of other accounts it needs PROCESS and
-// CONNECTION_ADMIN, or gets an [ErrRights]. A bad name is an ErrInvalidFence.
+// An account may kill its own connections. For those of other accounts it needs PROCESS and
+// CONNECTION_ADMIN, or gets an [ErrRights]. An invalid resource name returns ErrInvalidFence.
 //
-// These limits hold for a claim's eviction too:
+// These limits apply to automatic eviction too:
 //
-//   - On MySQL 8 and newer, ending a connection of an account with SYSTEM_USER needs that
+//   - On MySQL 8 and newer, killing a connection of an account with SYSTEM_USER needs that
 //     privilege.
-//   - RDS cannot grant CONNECTION_ADMIN. An operator there can end a session that
-//     [SQLStore.Inspect] shows with CALL mysql.rds_kill(ID). [ConnectorOptions].IdleTimeout ends it
-//     by itself.
-//   - A guard is found by a named lock that begins with "fenced:". After RELEASE_ALL_LOCKS(), its
-//     transaction cannot be evicted.
+//   - RDS cannot grant CONNECTION_ADMIN. Instead, get the session's ID from [SQLStore.Inspect],
+//     and run CALL mysql.rds_kill(ID). Or set [ConnectorOptions].IdleTimeout to end idle sessions.
+//   - Eviction looks for connections that hold a named lock with the prefix "fenced:". So it
+//     misses a transaction that has called RELEASE_ALL_LOCKS().
 //   - KILL ends a whole connection. If the connection starts other work between the last check and
 //     the KILL, that work is ended instead.
 func (s *SQLStore) Evict(ctx context.Context, resource string) ([]int64, error) {
@@ -34,7 +33,7 @@ func (s *SQLStore) Evict(ctx context.Context, resource string) ([]int64, error) 
 		return nil, err
 	}
 	return withConn(ctx, s, "evict", func(c *conn) ([]int64, error) {
-		// If the mark is locked but we find no connection that guards it, the account probably
+		// If the resource's row is locked but we find no connection to kill, the account probably
 		// lacks the privilege to see that connection. Try twice before reporting that, because a
 		// transaction may also have begun or ended between our queries.
 		for range 2 {

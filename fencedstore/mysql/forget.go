@@ -15,13 +15,14 @@ import (
 // DefaultForgetMax is the default of [ForgetOptions].Max.
 const DefaultForgetMax = 1000
 
-// ForgetOptions change [SQLStore.Forget]. A nil *ForgetOptions and the zero value mean the defaults.
+// ForgetOptions configures [SQLStore.Forget]. A nil *ForgetOptions and the zero value mean the
+// defaults.
 type ForgetOptions struct {
 	// Max limits how many resources one call forgets. Zero means DefaultForgetMax, which is also
 	// the largest allowed value.
 	Max int
-	// OneCounter says that fence IDs do not come from a clock but from one counter that numbers
-	// the tenures of all resources.
+	// OneCounter lets Forget accept fence IDs that are not timestamps. Set it only if a single
+	// counter issues the IDs for all resources.
 	OneCounter bool
 }
 
@@ -29,15 +30,15 @@ type ForgetOptions struct {
 // returns how many it deleted. age must be at least an hour.
 //
 // Run Forget periodically, in a loop until it returns less than Max. Each call on a store resumes
-// where the last one stopped, so the whole loop reads the table about twice. A resource with a
-// guarded transaction open is not forgotten, and does not count towards Max. After an error the
-// count is a lower bound.
+// where the last one stopped. The whole loop costs about two table scans, because the final call
+// searches the entire table again. A resource with a guarded transaction open is not forgotten, and
+// does not count towards Max. After an error the count is a lower bound.
 //
 // Older holders stay locked out: resources without a mark share one lower bound, the floor, which
 // is at least the highest forgotten fence. A fence at or below the floor fails with a
-// *[fencedstore.StaleError]. That works only if the fences of all resources grow together, as those
-// of package fencedlock do. If a fence ID is not a timestamp, Forget fails with [ErrNumbering],
-// unless OneCounter is set.
+// *[fencedstore.StaleError]. That works only if all resources take their fence IDs from one
+// increasing sequence, such as the timestamps of package fencedlock. If a fence ID is not a
+// timestamp, Forget fails with [ErrNumbering], unless OneCounter is set.
 //
 // The account needs DELETE on fenced_marks ([ErrRights]). After an ErrUnknownOutcome, call it again.
 func (s *SQLStore) Forget(ctx context.Context, age time.Duration, opts *ForgetOptions) (int64, error) {
@@ -63,14 +64,15 @@ func (s *SQLStore) Forget(ctx context.Context, age time.Duration, opts *ForgetOp
 	})
 }
 
-// forgetMarks deletes the marks in old that are not in use. It first raises the floor, the lower
-// bound for resources without a mark, to the highest fence ID in old.
+// forgetMarks deletes the given marks unless they are in use, and makes sure that their fences stay
+// stale.
 func (s *SQLStore) forgetMarks(ctx context.Context, c *conn, old []oldMark, oneCounter bool) (int64, error) {
 	floor, err := floorAbove(old, oneCounter)
 	if err != nil {
 		return 0, err
 	}
-	// Raise the floor before deleting, so that a forgotten fence can never be claimed again.
+	// A claim of a resource without a mark must exceed a shared minimum ID, the floor. Raise the
+	// floor before deleting, so that a forgotten fence can never be claimed again.
 	if err := c.raiseFloor(ctx, "forget", floor); err != nil {
 		return 0, err
 	}
@@ -84,9 +86,8 @@ type oldMark struct {
 	now      time.Time // by the server's clock
 }
 
-// oldMarks lists up to limit marks that are older than age, in resource order. The parameter
-// "after" is a resource name in hexadecimal. The listing starts with the next resource, and wraps
-// around at the end of the table.
+// oldMarks lists up to limit marks that are older than age, in resource order. It starts just past
+// the cursor "after", a resource name in hexadecimal, and wraps around at the end of the table.
 func (c *conn) oldMarks(ctx context.Context, age time.Duration, after string, limit int) (old []oldMark, err error) {
 	for _, side := range []string{">", "<="} {
 		rows, err := c.QueryAll(ctx, fmt.Sprintf("SELECT HEX(resource), fence_id, UNIX_TIMESTAMP() FROM %s WHERE resource %s X'%s'"+
@@ -117,11 +118,12 @@ func (c *conn) raiseFloor(ctx context.Context, op string, floor int64) error {
 	return asWriteError(ctx, op, fencedstore.Fence{}, err)
 }
 
-// deleteMarks deletes the marks in old, except those that were claimed again or are locked by a
-// guard.
+// deleteMarks deletes the given marks in one transaction. It skips any that were claimed again or
+// are locked by a guard.
 func (c *conn) deleteMarks(ctx context.Context, old []oldMark) (int64, error) {
-	// If this process paused inside the transaction, it would block claims and could not be
-	// evicted. So set a short idle timeout, and do not return the connection to the pool.
+	// If this process paused inside the transaction, it would block claims, and eviction only finds
+	// guarded transactions. So set a short idle timeout. Discard the connection afterwards, so that
+	// its next user does not inherit the timeout.
 	defer c.Discard()
 	if _, err := c.exec(ctx, "SET @@wait_timeout = 10"); err != nil {
 		return 0, err
@@ -145,8 +147,9 @@ func (c *conn) deleteMarks(ctx context.Context, old []oldMark) (int64, error) {
 	return deleted, nil
 }
 
-// deleteUnlocked deletes the marks in old that are unchanged and not locked. It selects each row
-// separately, because WHERE resource IN (...) could block on guards of other rows.
+// deleteUnlocked deletes each of the given marks, unless its row is locked or now has another fence
+// ID. It selects each row separately, because WHERE resource IN (...) could block on guards of
+// other rows.
 func (c *conn) deleteUnlocked(ctx context.Context, old []oldMark) (int64, error) {
 	selects := make([]string, len(old))
 	for i, m := range old {

@@ -13,17 +13,16 @@ import (
 	"github.com/fenced-go/fenced/internal/refusals"
 )
 
-// readApplicable reads the marks of the given fences, and returns the fences that apply to this
-// database: those whose mark is at least the fence's ID. It reads without locking, because locking
-// a missing row takes a gap lock, which would block the first claims of other resources.
+// readApplicable returns the fences that the guard must check. It keeps a fence only if that fence
+// or a newer one was claimed in this database. It reads without locking, because locking a missing
+// row takes a gap lock, which would block the first claims of other resources.
 func (t *tx) readApplicable(ctx context.Context, optional []fencedstore.Fence) ([]fencedstore.Fence, error) {
 	marks, err := t.readMarks(ctx, optional, false)
 	return filterApplicable(optional, marks), err
 }
 
-// filterApplicable returns the fences that the guard must check. It leaves out a fence whose mark
-// is missing or older, because that fence was never claimed in this database. marks[i] is the mark
-// for optional[i].
+// filterApplicable drops the fences that were never claimed in this database, as shown by a mark
+// that is missing or below the fence's ID. marks[i] is the mark for optional[i].
 func filterApplicable(optional []fencedstore.Fence, marks []mark) (fences []fencedstore.Fence) {
 	for i, m := range marks {
 		if m.id >= optional[i].ID {
@@ -33,8 +32,8 @@ func filterApplicable(optional []fencedstore.Fence, marks []mark) (fences []fenc
 	return fences
 }
 
-// startGuard sets the transaction's idle timeout, and then locks and checks the marks of fences.
-// lease may be nil.
+// startGuard sets the transaction's idle timeout, and then guards it with the given fences. lease
+// may be nil.
 func (t *tx) startGuard(ctx context.Context, fences []fencedstore.Fence, lease fencedstore.Lease) error {
 	t.lastSent = time.Now()
 	if err := t.limitIdle(ctx, t.dialect.idleLimit(lease)); err != nil {
@@ -43,9 +42,9 @@ func (t *tx) startGuard(ctx context.Context, fences []fencedstore.Fence, lease f
 	return t.lockMarks(ctx, fences)
 }
 
-// lockMarks takes shared locks on the marks of fences, which block newer claims until the
-// transaction ends. It fails if a fence is not the newest claim. It locks in sorted order, because
-// two guards in opposite orders could deadlock behind waiting claims.
+// lockMarks checks that each fence is the newest claim, and takes a shared lock on its row. The
+// locks block newer claims until the transaction ends. Rows are locked in sorted order, to avoid
+// deadlocks with other guards and waiting claims.
 func (t *tx) lockMarks(ctx context.Context, fences []fencedstore.Fence) error {
 	fences = slices.SortedFunc(slices.Values(fences), func(a, b fencedstore.Fence) int { return cmp.Compare(a.Resource, b.Resource) })
 	marks, err := t.readMarks(ctx, fences, true)
@@ -62,10 +61,9 @@ func (t *tx) firstRefusal(ctx context.Context, fences []fencedstore.Fence, marks
 			if err != nil {
 				return err
 			}
-			// The resource had no mark, so we locked no row and must refuse f. This second read
-			// only decides which error to return, such as "stale" or "not claimed". Leave
-			// marks[i].holder empty: if f was claimed between the two reads, floor.holder would
-			// match f, and we would accept f without a row lock.
+			// The resource had no row to lock, so f must be refused. The second read only decides
+			// between "stale" and "not claimed". Copy just the ID: with the holder too, a claim
+			// made between the two reads would let f pass without a row lock.
 			marks[i].id = floor.id
 		}
 		if err := marks[i].refusal(f); err != nil {
@@ -75,9 +73,9 @@ func (t *tx) firstRefusal(ctx context.Context, fences []fencedstore.Fence, marks
 	return nil
 }
 
-// readMarks returns the mark of each fence, or a zero mark if there is none. If lock is true, it
-// also locks the rows, and takes the named locks by which evictions find this connection. Each mark
-// has its own SELECT, because IN (...) can lock other rows.
+// readMarks returns the mark for each fence's resource, or a zero mark if there is none. If lock is
+// true, it locks the rows, and also calls GET_LOCK so that a successor can find and evict this
+// connection. Each row has its own SELECT, because IN (...) can lock other rows.
 func (t *tx) readMarks(ctx context.Context, fences []fencedstore.Fence, lock bool) ([]mark, error) {
 	if t.tables == nil {
 		return nil, errNoDatabase
@@ -111,8 +109,9 @@ func (t *tx) readMarks(ctx context.Context, fences []fencedstore.Fence, lock boo
 	return marks, nil
 }
 
-// noSnapshotIsolation is a statement prefix that only MariaDB executes. Without it, a locking read
-// would take the transaction's snapshot, and fail on a mark that is newer than the snapshot.
+// noSnapshotIsolation is a statement prefix that only MariaDB executes. It makes a locking read
+// behave as on MySQL. Otherwise the read would take the transaction's snapshot too early, or fail
+// on a row that has changed since an existing snapshot.
 const noSnapshotIsolation = "/*M!110602 SET STATEMENT innodb_snapshot_isolation = OFF FOR */ "
 
 // wrapGuardError converts a guard's error for the caller, and reports a refusal to observers. first

@@ -22,8 +22,9 @@ type Mark struct {
 	Sessions []Session `json:"sessions,omitempty"`
 }
 
-// Inspect returns the marks of resources, in their order. It locks nothing, and works on a replica.
-// Errors are an ErrInvalidFence for a bad name, an [ErrSchema] or an [ErrRights].
+// Inspect returns one Mark for each resource, in argument order. It locks nothing, and works on a
+// replica. It can fail with [ErrSchema] or [ErrRights], or with ErrInvalidFence if a resource name
+// is invalid.
 func (s *SQLStore) Inspect(ctx context.Context, resources ...string) ([]Mark, error) {
 	for _, resource := range resources {
 		if err := fencedstore.ValidateResource(resource); err != nil {

@@ -15,13 +15,11 @@ import (
 	"github.com/fenced-go/fenced/internal/refusals"
 )
 
-// Guard implements [txguard.Tx]. It adds fences to an open transaction, and locks the marks of the
-// required ones.
+// Guard implements [txguard.Tx]. It adds fences to a transaction that is already open.
 //
-// Checks that need a non-locking read are left to runDelayedChecks, because such a read would take
-// the transaction's snapshot too early. Suppose that the user's next statement waits for another
-// transaction's row lock. With the early snapshot, later SELECTs would miss what the other
-// transaction has committed.
+// Only checks that use a locking read run now, and the rest are left to runDelayedChecks. A
+// non-locking read would take the snapshot too early: if the user's next statement waited for
+// another transaction's row lock, later SELECTs would miss what that transaction committed.
 func (t *tx) Guard(ctx context.Context, fs txguard.Fences, at txguard.Position) error {
 	t.limitCommitAndRollback()
 	if at != txguard.AtStart { // an earlier unguarded statement may have ended the transaction unnoticed
@@ -39,8 +37,9 @@ func (t *tx) Guard(ctx context.Context, fs txguard.Fences, at txguard.Position) 
 	return t.wrapLateError(ctx, fs.First(), t.startGuard(ctx, required, fs.Lease))
 }
 
-// runDelayedChecks finishes checking the fences that Guard added after BEGIN. It runs just before
-// the caller's next non-locking read, or else before the commit.
+// runDelayedChecks finishes checking the fences that were added after BEGIN. These checks take the
+// transaction's snapshot. So they wait for the caller's next non-locking read, which would take the
+// snapshot anyway, or else for the commit.
 func (t *tx) runDelayedChecks(ctx context.Context) error {
 	first := slices.Concat(t.lateRequired, t.lateOptional)[0]
 	err := t.completeGuards(ctx)
@@ -69,12 +68,11 @@ func (t *tx) completeGuards(ctx context.Context) error {
 	return t.checkSnapshot(ctx, hidden)
 }
 
-// noteAcquiredAfterBegin records which of the given fences belong to locks that may have been
-// acquired after BEGIN. The transaction's snapshot may be too old to show the claims of those
-// locks, so hiddenClaims later reads their marks on a second connection, from t.store.
+// noteAcquiredAfterBegin remembers the fences whose locks may have been acquired after BEGIN. The
+// transaction's snapshot may be too old to show their claims, so they may have to be looked up
+// later on a second connection.
 //
-// Even an outer lock in ctx may have been acquired last, so each lock's acquisition time is
-// checked.
+// It compares acquisition times, because fences can be added to a context in any order.
 func (t *tx) noteAcquiredAfterBegin(ctx context.Context, optional []fencedstore.Fence) {
 	if len(optional) == 0 || t.isolation == sql.LevelReadCommitted {
 		return
@@ -104,11 +102,11 @@ func (s *session) storeIn(ctx context.Context) *SQLStore {
 	return nil
 }
 
-// hiddenClaims finds claims that are too recent for the transaction's snapshot. It returns each
-// fence whose current mark is at least the fence's ID, although the snapshot shows an older mark or
-// none. It reads the current marks on a second connection, to avoid locking them.
+// hiddenClaims returns the fences that look unclaimed only because the transaction's snapshot is
+// too old. It finds them by reading the current marks on a second connection, which avoids locking
+// the rows.
 //
-// shown[i] is the snapshot's mark for t.lateOptional[i].
+// The shown slice has the marks as the snapshot sees them, in the order of t.lateOptional.
 func (t *tx) hiddenClaims(ctx context.Context, shown []mark) ([]fencedstore.Fence, error) {
 	var missing []fencedstore.Fence
 	for _, tenure := range t.maybeAfterBegin {
@@ -130,7 +128,7 @@ func (t *tx) hiddenClaims(ctx context.Context, shown []mark) ([]fencedstore.Fenc
 	return filterApplicable(missing, marks), err
 }
 
-// mayHaveNewMark reports whether the lock of lease may have been claimed in this database since
+// mayHaveNewMark reports whether the lease's fence may have been claimed in this database since
 // BEGIN. It is true for a nil lease, because the lock's stores are then unknown.
 func (t *tx) mayHaveNewMark(lease fencedstore.Lease) bool {
 	return lease == nil || mayClaimInMySQL(lease) || claimsByHand.Load() != t.claimsByHand
@@ -139,8 +137,8 @@ func (t *tx) mayHaveNewMark(lease fencedstore.Lease) bool {
 // secondConnTimeout limits how long an open transaction waits for readMarksOnSecondConn.
 const secondConnTimeout = time.Second
 
-// readMarksOnSecondConn reads the current marks of fences outside the transaction's snapshot,
-// without locking them.
+// readMarksOnSecondConn reads the current mark for each fence, without locking. Using a second
+// connection lets it see claims that are newer than the transaction's snapshot.
 func (t *tx) readMarksOnSecondConn(ctx context.Context, fences []fencedstore.Fence) ([]mark, error) {
 	ctx, cancel := context.WithTimeout(ctx, secondConnTimeout)
 	defer cancel()
@@ -178,8 +176,9 @@ func (t *tx) secondConn(ctx context.Context) (*claimpool.SQLConn, func(), error)
 
 func (t *tx) hasDelayedChecks() bool { return len(t.lateRequired)+len(t.lateOptional) > 0 }
 
-// checkSnapshot fails if the transaction's snapshot is older than the claims of fences, because the
-// snapshot could then miss the previous holder's writes too. The marks must already be locked.
+// checkSnapshot fails if any of the fences was claimed after the transaction took its snapshot.
+// Such a snapshot could miss the previous holder's last writes. The caller must already have locked
+// the fences' rows.
 func (t *tx) checkSnapshot(ctx context.Context, fences []fencedstore.Fence) error {
 	marks, err := t.readMarks(ctx, fences, false)
 	if err != nil {

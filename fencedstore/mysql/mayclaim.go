@@ -30,10 +30,9 @@ func mayLeadToMySQL(store fencedstore.Claimer) bool {
 	return !isOurs || !slices.Contains(otherStores, name)
 }
 
-// claimsByHand counts the finished calls of Claim that a lock's list of stores does not account
-// for, as when a user calls Claim directly. A transaction saves the count at BEGIN. If the count
-// differs later, the transaction's snapshot may be missing such a claim. The counter is global,
-// because any two sql.DBs may share a database.
+// claimsByHand counts the finished Claim calls for locks with no known MySQL store, as when a user
+// calls Claim directly. If the count changes during a transaction, its snapshot may be missing such
+// a claim. The counter is global, because any two sql.DBs may share a database.
 var claimsByHand atomic.Uint64
 
 func countIfByHand(ctx context.Context, f fencedstore.Fence) {

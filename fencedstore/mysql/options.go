@@ -16,24 +16,24 @@ const (
 	DefaultEvictAfter  = time.Second
 )
 
-// Options change an [SQLStore]. A nil *Options and the zero value mean the defaults.
+// Options configures an [SQLStore]. A nil *Options and the zero value mean the defaults.
 type Options struct {
-	// LockTimeout is how long a claim waits for the guarded transactions of older holders before it
-	// fails with a *[BusyError]. A Locker's claim waits until its context's deadline instead. Zero
-	// means DefaultLockTimeout; the minimum is a millisecond.
+	// LockTimeout is how long a direct call of Claim waits for the guarded transactions of older
+	// holders before it fails with a *[BusyError]. When a Locker calls Claim, the deadline that the
+	// Locker sets applies instead. Zero means DefaultLockTimeout; the minimum is a millisecond.
 	LockTimeout time.Duration
 	// EvictAfter is how long a lock holder's claim waits for the guarded transactions of older
 	// holders before it kills their connections. Zero means DefaultEvictAfter; the minimum is a
 	// millisecond.
 	//
-	// If the context's deadline leaves too little time for this wait and the eviction, the claim
-	// evicts sooner. The older holder still gets at least EvictAfter, counted from its own claim.
+	// The wait is shortened if the context's deadline would leave no time to evict. Even then, a
+	// holder is spared if it claimed its fence less than EvictAfter ago.
 	EvictAfter time.Duration
 	// DisableEviction stops claims from killing the connections of older holders.
 	DisableEviction bool
 	// Logger gets a warning for each eviction, and the findings of Check. Nil means slog.Default().
 	Logger *slog.Logger
-	// Hooks are called on events. The default is none.
+	// Hooks, if not nil, is notified of evictions.
 	Hooks *Hooks
 }
 

@@ -17,19 +17,20 @@ import (
 )
 
 // Protect assigns a whole table to a resource. Three triggers then refuse every INSERT, UPDATE and
-// DELETE of a row, from any client, unless the resource's fence guards the transaction. Through a
-// wrapped handle, the refusal is a [fencedstore.ErrNoFence]. Other clients get SQLSTATE ZF004. A refusal
-// undoes only its statement, and the transaction stays open.
+// DELETE of a row, from any client, unless the resource's fence guards the transaction. On a DB
+// from OpenSQL or NewConnector, a refused write returns [fencedstore.ErrNoFence]. Other clients get
+// SQLSTATE ZF004. A refusal undoes only its statement, and the transaction stays open.
 //
-// table is a bare name, without quotes, in the database that db selects. The fence tables must be in
-// the same database. db needs the TRIGGER and SELECT privileges, and with a binary log also SUPER or
-// the setting log_bin_trust_function_creators. The triggers run as db's account, so keep that account.
-// On MariaDB the account itself needs TRIGGER and SELECT, because a trigger runs without roles.
-// `fenced triggers` prints the same statements, for an administrator or a migration tool.
+// table is a bare name, without quotes, in the database that db selects. The fence tables must be
+// in the same database. db needs the TRIGGER and SELECT privileges, and with a binary log also
+// SUPER or the setting log_bin_trust_function_creators. The triggers run as db's account, so do not
+// drop that account. On MariaDB the account itself needs TRIGGER and SELECT, because a trigger runs
+// without roles. `fenced triggers` prints the same statements, for an administrator or a migration
+// tool.
 //
 // Protect replaces the triggers of an earlier call, even if a tool has renamed them. It leaves your
-// own triggers alone. A protected table stays protected meanwhile, even if the call fails. Calls
-// from several processes run one at a time.
+// own triggers alone. A protected table stays protected during the replacement, even if the call
+// fails. Calls from several processes run one at a time.
 //
 // Each DDL statement waits up to 5 s for the open transactions on the table. New transactions queue
 // behind the statement, and both sides can fail with a deadlock or error 1615. So call Protect in a
@@ -48,7 +49,7 @@ import (
 //   - the cascades of foreign keys
 //   - writes after an online schema change has swapped the table for a copy without triggers
 //
-// The triggers do not read the mark. They only check that the connection holds a named lock
+// The triggers do not compare fences. They only check that the connection holds a named lock
 // (GET_LOCK) that each guard takes. So they stop mistakes, but not a client that takes the named
 // lock by hand. These unguarded writes also get past the triggers:
 //
@@ -69,11 +70,12 @@ func Protect(ctx context.Context, db *sql.DB, table, resource string) error {
 // column cannot be written.
 //
 // The column is an integer without ZEROFILL, MariaDB's UUID, or CHAR, VARCHAR, TEXT or ENUM in any
-// character set. Another type or engine is a [fencedstore.ErrInvalidArgument]. Text must match
-// exactly as it is stored, regardless of the collation, and a BOOLEAN is 0 or 1. A new row needs
-// its lock too, so the program must know the value beforehand, and AUTO_INCREMENT does not fit.
+// character set. Another type or engine is a [fencedstore.ErrInvalidArgument]. The resource name
+// must use the stored text exactly, regardless of the collation, and 0 or 1 for a BOOLEAN. An
+// AUTO_INCREMENT column is unsuitable, because you must lock a row's resource before you insert the
+// row.
 //
-// column is a bare name, without quotes. The server's error is 1054 if it does not exist. When you
+// column is a bare name, without quotes. An unknown column fails with server error 1054. When you
 // rename the column, call ProtectBy again: until then the server refuses every write.
 func ProtectBy(ctx context.Context, db *sql.DB, table, column, prefix string) error {
 	script, err := triggers.ProtectBy(table, column, prefix)
@@ -183,8 +185,9 @@ func leaveRole(ctx context.Context, conn *sql.Conn, script triggers.Script) erro
 	return err
 }
 
-// strayDrops returns a DROP TRIGGER statement for each of our triggers on table that was renamed.
-// Online schema change tools such as gh-ost rename triggers when they copy a table.
+// strayDrops finds our triggers on the table that have been renamed, and returns a DROP TRIGGER
+// statement for each. Online schema change tools such as gh-ost rename triggers when they copy a
+// table.
 func strayDrops(ctx context.Context, conn *sql.Conn, table string) (statements []string, err error) {
 	rows, err := conn.QueryContext(ctx, triggers.Strays(table)+allRows)
 	if err != nil {

@@ -9,14 +9,14 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 )
 
-// raisePageSize is how many marks one statement of Raise lifts.
+// raisePageSize is the maximum number of rows that Raise updates in one statement.
 const raisePageSize = 1000
 
 // Raise makes every fence below id stale, on all resources, and returns how many marks it raised.
 // Call it after the database was restored, and after every failover.
 //
-// If id is 0, Raise uses the server's clock or the newest mark, whichever is later, plus one hour.
-// That fails with [ErrNumbering] unless all fence IDs are timestamps.
+// If id is 0, Raise treats fence IDs as timestamps, and fails with [ErrNumbering] if they are not.
+// It picks an ID one hour past the server's clock or the newest fence, whichever is later.
 //
 // Raise updates the marks in batches. Each batch waits for the guarded transactions on its marks,
 // and fails with [ErrBusy] after the server's innodb_lock_wait_timeout. After any error, call Raise

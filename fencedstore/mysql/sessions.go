@@ -9,7 +9,8 @@ import (
 	"time"
 )
 
-// Session is a connection with a guarded transaction, as SHOW PROCESSLIST has it.
+// Session describes a connection with an open guarded transaction. The data comes from SHOW
+// PROCESSLIST.
 type Session struct {
 	// PID is the connection's ID.
 	PID int64 `json:"pid"`

@@ -29,8 +29,10 @@ type SQLStore struct {
 	opts   Options
 	tables atomic.Pointer[tables]
 
-	claims  limiter
-	watchMu chan struct{} // lets only one blocked claim at a time use a second connection
+	claims limiter
+	// A blocked claim needs a second connection to send KILL. watchMu limits the store to one such
+	// connection at a time.
+	watchMu chan struct{}
 
 	forgetAfter atomic.Pointer[string] // the resource, in hexadecimal, at which Forget has stopped
 }
@@ -44,13 +46,16 @@ var (
 // NewSQL does not contact the server; see [SQLStore.Check]. A bad argument is an
 // [fencedstore.ErrInvalidArgument].
 //
-// Claims use at most half of db's connections, or 16 if db has no limit, and one more to evict. If
-// a wrapped db stays exhausted for 100 ms, claims open up to two spare connections, which close
-// after a second without use. Leave room for the spares below max_connections and
-// max_user_connections.
+// Claims use at most half of db's connections, or 16 if db has no limit. Evicting older holders
+// takes one more. To keep claims out of your application's pool, pass a separate db with at least
+// two connections.
 //
-// To give claims their own pool, pass another db with at least two connections. If db is not
-// wrapped, each claim takes two more round trips to rule out an open transaction.
+// If db comes from OpenSQL or NewConnector and stays exhausted for 100 ms, claims open up to two
+// spare connections, which close after a second without use. Leave room for them below
+// max_connections and max_user_connections.
+//
+// With a plain db from sql.Open, each claim takes two more round trips to rule out an open
+// transaction.
 func NewSQL(db *sql.DB, opts *Options) (*SQLStore, error) {
 	if db == nil {
 		return nil, pkg.Invalid("db", "is nil")
@@ -70,8 +75,8 @@ type conn struct {
 	release func()
 }
 
-// connect takes a connection from the pool. If the pool of a wrapped DB stays exhausted, it uses
-// one of two spare connections outside the pool, and lane selects which.
+// connect takes a connection from the pool. If the pool stays exhausted, a DB from OpenSQL or
+// NewConnector falls back to one of two extra connections, and lane selects which.
 func (s *SQLStore) connect(ctx context.Context, lane claimpool.Lane) (*conn, error) {
 	return s.connectWithPermit(ctx, lane, func() {})
 }
@@ -104,8 +109,8 @@ func (s *SQLStore) connectWithPermit(ctx context.Context, lane claimpool.Lane, r
 	return c, nil
 }
 
-// findTables returns the qualified names of the fence tables. It prefers the names that the wrapper
-// read on its first connection, because a USE may have changed the database of c.
+// findTables returns the qualified names of the fence tables. It prefers the DSN's database, if
+// known, because a USE may have switched c to another database.
 func (s *SQLStore) findTables(ctx context.Context, c *conn) (*tables, error) {
 	// Run this query even if its result is replaced below. If a tracing driver wraps our connector,
 	// s.handle.Connector() may be nil until a statement has gone through the connector.
@@ -149,8 +154,9 @@ func (c *conn) QueryAll(ctx context.Context, query string) (all [][]string, err 
 	return all, err
 }
 
-// readCommittedMark reads a mark at repeatable read, in case the session's default allows dirty
-// reads. It avoids sql.Tx, whose Rollback has no timeout on an unwrapped handle.
+// readCommittedMark reads a resource's mark, ignoring uncommitted changes even if the session
+// defaults to READ UNCOMMITTED. It avoids sql.Tx, whose Rollback has no timeout with the plain
+// MySQL driver.
 func (c *conn) readCommittedMark(ctx context.Context, resource string) (m markState, err error) {
 	ctx = c.Unguarded(ctx)
 	err = c.WithDriver(func(conn sqldriver.Conn) error {
@@ -173,9 +179,10 @@ func (c *conn) exec(ctx context.Context, query string) (int64, error) {
 	return result.RowsAffected()
 }
 
-// readFloor returns the floor: the ID that a fence must exceed if its resource has no mark. It also
-// checks the session's settings.
+// readFloor returns the floor: the ID that a fence must exceed if its resource has no mark. It
+// fails if the session has an unsafe setting, such as autocommit=0.
 func (c *conn) readFloor(ctx context.Context) (int64, error) {
-	m, err := c.readMark(ctx, c, "") // no resource is named "", so this returns the floor
+	// readMark falls back to the floor for an unknown resource, and no resource is named "".
+	m, err := c.readMark(ctx, c, "")
 	return m.id, err
 }

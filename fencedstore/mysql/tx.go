@@ -26,15 +26,15 @@ import (
 //
 // A transaction has two kinds of fence:
 //   - A required fence is always checked, and fails unless it is the newest claim in this database.
-//   - An optional fence belongs to a lock that may not use this database, such as an outer lock. It
-//     is ignored if its resource has no mark here, or a mark older than the fence.
+//   - An optional fence belongs to a lock that might be unrelated to this database. It is checked
+//     only if it, or a newer fence for its resource, was claimed here.
 type tx struct {
 	*session
 	ctx   context.Context // the context passed to Begin
 	inner driver.Tx
 
 	began        bridge.Moment
-	claimsByHand uint64 // value of the global claimsByHand at BEGIN
+	claimsByHand uint64 // the process-wide count of direct Claim calls, as of BEGIN
 	isolation    sql.IsolationLevel
 
 	tags      []string      // the named locks to release, one entry per GET_LOCK call
@@ -44,19 +44,18 @@ type tx struct {
 	mayHaveEnded bool  // the server may have ended the transaction; checkOpen finds out
 	statementErr error // the first error that may have ended the transaction, or nil
 
-	// lateRequired has the fences that Guard added and checked after the transaction's first query.
-	// That query may have taken the snapshot, so runDelayedChecks still has to verify that the
-	// snapshot shows the claims of these fences.
+	// lateRequired has the fences that were added after the transaction's first query. They have
+	// passed the guard, but we must still check that the snapshot includes their claims. An older
+	// snapshot could miss the previous holder's writes.
 	lateRequired []fencedstore.Fence
-	// lateOptional has the fences that were added after BEGIN and whose locks may not use this
-	// database. runDelayedChecks reads their marks to decide which fences to check and which to
-	// ignore.
+	// lateOptional has the fences added after BEGIN whose locks might be unrelated to this
+	// database. runDelayedChecks decides which of them to check.
 	lateOptional []fencedstore.Fence
-	// maybeAfterBegin has the fences of lateOptional whose locks may have been acquired after
+	// maybeAfterBegin has the still unchecked fences whose locks may have been acquired after
 	// BEGIN. The snapshot may be too old to show their claims.
 	maybeAfterBegin []fencedstore.Tenure
-	// store provides a second connection, to read marks outside the snapshot. It is nil if no lock
-	// has a store on this connector.
+	// store provides a second connection, to read claims that are newer than the snapshot. It is
+	// nil unless one of the caller's locks has an SQLStore on this transaction's sql.DB.
 	store *SQLStore
 }
 
@@ -101,7 +100,8 @@ func (t *tx) Classify(_ context.Context, err error) error {
 	return err
 }
 
-// checkOpen returns an error unless the transaction is still open.
+// checkOpen detects whether the server has ended the transaction, for example after a deadlock or
+// an idle timeout.
 func (t *tx) checkOpen(ctx context.Context) error {
 	if idle := time.Since(t.lastSent); t.idleLimit > 0 && idle > t.idleLimit && ctx.Err() == nil {
 		if err := t.conn.Ping(ctx); err != nil {
@@ -191,7 +191,8 @@ func (t *tx) limitIdle(ctx context.Context, limit time.Duration) error {
 }
 
 // restoreSession releases the guard's named locks and restores wait_timeout, since both outlive the
-// transaction. A connection that kept a named lock could be evicted during unrelated work.
+// transaction. Eviction kills whichever connection holds such a lock, so a leftover lock could get
+// unrelated work killed.
 func (t *tx) restoreSession() {
 	for tags := range slices.Chunk(t.tags, 4*maxUnion) {
 		t.runOrDiscard("DO RELEASE_LOCK(" + strings.Join(tags, "), RELEASE_LOCK(") + ")")
@@ -219,5 +220,6 @@ func (*tx) Restart(context.Context, sqltext.Prologue, []txguard.Statement, bool)
 // change its access mode.
 func (*tx) NoteAccess(sqltext.Access) {}
 
-// Run implements [txguard.Tx]. It is never called, because Restart never restarts the transaction.
+// Run implements [txguard.Tx]. It is only needed after a transaction restart, which never happens
+// on MySQL.
 func (*tx) Run(context.Context, string) error { return errors.ErrUnsupported }

@@ -20,17 +20,17 @@ const (
 	// check also comes after this delay, so a claim never evicts sooner, even with a smaller
 	// EvictAfter.
 	pollInterval = 50 * time.Millisecond
-	// A blocked claim that must stop tries to interrupt its statement with KILL QUERY. It tries for
-	// cancelGrace if its context has ended, and for giveUpGrace if GiveUpAt has passed. After that,
-	// the claim closes the connection and reports an unknown outcome.
+	// These are the timeouts for interrupting a blocked claim with KILL QUERY. cancelGrace starts
+	// when the claim's context ends, and giveUpGrace when its maximum wait is over. If either
+	// expires, the claim closes its connection and reports an unknown outcome.
 	cancelGrace = 500 * time.Millisecond
 	giveUpGrace = 2 * time.Second
 )
 
-// watch supervises a claim's statement while the statement waits for the mark's row lock. From a
-// second connection, it evicts older holders, or withdraws the statement with KILL QUERY. The
-// server's lock timeout is no substitute: it counts whole seconds, and MySQL cannot set it per
-// statement.
+// watch supervises a claim's statement while it waits for a row lock. From a second connection, it
+// evicts the older holder when EvictAt has passed, and cancels the statement with KILL QUERY when
+// the claim gives up. The server's lock timeout is no substitute: it counts whole seconds, and
+// MySQL cannot set it per statement.
 type watch struct {
 	*claim
 	connID int64 // ID of the connection that runs the statement
@@ -41,7 +41,8 @@ type watch struct {
 	fatal      error // why the claim must not go on
 }
 
-// exec sends the claim's statement on conn, and watches it until it ends.
+// exec runs the claim's statement on conn. If the statement blocks, a background goroutine evicts
+// the older holder or cancels the statement.
 func (w *watch) exec(ctx context.Context, conn *conn, statement string) (changed int64, err error) {
 	// Detach from ctx. On cancellation the driver only closes the connection, and the statement
 	// could stay queued and commit later. The watch sends KILL QUERY instead.
@@ -52,9 +53,11 @@ func (w *watch) exec(ctx context.Context, conn *conn, statement string) (changed
 	return conn.exec(sendCtx, w.sqlComment()+statement)
 }
 
-// start runs poll periodically in the background until stop is called. If the claim's statement
-// cannot be interrupted in time, or if poll panics, it calls abandon to close the statement's
-// connection. stop re-raises the panic.
+// start runs poll periodically in the background until stop is called. stop re-raises any panic
+// from poll.
+//
+// abandon must close the claim's connection. It is the last resort if poll panics, or fails to
+// interrupt a claim that has timed out or been canceled.
 func (w *watch) start(ctx context.Context, abandon func()) (stop func()) {
 	pending, finish := context.WithCancel(context.WithoutCancel(ctx))
 	overdue := time.AfterFunc(max(time.Until(w.GiveUpAt), 0)+giveUpGrace, abandon)
@@ -67,7 +70,7 @@ func (w *watch) start(ctx context.Context, abandon func()) (stop func()) {
 	var relay panics.Relay
 	timer := time.AfterFunc(pollInterval, func() {
 		defer close(done)
-		defer abandon() // unblocks the statement if poll panics
+		defer abandon() // if poll panics, stop the claim from waiting for its row lock
 		defer relay.Catch()
 		for w.poll(ctx, pending); sleep(pending, pollInterval); {
 			w.poll(ctx, pending)
