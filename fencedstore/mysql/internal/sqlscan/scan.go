@@ -12,8 +12,8 @@ import (
 // in one string.
 //
 // A statement that may end the transaction gets the [sqltext.Kind] Standalone, Begin or End.
-// Statements such as SHOW and SET get MayCommit: the manuals say that they leave the transaction
-// open, but they run too much server code to rely on that.
+// Statements such as SHOW and SET are documented to leave the transaction open. As a precaution
+// they get MayCommit, which tells the caller to verify that afterwards.
 func Scan(sql string, multi bool) sqltext.Text {
 	if !multi || !strings.Contains(strings.TrimRight(sql, "; \t\r\n"), ";") {
 		l := lexer{rest: sql, escapesIn: `'"`}
