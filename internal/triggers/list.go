@@ -8,12 +8,13 @@ import (
 // Table describes a protected table: one with at least one of our triggers.
 type Table struct {
 	Name string
-	// Unfinished says that the table lacks a trigger for some event, or has one too many.
+	// Unfinished is true if a trigger is missing or a temporary copy is left over, as when Protect
+	// fails midway.
 	Unfinished bool
 }
 
-// List returns the protected tables of db's database, by name. MySQL hides the triggers of tables
-// on which the account lacks the TRIGGER privilege.
+// List returns the protected tables in db's database, sorted by name. It misses tables on which the
+// account lacks the TRIGGER privilege, because MySQL hides their triggers.
 func List(ctx context.Context, db *sql.DB) (tables []Table, err error) {
 	rows, err := db.QueryContext(ctx, "SELECT CAST(event_object_table AS BINARY) AS name,"+
 		" COUNT(DISTINCT event_manipulation) <> 3 OR COUNT(*) <> 3"+

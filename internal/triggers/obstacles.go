@@ -12,8 +12,8 @@ import (
 // the message to sql_mode. The server's error quotes that invalid value, but only up to the first
 // comma.
 
-// renamedTo detects that table was renamed while protected. A script for the new name would leave
-// the old triggers in place.
+// renamedTo returns an SQL check for whether the table was protected under an earlier name.
+// Protecting or unprotecting it by its new name would leave the old triggers in place.
 func renamedTo(table string) string {
 	return reasonIf("the table was protected under another name: first unprotect that name", "triggers",
 		"event_object_schema = DATABASE()",
@@ -22,8 +22,9 @@ func renamedTo(table string) string {
 		"trigger_name NOT REGEXP _utf8mb4'^"+Prefix(table)+"'")
 }
 
-// renamedFrom detects that another table was protected under this name and then renamed. Its
-// triggers kept their names, so a script for this name would drop them.
+// renamedFrom returns an SQL check for whether another protected table used to have this name.
+// Trigger names derive from the original table name, so protecting this table would drop the other
+// table's triggers.
 func renamedFrom(table string) string {
 	return reasonIf("a renamed table still has the triggers of this name: unprotect this name and then protect both tables", "triggers",
 		"event_object_schema = DATABASE()",

@@ -1,8 +1,8 @@
 package triggers
 
-// dependsOnRole returns an SQL condition: the server is MariaDB, and the session's role may be the
-// only source of a right that the triggers need. MariaDB runs a trigger without the roles of its
-// account. column is the column that the triggers read, or empty.
+// dependsOnRole returns an SQL condition that is true if the account may have a needed privilege
+// only through a MariaDB role. That is not enough, because MariaDB runs a trigger without its
+// definer's roles. column is the column that the triggers read, or empty.
 func dependsOnRole(table, column string) string {
 	granted := grantedToAccount("TRIGGER", table, "")
 	if column != "" {

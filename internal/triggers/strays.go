@@ -18,8 +18,8 @@ func Strays(table string) string {
 }
 
 // StraysObstacle returns an SQL expression that yields an error message if [Strays] finds renamed
-// triggers, and otherwise NULL. The script that "fenced triggers" prints needs this check, because
-// the script does not know the new names and so cannot drop those triggers.
+// triggers, and otherwise NULL. The "fenced triggers" command adds this check to its output,
+// because a static script cannot drop triggers whose names it does not know.
 func StraysObstacle(table string) string {
 	const reason = "a tool has renamed the fence triggers of this table: find them with SHOW TRIGGERS and drop them"
 	return "IF(EXISTS (" + Strays(table) + "),\n  '" + reason + "', NULL)"

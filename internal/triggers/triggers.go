@@ -29,15 +29,16 @@ var events = []string{"insert", "update", "delete"}
 type Script struct {
 	// Obstacle is an SQL expression: the reason why the statements must not run, or NULL.
 	Obstacle string
-	// DependsOnRole is an SQL condition, or empty. If the condition is true, run SET ROLE NONE
-	// before the statements. MariaDB runs triggers without roles, so a trigger that relied on a
-	// role's privileges would make every write fail.
+	// DependsOnRole is an SQL condition, or empty. If it is true, run SET ROLE NONE before the rest
+	// of the script. MariaDB runs triggers without roles, so this exposes a missing privilege now,
+	// instead of on every later write.
 	DependsOnRole string
 	// Probe is a query to run before the statements, or empty. It fails if the account may not read
 	// the column that the triggers read. CREATE TRIGGER would succeed in that case, but every later
 	// write would fail.
 	Probe string
-	// Statements have no trailing semicolon, but a trigger's body contains semicolons.
+	// Statements is the DDL to run, without trailing semicolons. Trigger bodies contain semicolons,
+	// so a script for the mysql client needs another delimiter.
 	Statements []string
 }
 
@@ -100,12 +101,13 @@ func Unprotect(table string) (Script, error) {
 	return s, nil
 }
 
-// SelectColumn returns a query without rows, which fails if the column cannot be read.
+// SelectColumn returns a query that tests whether the column can be read, without fetching any
+// rows.
 func SelectColumn(table, column string) string {
 	return "SELECT " + identifier(column) + " FROM " + identifier(table) + " LIMIT 0"
 }
 
-// Drop returns the statement that drops a trigger.
+// Drop returns a DROP TRIGGER statement that succeeds even if the trigger is already gone.
 func Drop(name string) string { return "DROP TRIGGER IF EXISTS " + identifier(name) }
 
 // Prefix returns the prefix of a table's trigger names. It hashes the table's name, because trigger
@@ -119,8 +121,8 @@ const standIn = "_next"
 
 // replace returns the statements that create or replace the table's triggers. MySQL can neither
 // replace a trigger atomically nor roll DDL back, so temporary copies (stand-ins) protect the table
-// between DROP and CREATE, and after a failure. The copies are dropped last, so that List can
-// detect an unfinished script.
+// between DROP and CREATE. The copies are dropped last. If the script fails midway, they keep the
+// table protected, and List reports it as unfinished because of the extra triggers.
 func replace(table, timing string, checks map[string]string) []string {
 	var addStandIns, swap, dropStandIns []string
 	for _, event := range events {
@@ -135,6 +137,8 @@ func replace(table, timing string, checks map[string]string) []string {
 
 // guardCheck is the trigger code that fails unless the connection holds the guard's named lock. Its
 // format arguments are the resource and the error message.
+//
+// Notes on the SQL:
 //   - A NULL resource gives a lock name that nobody holds.
 //   - In a trigger, DATABASE() is the table's database.
 //   - MySQL limits the message to 128 characters.
@@ -147,8 +151,8 @@ const guardCheck = `  IF NOT (IS_USED_LOCK(CONCAT('fenced:', COALESCE(LEFT(SHA2(
   END IF;
 `
 
-// requireGuard returns SQL that fails unless the transaction is guarded for the resource name. If
-// column is not empty, the column's value is appended to name.
+// requireGuard returns trigger code that fails unless the transaction is guarded for a resource.
+// The resource is the name argument, followed by the row's value of column if a column is given.
 func requireGuard(table, name, column string) string {
 	resource := literal("_binary", name)
 	message := literal("_utf8mb4", printable("a write to "+table+" needs the lock "+name))
