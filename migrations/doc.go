@@ -1,9 +1,9 @@
 // Package migrations has the SQL that package fencedstore/postgres needs in a database. The SQL
-// creates the schema fencedstore, with its functions and the table of marks. This package imports
-// only the standard library. For MySQL, use package migrations/mysql.
+// creates the schema fencedstore, with its functions and the table of marks (each resource's newest
+// fence). This package imports only the standard library. For MySQL, use package migrations/mysql.
 //
-// You can apply the migrations in several ways. All ways give the same schema, and each way can
-// continue where another way stopped.
+// You can apply the migrations in several ways. They all produce the same schema, so you can switch
+// between them.
 //
 //   - Package migrations/migrate applies the migrations with goose. Many processes may call it at
 //     once.
@@ -13,8 +13,8 @@
 //   - For other tools, [UpFS] and [UpSQL] return plain SQL. That SQL lacks the Down parts, which
 //     undo the migrations.
 //
-// With psql, run this command in the folder of the SQL files. The command skips the Down parts, and
-// skips the migrations that are already applied:
+// With psql, run this command in the folder of the SQL files. The files are written so that Down
+// parts and already applied migrations do nothing here:
 //
 //	cat *.sql | psql "$URL" -v ON_ERROR_STOP=1
 //
@@ -52,8 +52,8 @@
 //   - several claims in one commit (optional): claim_many
 //   - automatic eviction (optional; without these grants, a claim waits for the old holder's
 //     transaction): take_over, evict_older, terminate
-//   - work that must commit only once, with postgres.RunOnce or postgres.Once: the function once
-//   - guards in SQL that get the fence as text: enter, guard
+//   - deduplicating work with postgres.RunOnce or postgres.Once: once
+//   - guarding from plain SQL, with the fence as a string: enter, guard
 //   - writes in row mode, where each row has its own mark (see postgres.RowTable): row_guard
 //   - Inspect, and the commands "fenced status", "fenced list" and "fenced evict": marks
 //   - repairs and clean-up by an operator: evict, raise, forget, forget_once

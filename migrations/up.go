@@ -19,8 +19,8 @@ func UpFS() fs.FS {
 	return files
 }
 
-// UpSQL returns the files of [UpFS] as one script. It brings a database of any earlier
-// version, or none, up to date.
+// UpSQL returns the files of [UpFS] as one script. The script installs the schema, or upgrades it
+// from any earlier version.
 func UpSQL() string {
 	var script strings.Builder
 	for _, sql := range upOnly() {
@@ -41,7 +41,7 @@ INSERT INTO ` + TableName + ` (version_id, is_applied) SELECT %[3]s, true
 END $step$;
 `
 
-// upOnly yields the name and text of each up-only file, oldest first.
+// upOnly yields the file name and SQL of each migration without its Down part, oldest first.
 func upOnly() iter.Seq2[string, string] {
 	return func(yield func(name, sql string) bool) {
 		entries, _ := FS.ReadDir(".") // embedded files can always be read
