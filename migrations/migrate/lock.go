@@ -23,8 +23,9 @@ const (
 
 // lockSQL takes the migration lock at the start of each migration's transaction.
 //   - The lock ends with the transaction, so it works behind a pooler.
-//   - It fails instead of waiting, because a waiting transaction's snapshot would hold up others.
-//   - It sets READ COMMITTED, so that the "already applied" check sees all commits up to the lock.
+//   - A busy lock is an error. Waiting would keep a snapshot open, which can block other
+//     sessions' work, such as CREATE INDEX CONCURRENTLY.
+//   - READ COMMITTED lets the "already applied" check see the previous lock holder's commit.
 const lockSQL = `
 SET TRANSACTION ISOLATION LEVEL READ COMMITTED;
 -- +goose StatementBegin

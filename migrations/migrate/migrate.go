@@ -41,21 +41,21 @@ type Step struct {
 	AppliedAt time.Time
 }
 
-// Up installs fenced's schema in the Postgres database of db, or brings it up to date. Call it where
-// your other migrations run, with the role that runs them. It is safe to call from any number of
-// processes at once; see the package documentation.
+// Up installs fenced's schema in the Postgres database of db, or brings it up to date. Call it
+// where your other migrations run, with the role that runs them. It is safe to call from any number
+// of processes at once; see the package documentation.
 //
-// Up applies every pending migration and returns those that it applied itself, none when there was
-// nothing to do. When a step fails the earlier ones stay, and are returned with the error. A nil ctx
-// or db is a fencedstore.ErrInvalidArgument.
+// Up applies every pending migration, and returns those that it applied itself, if any. If a step
+// fails, the earlier ones stay, and are returned with the error. A nil ctx or db is a
+// fencedstore.ErrInvalidArgument.
 //
-// A schema that another tool installed, or that was restored without its data, is kept: Up
-// records its versions and applies only later ones. Until then [Status] may list them as
-// pending.
+// If another tool installed the schema, or it was restored without its data, [Status] may list
+// applied migrations as pending. Up repairs that: it reads the version from the schema itself,
+// records it, and applies only later migrations.
 //
-// db may be limited to one connection. Its driver may be pgx's (import _
-// "github.com/jackc/pgx/v5/stdlib"), lib/pq or bun's pgdriver. It may be a handle of
-// postgres.OpenSQL, even a Strict one. The fences of ctx are ignored.
+// db may be limited to one connection, and may come from postgres.OpenSQL, even with Strict. The
+// supported drivers are pgx (import _ "github.com/jackc/pgx/v5/stdlib"), lib/pq and bun's pgdriver.
+// The fences of ctx are ignored.
 func Up(ctx context.Context, db *sql.DB) ([]Step, error) {
 	return up(ctx, db, migrations.FS)
 }
@@ -100,7 +100,7 @@ func apply(ctx context.Context, db *sql.DB, files fs.FS) ([]Step, error) {
 		return nil, err
 	}
 	done, err := retryWhileBusy(ctx, until, func() ([]*goose.MigrationResult, error) {
-		return p.Up(ctx) // takes no lock where nothing is pending
+		return p.Up(ctx) // takes the migration lock only if a migration is pending
 	})
 	steps := make([]Step, 0, len(done))
 	for _, r := range done {

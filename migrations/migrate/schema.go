@@ -60,8 +60,8 @@ const ownerSQL = `
 SELECT owner, pg_catalog.quote_ident(owner), owner = current_user
   FROM pg_catalog.pg_namespace, pg_catalog.pg_get_userbyid(nspowner) owner WHERE nspname = $1`
 
-// checkTable refuses a version table that could run somebody's code when it is read or
-// written.
+// checkTable refuses a version table that may have been tampered with. A trigger, rule, view or row
+// security policy could run another role's code with our privileges.
 func checkTable(ctx context.Context, db *sql.DB) error {
 	// Check the flags in pg_class first. They usually suffice, and a hardened database may deny
 	// access to pg_trigger and pg_rewrite.
@@ -69,8 +69,8 @@ func checkTable(ctx context.Context, db *sql.DB) error {
 	if err != nil || !suspect {
 		return err
 	}
-	// relhastriggers and relhasrules stay set after a trigger or rule was dropped, as by pg_repack.
-	// So check whether one still exists.
+	// The pg_class flags stay set after a trigger or rule is dropped, for example after a pg_repack
+	// run. So check whether one still exists.
 	isUnsafe, err := exists(ctx, db, fmt.Sprintf(unsafeTableSQL, triggersAndRulesSQL), migrations.TableName)
 	if err != nil || !isUnsafe {
 		return err
@@ -105,10 +105,10 @@ func recordInstalled(ctx context.Context, db *sql.DB, until time.Time) error {
 }
 
 const (
-	// unrecordedSQL lists the installed versions that goose's table lacks. Like the migrations, it
-	// parses the source of fencedstore.version() instead of calling the function. This way, the
-	// version and goose's table are read from one snapshot, and no code runs that another role may
-	// have planted.
+	// unrecordedSQL lists the installed versions that are missing from goose's table. It parses the
+	// source of fencedstore.version() instead of calling it, for two reasons. Another role may have
+	// planted malicious code in the function. And during a concurrent migration, a call could see a
+	// newer schema than the rest of the query does.
 	unrecordedSQL = `
 SELECT v, true FROM pg_catalog.pg_proc, generate_series(0, substring(prosrc FROM '[0-9]+')::int) v
  WHERE pronamespace = (SELECT oid FROM pg_catalog.pg_namespace WHERE nspname = 'fencedstore')
