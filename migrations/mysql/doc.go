@@ -4,7 +4,7 @@
 //
 // Package migrations/mysql/migrate applies the migrations with goose. Many processes may call that
 // package at once. For other tools, get the SQL from [FS], [UpFS], [UpSQL] or [SQLMigrateScript].
-// All ways give the same tables, and each way can continue where another way stopped.
+// All tools produce the same tables, so you can switch between them.
 //
 // MySQL cannot roll DDL back, so a migration can stop halfway. For that reason, every statement is
 // safe to run again. The last statement of each migration records the migration's version in
@@ -35,6 +35,6 @@
 // # Going down
 //
 // The files have no Down parts that undo a migration, because the mysql client would run those
-// parts too. To uninstall, stop all holders and then drop both tables. Dropping the tables deletes
-// every mark, so older holders could claim and write again.
+// parts too. To uninstall, stop all holders and then drop both tables. Dropping the tables erases
+// every claim, so older holders could claim and write again.
 package mysql

@@ -23,8 +23,8 @@ func UpFS() fs.FS {
 	return files
 }
 
-// UpSQL returns the files of [UpFS] as one script. It brings a database of any earlier version, or
-// none, up to date.
+// UpSQL returns the files of [UpFS] as one script. The script installs the tables, or upgrades them
+// from any earlier version.
 func UpSQL() string {
 	var script strings.Builder
 	for _, sql := range upOnly() {
