@@ -35,7 +35,7 @@ type Step struct {
 	Version int64
 	// File is the migration's file name in the FS of package migrations/mysql.
 	File string
-	// Applied is false while the migration is pending.
+	// Applied reports whether the database has reached this version, whichever tool migrated it.
 	Applied bool
 }
 
@@ -45,9 +45,11 @@ type Step struct {
 // call repeats the step.
 //
 // If nothing is pending, or the schema is newer than this release, Up takes no lock and needs only
-// SELECT on the two tables. Up recreates a missing table or a missing row of fenced_state, as after
-// restoring a schema-only dump. Lost marks stay lost: if older holders may still run, raise the
-// marks afterwards.
+// SELECT on fenced_marks and fenced_state.
+//
+// Up recreates a missing table or a missing row of fenced_state, as after restoring a schema-only
+// dump. It cannot recover lost claims. If older holders may still be running, lock them out
+// afterwards with mysql.SQLStore.Raise.
 func Up(ctx context.Context, db *sql.DB) ([]Step, error) {
 	p, err := newProvider(ctx, db)
 	if err != nil {
