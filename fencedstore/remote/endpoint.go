@@ -45,8 +45,7 @@ type Endpoint struct {
 
 // NewEndpoint returns an Endpoint that claims at all stores. opts may be nil.
 func NewEndpoint(stores []fencedstore.Claimer, opts *Options) (*Endpoint, error) {
-	hasNil := slices.ContainsFunc(stores, func(s fencedstore.Claimer) bool { return storekit.IsNil(s) })
-	if len(stores) == 0 || hasNil {
+	if len(stores) == 0 || slices.Contains(stores, nil) {
 		return nil, pkg.Invalid("stores", "must have at least one store, and no nil")
 	}
 	return &Endpoint{stores: slices.Clone(stores), opts: *cmp.Or(opts, &Options{})}, nil

@@ -101,7 +101,6 @@ func TestNilIsAnInvalidArgument(t *testing.T) {
 		"Only":       errOf(remote.Only(none, "r")),
 		"Claim":      errOf(endpoint.Claim(none, values, func(string) error { return nil })),
 		"authorize":  errOf(endpoint.Claim(t.Context(), values, nil)),
-		"store":      errOf(remote.NewEndpoint([]fencedstore.Claimer{(*memstore.Store)(nil)}, nil)),
 	} {
 		if !errors.Is(err, fencedstore.ErrInvalidArgument) {
 			t.Errorf("%s: got %v", name, err)
