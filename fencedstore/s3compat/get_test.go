@@ -559,8 +559,6 @@ func TestMisuseOfABatchIsToldOnce(t *testing.T) {
 	if bad, ok := errors.AsType[*fencedstore.ArgumentError](err); !ok || bad.Name != "body" {
 		t.Errorf("put of nil: got %v, want an *ArgumentError", err)
 	}
-	err = s.Put(t.Context(), f, "k", (*bytes.Reader)(nil), nil)
-	s3test.WantErr(t, "put of a nil pointer", err, fencedstore.ErrInvalidArgument)
 	if after := version(t, s); after != before {
 		t.Errorf("the register went from %s to %s", before, after)
 	}

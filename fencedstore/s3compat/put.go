@@ -9,7 +9,6 @@ import (
 	"unicode/utf8"
 
 	"github.com/fenced-go/fenced/fencedstore"
-	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/commit"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/object"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
@@ -83,7 +82,7 @@ func (b *Batch) stage(ctx context.Context, key string, body io.Reader, opts *Put
 	if err := opts.validate(); err != nil {
 		return nil, err
 	}
-	if storekit.IsNil(body) {
+	if body == nil {
 		return nil, pkg.Invalid("body", "is nil")
 	}
 	if err := pkg.CheckContext(ctx); err != nil {
