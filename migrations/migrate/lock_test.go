@@ -1,12 +1,14 @@
 package migrate_test
 
 import (
+	"database/sql"
 	"errors"
 	"net/url"
 	"strings"
 	"testing"
 	"testing/fstest"
 
+	"github.com/fenced-go/fenced/fencedstore/postgres"
 	"github.com/fenced-go/fenced/internal/testenv"
 	"github.com/fenced-go/fenced/migrations/migrate"
 )
@@ -158,12 +160,37 @@ func TestRecordingInstalledVersionsPollsForTheLock(t *testing.T) {
 		done <- err
 	}()
 
-	const idle = "SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND state = 'idle' AND query LIKE 'DO %'"
+	const idle = "SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND state = 'idle' AND query ~ 'DO [$]'"
 	testenv.Eventually(t, within, "the waiter is idle between its attempts", func() bool { return count(t, db, idle) > 0 })
 	if err := errors.Join(other.Rollback(), <-done); err != nil {
 		t.Fatal(err)
 	}
 	if got := count(t, db, "SELECT count(*) FROM fencedstore.goose_version"); got != recorded {
 		t.Errorf("got %d recorded versions, want %d", got, recorded)
+	}
+}
+
+// With a snapshot from before the lock, two processes would both record the same versions.
+func TestInstalledVersionsAreRecordedAtReadCommitted(t *testing.T) {
+	t.Parallel()
+	address := withSetting(t, testenv.Database(t), "default_transaction_isolation", "repeatable read")
+	mustUp(t, address)
+	bare := open(t, address)
+	const require = "ALTER TABLE fencedstore.goose_version ADD CHECK (current_setting('transaction_isolation') = 'read committed') NOT VALID"
+	if _, err := bare.ExecContext(t.Context(), require); err != nil {
+		t.Fatal(err)
+	}
+	wrapped, err := postgres.OpenSQL("pgx", address, &postgres.ConnectorOptions{Strict: true})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = wrapped.Close() })
+	for name, db := range map[string]*sql.DB{"bare": bare, "wrapped": wrapped} {
+		if _, err := bare.ExecContext(t.Context(), "DELETE FROM fencedstore.goose_version"); err != nil {
+			t.Fatal(err)
+		}
+		if steps, err := migrate.Up(t.Context(), db); err != nil || len(steps) != 0 {
+			t.Errorf("%s: got %v and %v, want no step and no error", name, steps, err)
+		}
 	}
 }
