@@ -76,6 +76,9 @@ type Options struct {
 	// while the outcome of a claim or commit is unknown. The call then fails with ErrUnknownOutcome
 	// if the write may have taken effect, and otherwise with the last request's error. Zero means
 	// DefaultSettleTimeout; the minimum is a millisecond.
+	//
+	// A read or an upload gets eight tries even if they take longer than SettleTimeout. To limit a
+	// whole call, give its context a deadline.
 	SettleTimeout time.Duration
 	// Grace is how long GC keeps unreferenced data, so that reads in progress can finish. It is
 	// measured by the store's clock, and should be at least the expires argument of
