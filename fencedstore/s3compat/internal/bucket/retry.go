@@ -28,8 +28,8 @@ const (
 	maxJoinSize = 600 * minRate
 )
 
-// Retry calls try until it succeeds or fails for good. It waits out an outage until ctx ends
-// or SettleTimeout has passed.
+// Retry calls try until it succeeds, fails for good, or ctx ends. It makes up to MaxTries tries,
+// however long they take. During an outage it makes further tries until SettleTimeout has passed.
 func (b *Bucket) Retry(ctx context.Context, try func() error) error {
 	var err error
 	end := time.Now().Add(b.SettleTimeout)
