@@ -63,8 +63,10 @@ type Locks interface {
 	// Force replaces a lock's owner and keeps its fence. It replies Granted, Held or Absent.
 	Force(ctx context.Context, req ForceRequest) (AcquireReply, error)
 	// WasForced tells why locks were lost: it replies Forced if Force took the lock, otherwise
-	// Absent. Renew would need a second key to report this, and a Cluster refuses multi-key scripts
-	// while their hash slot migrates.
+	// Absent.
+	//
+	// It is a separate request so that Renew touches only one key. A Cluster refuses multi-key
+	// scripts while their hash slot migrates.
 	WasForced(ctx context.Context, locks []LockRef) []Result[Status]
 	// Inspect reads the state of resources.
 	Inspect(ctx context.Context, keys []Keys) []Result[Snapshot]
@@ -85,7 +87,8 @@ type Voter interface {
 	Propose(ctx context.Context, reqs []ProposeRequest) []Result[AcquireReply]
 	// Withdraw deletes the owner's lock from this server. It replies Released, Absent or Taken.
 	Withdraw(ctx context.Context, reqs []WithdrawRequest) []Result[Status]
-	// Repair replies Renewed if it created the lock, otherwise Taken.
+	// Repair copies a held lock to this server. It replies Renewed if it created the copy,
+	// otherwise Taken.
 	Repair(ctx context.Context, reqs []RepairRequest) []Result[Status]
 	// Identify asks which server process answers.
 	Identify(ctx context.Context) (Identity, error)

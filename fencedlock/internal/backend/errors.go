@@ -52,7 +52,8 @@ type ReplyError struct{ Reply string }
 
 func (e *ReplyError) Error() string { return "unexpected reply: " + e.Reply }
 
-// NotReplicatedError says that a lock was granted, but has too few copies.
+// NotReplicatedError says that the primary granted a lock, but the lock was not replicated or
+// synced to disk as Options.Durability requires.
 type NotReplicatedError struct {
 	Want, Got           int
 	WantLocal, GotLocal bool
@@ -133,5 +134,6 @@ func MarkMaybeApplied(err error) error {
 	return err
 }
 
-// NoReply is the error of a request that was sent and then abandoned because of err.
+// NoReply returns the error for a request that was sent, but got no reply. err is why we stopped
+// waiting.
 func NoReply(err error) error { return &TransientError{Err: err, MaybeApplied: true} }

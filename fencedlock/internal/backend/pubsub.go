@@ -12,9 +12,9 @@ const (
 	// HintNow tells a waiter that the lock is free and reserved for it. The waiter's holder ID
 	// follows.
 	HintNow = ":now "
-	// HintSoon tells a waiter to retry in half a second (FirstLease). The lock was offered to the
-	// waiter ahead of it, and if that waiter is dead, the offer expires without a wake-up. The
-	// message ends with the recipient's holder ID.
+	// HintSoon tells the next waiter in line to poll in half a second (FirstLease). The waiter
+	// ahead has that long to take the lock. If that waiter has crashed, the lock becomes free, and
+	// no other message says so. The recipient's holder ID follows.
 	HintSoon = ":soon "
 	// PingInterval is how long a subscription may be silent before it is pinged, and how
 	// long the reply may take.

@@ -16,8 +16,8 @@ type Owner struct {
 	Label   string
 	Session Session
 	// CounterTTL is how long Redis keeps the fence counter after a grant; 0 means
-	// DefaultCounterTTL. Fences are timestamps, and for a fence in the future, the TTL starts at
-	// that timestamp.
+	// DefaultCounterTTL. Fences are timestamps: if a fence is a minute ahead of the clock, its
+	// counter is kept a minute longer.
 	CounterTTL time.Duration
 }
 
@@ -31,8 +31,8 @@ type LockRef struct {
 // LegacyKey is the Redis key that another lock library uses for the same resource. A holder takes
 // that key too, to exclude the other library's users.
 type LegacyKey struct {
-	// Session is nil until the key is first requested. Once it is set, Release also removes the
-	// key.
+	// Session is nil until we first try to take the other library's key. If Session is set, Release
+	// removes that key along with the lock.
 	Session Session
 	// FenceID is the fence stored in the other library's key, or 0 until we hold that key. If it is
 	// set, Renew extends that key along with the lock.
@@ -79,9 +79,10 @@ type AcquireRequest struct {
 	Proposal int64       // the client's clock in µs; the new fence is at least this high
 	MinFence int64       // the lowest acceptable fence, such as a store's mark + 1; or 0
 	Entry    *QueueEntry // the entry to enqueue if the lock is held; may be nil
-	// From is nil except in a hand-over, where it is the holder that passes its lock to Owner. If
-	// the lock is free, a hand-over fails with Absent. The new fence is max(Proposal, MinFence);
-	// only a quorum may choose a higher one.
+	// From, if set, makes the request a hand-over: the lock passes directly from that holder to
+	// Owner. If there is no lock to pass, the reply is Absent.
+	//
+	// The fence of a hand-over is max(Proposal, MinFence). Only a quorum may choose a higher fence.
 	From *Owner
 }
 
@@ -102,8 +103,8 @@ type ReleaseRequest struct {
 	Proposal int64         // the client's clock in µs, proposed as the next waiter's fence
 	KeepFor  time.Duration // if positive, the resource stays locked that long
 	Entry    *QueueEntry   // the owner's queue entry to remove; may be nil
-	// Foreign says that another process may have created the lock. The quorum backend then does not
-	// know which nodes have it, and sends the release to all of them.
+	// Foreign says that another process may have created the lock, as in a hand-over. The quorum
+	// backend then does not know which nodes have the lock, and sends the release to all of them.
 	Foreign bool
 }
 
@@ -141,9 +142,10 @@ type WithdrawRequest struct {
 type RepairRequest struct {
 	LockRef
 	TTL time.Duration
-	// LastID is the highest fence that this acquisition may use. The Voter's fence counter is
-	// raised to at least this value.
+	// LastID is the highest fence ID that was granted or reserved with the lock. The Voter raises
+	// its fence counter to LastID, so that it cannot grant those IDs again.
 	LastID int64
-	// Kept marks the copy as released, although it blocks the resource until it expires.
+	// Kept says that the holder has released the lock, but asked for the resource to stay locked
+	// for a while (ReleaseRequest.KeepFor).
 	Kept bool
 }
