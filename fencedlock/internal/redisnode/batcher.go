@@ -142,8 +142,8 @@ func (b *batcher) wait(ctx context.Context, p *pendingCommand) error {
 }
 
 // releasePermit ends a round trip. If commands are waiting, it wakes one of their callers to send
-// them as the next batch. The batch may run until the latest of their deadlines, so only the caller
-// with that deadline can afford to send it.
+// them as the next batch. It picks the caller with the latest deadline, because sending may block
+// until that deadline.
 func (b *batcher) releasePermit() {
 	b.mu.Lock()
 	defer b.mu.Unlock()

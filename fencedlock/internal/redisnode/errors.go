@@ -104,8 +104,8 @@ const (
 	needLogin    = "the Redis client needs the right user name and password"
 )
 
-// loginRefusals are substrings of Redis' authentication errors. Redis answers an unauthenticated
-// command of more than ten arguments with a protocol error instead of NOAUTH.
+// loginRefusals are substrings of Redis' authentication errors. The protocol error is listed
+// because Redis sends it instead of NOAUTH if the command has more than ten arguments.
 var loginRefusals = []struct{ phrase, need string }{
 	{"NOAUTH", needPassword},
 	{"Protocol error: unauthenticated", needPassword},

@@ -116,7 +116,7 @@ func (n *Node) processAll(ctx context.Context, commands []command) []backend.Res
 	switch {
 	case err == nil && keys.allowsPipelines():
 		return n.processPipeline(ctx, commands)
-	case err != nil && n.cloned && !backend.Replied(n.classify(err)): // a single-server client got no reply, so fail fast
+	case err != nil && n.cloned && !backend.Replied(n.classify(err)): // our only server is not answering, so do not try each command separately
 		return backend.FailAll[string](len(commands), n.asNotSent(err))
 	}
 	return n.processSingly(ctx, commands)
@@ -176,8 +176,10 @@ func (n *Node) submit(ctx context.Context, h *hookState, process redis.ProcessHo
 	return cmds
 }
 
-// processOnOneConn sends commands, followed by a WAIT (the parameter last), on a single connection
-// to the first command's primary. It may ignore deadlines, so call it inside runAbandonable.
+// processOnOneConn sends commands on a single connection to the first command's primary. The
+// command last, a WAIT, follows on the same connection. If the setup fails, none of them is sent.
+//
+// processOnOneConn may ignore deadlines, so call it inside runAbandonable.
 func (n *Node) processOnOneConn(ctx context.Context, commands []command, last *redis.Cmd) []backend.Result[string] {
 	keys, err := n.resolveKeys(ctx, commands[0].key)
 	var primary redis.UniversalClient
@@ -208,9 +210,10 @@ func (n *Node) processOnOneConn(ctx context.Context, commands []command, last *r
 	return replyTexts(cmds)
 }
 
-// retryReadOnly calls resend after a READONLY error, at most once for each idle connection. After a
-// failover, pooled connections may still lead to the demoted primary, although the address now
-// points to the new one. go-redis drops one such connection with each READONLY.
+// retryReadOnly calls resend for as long as Redis replies READONLY. After a failover, pooled
+// connections may still lead to the demoted primary, although the address now points to the new
+// one. go-redis closes a connection that gets READONLY, so we retry at most once for each idle
+// connection.
 //
 // go-redis before 9.19 does not recognize Redis 6.2's READONLY, so every resend fails there.
 func (n *Node) retryReadOnly(ctx context.Context, err error, pipelined bool, resend func() error) {

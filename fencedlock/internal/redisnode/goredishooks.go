@@ -125,8 +125,8 @@ func borrowHooks(clone, original *redis.Client) {
 }
 
 // clonesKeepHooks reports whether, in this go-redis version, a clone from WithTimeout runs the
-// original's hooks. It finds out by adding a hook to a throwaway client. A hook added to a clone of
-// the application's client could leak into the original.
+// original's hooks. The test must add a hook, so it uses a throwaway client. Even a clone of the
+// application's client would be unsafe, because the two may share their list of hooks.
 var clonesKeepHooks = sync.OnceValue(func() bool {
 	probe := redis.NewClient(&redis.Options{Addr: "127.0.0.1:0", Protocol: 2}) // never connects
 	defer func() { _ = probe.Close() }()

@@ -44,7 +44,8 @@ func (n *Node) currentHooks() *hookState {
 	return n.hooks.Load()
 }
 
-// client returns the client that has the hooks of h.
+// client returns the client to send commands on: n.rdb, or a newer clone if hooks were added after
+// New.
 func (n *Node) client(h *hookState) redis.UniversalClient {
 	if h.clone != nil {
 		return h.clone

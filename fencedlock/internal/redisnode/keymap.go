@@ -21,8 +21,8 @@ type keyMap struct {
 	opaque    bool // hooks change more than a key's prefix and suffix, so we cannot predict the result
 	probed    bool // this keyMap was verified by having Redis echo a key
 
-	// serverHooks is how many application hooks the per-server client of a Cluster or Ring had when
-	// this keyMap was built.
+	// serverHooks lets resolveKeys notice new hooks on the per-server clients of a Cluster or Ring.
+	// It is the number of application hooks on the client that this keyMap was tested with.
 	serverHooks int
 }
 
@@ -168,9 +168,9 @@ func (valuelessContext) Value(any) any { return nil }
 
 var errTwoRewrites = &backend.ConfigError{Need: "with Options.Durability, hooks may rewrite keys on the Cluster client or on its nodes, not on both"}
 
-// forClusterNode prepares commands for being sent straight to node, which bypasses the Cluster
-// client's hooks. If those hooks rewrite keys, it rewrites the keys itself. If node's own hooks do,
-// it returns commands unchanged.
+// forClusterNode prepares commands for being sent straight to node. Such commands bypass the
+// Cluster client's hooks, so forClusterNode rewrites their keys as those hooks would. If the hooks
+// that rewrite keys are on node instead, they still run, and commands is returned unchanged.
 func (m keyMap) forClusterNode(ctx context.Context, node *redis.Client, commands []command) ([]command, error) {
 	if m.opaque {
 		return commands, errOpaqueKeys

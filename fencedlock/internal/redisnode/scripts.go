@@ -18,8 +18,9 @@ type script struct {
 
 // Each script's header lists its keys, arguments and replies.
 //
-// At maxmemory, Redis refuses a script only if its first write needs memory. That is why some
-// scripts begin their writes with a seemingly redundant PEXPIRE, which needs none.
+// Some scripts begin their writes with a seemingly redundant PEXPIRE, so that they still work when
+// Redis is at maxmemory. Redis rejects a script only if its first write needs memory, and PEXPIRE
+// needs none.
 var (
 	// acquireScript handles an acquire according to the lock's state:
 	//   - Free: the first live waiter, or else the caller, gets the lock and a new fence.

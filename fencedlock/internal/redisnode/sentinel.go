@@ -18,8 +18,8 @@ const (
 	// below the default ReadTimeout of every go-redis version. If go-redis timed out first, it
 	// would retry the unresponsive sentinel while holding a mutex, and so block all other dials.
 	sentinelTimeout = 2500 * time.Millisecond
-	// detachedDialTimeout bounds a dial that continues after its caller has given up. It allows for
-	// several searches for a sentinel.
+	// detachedDialTimeout bounds a dial that continues after its caller has given up. It is long
+	// because go-redis may have to search for a working sentinel several times.
 	detachedDialTimeout = 30 * time.Second
 	// maxDials bounds the dials in progress, including dials whose caller has given up.
 	maxDials = 1024
@@ -34,9 +34,9 @@ const (
 // The search blocks other dials for a whole ReadTimeout, and a dial that times out meanwhile makes
 // go-redis discard the new sentinel. So sentinelGuard lets dials finish in the background.
 type sentinelGuard struct {
-	// epoch is incremented when replaceSentinel starts and ends. If it is odd, or has changed since
-	// a dial began, then a replacement has slowed that dial down, and the dial must not trigger
-	// another one.
+	// epoch keeps one switch of sentinels from triggering the next. A slow dial causes a switch,
+	// but a switch also slows down other dials. So a dial that overlapped a switch is ignored.
+	// replaceSentinel increments epoch on entry and on exit, so epoch is odd during a switch.
 	epoch atomic.Uint64
 	dials atomic.Int64
 	// lastProbe is when a probe last succeeded, or nil.
@@ -96,11 +96,12 @@ func (g *sentinelGuard) probe(ctx context.Context, o *redis.Options) error {
 	return err
 }
 
-// awaitSentinel makes sure that a sentinel is responding before the pool dials a new connection.
+// awaitSentinel waits for a test dial if the next command would have to open a connection. This
+// protects go-redis' switch from an unresponsive sentinel to a working one.
 //
-// A dial that times out while go-redis searches for a new sentinel makes go-redis discard the
-// result. Before go-redis 9.22, we cannot hook the pool's dials to prevent that. So we first make a
-// test dial of our own, which lets the search finish.
+// If a dial times out during that switch, go-redis discards the sentinel that it has found. Our
+// test dial continues in the background instead, so the switch can finish. From go-redis 9.22 on, a
+// hook does the same for every dial, and awaitSentinel is a no-op.
 func (n *Node) awaitSentinel(ctx context.Context) error {
 	c, ok := n.pools.(*redis.Client)
 	if n.sentinel == nil || CanHookLiveClients || !ok || !n.connected.Load() || idleConns(c, false) > 0 {
@@ -114,7 +115,7 @@ func (n *Node) awaitSentinel(ctx context.Context) error {
 	if err := n.sentinel.probe(ctx, c.Options()); err != nil && ctx.Err() != nil {
 		return err
 	}
-	return nil // if the dial failed with time left, let the caller's command try, and report its own error
+	return nil // ignore other dial errors: the command that follows will report its own
 }
 
 // replaceSentinel makes the client drop its sentinel and search for another.

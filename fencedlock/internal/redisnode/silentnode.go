@@ -14,9 +14,9 @@ var errNodeSilent = fmt.Errorf("fencedlock: this Cluster node does not answer: %
 
 // slotsGuard keeps an unresponsive Cluster node from stalling reloads of the slot map.
 //
-// go-redis sends CLUSTER SHARDS to a random node. Since 9.24, all callers wait for that one query.
-// If the node has just failed to answer one of our commands in time, slotsGuard fails the query, so
-// that go-redis asks another node.
+// To reload the map, go-redis sends CLUSTER SHARDS to a random node. Since go-redis 9.24, all
+// callers wait for that one query. If the query hangs on a node where our own commands are timing
+// out too, slotsGuard fails the query early, so that go-redis asks another node.
 type slotsGuard struct{ lastSilent atomic.Pointer[time.Time] }
 
 var slotsGuards perClient[slotsGuard]
@@ -25,9 +25,9 @@ var slotsGuards perClient[slotsGuard]
 // tell it from the application's hooks.
 type slotsHook struct{ processWrapper }
 
-// guardSlots makes sure that the Cluster node for key has the hook that keeps it from stalling
-// reloads of the slot map, and returns the hook's state. It returns nil outside a Cluster, before
-// go-redis 9.24, or if the node is unknown.
+// guardSlots returns the slotsGuard of the Cluster node that stores key. On first use, it installs
+// the slotsGuard as a hook on that node's client. It returns nil outside a Cluster, before go-redis
+// 9.24, or if the node is unknown.
 func (n *Node) guardSlots(ctx context.Context, key string) *slotsGuard {
 	cluster, ok := n.rdb.(*redis.ClusterClient)
 	if !ok || !sharesSlotReloads || !n.connected.Load() {

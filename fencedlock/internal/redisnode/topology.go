@@ -14,8 +14,8 @@ import (
 // ServerOf implements [backend.Backend].
 func (n *Node) ServerOf(key string) string {
 	if n.cloned || !n.connected.Load() {
-		// A *redis.Client (n.cloned) has only one server. With any other client, PrimaryFor could
-		// block on loading the slot map until the client has connected.
+		// A *redis.Client (n.cloned) has only one server. A client that has not connected yet may
+		// have no slot map, and PrimaryFor would block to load it.
 		return ""
 	}
 	primary, err := n.PrimaryFor(context.Background(), key)
