@@ -19,8 +19,8 @@ const (
 	ReservedFences = 7
 	// maxRounds limits how many times one Acquire tries to win a majority.
 	maxRounds = 8
-	// minPause and maxPause bound the backoff after a split vote. With distant nodes, a longer
-	// backoff would leave time for too few rounds to find a winner.
+	// minPause and maxPause bound the backoff after a split vote. The backoff grows with the
+	// round-trip time, so with distant nodes it could otherwise use up the time for retries.
 	minPause = 200 * time.Microsecond
 	maxPause = 50 * time.Millisecond
 )
@@ -256,8 +256,8 @@ func (r *round) decide(pending int) (result backend.Result[backend.AcquireReply]
 // the lock.
 func (r *round) isSplitVote() bool {
 	other, votes := mostCommon(r.others)
-	// Callers that propose the same fence and label look like one caller. If the leading lock looks
-	// just like ours, such a collision has happened, so its majority may not be real.
+	// Replies identify a rival only by fence and label, so several rivals that share both can look
+	// like one holder with a majority. Suspect that case if the rival also shares them with us.
 	looksLikeOurs := other.FenceID == r.proposal.FenceID && other.Label == r.proposal.Label
 	return votes < r.quorum.toKeep || looksLikeOurs
 }

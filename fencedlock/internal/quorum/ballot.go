@@ -16,8 +16,8 @@ type ballot struct {
 	proposed     int64         // the highest fence that we have asked the nodes for
 	seen         int64         // the highest fence in any reply
 	granted      int64         // the highest fence that a majority granted or reserved
-	withdrawUpTo int64         // grants up to this fence must be withdrawn
-	keepUntil    time.Duration // when the KeepFor of the release ends, or 0
+	withdrawUpTo int64         // we have given up our locks with fences up to this one, and must delete them
+	keepUntil    time.Duration // until when the resource stays locked after the release (KeepFor), or 0
 	// rank is when the caller began to wait, or 0 if it never did. Nodes sort their waiters by
 	// rank.
 	rank int64
@@ -41,7 +41,7 @@ type vote struct {
 	releases            int  // number of releases in flight
 	queuedDuringRelease bool // the node replied Queued while a release was in flight
 	severalWrites       bool // a second request could recreate the lock after the release deletes it
-	writeDuringRelease  bool // a write finished while a release was in flight
+	writeDuringRelease  bool // a request that sets the lock finished while a release was in flight
 	// writeCancelled says that a request created the lock, and a release deleted it before that
 	// request's reply arrived. The reply then needs no cleanup.
 	writeCancelled bool
@@ -158,7 +158,8 @@ func (b *ballot) followWrite(node int) <-chan struct{} {
 	if v.writes == 0 {
 		return nil
 	}
-	// Cleanup waits for all writes in flight, so adding a dummy write suspends it.
+	// Suspend the background cleanup by registering a dummy write. Cleanup never deletes a lock
+	// while a write is in flight.
 	v.beginWrite()
 	if v.nextWrite == nil {
 		v.nextWrite = make(chan struct{})
@@ -250,9 +251,9 @@ func (b *ballot) voidAll(keepUntil time.Duration) (released int) {
 	return released
 }
 
-// finishQueueing handles a Queued reply from the node, and reports whether to withdraw that queue
-// entry now. If the owner has already released, the release may have reached the node first and
-// missed the entry.
+// finishQueueing handles a Queued reply from the node. It returns true if the caller must remove
+// the new queue entry, because the owner has stopped waiting meanwhile. The owner's release may
+// have reached the node before the entry existed.
 func (b *ballot) finishQueueing(node int) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -21,8 +21,9 @@ type operation[Request, Reply any] struct {
 	// skipped runs for each request that is not sent because the node's breaker is open.
 	skipped func(n *node, req Request)
 	send    func(ctx context.Context, n *node, reqs []Request) []backend.Result[Reply]
-	// urgent says that, once a majority has answered, collect does not wait for nodes that failed
-	// to answer their last request. Set it if a delay would block other callers.
+	// urgent makes collect give up on unresponsive nodes as soon as a majority has answered. A node
+	// counts as unresponsive if its previous request got no reply. Set urgent if a delay would
+	// block other callers.
 	urgent bool
 }
 
@@ -42,8 +43,10 @@ type responses[Reply any] struct {
 }
 
 // nodeTimeout returns how long one node may take to answer: the request timeout, shortened to a
-// fifth of ttl because the lease is already running. Without the lower bound, one lock with a tiny
-// TTL could trip a healthy node's circuit breaker, and all locks would skip that node.
+// fifth of ttl because the lease is already running.
+//
+// The timeout also has a minimum. Otherwise one lock with a tiny TTL could trip a healthy node's
+// circuit breaker, and all locks would skip that node.
 func (q *Quorum) nodeTimeout(ttl time.Duration) time.Duration {
 	return min(q.Timeouts().Request(), max(ttl/5, min(q.config.TTL/5, q.Timeouts().Command), time.Millisecond))
 }

@@ -7,7 +7,7 @@ import (
 )
 
 var forceOp = operation[backend.ForceRequest, backend.AcquireReply]{
-	// Ask slow nodes too: the lock may be on a bare majority that includes one.
+	// Ask slow nodes too. If only a bare majority has the lock, we need every one of those nodes.
 	bypassBreaker: func(n *node, _ []backend.ForceRequest) bool { return !n.breaker.failing() },
 	begin:         func(n *node, req backend.ForceRequest) { ballotOf(req.Owner).beginWrite(n.index) },
 	send: func(ctx context.Context, n *node, reqs []backend.ForceRequest) []backend.Result[backend.AcquireReply] {

@@ -72,8 +72,9 @@ func (p *inspectPoll) decide(pending int) (result backend.Result[backend.Snapsho
 	return result, true
 }
 
-// mergeSnapshots combines the nodes' views of a resource. The parameter need is how many copies a
-// lock must have to count as held. The merged TTL is the time until too few copies remain.
+// mergeSnapshots combines the nodes' views of a resource. The parameter need is how many nodes must
+// have the same lock for it to count as held. The copies expire at different times, so the merged
+// TTL is how long the lock will still count as held.
 func mergeSnapshots(nodes []backend.NodeSnapshot, need int) backend.Snapshot {
 	s := backend.Snapshot{Nodes: nodes}
 	var locks []backend.LockInfo

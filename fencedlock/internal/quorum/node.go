@@ -57,8 +57,9 @@ func single[Reply any](reply Reply, err error) []backend.Result[Reply] {
 	return []backend.Result[Reply]{{Reply: reply, Err: err}}
 }
 
-// propose asks for the node's votes. Eligibility is checked again afterwards, because the
-// requests may have gone over a new connection to a restarted server.
+// propose asks n to grant locks, provided that n may vote: a recently restarted server may not. The
+// check is repeated afterwards, because the requests may have gone over a new connection to a
+// restarted server.
 func (n *node) propose(ctx context.Context, reqs []backend.ProposeRequest) []backend.Result[backend.AcquireReply] {
 	began := n.quorum.now()
 	if err := n.checkEligible(ctx, began); err != nil {
@@ -106,7 +107,7 @@ func (q *Quorum) TryNode(ctx context.Context, index int, o backend.Owner) error 
 	}
 	return track(ctx, n, func() []backend.Result[backend.Status] {
 		vote := n.propose(deadline.Within(ctx, q.Timeouts().Request()), []backend.ProposeRequest{{Owner: o, TTL: ttl, FenceID: id, LastID: id}})[0]
-		if vote.Reply.Status != backend.Granted { // a refusal without an error is fine: another check is using the same resource
+		if vote.Reply.Status != backend.Granted { // finding the lock held is not a failure: another health check may have it
 			return single(vote.Reply.Status, vote.Err)
 		}
 		renew := backend.RenewRequest{LockRef: backend.LockRef{Owner: o, FenceID: id}, TTL: ttl}

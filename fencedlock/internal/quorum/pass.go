@@ -39,8 +39,10 @@ func (r passRound) decide(pending int) (result backend.Result[backend.AcquireRep
 }
 
 // awaitOldHolders delays a hand-over on n while the old holder's acquire is still in flight to n.
-// Otherwise the hand-over could arrive first, and find no lock to pass. Background cleanup leaves
-// that lock alone until done is called.
+// Otherwise the hand-over could arrive first, and find no lock to pass.
+//
+// Call done after sending the hand-over. Until then, background cleanup does not delete the old
+// holder's lock from n.
 func (n *node) awaitOldHolders(reqs []backend.ProposeRequest) (done func()) {
 	var delayed []backend.ProposeRequest
 	var writes []<-chan struct{}
@@ -56,16 +58,17 @@ func (n *node) awaitOldHolders(reqs []backend.ProposeRequest) (done func()) {
 	if delayed == nil {
 		return func() {}
 	}
-	// Meanwhile the hand-over may finish on the other nodes. The receiving process cleans up for
-	// the last time after RecheckAfter, so a lock that we put on n any later would stay there.
+	// Keep the wait short, because the hand-over may finish on the other nodes meanwhile. The
+	// receiving process then deletes leftover locks one last time after RecheckAfter. If our
+	// request reached n later than that, nobody would clean up the lock that it sets.
 	end := time.Now().Add(backend.RecheckAfter / 2)
 	for _, finished := range writes {
 		retry.Sleep(time.Until(end), finished, nil)
 	}
 	return func() {
 		for _, req := range delayed {
-			// Resume the background cleanup of the old holder's lock, which followWrite suspended.
-			// The status Behind tells finishWrite that nothing was written.
+			// followWrite suspended the cleanup of the old holder's lock by registering a dummy
+			// write. Finish that write as refused (Behind), so that the cleanup resumes.
 			n.finishWrite(*req.From, req.TTL, 0, backend.Behind, nil)
 		}
 	}

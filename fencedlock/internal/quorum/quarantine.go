@@ -101,8 +101,8 @@ func (q *quarantine) record(id backend.Identity, dials uint64) {
 	if id.RunID != q.runID && q.period > 0 {
 		uptime := id.Uptime
 		if q.runID != "" {
-			// Redis computes its uptime from a wall clock, which can jump. The true uptime is at
-			// most the time since the last reply before the restart.
+			// Redis may overstate its uptime if its wall clock has jumped. The restart must have
+			// happened after the old process last replied to us, so cap the uptime accordingly.
 			uptime = min(uptime, now-q.lastSeen)
 		}
 		q.votesAt = now + q.period - max(uptime, 0)

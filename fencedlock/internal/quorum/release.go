@@ -72,18 +72,19 @@ type releasePoll struct {
 	wasGranted bool
 }
 
-// decide replies Released if a majority confirms the release. Fewer confirmations are enough if
-// both of these hold:
+// decide replies Released if a majority confirms the release.
 //
-//   - A majority of the nodes had no error, so the next holder is not blocked.
-//   - The nodes that confirmed or failed are together enough to have held the lock. Otherwise it
-//     was lost before the release.
+// A node that returned an error gets the benefit of the doubt: we assume that it still had our
+// lock, and do not report the lock as lost on its account. But the other nodes must form a
+// majority. Otherwise our lock could still block the next holder, and decide returns an error.
 func (p *releasePoll) decide(pending int) (result backend.Result[backend.Status], ok bool) {
 	switch q := p.quorum; {
 	case p.yes >= q.majority:
 		result.Reply = backend.Released
 	case !p.wasGranted && pending+len(p.errs) <= q.Tolerance():
-		result.Reply = backend.Absent // the remaining nodes are too few to block another caller
+		// We never won the lock. Do not wait for the remaining nodes: they are too few for our
+		// leftovers there to block another caller.
+		result.Reply = backend.Absent
 	case pending > 0:
 		return result, false
 	case len(p.errs) > q.Tolerance():
@@ -96,9 +97,9 @@ func (p *releasePoll) decide(pending int) (result backend.Result[backend.Status]
 	return result, true
 }
 
-// copyKeptLock replicates to n a released lock that must keep blocking the resource
-// (ReleaseRequest.KeepFor), so that the lock survives another node's restart. It retries, because n
-// may be unresponsive, or still have another caller's leftover lock.
+// copyKeptLock copies a lock to n after a release with KeepFor, which leaves the resource locked
+// for a while. The extra copy lets the lock survive another node's restart. copyKeptLock retries,
+// because n may be unresponsive, or still have another caller's leftover lock.
 func (n *node) copyKeptLock(ctx context.Context, ref backend.LockRef) {
 	b := ballotOf(ref.Owner)
 	req := backend.RepairRequest{LockRef: ref, Kept: true}

@@ -21,8 +21,9 @@ func (r *round) dropSpentTickets(ctx context.Context) (dropped bool) {
 		return false
 	}
 	keys := r.proposal.Keys
-	// Each node stores the old fence of its latest hand-over under keys.Passed. Make Inspect read
-	// that key as the counter, so that snapshot.Counter is the maximum over all nodes.
+	// A ticket is used up if any node has handed over its fence, or a later one. Each node records
+	// its highest such fence under keys.Passed. To get the maximum over all nodes, have Inspect
+	// read that key in place of the fence counter.
 	keys.Counter = keys.Passed()
 	snapshot := q.Inspect(ctx, []backend.Keys{keys})[0].Reply
 	var wg sync.WaitGroup

@@ -12,8 +12,8 @@ import (
 )
 
 // These limit how many background deletions of locks may be pending per node, and how long each is
-// retried. A lock that remains on a majority is not abandoned that early, because the caller of
-// Release keeps retrying.
+// retried. If a release fails on a majority, its caller gets an error, and keeps retrying
+// regardless of these limits.
 const (
 	maxWithdrawals   = 50_000
 	maxWithdrawalAge = time.Minute
@@ -157,7 +157,7 @@ func (w *withdrawer) send(batch []*withdrawal) (answered bool) {
 			answered = true
 		}
 		switch {
-		case w.pending[d.key()] != d: // replaced by a newer one
+		case w.pending[d.key()] != d: // add has queued a newer deletion for this lock meanwhile
 		case failed:
 			d.due = now + retry.Backoff(2)
 		case d.recheck && !d.answered:
