@@ -14,8 +14,9 @@ const (
 )
 
 // gaps records how long to leave each legacy key free, so that users of the old library can get it.
-// The gap is half the time for which this process last held the key, up to maxGap. If all processes
-// leave such gaps, a busy key is free for up to a third of the time.
+// The gap is half the time for which this process last held the key, up to maxGap: after holding a
+// key for 100 ms, we wait 50 ms. If all processes do so, a busy key is free for up to a third of
+// the time.
 type gaps struct {
 	mu    sync.Mutex
 	byKey map[string]time.Duration
