@@ -116,7 +116,8 @@ func (n *Node) processAll(ctx context.Context, commands []command) []backend.Res
 	switch {
 	case err == nil && keys.allowsPipelines():
 		return n.processPipeline(ctx, commands)
-	case err != nil && n.cloned && !backend.Replied(n.classify(err)): // our only server is not answering, so do not try each command separately
+	// If our only server is not answering, do not try each command separately.
+	case err != nil && n.cloned && !backend.Replied(n.classify(err)):
 		return backend.FailAll[string](len(commands), n.asNotSent(err))
 	}
 	return n.processSingly(ctx, commands)
