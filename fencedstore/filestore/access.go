@@ -70,7 +70,8 @@ func (a access) apply(f *os.File) error {
 	return a.applyFrom(current, f)
 }
 
-// applyFrom does the work of apply. It changes only what differs from f's current access.
+// applyFrom gives f the owner, group, mode and ACL in a. current describes f as it is now, and is
+// used to skip needless system calls.
 func (a access) applyFrom(current access, f *os.File) error {
 	if current.gid != a.gid {
 		if err := f.Chown(-1, a.gid); isNotAllowed(err) {
@@ -114,8 +115,9 @@ func (a access) applyMode(f *os.File, current access) error {
 	if want := a.acl.withMode(a.mode); !slices.Equal(want, current.acl) {
 		err := writeACL(f, want)
 		if errors.Is(err, syscall.EINVAL) {
-			// The kernel rejects the ACL, so drop it. Clear the group bits too: they hold the ACL's
-			// mask, and would now grant those rights to the group.
+			// The kernel rejects the ACL, so drop it. Clear the mode's group bits too. With an ACL
+			// they were only an upper limit (the mask), but without one they would grant rights to
+			// the group.
 			a.mode &^= 0o070
 			err = writeACL(f, nil)
 		}
@@ -128,9 +130,9 @@ func (a access) applyMode(f *os.File, current access) error {
 	return f.Chmod(a.mode)
 }
 
-// sharedLike extends a new directory's permissions to everyone who can write to its parent. This is
-// safe, because those users could replace the directory anyway. A sticky parent forbids that, so
-// the permissions then stay unchanged.
+// sharedLike returns permissions that open a new directory to everyone who can write to its parent.
+// This is safe, because those users could replace the directory anyway. If the parent has the
+// sticky bit, they could not, so a is returned unchanged.
 func (a access) sharedLike(parent access) access {
 	if parent.mode&fs.ModeSticky != 0 {
 		return a
@@ -155,8 +157,8 @@ func (a access) closedToReaders() access {
 	return a
 }
 
-// admits reports whether every user who has perm on b can also enter the directory a. It returns
-// false if it cannot tell.
+// admits reports whether the directory a is at least as open as b: every user who has the
+// permission perm on b can also enter a. It returns false if it cannot tell.
 func (a access) admits(b access, perm fs.FileMode) bool {
 	isClosed := func(e aclEntry) bool { return fs.FileMode(e.Perm)&maySearch == 0 }
 	switch {
@@ -172,12 +174,12 @@ func (a access) admits(b access, perm fs.FileMode) bool {
 }
 
 // writableLike returns the permissions for an unfinished file in dir. Only the owner can read the
-// file. All writers of dir can write to it, so that the next holder can truncate it to free disk
-// space.
+// file, but all writers of dir can write to it. If the owner hangs with the file open, the next
+// holder can then free the disk space by truncating the file.
 func (a access) writableLike(dir access) access {
-	// Keep the file owner-only if dir has no other writers, or if we might be unable to undo a
-	// change of group. The finished file may need its original group back, and chown allows only
-	// groups that we belong to.
+	// Sharing the file means giving it dir's group for a while. Do not share it if dir has no other
+	// writers, or if we might be unable to switch the group back: chown allows only groups that we
+	// belong to.
 	if dir.mode&0o022 == 0 || (a.gid != dir.gid && a.gid != os.Getegid()) {
 		return access{uid: a.uid, gid: a.gid, mode: 0o600}
 	}

@@ -227,9 +227,11 @@ func (s *Store) raiseFloor(ctx context.Context, floor records, id int64) error {
 // removeRecords deletes the resource's directory r. It returns fs.ErrNotExist if the mark no longer
 // equals old.
 //
-// A paused Forget must not delete a newer claim. So we delete r by moving it into a trash
-// directory, whose name we first record in the mark. A concurrent claim cancels the deletion by
-// removing the trash directory, which makes our move fail.
+// If this process is paused midway, it must not delete a claim that was made during the pause. So
+// it deletes in steps that a claim can cancel:
+//  1. Create a trash directory, and record its name in the mark.
+//  2. Move r into the trash directory. Any claim after step 1 deletes that directory, which makes
+//     the move fail.
 func (s *Store) removeRecords(ctx context.Context, r records, old mark) error {
 	next := mark{id: old.id, nonce: rand.Text(), forgotten: true}
 	trash := r.trash(next)

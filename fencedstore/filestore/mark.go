@@ -29,8 +29,9 @@ const (
 // The name of a mark file begins with one of these format identifiers.
 const (
 	format1 = "1"
-	// formatForgotten means that Forget is deleting the records. fenced 0.2.0 cannot parse this
-	// format, which is intended: that version would claim without aborting the deletion.
+	// formatForgotten means that Forget is deleting the resource's directory. A claim must first
+	// cancel that deletion, which fenced 0.2.0 cannot do. This format is unknown to that version,
+	// so its claims fail safely.
 	formatForgotten = "forgotten"
 )
 
@@ -176,8 +177,8 @@ func (r records) removeLower(ctx context.Context, m mark) error {
 		return fs.ErrNotExist
 	}
 	for _, other := range lower {
-		// Check that m still exists. If another process renamed m while we listed the directory,
-		// the entry that we are about to delete may be the current mark.
+		// A concurrent rename of m can make the listing show both its old and its new name. Stop if
+		// m is gone, so that we do not delete the new name as an outdated mark.
 		if _, err := os.Lstat(r.markFile(m)); err != nil {
 			return err
 		}

@@ -46,8 +46,8 @@ func (r records) staging(m mark) string {
 	return string(r) + "/" + strconv.FormatInt(m.id, 10) + "." + m.nonce
 }
 
-// trash returns the directory into which Forget moves r to delete it. The path derives from the
-// mark, so that a concurrent claim can remove the trash directory to cancel the deletion.
+// trash returns the directory into which Forget moves r to delete it. A concurrent claim can
+// compute the same path from the mark, and delete the trash directory to make Forget's move fail.
 func (r records) trash(m mark) string { return r.parent() + "/" + trashPrefix + m.nonce }
 
 // createRecords creates the directory r with a mark of ID 0, unless r exists. It fills a temporary
@@ -100,9 +100,9 @@ func (s *Store) createDraft(draft records) error {
 			return err
 		}
 	}
-	// An external clean-up job, such as "find -empty -delete", may spot the new mark file while it
-	// is still empty, and delete it a moment later. So fill the file under a temporary name and
-	// then rename it, which makes such a late delete miss.
+	// Create the mark file under a temporary name, and rename it once it is no longer empty.
+	// Otherwise a job such as "find -empty -delete" could see the empty file, and delete it a
+	// moment later, when it is in use.
 	empty := draft.markDir() + "/empty"
 	if err := createMarkFile(empty); err != nil {
 		return err
@@ -131,9 +131,9 @@ func createMarkFile(path string) error {
 	return f.Sync()
 }
 
-// protectFromCleanup keeps clean-up jobs from deleting a mark file as empty or old. It extends the
-// file to one byte, and dates it in the future. The mark is valid either way, so errors are
-// ignored.
+// protectFromCleanup protects a mark file from external jobs that delete empty or old files. It
+// extends the file to one byte, and dates it in the future. Errors are ignored, because the mark is
+// valid without this protection.
 func protectFromCleanup(markFile string) {
 	info, err := os.Lstat(markFile)
 	if err != nil || !info.Mode().IsRegular() {

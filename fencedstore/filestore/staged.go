@@ -38,8 +38,9 @@ func (s *Store) stage(t *target, staging string) (_ *stagedFile, err error) {
 			return nil, err
 		}
 	}
-	// Fast path: if the file being replaced has our own group, we can simply copy its group and
-	// ACL. Otherwise the new file may have to inherit them from the target directory.
+	// Fast path: the file being replaced has this process's group, so we can set the same group and
+	// ACL ourselves. Otherwise create the new file in the target directory, to inherit that
+	// directory's group and default ACL.
 	if t.file != nil && f.finalAccess.gid == os.Getegid() {
 		err = f.createInStaging()
 	} else {
@@ -158,8 +159,8 @@ func (f *stagedFile) seal(t *target, path []access) (err error) {
 		return !dir.admits(f.staging, maySearch) && !dir.admits(f.finalAccess, mayRead)
 	})
 	if f.gid != f.staging.gid && f.finalAccess.gid != f.staging.gid {
-		// Restore the file's original group. Otherwise, if we are not allowed to set the final
-		// group, the file could be published with the staging directory's group.
+		// The file may have been given the staging directory's group while it was written. Switch
+		// back to its original group, in case we are not allowed to set the final group below.
 		_ = f.file.Chown(-1, f.gid)
 	}
 	a := f.finalAccess
@@ -195,7 +196,7 @@ type writer struct {
 	ctx  context.Context
 	file *os.File
 
-	mu      sync.Mutex // keeps a goroutine that outlives WriteStream's callback from writing to the published file
+	mu      sync.Mutex // makes close wait for a Write in progress, which could otherwise modify the published file
 	written int64
 	err     error
 }

@@ -21,9 +21,9 @@ const (
 
 // findStaging returns f's staging directory if f is the newest claim.
 //
-// If the directory is missing, either a clean-up job deleted it while it was empty, or a newer
-// claim has just removed it. Recreating the same path could let a stale f write again. So f gets a
-// new directory through a compare-and-swap of the mark, which fails if f is stale.
+// A clean-up job may have deleted the directory while it was empty. But we cannot simply recreate
+// it, because a newer claim may have deleted it to stop f's writes. Instead we claim f again with a
+// new directory, which fails if f is stale.
 func (s *Store) findStaging(ctx context.Context, f fencedstore.Fence) (string, error) {
 	r := s.records(f.Resource)
 	m, lower, err := r.readAll()
@@ -78,9 +78,9 @@ func revoke(ctx context.Context, staging string) error {
 	return removeDir(ctx, staging)
 }
 
-// freeSpace reclaims the disk space of an unfinished file, even if a hung holder still has it open.
-// It opens the file, unlinks it, and only then truncates it, so that the holder cannot publish a
-// truncated file.
+// freeSpace deletes and truncates an unfinished file. Deleting alone would free no disk space while
+// a hung holder has the file open. The file is deleted first, so that the holder cannot publish it
+// truncated.
 func freeSpace(staging, name string) {
 	path := staging + "/" + name
 	info, err := os.Lstat(path)
@@ -88,9 +88,9 @@ func freeSpace(staging, name string) {
 	if err != nil || !info.Mode().IsRegular() || strings.HasPrefix(name, removePrefix) {
 		return
 	}
-	// fenced 0.2.0 uses no name prefixes, so this could be a user's removed file that someone is
-	// still reading. Truncate it only if its last change was a write. A write sets both ctime and
-	// mtime, but Remove's rename sets only ctime.
+	// Programs built with fenced 0.2.0 use no prefixes, so an unprefixed file may also be a removed
+	// file that still has readers. Skip it if its ctime and mtime differ: a write sets both, but
+	// Remove's rename sets only ctime.
 	if !strings.HasPrefix(name, writePrefix) && !inodeOf(info).changed.Equal(info.ModTime()) {
 		return
 	}
@@ -107,9 +107,11 @@ func freeSpace(staging, name string) {
 	}
 }
 
-// removeDir deletes dir and its contents, so that all renames into or out of dir fail. Merely
-// renaming dir would not stop a rename that has already resolved its path. The retry loop ends,
-// because only calls that are already past their fence check can still add entries.
+// removeDir deletes dir and its contents, so that all renames into or out of dir fail. Moving dir
+// away would not be enough to stop a rename that is already in progress.
+//
+// Writes in flight can still add files to dir, so removeDir retries. New writes fail their fence
+// check, so the retries come to an end.
 func removeDir(ctx context.Context, dir string) error {
 	for ctx.Err() == nil {
 		if err := os.RemoveAll(dir); !errors.Is(err, syscall.ENOTEMPTY) {

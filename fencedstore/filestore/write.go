@@ -126,8 +126,10 @@ func (s *Store) Remove(ctx context.Context, f fencedstore.Fence, name string) (e
 		}()
 		s.step("staged")
 		// Remove the file by moving it into the staging directory, which fails if a newer claim has
-		// deleted that directory. The destination is an existing file, so we cannot remove a
-		// directory by accident: rename never replaces a file with a directory.
+		// deleted that directory.
+		//
+		// We rename over the empty file temp in case name has just become a directory. The rename
+		// then fails, rather than remove that directory.
 		if err := renameAt(t.dir, t.base, temp.Name()); err != nil {
 			return wrapRenameError(err)
 		}
@@ -157,9 +159,9 @@ func (s *Store) runChange(ctx context.Context, f fencedstore.Fence, op, name str
 	})
 }
 
-// retryIfDeleted runs fn, and reports the result to the observers. If fn fails with fs.ErrNotExist,
-// a newer claim may have removed f's staging directory, so f is checked again. If f is still valid,
-// another program deleted something, and fn is retried.
+// retryIfDeleted runs fn, and retries it after fs.ErrNotExist, in case another program has deleted
+// a file or directory midway. A newer claim causes the same error by deleting f's staging
+// directory, so f is checked before each retry. The result is reported to the observers.
 func (s *Store) retryIfDeleted(ctx context.Context, f fencedstore.Fence, op string, fn func() error) (err error) {
 	for range maxAttempts {
 		if err = fn(); errors.Is(err, errUncertain) {
