@@ -11,8 +11,9 @@ import (
 // commandSpec is what COMMAND INFO says of a command.
 type commandSpec struct {
 	arity int // the number of words (name and arguments); -n means at least n
-	// needsMemory is false for the writes that Redis accepts at maxmemory, such as DEL. Even reads
-	// need memory, because their replies are saved in Redis in case of a retry.
+	// needsMemory says that the command must be refused when Redis is at maxmemory. It is false
+	// only for writes such as DEL. It is true for reads, because we save their replies in Redis in
+	// case of a retry.
 	needsMemory bool
 	// keys returns the words that are keys. A script must declare them, or it could fail halfway
 	// while a hash slot migrates.

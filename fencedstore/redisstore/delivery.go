@@ -50,8 +50,8 @@ type delivery struct {
 
 var errAbandoned = errors.New("the caller has stopped waiting")
 
-// MarshalBinary counts an attempt, or aborts it if the caller has given up. d is passed as a dummy
-// last argument of the script, so go-redis calls this method each time it sends the command.
+// MarshalBinary is a hook that go-redis calls each time it sends the script, because we pass d as a
+// dummy last argument. It counts the attempt, or aborts it if the caller has given up.
 func (d *delivery) MarshalBinary() ([]byte, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -52,9 +52,11 @@ func (s *Store) exec(ctx context.Context, fences txguard.Fences, b *batch) ([]an
 	return nil, d.fail(ctx, unexpectedReply(reply))
 }
 
-// fitToSlot prepares a write for a Cluster, where a script can access only one hash slot. It drops
-// the fences whose hash tag differs from the first fence's. It fails if a dropped fence must be
-// checked, or if b uses a key with a different tag.
+// fitToSlot prepares a write for a Cluster, where a script can access only one hash slot. It
+// returns the fences that have the same hash tag as the first fence.
+//
+// The other fences go unchecked, so fitToSlot fails if their locks use this store. It also fails if
+// a key of b has a different tag.
 func (s *Store) fitToSlot(ctx context.Context, fences txguard.Fences, b *batch) (txguard.Fences, error) {
 	f := fences.First()
 	if err := b.checkTag(hashTag(s.markKey(f.Resource))); err != nil {

@@ -12,22 +12,22 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/internal/txguard"
 )
 
-// fences returns the fences that a write must check: f and, if ctx carries f, the fences in ctx for
-// other resources.
+// fences returns the fences that a write with f must check. If ctx shows that f is held along with
+// other locks, as when locks are nested, their fences are included.
 func (s *Store) fences(ctx context.Context, f fencedstore.Fence) txguard.Fences {
 	return txguard.Database{Package: pkg, IsHere: s.isHere}.Given(ctx, f)
 }
 
-// isHere reports whether a claim at c is also a claim at s: c is s, or a Store with the same client
-// and prefix.
+// isHere reports whether c is known to keep its marks in the same place as s: c is s, or a Store
+// with the same client and prefix.
 func (s *Store) isHere(c fencedstore.Claimer) bool {
 	other, ok := c.(*Store)
 	return ok && (other == s || (other.prefix == s.prefix && reflect.ValueOf(s.client).Comparable() && other.client == s.client))
 }
 
-// splitByTag partitions fs by whether a fence has the same hash tag as the first one. On a Cluster,
-// the script cannot check the fences in otherTag, so splitByTag fails if any of them must be
-// checked.
+// splitByTag partitions fs by whether a fence has the same hash tag as the first one. It fails if a
+// fence has a different tag although its lock lists this store: on a Cluster, one script cannot
+// check both fences.
 func (s *Store) splitByTag(fs txguard.Fences) (sameTag txguard.Fences, otherTag []fencedstore.Fence, err error) {
 	tag := hashTag(s.markKey(fs.First().Resource))
 	for i, f := range fs.All {

@@ -5,16 +5,18 @@ import (
 	"sync"
 )
 
-// lane identifies a series of calls that never overlap, and makes their retries idempotent. Redis
-// keeps a receipt (sequence number and replies) of each lane's latest call, and answers a retry
-// from the receipt. Lanes are reused, so the number of receipts depends only on concurrency.
+// lane is an idempotency key, which keeps a retried call from running twice. For each id, Redis
+// saves the seq and the replies of the latest call, and answers a retry with those replies.
+//
+// A later call reuses the id with the next seq. So Redis needs only as many entries as there are
+// concurrent calls.
 type lane struct {
 	id  string
 	seq int64
 }
 
-// idleLanes is a free list of lanes, the IDs under which Redis saves replies to deduplicate
-// retries. A sync.Pool would discard IDs, and each discarded ID would leave garbage in Redis.
+// idleLanes is a free list of lanes. It is not a sync.Pool, because a Pool discards items, and
+// Redis would still keep the saved replies of every discarded lane.
 var idleLanes laneStack
 
 type laneStack struct {

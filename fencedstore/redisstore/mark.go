@@ -26,11 +26,11 @@ func (s *Store) repliesKey(markKey string, l lane) string {
 // firstSlotTag is a hash tag for hash slot 0. It equals slotTags()[0].
 const firstSlotTag = 3560
 
-// floorKey returns the key that holds the highest fence ID deleted by Forget. On a Cluster
-// (slotted), each hash slot has such a key, and markKey selects which.
+// floorKey returns the key that holds the highest fence ID deleted by Forget. If slotted is true,
+// as on a Cluster, each hash slot has such a key, and the result is in markKey's hash slot.
 //
-// Otherwise the key of hash slot 0 is used. That is safe even on an undetected Cluster: if markKey
-// is in another hash slot, Redis rejects the call with CROSSSLOT.
+// If slotted is false, the result is always the key for hash slot 0. Should the server turn out to
+// be a Cluster, a script with the wrong key fails safely with CROSSSLOT.
 func (s *Store) floorKey(markKey string, slotted bool) string {
 	tag := firstSlotTag
 	if slotted {

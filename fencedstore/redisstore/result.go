@@ -152,7 +152,8 @@ func (d *decoder) boolean(reply any) bool {
 	return text == "OK" || text == "1"
 }
 
-// duration reads the reply of TTL, PTTL or the like, in which -1 and -2 have no unit.
+// duration decodes the reply of TTL, PTTL or the like. The special values -1 (no expiry) and -2 (no
+// such key) are returned unscaled.
 func (d *decoder) duration(reply any, name string) time.Duration {
 	n := d.integer(reply)
 	switch {

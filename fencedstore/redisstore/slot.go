@@ -48,9 +48,9 @@ var slotTags = sync.OnceValue(func() *[slotCount]int32 {
 // withSlots calls fn, and tells it whether a script's keys must share a hash slot, as on a Cluster.
 // slotted is false until the server's first CROSSSLOT error, after which fn is retried with true.
 //
-// We cannot infer slotted from the client's type, because a Sentinel deployment can have both
-// Clients and ClusterClients. They would then disagree on where [Store.Forget] saves the highest
-// deleted ID.
+// All clients of a server must agree on slotted, because it affects the names of the keys that
+// [Store.Forget] writes. So we cannot go by the client's type: one Sentinel deployment can have
+// both Clients and ClusterClients.
 func (s *Store) withSlots(fn func(slotted bool) error) error {
 	slotted := s.slotted.Load()
 	err := fn(slotted)

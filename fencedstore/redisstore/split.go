@@ -101,8 +101,8 @@ func isStreamID(item []any) bool {
 	return true
 }
 
-// mergeReplies combines the replies to the parts of a split command, or returns the first error.
-// Parts are expected to fail all together or not at all.
+// mergeReplies combines the replies to the parts of a split command, or returns the first error. It
+// reports no partial success, because an error such as WRONGTYPE fails every part alike.
 func mergeReplies(name string, replies []any) any {
 	merged := replies[0]
 	for _, reply := range replies[1:] {
