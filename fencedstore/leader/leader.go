@@ -51,9 +51,9 @@ var ErrDeposed = errors.New("leader: no longer the leader")
 // DefaultClaimTimeout is the default of [Options.ClaimTimeout].
 const DefaultClaimTimeout = time.Minute
 
-// maxTries limits how many fences a leader tries when stores refuse them. A deposed leader with a
-// fast clock can still claim a higher ID than ours, but only with the one claim that it had in
-// flight. So a few tries are enough.
+// maxTries limits how many fences a leader tries when stores refuse them. A refusal can happen if a
+// former leader's last claim arrives late, with a higher ID than ours. Each former leader has at
+// most one such claim, so a few tries are enough.
 const maxTries = 4
 
 // ConfirmFunc reports whether this process has been the leader without interruption since it was
@@ -132,8 +132,8 @@ func (l *Fencer) Do(ctx context.Context, confirm ConfirmFunc, fn func(ctx contex
 			if err != nil {
 				return errors.Join(result, err)
 			}
-			// None of l.stores has lost the claim, so the ErrNotClaimed came from some other store.
-			// We never claim there, so a new fence would be refused too.
+			// All our stores still accept f, so fn's ErrNotClaimed came from a store that is not in
+			// l.stores. We never claim there, so a retry with a new fence would fail too.
 			if !lost {
 				return result
 			}
@@ -192,9 +192,9 @@ func (l *Fencer) claim(ctx context.Context, confirm ConfirmFunc, f fencedstore.F
 	return confirm.check(ctx)
 }
 
-// lostClaim reports whether one of l.stores has lost the claim of f. A write's ErrNotClaimed does
-// not prove that, because it may come from some other store. reportedMark is that error's Newest
-// field.
+// lostClaim reports whether one of l.stores no longer accepts f. It is called after a write has
+// failed with a NotClaimedError, which might have come from an unrelated store. reportedMark is
+// that error's Newest field.
 func (l *Fencer) lostClaim(ctx context.Context, confirm ConfirmFunc, f fencedstore.Fence, reportedMark int64) (lost bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, l.timeout)
 	defer cancel()
