@@ -113,7 +113,7 @@ func (r *response) start(status int) {
 	r.handleLateError()
 }
 
-// bodyLimit returns the length beyond which the server fails writes.
+// bodyLimit returns the most body bytes that net/http allows with this status and Content-Length.
 func bodyLimit(status int, header http.Header) int64 {
 	if status == http.StatusNoContent || status == http.StatusNotModified {
 		return 0
@@ -250,8 +250,9 @@ func (r *response) send(n int) error {
 	return err
 }
 
-// rewindHeader resets the header map to the snapshot from when the status was set. It returns the
-// newer contents, which the caller must restore because they may include trailers.
+// rewindHeader undoes the header changes that the handler made after setting the status, because an
+// unbuffered ResponseWriter would not send them. It returns the changed header, which the caller
+// must restore afterward because it may include trailers.
 func (r *response) rewindHeader() http.Header {
 	header := r.Header()
 	later := maps.Clone(header)
@@ -263,8 +264,9 @@ func (r *response) rewindHeader() http.Header {
 // serve calls next, and ends its response.
 func (r *response) serve(next http.Handler, req *http.Request) {
 	defer func() {
-		// If next has panicked, recovery middleware may complete the response as a success. Send
-		// the bytes that we held back, or the body would be silently truncated.
+		// Send the rest of a partly sent response even if next has panicked. Otherwise middleware
+		// that recovers could end the response normally, and the client would silently miss the
+		// bytes that we held back.
 		if r.state == sent {
 			_ = r.sendAll()
 		}

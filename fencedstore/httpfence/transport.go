@@ -135,7 +135,8 @@ func reject(req *http.Request, err error) error {
 // CloseIdleConnections lets [http.Client.CloseIdleConnections] reach the base transport.
 func (t *Transport) CloseIdleConnections() { (&http.Client{Transport: t.base}).CloseIdleConnections() }
 
-// trusts reports whether req, and each request that was redirected to it, has a listed origin.
+// trusts reports whether fences may be sent with req. The origin of req must be in t.origins. After
+// redirects, so must the origin of every earlier request in the chain.
 func (t *Transport) trusts(req *http.Request) bool {
 	for req != nil && slices.Contains(t.origins, originOf(req.URL)) {
 		if req.Response == nil {
