@@ -38,9 +38,11 @@ func NewCall(ctx context.Context, isThere func(fencedstore.Claimer) bool) (Call,
 // [fencedstore.ErrInvalidFence].
 //
 // isThere reports whether a Claimer is a client of the service being called; nil means always
-// false. It matters for nested locks. A service normally ignores an outer lock's fence if it has no
-// claim for that fence. But if isThere matches one of that lock's stores, the claim should exist,
-// so the service refuses the request if it is missing.
+// false. With nested locks, it decides how the service treats an outer lock's fence:
+//   - If isThere is true for one of that lock's stores, the service must have the fence's claim, or
+//     it refuses the request.
+//   - Otherwise the service normally ignores the fence, unless that fence or a newer one was
+//     claimed there.
 func NewSplitCall(ctx context.Context, isThere func(fencedstore.Claimer) bool) (Call, error) {
 	if ctx == nil {
 		return Call{}, errNilContext()

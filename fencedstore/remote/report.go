@@ -26,8 +26,8 @@ func ProcessID() string { return processID() }
 // own process, its store has already reported a refusal, so Report does not repeat it.
 func Report(ctx context.Context, err error, process string) error {
 	if f, _, refused := refusals.As(err); refused && writeStateOf(ctx).mayBeApplied() {
-		// This retry was refused, but an earlier attempt may have succeeded. Skip ReportWrite,
-		// which was already called for that attempt.
+		// This retry was refused, but an earlier attempt may have succeeded. Observers have already
+		// been told of that unknown outcome, so do not report it again.
 		return &fencedstore.UnknownOutcomeError{Op: "request", Fence: f, Err: storekit.RefusedRetry(err)}
 	}
 	writeStateOf(ctx).observe(err)
