@@ -42,11 +42,11 @@ func (u *unaryCall) watch(opts []grpc.CallOption) []grpc.CallOption {
 	return append(slices.Clip(opts), grpc.Trailer(&u.trailer), grpc.Peer(&u.peer), u.count())
 }
 
-// result returns the error that the user sees. gRPC fills in u.peer when it sends the call. A call
-// without a peer address therefore wrote nothing, and its error is returned unchanged.
+// result converts the call's gRPC error to the error that the user sees. A call that was never sent
+// cannot have written, so its error is returned unchanged.
 //
-// If u.finished is 0, an interceptor has dropped the call options that fill in u. An empty u.peer
-// then proves nothing, so we assume that the call was sent.
+// An unsent call has no peer address. But the address is also missing if an interceptor has dropped
+// our call options. u.finished is 0 in that case, and we assume that the call was sent.
 func (u *unaryCall) result(call remote.Call, err error) error {
 	if err == nil || (u.finished.Load() > 0 && u.peer.Addr == nil) {
 		return err

@@ -28,8 +28,8 @@ type clientStream struct {
 	err error
 }
 
-// RecvMsg translates the server's fencing errors. SendMsg needs no wrapper, because it reports them
-// only as io.EOF.
+// RecvMsg converts the server's status to a fencing error where one applies. SendMsg needs no such
+// wrapper, because it returns only io.EOF when the server fails the stream.
 func (s *clientStream) RecvMsg(m any) error {
 	if s.err != nil {
 		return s.err
