@@ -26,8 +26,8 @@ const (
 // server, and a success resets the budget. At zero, the server counts as frozen.
 type stallDetector struct {
 	mu sync.Mutex
-	// remaining is how much longer each group of resources may wait before the server counts as
-	// frozen.
+	// remaining is each resource group's time budget for unanswered requests. At zero, the server
+	// counts as frozen.
 	remaining map[string]time.Duration
 }
 
@@ -64,7 +64,9 @@ func (t *Telemetry) callerGaveUp(ctx context.Context, k *lockState, resource str
 	if !t.stalls.add(group, k.pending) {
 		return true
 	}
-	if unavailable { // the RequestFailed hook does not see a request that the deadline interrupted
+	// Count the unanswered request as failed. The RequestFailed hook has not counted it, because
+	// that hook does not run when the caller's deadline interrupts a request.
+	if unavailable {
 		t.count(ctx, t.requestFailures, 1, resource)
 	}
 	return false

@@ -71,7 +71,8 @@ type lastEvents struct {
 	// uncollected is closed at the next metrics collection, to wake WaitForScrape. It is nil if
 	// there is nothing to wait for.
 	uncollected chan struct{}
-	// collected is when the metrics SDK last collected new events that WaitForScrape waits for.
+	// collected is when uncollected was last closed. WaitForScrape waits a little beyond this time,
+	// so that the exporter can send the metrics.
 	collected time.Time
 }
 

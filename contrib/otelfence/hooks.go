@@ -130,17 +130,16 @@ func (t *Telemetry) onAcquired(ctx context.Context, f fencedstore.Fence, a fence
 }
 
 // recordWait records the duration and the span of a finished wait. The span is created only now,
-// and backdated. Starting it earlier would leave spans without a result: if a multi-lock acquire
-// fails, the AcquireFailed hook runs for only one of the locks.
+// and backdated. If we started it when the wait began, some spans would never get a result: a
+// failed multi-lock acquire calls the AcquireFailed hook for only one of its locks.
 func (t *Telemetry) recordWait(ctx context.Context, f fencedstore.Fence, took time.Duration, outcome string, err error) {
 	attrs := append(errorType(err), outcomeKey.String(outcome))
 	if t.waitOf(ctx).Election {
 		attrs = append(attrs, electionKey.Bool(true))
 	}
 	t.waitTime.Record(ctx, took.Seconds(), t.labels(f.Resource, attrs...))
-	// startLockSpan traces only the first maxTracedLocks locks of a multi-lock acquire. A failure
-	// is reported for just one lock and must not be dropped, so it uses startSpan, which has no
-	// limit.
+	// Always trace a failed wait. Successful waits use startLockSpan, which traces only the first
+	// maxTracedLocks locks of a multi-lock acquire.
 	start := t.startSpan
 	if outcome == "acquired" {
 		start = t.startLockSpan

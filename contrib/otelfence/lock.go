@@ -57,9 +57,9 @@ func (t *Telemetry) beginHold(ctx context.Context, k *lockState, f fencedstore.F
 	}
 }
 
-// beginWork makes sure that the hold.age gauge includes the lock once the user starts work under
-// it. Until then, a lock with MaxHold is left out to avoid false alerts: the user may intend to
-// just let it expire.
+// beginWork adds the lock to the hold.age gauge when the user starts work under it. Most locks were
+// already added when they were acquired. Locks with MaxHold were not, because the user may just let
+// them expire, which must not fire an alert.
 func (t *Telemetry) beginWork(k *lockState) {
 	if k == nil {
 		return

@@ -41,8 +41,8 @@ var (
 	secondsBuckets = []float64{.001, .005, .025, .1, .25, 1, 2.5, 10, 30, 60, 300, 1800, 7200}
 )
 
-// counter is an event counter. Its event field labels the matching series of the gauge
-// fenced.last_event.time.
+// counter counts one kind of event. The event field names that kind, such as "losses", for the
+// gauge fenced.last_event.time.
 type counter struct {
 	metric.Int64Counter
 	event string
