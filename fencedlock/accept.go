@@ -65,9 +65,9 @@ func (l *Locker) Accept(ctx context.Context, t Ticket, opts *AcquireOptions) (*L
 // AcceptMany is like [Locker.Accept], but the ticket may cover any number of resources. It takes
 // all of their locks or none: if one lock is gone, it releases the others.
 //
-// Receivers with the same ticket race for the resource that sorts first, and the winner takes the
-// rest. A loser cannot tell whether a winner is still taking those locks, so it waits for
-// Options.TTL in the background before it releases any that remain.
+// If several receivers have the same ticket, the one that gets the first resource (in sorted order)
+// takes the rest. A call that finds the first resource taken must not disturb that receiver. So it
+// releases the ticket's remaining locks only after Options.TTL, in the background.
 func (l *Locker) AcceptMany(ctx context.Context, t Ticket, opts *AcquireOptions) (*LockSet, error) {
 	a, err := l.newAcceptance(ctx, t, opts, waitForLock)
 	if err != nil {
@@ -111,7 +111,7 @@ func (l *Locker) AcceptDoMany(ctx context.Context, t Ticket, opts *AcquireOption
 //
 // The result is:
 //
-//   - nil if no receiver has taken any of the locks. None can do so later.
+//   - nil if Discard has freed all of the locks. No receiver has taken any of them, and none will.
 //   - [ErrTicketGone] if one of the locks was gone. Discard still frees the rest, so a receiver that
 //     is taking them fails.
 //   - [ErrUnavailable] in an outage. Discard keeps trying in the background until the ticket expires
@@ -129,8 +129,8 @@ func (l *Locker) Discard(ctx context.Context, t Ticket) error {
 
 // discard takes the locks from t and releases them. ttl is an upper bound on t's lifetime.
 //
-// d, if not nil, is the DoTicket call whose callback created t but failed to send it. The locks
-// then go back to that call's original ticket, so that its job can be retried.
+// d is nil unless a job under DoTicket called HandOver and failed to send t. In that case the
+// resources stay locked, and the job's own ticket becomes valid again for a retry.
 func (l *Locker) discard(ctx context.Context, t Ticket, ttl time.Duration, d *delivery) error {
 	ctx = context.WithoutCancel(ctx)
 	a, err := l.newAcceptance(ctx, t, &AcquireOptions{Stores: []fencedstore.Claimer{}}, noWait)

@@ -194,8 +194,8 @@ func (s seeker) Retry(ctx context.Context, attempt func(failures int) error) err
 	return err
 }
 
-// reportHeld records who blocks an AcquireAny call, and runs the Contended hook. The search for a
-// free resource had set m.contended to mute that hook.
+// reportHeld records who blocks an AcquireAny call, and runs the Contended hook. It first clears
+// m.contended, which suppressed the hook while the call searched for a free resource.
 func (m *member) reportHeld(held *slots.Held) {
 	m.contended = false
 	m.setHeldError((*HeldError)(held))
@@ -203,8 +203,8 @@ func (m *member) reportHeld(held *slots.Held) {
 
 var errKeyFromContext = &backend.ConfigError{Need: "a go-redis hook must rewrite keys in the same way for every context"}
 
-// checkHooksEvery is how long we cache the finding that the go-redis hooks do not build keys from
-// context values.
+// AcquireAny checks that no go-redis hook builds keys from context values. checkHooksEvery is how
+// long a successful check stays valid.
 const checkHooksEvery = time.Second
 
 // takeFromQueue waits for a background goroutine to lock one of the resources for this call.
@@ -292,10 +292,10 @@ func (a *acquisition) adopt(r slots.Result[*member]) error {
 	return nil
 }
 
-// maxYields limits how many times in a row AcquireAny moves to the back of Redis' queue after
-// MaxWait, to let other processes overtake. If the limit is too low, busy processes stay at the
-// front and starve a process that rarely calls. Without a limit, we would never get past processes
-// with a longer MaxWait.
+// For fairness, a process that waits in AcquireAny moves to the back of Redis' queue each time
+// MaxWait passes. maxYields limits these moves in a row. It is a compromise:
+//   - With too few moves, busy processes stay in front and starve a process that rarely calls.
+//   - With unlimited moves, processes with a longer MaxWait always stay ahead of us.
 const maxYields = 4
 
 // serveSlot acquires one resource again and again, each time for the AcquireAny call that has

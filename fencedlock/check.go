@@ -205,8 +205,8 @@ func (l *Locker) selfTest(ctx context.Context, resource string) error {
 		return release()
 	}
 	waiter.contended = true // suppress the Contended hook
-	// Queue first without a wake-up channel and then with one, so that the script also runs the
-	// commands that update a queue entry.
+	// Updating a queue entry uses extra Redis commands, whose permissions we must test too. To
+	// cause an update, queue twice: first without a wake-up channel, then with one.
 	for _, waker := range []string{"", "check"} {
 		waiter.enqueue(waker)
 		if err := waiter.send(ctx, nil); err != nil {

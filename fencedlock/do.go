@@ -380,8 +380,8 @@ type releasable interface {
 	Release(ctx context.Context) error
 }
 
-// workUnder calls fn and then releases k, even if fn panics. k may consist of several locks; hooks
-// and logs report only the one given as first.
+// workUnder calls fn and then releases k, even if fn panics. first is the first (or only) lock in
+// k, and is used for warnings and the Worked hook.
 func workUnder(ctx context.Context, k releasable, first *Lock, fn func(ctx context.Context) error) (t workResult) {
 	cancel := func() {}
 	returned := false

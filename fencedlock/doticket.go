@@ -54,8 +54,8 @@ const maxBlockingTicketAge = 5 * time.Second
 // could deadlock, because that message may need this very worker. So DoTicket returns a
 // *[HeldError] once the blocking ticket is five seconds old.
 //
-// While the job queue's backlog delays that resource's messages by five seconds or more, retries
-// fail in the same way. To avoid this, check for finished work before DoTicket, retry after a
+// Retries keep getting that error for as long as the resource's messages sit in the job queue for
+// five seconds or more. To avoid this, check for finished work before DoTicket, retry after a
 // random delay, and run more workers than there are busy resources.
 //
 // Use DoTicket in all workers of a queue. If a duplicate message reaches a worker that calls
@@ -182,8 +182,8 @@ func (m *member) readTicketExpiry(ctx context.Context) (end time.Time, _ error) 
 // freeLeftovers releases the remaining locks of a ticket that DoTicket could not use. They would
 // otherwise block this call.
 //
-// It is a no-op until we hold the first resource. Workers with the same ticket race for that
-// resource, and its holder may still be taking the remaining locks.
+// It is a no-op until we hold the ticket's first resource. Before that, another worker may have
+// accepted the same ticket, and may still be taking over the remaining locks.
 func (a *acquisition) freeLeftovers(ctx context.Context) {
 	d := a.delivery
 	if d == nil || len(d.leftovers) == 0 || !a.members[0].isGranted() {
@@ -194,8 +194,9 @@ func (a *acquisition) freeLeftovers(ctx context.Context) {
 	a.releases.Wait(a.locker.opts.CommandTimeout, ctx.Done())
 }
 
-// waitUnlessTicketStays waits for the lock. To avoid a deadlock, it returns a *HeldError if the
-// lock was handed over and no receiver takes it within maxBlockingTicketAge.
+// waitUnlessTicketStays waits for the lock on behalf of DoTicket. It gives up with a *HeldError if
+// the lock was handed over to a job that has not started within maxBlockingTicketAge. That job may
+// need this very worker, so waiting longer could deadlock.
 func (m *member) waitUnlessTicketStays(ctx context.Context, limit waitqueue.Limit) error {
 	wait, stop := context.WithCancel(ctx)
 	defer stop()
@@ -221,8 +222,8 @@ func (m *member) waitUnlessTicketStays(ctx context.Context, limit waitqueue.Limi
 // maxBlockingTicketAge without a receiver. It returns false if ctx ends first.
 func (l *Locker) awaitIdleTicket(ctx context.Context, keys backend.Keys) (backend.LockInfo, bool) {
 	var fenceID int64
-	// A fence ID is a timestamp, so it tells when the lock was handed over. In case the ID is ahead
-	// of our clock, the age is at least the time since we first saw the ID.
+	// A fence ID is a timestamp, so it tells how long ago the lock was handed over. But that
+	// timestamp may lie in the future, so we also measure from when we first saw the ID.
 	var firstSeen time.Time
 	for {
 		lock := l.backend.Inspect(l.requestContext(ctx), []backend.Keys{keys})[0]
@@ -253,8 +254,8 @@ func (d *delivery) Release(ctx context.Context) error {
 			_, _ = d.acquisition.renew(ctx, d.acquisition.members)
 		}
 		return d.returnLocks(ctx, d.LockSet)
-	// The callback's HandOver failed to send, and kept the resources locked for a retry of this
-	// job. But the callback returned nil, so the job queue will not retry. Unlock the resources.
+	// The callback's HandOver failed, which left the resources locked for a retry of this job. But
+	// the callback ignored the error and returned nil, so no retry will come. Unlock the resources.
 	case d.returned.Load():
 		if err := d.acquisition.locker.Discard(ctx, d.ticket); !errors.Is(err, ErrTicketGone) {
 			return err

@@ -119,8 +119,10 @@ func DoTx[T any](ctx context.Context, l *Locker, store fencedstore.TxStore[T], r
 var errNotRun = errors.New("fencedlock: the function was not called")
 
 // withoutUnknownOutcome hides ErrUnknownOutcome in the error of an acquire or a claim. The caller
-// of DoTx would read it as "the transaction may have committed". The cancellation cause of ctx is
-// checked too, because its text may appear in err's message.
+// of DoTx would read it as "the transaction may have committed".
+//
+// The cause of ctx is checked too: another call may have canceled ctx with that error, and err's
+// message may quote it.
 func withoutUnknownOutcome(ctx context.Context, err error) error {
 	if errors.Is(err, fencedstore.ErrUnknownOutcome) || errors.Is(context.Cause(ctx), fencedstore.ErrUnknownOutcome) {
 		return notRunError{err}
@@ -143,8 +145,9 @@ func (e notRunError) Error() string {
 	return fmt.Sprintf("%v, so nothing was committed: %s", errNotRun, withoutPackage(text))
 }
 
-// noAnswerMessage rewords e as "no answer to the <operation>". e comes from a claim, but users
-// could take its own message to mean that COMMIT has an unknown outcome.
+// noAnswerMessage rewords a claim's error as "no answer to the <operation>". The usual message
+// speaks of an unknown outcome, which would wrongly suggest that the transaction may have
+// committed.
 func noAnswerMessage(e *fencedstore.UnknownOutcomeError) string {
 	if e.Err == nil {
 		return "no answer to the " + e.Op
@@ -177,11 +180,12 @@ func (l *Locker) withStore(opts *AcquireOptions, store fencedstore.Claimer) *Acq
 	return &o
 }
 
-// txClaim claims the fences of a DoTx at the transaction's store.
+// txClaim claims the fences of a DoTx at the transaction's store, if possible without waiting for a
+// disk flush.
 //
-// An ordinary claim must be flushed to disk, because its holder may go on writing after a database
-// crash. txClaim instead claims with a secret Holder that only this transaction uses. A crash that
-// undoes the claim also aborts its only writer, so the flush can be skipped.
+// An ordinary claim needs the flush, because its holder may go on writing after a database crash.
+// txClaim uses a secret Holder value, so that only this one transaction can write with the fence. A
+// crash that loses the claim aborts that transaction too.
 type txClaim struct {
 	store  fencedstore.Claimer
 	driver interface{ CanClaim() bool }
@@ -193,8 +197,9 @@ type txClaim struct {
 	acquired bool
 }
 
-// tenure returns k's fence and lease for use by the transaction. The fence gets a separate Holder,
-// so that nothing outside the transaction can write under its claim.
+// tenure returns k's fence and lease for use by the transaction. It replaces the fence's Holder
+// with a secret that only the transaction has, so that the store refuses writes from outside the
+// transaction.
 func (c *txClaim) tenure(k *Lock) fencedstore.Tenure {
 	t := k.asTenure()
 	t.Fence.Holder = c.holder
@@ -216,9 +221,9 @@ func (c *txClaim) claimAndBegin(ctx context.Context, a *acquisition) (claimed bo
 	for _, m := range a.members {
 		m.lock.tx = c
 	}
-	// With a second store, fall back to ordinary claims. A claim that is sent together with BEGIN
-	// is not flushed to disk. A database crash could undo that claim, while the callback's writes
-	// to the other store remain.
+	// A claim that is sent together with BEGIN is not flushed to disk, so a database crash can undo
+	// it. That is unsafe with a second store, where the callback's writes would survive the crash.
+	// Fall back to ordinary claims.
 	if len(first.lock.stores) > 1 {
 		return false, nil
 	}
@@ -246,8 +251,8 @@ func (c *txClaim) claimAndBegin(ctx context.Context, a *acquisition) (claimed bo
 }
 
 // explainSharedDatabase adds advice to err if two of the lock's stores seem to share a database.
-// DoTx uses a separate Holder for the transaction's store, so a shared database sees two holders
-// claim one fence ID, and reports ErrFenceReused.
+// The symptom is ErrFenceReused: DoTx claims the same fence ID at both stores, but with different
+// Holder values, so the database refuses the second claim.
 func (a *acquisition) explainSharedDatabase(err error) error {
 	if len(a.members[0].lock.stores) == 1 || !errors.Is(err, fencedstore.ErrFenceReused) {
 		return err

@@ -54,8 +54,8 @@ func (l *Locker) Elect(ctx context.Context, resource string, opts *AcquireOption
 				return err
 			}
 			refusedEarly := errors.Is(t.release, errClaimLost) && k.lease.Age() < k.lease.Terms().TTL
-			// Reset the backoff, unless a store refused our fence within one TTL of the election:
-			// the next fence may be refused too.
+			// If a store refused our fence soon after the election, it may refuse the next fence
+			// too, so keep backing off. Otherwise reset the backoff.
 			if !refusedEarly {
 				try = 1
 			}
@@ -91,8 +91,9 @@ func (k *Lock) lead(ctx context.Context, fn func(ctx context.Context, f fencedst
 		return fn(ctx, f)
 	})
 	if refusals.Is(t.work) && errors.Is(t.release, errClaimLost) {
-		// fn resigned by returning a store's refusal, and we revoked the lease for the same reason.
-		// Drop the resulting ErrLost, or Elect would campaign again instead of returning.
+		// fn returned a store's refusal, which means that it resigns and Elect must return. But
+		// watchTerm also noticed the refusal and revoked the lease. Drop the resulting ErrLost,
+		// which would make Elect campaign again.
 		t.release = nil
 	}
 	return t
@@ -105,9 +106,9 @@ type termWatcher struct {
 	// refusals buffers the error of one refused write until it is checked. Further errors are
 	// dropped while the buffer is full.
 	refusals chan error
-	// sameID is the latest refusal by a store whose mark equals our fence ID, or nil. It suggests
-	// that another holder has claimed our ID, which needs an extra check. It is saved here because
-	// the channel may drop it.
+	// sameID is the latest refusal by a store whose mark equals our fence ID, or nil. Such a
+	// refusal is our only hint that another holder has claimed the same ID. It must not get lost
+	// when the channel is full, so it has its own field.
 	sameID atomic.Pointer[error]
 }
 
@@ -153,10 +154,11 @@ func (w *termWatcher) run(ctx context.Context) {
 }
 
 // check runs after a refused write. It asks the lock's stores whether they still accept the
-// leader's fence, retrying until they answer, and revokes the lease if not.
+// leader's fence, and revokes the lease if not. It retries until they answer.
 //
 // Each attempt begins with a sleep, which gives the leader time to resign on its own. The sleep
-// also rate-limits the checks if some unrelated store refuses every write.
+// also rate-limits the checks if the refusals keep coming, as they do from a store that is not
+// among the lock's Stores.
 func (w *termWatcher) check(ctx context.Context, refusal error) {
 	k := w.lock
 	for retry.Sleep(k.lease.Terms().TTL/10, ctx.Done(), nil) {
@@ -185,8 +187,8 @@ func (w *termWatcher) check(ctx context.Context, refusal error) {
 // at most ClaimTimeout, even if they ignore their context.
 func (w *termWatcher) claimLost(ctx context.Context, refusal error) (bool, error) {
 	k := w.lock
-	// ClaimLost sends claims to the stores, which a deposed leader must not do. So first confirm
-	// that we still hold the lock.
+	// The check below sends claims to the stores, which a deposed leader must not do. So first
+	// confirm that we still hold the lock.
 	if err := k.Renew(ctx); err != nil {
 		return false, err
 	}

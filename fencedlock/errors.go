@@ -137,7 +137,7 @@ const (
 	// Taken says that another holder now has the lock in Redis.
 	Taken
 	// RenewFailed says that the lease ran out while renewals were failing. It is also the reason if
-	// [Lock.HandOver] fails because a quorum node does not answer.
+	// [Lock.HandOver] cannot reach a majority because a quorum node does not answer.
 	RenewFailed
 	// HeldTooLong says that MaxHold was reached.
 	HeldTooLong

@@ -102,16 +102,16 @@ func (m *member) takeOver(ctx context.Context, fenceID int64) error {
 	if err != nil {
 		return err
 	}
-	// Absent means that there is no lock to take over. But an earlier attempt whose reply was lost
-	// may have removed the old holder, and our own lock may have expired since. In that case, carry
-	// on.
+	// Absent normally means that the resource was already free. After a lost reply we cannot be
+	// sure: our earlier attempt may have taken the lock, which then expired. The stores must still
+	// be told to refuse the old holder, so we continue in that case.
 	wasFree := reply.Status == backend.Absent && m.unanswered == 0
 	if reply.Status == backend.Held || wasFree {
 		m.lastHeld = &HeldError{Resource: resource, FenceID: reply.Current.FenceID, Label: reply.Current.Label}
 		return m.lastHeld
 	}
-	// Force keeps the old holder's fence ID. Request a higher one, so that the stores can refuse
-	// that holder.
+	// The lock that we took over still has the old holder's fence ID. Request a higher ID, so that
+	// the stores can refuse that holder.
 	m.req.MinFence = fenceID + 1
 	return m.try(ctx)
 }

@@ -134,7 +134,8 @@ func (l *Locker) handOver(ctx context.Context, validFor time.Duration, send func
 	}
 	defer h.endContexts()
 	// The lock's contexts stay alive during the hand-over, but must not outlast the lock in Redis.
-	// For now, the lock expires with our lease. The timer is reset below, once validFor applies.
+	// So cancel them when our lease expires. After a successful transfer, the timer is reset to the
+	// ticket's expiry.
 	expiry := time.AfterFunc(first.lease.ExpiresIn(), h.endContexts)
 	defer expiry.Stop()
 	began := time.Now()
@@ -168,8 +169,8 @@ type handOver struct {
 	locks    []*Lock
 	validFor time.Duration
 	ticket   ticket.Ticket
-	// members[i] holds the Redis request that transfers locks[i]. No lease is started for the
-	// result, because a ticket is never renewed.
+	// members[i] holds the Redis request that hands over locks[i]. These members never start a
+	// lease, because a handed-over lock is not renewed.
 	members []*member
 	cancels []context.CancelCauseFunc // cancel the contexts of the sender's locks
 }
@@ -215,8 +216,8 @@ func (h *handOver) lossError(ctx context.Context, m *member) error {
 	return err
 }
 
-// failedNodesError returns a *QuorumError if m's last request might have been granted had the
-// failed nodes voted. Otherwise it returns nil.
+// failedNodesError returns a *QuorumError if failed quorum nodes may be the reason why m's
+// hand-over was refused. Otherwise it returns nil.
 func (m *member) failedNodesError() error {
 	return publicCause(m.op, m.lock.fence.Resource, m.reply.Undecided)
 }

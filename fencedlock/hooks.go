@@ -73,9 +73,9 @@ type Hooks struct {
 	// requests of a waiter. After RequestFailed, it shows that Redis is reachable again. A round
 	// trip for several locks causes only one call.
 	Answered func(ctx context.Context, resource string)
-	// Interrupted is called before AcquireFailed if the caller's context has ended. If Redis or a
-	// store was holding up the acquire at that point, pending says for how long. If another holder
-	// was, pending is 0.
+	// Interrupted is called before AcquireFailed if the caller's context has ended. pending is how
+	// long the acquire had been waiting for Redis or a store to respond. It is 0 if the acquire was
+	// simply waiting for the lock to become free.
 	Interrupted func(ctx context.Context, resource string, pending time.Duration)
 	// Working lets you add values, such as a span, to the context that [Locker.Do], its variants
 	// and [Lock.Context] create for the work. parent is the context passed to that method; ctx is

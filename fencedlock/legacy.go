@@ -91,8 +91,10 @@ func (o *Options) withLegacy(b backend.Backend, checker health.Checker, now cloc
 }
 
 // requestLegacy tries once to take the old library's key (Options.Legacy) for each resource in
-// batch, and records errors in m.failure. Our own locks must already be held, so that waiters keep
-// their order and only the holder polls for the old key.
+// batch, and records errors in m.failure.
+//
+// The caller must acquire the regular locks first. That way, waiters line up in our fair queue, and
+// only the lock's holder polls for the old key.
 func (l *Locker) requestLegacy(ctx context.Context, batch []*member) {
 	var asked []*member
 	var refs []backend.LockRef

@@ -145,7 +145,8 @@ func (k *Lock) Renew(ctx context.Context) error {
 	if ctx.Err() != nil {
 		return joinErrors("renew", k.fence.Resource, contextError(ctx))
 	}
-	// Scheduled renewals normally log this warning, but each manual renewal postpones them.
+	// Background renewals normally warn if a store has refused the fence. Frequent calls of Renew
+	// keep those renewals from running, so warn here too.
 	defer k.warnIfRefused(k.fence.ID)
 	return k.renewError(ctx, k.locker.leases.Renew(ctx, k.lease)[0])
 }
@@ -197,10 +198,9 @@ func noLockContext(parent context.Context) (context.Context, context.CancelFunc)
 
 // asTenure returns the fence and lease to put into a context.
 //
-// The result must not point to k, which may be the *Lock that Acquire returned. We detect a
-// forgotten Release by that *Lock being garbage collected, and a long-lived context (in the lease,
-// or in an idle database connection) would prevent that. So the result points to the internal copy,
-// k.own.
+// We detect a forgotten Release when the user's *Lock is garbage collected, and k may be that
+// *Lock. A long-lived context (in an idle database connection, say) must not keep k alive. So the
+// result points to the internal copy, k.own.
 func (k *Lock) asTenure() fencedstore.Tenure {
 	return fencedstore.Tenure{Fence: k.fence, Lease: lockLease{&k.own}}
 }

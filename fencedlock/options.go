@@ -73,7 +73,7 @@ const (
 // The warning "the lock was never released" is logged once if a [Lock] or [LockSet] is garbage
 // collected while still held. The lock stays held, and the daily limits apply. Detection takes a
 // garbage collection and then a renewal, which is two minutes or more in an idle process. There is
-// no warning if the Lock is still reachable (from a map or a context, say), if
+// no warning if the Lock is still reachable (stored in a map or as a context value, say), if
 // AcquireOptions.MaxHold is set, or if [Lock.Done] was called.
 type Options struct {
 	// TTL is the lease: how long a lock outlives a holder that vanished. It is
@@ -127,8 +127,10 @@ type Options struct {
 	//
 	// A claim is canceled when ClaimTimeout passes or the caller's context ends. If the store
 	// ignores the cancellation for a second, the lock is released in the background, and Acquire
-	// fails once the store returns. [Locker.DoTicket] waits for ClaimTimeout before such a release
-	// even if its context has ended, so that the ticket can survive for a retry.
+	// fails once the store returns.
+	//
+	// [Locker.DoTicket] gives a hanging store the full ClaimTimeout even if the caller's context
+	// has ended, because releasing the lock would invalidate the ticket.
 	ClaimTimeout time.Duration
 	// Unfair makes waiters poll at random times instead of queueing. Any waiter may then overtake
 	// any other, but a waiter that has gone delays nobody. The default is a queue, first come,
@@ -136,10 +138,12 @@ type Options struct {
 	Unfair bool
 	// Durability makes Acquire wait for replicas or the disk. By default it waits for neither.
 	Durability Durability
-	// Lossy is for [NewQuorum]. It is how many nodes may lose their data between two acquisitions
-	// without causing a fence to be issued twice. A lock then needs (N+Lossy+1)/2 of N nodes,
-	// rounded up: four of five if Lossy is 1 or 2. In return, a restarted node votes at once. With
-	// the default, 0, a restarted node waits before it votes.
+	// Lossy tells [NewQuorum] how many nodes may lose their data between two acquisitions. To
+	// ensure that no fence is issued twice, each lock then needs (N+Lossy+1)/2 of the N nodes,
+	// rounded up: four of five if Lossy is 1 or 2.
+	//
+	// In return, a restarted node can grant locks at once. With the default, 0, it must first wait
+	// for earlier leases to expire.
 	Lossy int
 	// NodesPersist tells [NewQuorum] that every node keeps its data across a restart (appendonly
 	// yes, appendfsync always), and so may vote at once. By default a restarted node must first be

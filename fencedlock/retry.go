@@ -18,7 +18,8 @@ const (
 	// minAttemptTimeout is the least time that the first attempt gets, even if the context's
 	// deadline is sooner.
 	minAttemptTimeout = 50 * time.Millisecond
-	// maxHealthySilence is how long a healthy Redis on a busy machine may leave a waiter without a reply.
+	// maxHealthySilence is how long even a healthy Redis may take to reply on a busy machine. If a
+	// waiter's context interrupts a request sooner, we do not report an outage.
 	maxHealthySilence = 250 * time.Millisecond
 	// reportOutageEvery is how often a waiter reports that Redis is still unavailable.
 	reportOutageEvery = 15 * time.Second

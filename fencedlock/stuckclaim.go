@@ -23,9 +23,8 @@ var errStuckClaim = errors.New("the lock was released")
 func (a *acquisition) watchClaim(ctx context.Context) (stop func()) {
 	cancel := func() {}
 	if a.delivery != nil && !a.delivery.ticketExpiry.IsZero() {
-		// Releasing the locks of a hanging claim would also invalidate DoTicket's ticket, which a
-		// canceled job needs for its retry. So ignore the cancellation of ctx, and release only
-		// after ClaimTimeout.
+		// A canceled DoTicket must be able to retry with the same ticket, which is impossible once
+		// its locks are released. So ignore ctx, and give a hanging claim the full ClaimTimeout.
 		ctx, cancel = context.WithTimeoutCause(context.Background(), a.locker.opts.ClaimTimeout, lockerr.ErrLateClaim)
 	}
 	// The channel is unbuffered, so that the function returned below blocks until a running

@@ -12,9 +12,9 @@ import (
 )
 
 const (
-	// waitsBeforeKeeping protects AcquireMany from starvation. For this many waits, it holds no
-	// locks while it waits for a busy resource. In later waits, it keeps the locks whose names sort
-	// before that resource.
+	// AcquireMany normally releases all its locks before it waits for a busy resource, which could
+	// starve it. After waitsBeforeKeeping such waits, it keeps the locks whose names sort before
+	// the busy resource.
 	waitsBeforeKeeping = 3
 	// initialKeepTime is the initial limit on how long AcquireMany keeps the locks that it already
 	// has, while it waits for a busy resource.
@@ -280,8 +280,8 @@ func (m *member) send(ctx context.Context, w *waitqueue.Waiter) error {
 		if backend.IsTransient(m.failure) {
 			return m, m.failure
 		}
-		// A permanent error reports Op "acquire" even if m.op is "accept", because callers may
-		// depend on that value.
+		// Use "acquire" instead of m.op, even during Accept. The string becomes the error's public
+		// Op field, and programs may depend on its value.
 		return m, publicError("acquire", m.lock.fence.Resource, m.failure)
 	})
 	if err == nil {

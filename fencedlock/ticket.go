@@ -27,8 +27,9 @@ const MaxTicket = 256 << 10
 // A Ticket is a value: copy it, compare it with ==, use it from several goroutines. The zero
 // Ticket is refused everywhere with an [ErrInvalidArgument].
 type Ticket struct {
-	// text is a Handle, which fmt prints as an address, to keep the secret out of logs. Format is
-	// not enough, because fmt bypasses it for a Ticket in an unexported field.
+	// text is behind a pointer to keep the secret out of logs. If a Ticket is in an unexported
+	// struct field, fmt prints it by reflection instead of calling Format, and then shows only an
+	// address.
 	text unique.Handle[string]
 }
 

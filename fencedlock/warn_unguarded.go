@@ -76,9 +76,9 @@ func (k *Lock) checkUsage(cutShort bool) {
 	}
 }
 
-// checkUsageAtRelease logs "the lock guarded no write" if the holder never used the lock. A holder
-// that called Lock.Context is excused if the lock was lost or the parent context has ended, because
-// its work may have stopped before the first query.
+// checkUsageAtRelease logs "the lock guarded no write" if the holder never used the lock. If the
+// lock was lost or the holder's context has ended, the work may have stopped before its first
+// query. A lack of queries alone then causes no warning.
 func (k *Lock) checkUsageAtRelease(wasLost bool) {
 	parent := k.usage.parent.Load()
 	wasCancelled := parent != nil && (*parent).Err() != nil
