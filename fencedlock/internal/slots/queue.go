@@ -18,9 +18,9 @@ const maxPendingReplies = 16
 // how often it checks for the replies.
 const refreshPoll = 2 * time.Millisecond
 
-// requeueInterval keeps a very short MaxWait from flooding Redis. After each MaxWait we rejoin
-// Redis' queue for every resource, but on average no more than one resource is requeued per
-// interval.
+// requeueInterval keeps a very short MaxWait from flooding Redis. Each time MaxWait passes, we
+// leave and rejoin Redis' queue for every resource. With N resources, we first stay queued for at
+// least N * requeueInterval.
 const requeueInterval = 10 * time.Millisecond
 
 // Request describes the slots and options that a call waits for. Calls share a queue if their
@@ -118,8 +118,8 @@ func (q *queue[L]) goroutineDone() {
 	}
 }
 
-// awaitStopping waits up to limit for emptied queues to shut down, because they may still hold
-// locks that nobody needs. It ignores queues that share no resource with names.
+// awaitStopping waits up to limit for this Locker to release unneeded locks on any of names. A
+// queue can still hold such locks after its last waiter has left, until its goroutines exit.
 func (s *Slots[L]) awaitStopping(ctx context.Context, names []string, limit time.Duration) {
 	s.mu.Lock()
 	stopping := slices.Clone(s.stopping)
@@ -173,12 +173,12 @@ type Slot[L any] struct {
 	index int
 }
 
-// MaxWait returns how long we may wait in Redis' queue for this resource before rejoining at the
-// back. It is at least the longest timeout of the waiting calls, or 0 (no limit) if any call has
-// none.
+// MaxWait returns how long this process may keep its position in Redis' queue before it must move
+// to the back. The result is at least the longest timeout of the waiting calls, or 0 (no limit) if
+// any call has no timeout.
 //
-// Without rejoining, a busy process would keep its position across timeouts. It would starve a
-// quiet process, which starts at the back with each call.
+// The move is for fairness. A quiet process loses its position whenever its only call times out. A
+// busy process always has another call waiting, and would otherwise stay ahead.
 func (s Slot[L]) MaxWait() time.Duration {
 	longest := time.Duration(len(s.queue.Names)) * requeueInterval
 	s.queue.mu.Lock()

@@ -31,9 +31,9 @@ type Seeker interface {
 	// Try requests the current slot once. It returns the slot's holder, or nil and nil if the slot
 	// was granted.
 	Try(ctx context.Context) (*Held, error)
-	// Retry runs attempt, and retries it after transient errors. A nil result does not imply
-	// success: for AcquireAny, unlike TryAcquireAny, Retry may give up and return nil, so that
-	// AcquireAny waits out the outage in the queue.
+	// Retry runs attempt, and retries it after transient errors. If the errors persist and the call
+	// is allowed to wait, Retry may give up and still return nil. The call then joins the queue,
+	// and waits there for Redis to recover.
 	Retry(ctx context.Context, attempt func(failures int) error) error
 }
 
@@ -43,7 +43,7 @@ type search[L any] struct {
 	*Slots[L]
 	seeker      Seeker
 	names       []string
-	waits       bool // the call queues if the search fails, and so can try unresponsive servers later
+	waits       bool // true for AcquireAny, which queues if no slot is free; false for TryAcquireAny
 	states      States
 	current     int           // index in names of the slot being requested
 	candidates  []int         // the slots that may be free, in the order to request them
