@@ -106,8 +106,8 @@ func Holds(lock backend.LockInfo) bool { return strings.HasPrefix(lock.Label, La
 
 // LockIn returns the lock in s, and reports whether it was handed over and awaits its receiver.
 //
-// While a quorum node is unreachable, a valid lock may be visible on only a minority. If no holder
-// has a majority then, LockIn returns the newest handed-over lock on any node.
+// A quorum can look free just because a node that has the lock is unreachable. So if s shows no
+// holder and a node has failed, LockIn returns the newest handed-over lock on any node.
 func LockIn(s backend.Snapshot) (lock backend.LockInfo, ok bool) {
 	anySilent := slices.ContainsFunc(s.Nodes, func(n backend.NodeSnapshot) bool { return n.Err != nil })
 	if s.Held || !anySilent {
@@ -122,11 +122,11 @@ func LockIn(s backend.Snapshot) (lock backend.LockInfo, ok bool) {
 	return lock, ok
 }
 
-// MayHaveWinner reports whether another process may have accepted, or may still accept, a hand-over
-// that we failed to accept. lock is the state of the first resource, for which receivers race.
+// MayHaveWinner reports whether another receiver may be using a ticket that we failed to accept.
+// Receivers race for the ticket's first resource, and lock is the state of that resource.
 //
-// The result only decides how soon the caller releases the remaining locks. At worst, a wrong
-// answer makes the winner fail.
+// On false, the caller releases the ticket's other locks at once. A wrong answer can therefore make
+// the other receiver fail, but never lets two receivers succeed.
 func MayHaveWinner(lock backend.Result[backend.Snapshot]) bool {
 	undecided := func(n backend.NodeSnapshot) bool { return n.Err != nil || Holds(n.Reply.LockInfo) }
 	return lock.Err != nil || lock.Reply.Held || slices.ContainsFunc(lock.Reply.Nodes, undecided)
