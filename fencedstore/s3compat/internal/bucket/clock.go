@@ -8,8 +8,8 @@ import (
 	smithy "github.com/aws/smithy-go/middleware"
 )
 
-// Clock estimates the store's time from the Date header of responses. The store also timestamps the
-// objects, so GC computes their ages correctly even if the holders' clocks are wrong.
+// Clock estimates the S3 server's time from the Date header of responses. GC compares this time
+// with the objects' timestamps, so a wrong local clock does not distort their ages.
 type Clock struct {
 	began time.Time
 

@@ -72,8 +72,9 @@ var refusalCodes = map[string]bool{
 }
 
 // isRefusalIn5xx reports whether CompleteMultipartUpload certainly had no effect, despite a 5xx
-// status. Either the store is full (507), or it sent a refusal in the body of a 200, which we turn
-// into a 500. A proxy's 507 says nothing about what the store did.
+// status. There are two cases:
+//   - The store itself, not a proxy, answered 507 (out of space).
+//   - The store answered 200 with a refusal in the body, and checkBody changed the status to 500.
 func isRefusalIn5xx(err error) bool {
 	status, code := Status(err)
 	return hasStoreError(err) && (status == http.StatusInsufficientStorage || refusalCodes[code])
@@ -116,8 +117,8 @@ func (b *Bucket) isUnlisted(ctx context.Context, u Upload) bool {
 	if len(ids) == 0 {
 		return true
 	}
-	// Cloudflare R2 reportedly gives an upload a new ID in each listing, so u may be listed under
-	// another ID. List again to check that the IDs are stable.
+	// One of the listed uploads could still be u: Cloudflare R2 reportedly gives an upload a new ID
+	// in each listing. So trust the IDs only if a second listing returns the same ones.
 	again, err := b.UploadsOf(ctx, u.Key)
 	slices.Sort(ids)
 	slices.Sort(again)

@@ -19,8 +19,8 @@ const (
 	// minRate is the bandwidth of the slowest network link that timeouts allow for, in bytes per
 	// second. Concurrent slow transfers only have to reach this rate together.
 	minRate = 64 << 10
-	// maxSlowdown caps the factor by which a transfer's timeout grows when other slow transfers
-	// share the link.
+	// maxSlowdown limits how far a retry's timeout is extended on a congested link. At most, the
+	// timeout allows for this many transfers sharing minRate.
 	maxSlowdown = 64
 	// maxJoinSize is the upload size beyond which CompletionTimeout stops growing. At this size,
 	// the timeout is AttemptTimeout plus ten minutes. AWS says that completing an upload can take
@@ -36,8 +36,8 @@ func (b *Bucket) Retry(ctx context.Context, try func() error) error {
 	for i := 0; i < MaxTries || (b.isOutage(err) && time.Now().Before(end)); i++ {
 		if ctxErr := Pause(ctx, i); ctxErr != nil {
 			if isInconsistentRead(err) {
-				// Omit err: it would report lost or corrupt data, although a retry might have
-				// succeeded.
+				// The last read returned corrupt or outdated data, but a retry might have fixed
+				// that. Report only the context's error, to avoid a false alarm.
 				return ctxErr
 			}
 			return errors.Join(ctxErr, err)
@@ -131,12 +131,12 @@ func (b *Bucket) transfer(ctx context.Context, size int64, try func(ctx context.
 	return err
 }
 
-// waitAtSharedRate is the timer of a slow transfer: when it returns, the caller cancels the
-// transfer. It waits as long as size bytes take at minRate, or until ctx ends. Slow transfers share
-// the bandwidth, so with two concurrent calls, each waits twice as long.
+// waitAtSharedRate sleeps for as long as it takes to transfer size bytes at minRate, or until ctx
+// ends. The caller uses it as the timeout of a slow transfer. Concurrent calls share minRate, so
+// two calls each sleep twice as long.
 //
-// Call it only once a transfer has exceeded AttemptTimeout. Every call lengthens the others' waits,
-// so calls for healthy transfers would delay the detection of a dead connection.
+// Call it only after a transfer has exceeded AttemptTimeout. If healthy transfers called it too,
+// they would stretch the timeout of a dead connection.
 func (b *Bucket) waitAtSharedRate(ctx context.Context, size int64) {
 	const ticksPerSecond = 10
 	b.slowTransfers.Add(1)
