@@ -5,8 +5,8 @@ import "sync"
 // sharedBuffers lets a batch reuse the upload buffers of finished batches. It holds *[]byte.
 var sharedBuffers sync.Pool
 
-// buffers is the free list of one batch. A sync.Pool alone would not bound the batch's memory: a
-// pool may drop any buffer, which then awaits garbage collection while a replacement is allocated.
+// buffers is a free list that lets one batch reuse its upload buffers. A sync.Pool alone could use
+// more memory, because it may drop buffers and so force new allocations.
 type buffers struct {
 	mu    sync.Mutex
 	spare [][]byte

@@ -15,8 +15,8 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
 )
 
-// Uploads share a semaphore of MaxParallel permits. A full part takes partWeight permits, which
-// limits the data in flight to partsInFlight parts.
+// At most partsInFlight full parts are uploaded at once. To enforce that, each part takes
+// partWeight of the upload semaphore's MaxParallel permits.
 const (
 	partsInFlight = 4
 	partWeight    = MaxParallel / partsInFlight
@@ -90,7 +90,7 @@ func (u *Staging) readFirstPart(v Value, prefix []byte, src *source) (buf []byte
 }
 
 // upload writes a value to a new S3 object, and points en at it. prefix holds the bytes already
-// read from src. A value that fits in a single PUT is sent in the background.
+// read from src. A value smaller than one part is sent in the background, with a single PUT.
 func (u *Staging) upload(ctx context.Context, en *register.Entry, v Value, prefix []byte, src *source) error {
 	buf, isFull, err := u.readFirstPart(v, prefix, src)
 	if err != nil {

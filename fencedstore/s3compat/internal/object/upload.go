@@ -49,8 +49,8 @@ func (u *Staging) newObject(key string, en *register.Entry) bucket.Object {
 func (u *Staging) putWhole(key string, en *register.Entry, buf []byte) error {
 	var tried []string
 	err := u.sendBuffer(u.background, buf, func(ctx context.Context, p bucket.Payload) (err error) {
-		// Compute the entry's checksum during the upload. If the request's signature needs the
-		// checksum too, the request waits for this result.
+		// Hash the value in parallel with the upload. p caches the hash, so it is computed only
+		// once even if the request's signature needs it too.
 		var hashing sync.WaitGroup
 		defer hashing.Wait()
 		hashing.Go(func() { en.SHA256 = p.SHA256() })
