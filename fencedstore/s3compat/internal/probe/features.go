@@ -15,8 +15,8 @@ import (
 // This file checks optional features, which only some calls need. A store that lacks one can still
 // fence, so a failure is reported but does not fail the probe.
 
-// checkFeatures tests each optional feature on a scratch object at key, which should look like the
-// key of a real value.
+// checkFeatures tests each optional feature on a scratch object at key. The key should resemble a
+// real value's key, because a bucket policy can depend on the path.
 func (p *prober) checkFeatures(key string) error {
 	q := &prober{bucket: p.bucket, ctx: p.ctx, key: key, stored: randomBody()}
 	for _, feature := range []struct {

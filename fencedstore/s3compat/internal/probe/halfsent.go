@@ -19,9 +19,9 @@ const (
 	// slowSize is the body size of the write that checkHalfSent stalls halfway. A small body could
 	// sit in buffers without reaching the store.
 	slowSize = 256 << 10
-	// minHold is the baseline timeout for stalling a write halfway while a competing write runs.
-	// Without a timeout the test would deadlock on MinIO, which locks the key until the stalled
-	// write finishes.
+	// minHold is how long the stalled write waits for the competing write to finish, before
+	// adjusting for latency and AttemptTimeout. Waiting forever would deadlock on MinIO, which
+	// blocks the competing write until the stalled write is done.
 	minHold = 500 * time.Millisecond
 )
 

@@ -70,7 +70,6 @@ func (p *prober) object() bucket.Object {
 	return bucket.Object{Key: p.key, Metadata: register.Metadata(1)}
 }
 
-// get reads the scratch object.
 func (p *prober) get() (body []byte, info bucket.Info, err error) {
 	err = p.bucket.RetryWithTimeout(p.ctx, 0, func(ctx context.Context) (err error) {
 		body, info, err = p.bucket.Get(ctx, p.key, slowSize)

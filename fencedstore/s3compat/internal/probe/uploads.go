@@ -26,10 +26,9 @@ func Uploads(ctx context.Context, b *bucket.Bucket, layout register.Layout) (con
 	if err != nil {
 		return false, err
 	}
-	// Replay the older upload's CompleteMultipartUpload, as a stale holder might. The store must
-	// not apply it twice. Send the current ETag, so that the test does not pass merely because
-	// If-Match fails. If-Match alone is no protection, since an old ETag comes back if the same
-	// bytes are written again.
+	// Replay the older upload's CompleteMultipartUpload, as a stale holder might. The newer object
+	// must survive even if If-Match passes, so send the current ETag. A stale holder's If-Match can
+	// pass too: an object can regain its old ETag if a successor writes the old bytes again.
 	older.Over = p.etag
 	err = b.Retry(ctx, func() error {
 		answer := b.Complete(ctx, p.key, older)
