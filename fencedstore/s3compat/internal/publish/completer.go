@@ -14,9 +14,8 @@ import (
 	"github.com/fenced-go/fenced/internal/completion"
 )
 
-// visibilityMargin is how much longer than CompletionTimeout a claim waits for an object to appear.
-// One process sets the deadline and another may check it, so the margin must exceed a minute of
-// clock error in each.
+// visibilityMargin is added to the deadline for an uploaded object to appear, to allow for clock
+// skew. One process sets the deadline and another may check it, and each clock can be a minute off.
 const visibilityMargin = 3 * time.Minute
 
 // cephInProgress appears in Ceph's InternalError message if another request is already completing
@@ -77,12 +76,15 @@ func (c *completer) run(ctx context.Context) error {
 	}
 }
 
-// giveUp abandons our own upload after ctx has ended, if the store keeps refusing to complete it. A
-// later holder could not do this safely. It cannot know whether one of our requests is still
-// assembling the object, which an abort could destroy.
+// giveUp runs after the writer's ctx has ended. It abandons the upload if the store keeps refusing
+// to complete it.
+//
+// Aborting an upload can destroy an object that is being assembled. Only the writer knows whether
+// one of its requests may still be running, so a later holder could not safely make this decision.
 func (c *completer) giveUp(ctx context.Context) {
-	// Treat outright refusals, or many InternalErrors, as final. A few InternalErrors are probably
-	// temporary, so keep the upload for the next holder to complete.
+	// Decide whether the failure is permanent. With no InternalError, the store has refused
+	// outright. After MaxTries InternalErrors, it is unlikely to recover. Anything in between is
+	// probably temporary, so leave the upload for the next holder to complete.
 	c.facts.OutOfRetries = c.internalErrors == 0 || c.internalErrors >= bucket.MaxTries
 	if completion.Next(c.facts) != completion.Withdraw {
 		return
@@ -97,14 +99,14 @@ func (c *completer) giveUp(ctx context.Context) {
 	}
 	found, _ := c.Bucket.AbortIfOpen(ctx, c.upload())
 	if found {
-		// The object can no longer appear. Remove the record, or the next claim would wait minutes
-		// in case it does.
+		// The abort succeeded, so remove the write's record. Otherwise the next claim would wait
+		// minutes for an object that will never appear.
 		_ = c.removeRecord(ctx, c.target, c.record)
 	}
 }
 
-// onlyRefused reports whether the caller is the upload's original writer, and the store has refused
-// each of its requests to complete the upload.
+// onlyRefused reports whether the store has refused every request to complete the upload. Only the
+// original writer has seen all the responses, so the result is false for anybody else.
 func (c *completer) onlyRefused() bool {
 	return c.facts.Alone && c.internalErrors == 0
 }
@@ -115,7 +117,9 @@ func (c *completer) upload() bucket.Upload {
 
 // attempt tries to complete the upload, and retries temporary errors with backoff.
 func (c *completer) attempt(ctx context.Context) error {
-	var tryErr error // not returned to Retry, because c.try has already retried the request that failed
+	// Retry only CompleteMultipartUpload's errors (c.answer). tryErr comes from other requests,
+	// which have had their own retries.
+	var tryErr error
 	err := c.Bucket.Retry(ctx, func() error {
 		tryErr = c.try(ctx)
 		if tryErr == nil && completion.Next(c.facts) == completion.Retry {
@@ -190,7 +194,8 @@ func (c *completer) complete(ctx context.Context) error {
 	case code == "InternalError" && !strings.Contains(c.answer.Error(), cephInProgress):
 		c.internalErrors++
 	case c.answer == nil, code == "NoSuchUpload", bucket.Classify(c.answer) == bucket.Ambiguous:
-		// The store may still be assembling the object. Rule out an abort, which could destroy it.
+		// The store may still be assembling the object, and aborting the upload could destroy it.
+		// Clear Alone, the flag that lets us abort after a failure.
 		c.facts.Alone = false
 	case bucket.IsTransient(c.answer), bucket.Classify(c.answer) == bucket.Refused:
 		// The store rejected the request, temporarily or for good. Record that right away, so that
@@ -200,9 +205,9 @@ func (c *completer) complete(ctx context.Context) error {
 	return c.answer
 }
 
-// withAdvice adds a hint for operators to err, because claims are blocked while the upload's object
-// could still appear. The hint is the command that aborts the upload or, if the upload is already
-// gone, the time at which claims will work again.
+// withAdvice adds a hint for operators to err. An unfinished upload blocks new claims, so the hint
+// gives the command that aborts the upload. If the upload is already gone, the hint says when
+// claims will stop waiting for its object.
 func (c *completer) withAdvice(err error) error {
 	switch {
 	case err == nil, isFenceRefusal(err):

@@ -24,7 +24,7 @@ func (p *Publisher) FinishAll(ctx context.Context, f fencedstore.Fence, records 
 		switch {
 		case r.Committed():
 			return p.finish(ctx, t, r)
-		case r.Fence == f.ID: // f has claimed before, and this is its own upload, which may still be running
+		case r.Fence == f.ID: // a repeated claim must not abort its own holder's running upload
 			return nil
 		}
 		p.abortStrayUploads(ctx, t, r)
@@ -36,13 +36,17 @@ func (p *Publisher) FinishAll(ctx context.Context, f fencedstore.Fence, records 
 	return &fencedstore.UnknownOutcomeError{Op: "claim", Fence: f, Err: storekit.WithCause(ctx, unwrapUnknown(err))}
 }
 
-// abortStrayUploads tries to abort all open uploads of t's key except r's own. Call it only before
-// r's upload ID is stored in the register. Until then, no fenced write can be completing an upload
-// of the key, so aborting is safe.
+// abortStrayUploads tries to abort the uploads that failed attempts have left open on t's key. It
+// spares r.Upload.
+//
+// Do not call it once r is committed. From then on, the store may be assembling r's object, which
+// an abort could destroy.
 func (p *Publisher) abortStrayUploads(ctx context.Context, t target, r *register.Record) {
 	ids, _ := p.Bucket.UploadsOf(ctx, t.key)
 	if r.Upload != "" && !slices.Contains(ids, r.Upload) {
-		return // the store may list r's upload under another ID, and we would abort it by mistake
+		// Our own upload seems to be missing, but may be listed under another ID. Abort nothing, to
+		// be safe.
+		return
 	}
 	// If the write's record is gone, a later write of the key may have begun. Stop, or we might
 	// abort its upload.

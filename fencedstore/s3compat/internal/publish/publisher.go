@@ -53,8 +53,9 @@ type target struct {
 	key string
 }
 
-// maxWrites limits the concurrent writes under one fence, so that their records fit in the 512 KiB
-// that the register allows them. Only uploads with very many parts can still exceed that space.
+// maxWrites limits the concurrent writes under one fence. Each unfinished write adds a record to
+// the register, which has 512 KiB for records. That is enough for maxWrites of them, unless the
+// uploads have very many parts.
 const maxWrites = 128
 
 // permit identifies one of the maxWrites permits that limit a fence's concurrent writes.

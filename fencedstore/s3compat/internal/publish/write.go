@@ -80,9 +80,8 @@ func (*unfinishedError) Error() string { return "s3compat: an earlier write is u
 // announce records in the register that a write of the key has begun, so that a successor can find
 // the upload if we crash.
 //
-// An earlier write of the key may be unfinished. If it has passed its final fence check, its object
-// could appear at any time, so announce finishes that write first. Otherwise the new write replaces
-// it.
+// The key may still have an unfinished earlier write. If that write was committed, its object could
+// appear at any time, so announce finishes it first. An uncommitted write is simply replaced.
 func (w *write) announce(ctx context.Context) error {
 	announced := w.record
 	for {
@@ -147,8 +146,8 @@ func (w *write) explainUploadError(ctx context.Context, err error) error {
 	return err
 }
 
-// commitUpload stores the upload's ID in the register, and fails if the fence is stale. Afterwards
-// anybody may make the object visible with CompleteMultipartUpload.
+// commitUpload stores the upload's ID in the register, and fails if the fence is stale. After this
+// the write is accepted: if we crash, the next holder completes the upload for us.
 func (w *write) commitUpload(ctx context.Context) error {
 	committed := w.record
 	return w.commit(ctx, w.target, func(d *register.Draft) error {
