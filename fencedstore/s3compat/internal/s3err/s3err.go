@@ -18,8 +18,9 @@ var (
 	ErrContended             = errors.New("s3compat: other writers came first too often")
 )
 
-// MissingError says that the register refers to an object that does not exist. It always matches
-// [register.ErrCorrupt], but is harmless if a later commit has removed that reference.
+// MissingError says that the register refers to an object that does not exist. The error matches
+// [register.ErrCorrupt], but does not prove corruption: a newer version of the register may no
+// longer need the object.
 type MissingError struct {
 	Name string // the object's key, relative to the resource's folder
 	Err  error
