@@ -25,8 +25,8 @@ type Facts struct {
 	// DeleteMarker says that If-None-Match failed although the key has no object. The S3 gateway
 	// versitygw mistakes a delete marker for an object.
 	DeleteMarker bool
-	// Alone says that the caller began the upload, and has seen no sign that the store is
-	// assembling the object. The caller may then abort the upload after a failure.
+	// Alone says that it is safe to abort the upload after a failure: the caller is the original
+	// writer, and none of its requests seems to be still running in the store.
 	Alone        bool
 	OutOfRetries bool
 	// WaitIsOver says that the object is no longer expected to appear: its deadline has passed, or
@@ -53,8 +53,8 @@ const (
 // only if the responses indicate that no request is joining them.
 func Next(f Facts) Action {
 	retryable := f.Answer == Busy || f.Answer == Broken
-	// An upload that is reported as gone has not necessarily failed: the S3 gateway versitygw gives
-	// that answer while it is still assembling the object.
+	// Ended (the upload is gone) does not count as a failure. The S3 gateway versitygw reports an
+	// upload as gone while it is still assembling the object.
 	failed := f.Answer == Broken || f.Answer == Denied
 	switch {
 	case f.Shown, f.RecordRemoved:
