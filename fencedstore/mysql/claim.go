@@ -179,9 +179,8 @@ func (c *claim) write(ctx context.Context, conn *conn, connID int64, statement s
 		return errBlocked
 	case w.withdrawn && err == nil && changed > 0:
 		return c.handleLateKill(ctx)
-	// The driver's readTimeout may have expired while the claim was blocked, so retry. Without the
-	// retry, a claim whose readTimeout is shorter than EvictAfter would always fail before it could
-	// evict.
+	// ErrInvalidConn may just mean that the driver's readTimeout expired while the claim was
+	// blocked. Retry, or a short readTimeout would end every claim before it is time to evict.
 	case w.waited && c.Evicts() && errors.Is(err, mysqldriver.ErrInvalidConn):
 		c.unknownOutcome = asWriteError(ctx, "claim", c.fence, err)
 		return errBlocked
@@ -195,9 +194,10 @@ func (c *claim) write(ctx context.Context, conn *conn, connID int64, statement s
 
 var errWithdrawn = errors.New("it was withdrawn during its commit, so a semi-synchronous replica may lack it")
 
-// handleLateKill handles a claim that committed despite our KILL QUERY. The kill may have cut short
-// the commit's wait for a semi-synchronous replica, so the outcome is unknown. If time remains, it
-// returns errRaced, so that the claim is retried and waits for the replica again.
+// handleLateKill handles a claim that committed despite our KILL QUERY. The kill may have
+// interrupted the wait for a semi-synchronous replica, so we do not know whether the claim was
+// replicated. If time remains, handleLateKill returns errRaced to trigger a retry, which waits for
+// the replica again.
 func (c *claim) handleLateKill(ctx context.Context) error {
 	c.unknownOutcome = asWriteError(ctx, "claim", c.fence, errWithdrawn)
 	if ctx.Err() == nil && time.Now().Before(c.GiveUpAt) {

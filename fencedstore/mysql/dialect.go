@@ -90,8 +90,9 @@ func checkKeepsGuard(text sqltext.Text) error {
 	command := cmp.Or(text.Find(sqltext.Standalone), text.Find(sqltext.Begin|sqltext.End))
 	advice := "to run it unguarded, send it outside the transaction, with fencedstore.WithoutFences(ctx) on a handle that is not Strict"
 	switch {
-	// Every command that could end the transaction was removed above as ambiguous. Whether it is a
-	// real statement or part of a string literal depends on the server's sql_mode.
+	// The SQL is safe under the default sql_mode. But in a mode that treats backslashes
+	// differently, part of a string literal would become a statement that could end the
+	// transaction.
 	case command == "":
 		return pkg.Invalid("sql", "has a backslash before a quote, so sql_mode decides where its statements end: "+
 			`double the quote, as in 'O''Brien', or pass the value as an argument`)
@@ -108,9 +109,9 @@ func checkKeepsGuard(text sqltext.Text) error {
 // ClassifyUnguarded implements [sqlwrap.Dialect].
 func (*dialect) ClassifyUnguarded(err error) error { return asUnfencedError(err) }
 
-// idleLimit returns the idle timeout for a guarded transaction, or 0 for none. The timeout keeps a
-// paused holder from blocking its successor. So by default there is none if the successor can evict
-// the holder instead. lease may be nil.
+// idleLimit returns the idle timeout for a guarded transaction, or 0 for none. A configured timeout
+// always applies. Otherwise a timeout is needed only if the next holder might be unable to evict
+// this one. lease may be nil.
 func (d *dialect) idleLimit(lease fencedstore.Lease) time.Duration {
 	if d.idleTimeout == 0 && !takeover.StoresEvict(lease, func(s *SQLStore) bool { return !s.opts.DisableEviction }) {
 		return DefaultIdleTimeout
@@ -123,9 +124,9 @@ type session struct {
 	dialect *dialect
 	*traits
 	conn *sqlwrap.Conn
-	// mayHaveMode is true if an unguarded SET TRANSACTION may have set the next transaction's mode,
-	// such as its isolation level. We must not read a table before BEGIN in that case, because the
-	// read would count as the next transaction.
+	// mayHaveMode is true if the user may have sent SET TRANSACTION, for example to choose an
+	// isolation level. That setting lasts for only one transaction. If we read a table before
+	// BEGIN, our read would use it up.
 	mayHaveMode bool
 }
 
@@ -146,8 +147,8 @@ func (s *session) InTransaction(ctx context.Context) (bool, error) {
 		return open, err
 	}
 	probe := "SELECT 1 FROM " + s.tables.state + " AS fenced_probe LIMIT 0"
-	// Under LOCK TABLES, opening a table that is not locked fails. Preparing the query tests for
-	// that error without reading the table.
+	// Detect LOCK TABLES, under which a query fails if it uses a table that was not locked.
+	// Preparing the query is enough to get that error.
 	stmt, err := s.conn.PrepareContext(ctx, probe)
 	if err == nil {
 		return false, stmt.Close()
@@ -161,9 +162,8 @@ func (s *session) InTransaction(ctx context.Context) (bool, error) {
 	return false, err
 }
 
-// isLeftOpen reports whether an earlier user of conn has left a transaction open. A setting such as
-// autocommit=0 makes every session seem to be in a transaction. In that case isLeftOpen returns an
-// ErrUnsafe that names the setting.
+// isLeftOpen reports whether an earlier user of conn has left a transaction open. If the real cause
+// is a setting such as autocommit=0, it returns an ErrUnsafe that names the setting.
 func isLeftOpen(ctx context.Context, conn sqldriver.Conn) (bool, error) {
 	if open, err := inTransaction(ctx, conn); !open {
 		return false, err
@@ -267,8 +267,9 @@ func (s *session) beginGuarded(ctx context.Context, fs txguard.Fences, opts sqlw
 	return t, err
 }
 
-// begin opens t.inner, which may be open even after an error. It also filters the given fences,
-// dropping those of locks that do not use this database.
+// begin starts the driver's transaction, and stores it in t.inner. It returns the optional fences
+// whose locks use this database. After an error, the caller must roll back t.inner unless it is
+// nil.
 func (t *tx) begin(ctx context.Context, optional []fencedstore.Fence, opts driver.TxOptions) (outer []fencedstore.Fence, err error) {
 	// Read the marks before BEGIN if possible, so that our read does not take the snapshot ahead of
 	// the user's first statement. But if the user has sent SET TRANSACTION, a read before BEGIN

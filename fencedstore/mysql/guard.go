@@ -61,9 +61,9 @@ func (t *tx) firstRefusal(ctx context.Context, fences []fencedstore.Fence, marks
 			if err != nil {
 				return err
 			}
-			// The resource had no row to lock, so f must be refused. The second read only decides
-			// between "stale" and "not claimed". Copy just the ID: with the holder too, a claim
-			// made between the two reads would let f pass without a row lock.
+			// The resource had no row to lock, so f must be refused. The read above only chooses
+			// the error, "stale" or "not claimed". Do not copy floor.holder: if f has just been
+			// claimed, the holder would match, and we would accept f without a row lock.
 			marks[i].id = floor.id
 		}
 		if err := marks[i].refusal(f); err != nil {
@@ -109,9 +109,10 @@ func (t *tx) readMarks(ctx context.Context, fences []fencedstore.Fence, lock boo
 	return marks, nil
 }
 
-// noSnapshotIsolation is a statement prefix that only MariaDB executes. It makes a locking read
-// behave as on MySQL. Otherwise the read would take the transaction's snapshot too early, or fail
-// on a row that has changed since an existing snapshot.
+// noSnapshotIsolation is a statement prefix that makes MariaDB's locking reads behave like MySQL's.
+// Without it, the guard's read would take the transaction's snapshot before the user's first query
+// does. If a snapshot already existed, the read would fail on a row that has changed since. MySQL
+// ignores the prefix.
 const noSnapshotIsolation = "/*M!110602 SET STATEMENT innodb_snapshot_isolation = OFF FOR */ "
 
 // wrapGuardError converts a guard's error for the caller, and reports a refusal to observers. first

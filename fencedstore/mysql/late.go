@@ -17,9 +17,9 @@ import (
 
 // Guard implements [txguard.Tx]. It adds fences to a transaction that is already open.
 //
-// Only checks that use a locking read run now, and the rest are left to runDelayedChecks. A
-// non-locking read would take the snapshot too early: if the user's next statement waited for
-// another transaction's row lock, later SELECTs would miss what that transaction committed.
+// Guard must not take the transaction's snapshot, or the user's later SELECTs could see older data
+// than they would without fencing. Any non-locking read takes the snapshot, so checks that need
+// such a read are left to runDelayedChecks.
 func (t *tx) Guard(ctx context.Context, fs txguard.Fences, at txguard.Position) error {
 	t.limitCommitAndRollback()
 	if at != txguard.AtStart { // an earlier unguarded statement may have ended the transaction unnoticed
@@ -37,9 +37,9 @@ func (t *tx) Guard(ctx context.Context, fs txguard.Fences, at txguard.Position) 
 	return t.wrapLateError(ctx, fs.First(), t.startGuard(ctx, required, fs.Lease))
 }
 
-// runDelayedChecks finishes checking the fences that were added after BEGIN. These checks take the
-// transaction's snapshot. So they wait for the caller's next non-locking read, which would take the
-// snapshot anyway, or else for the commit.
+// runDelayedChecks finishes checking the fences that were added after BEGIN. The checks were
+// delayed because their reads would have taken the transaction's snapshot too early. They run just
+// before the user's next non-locking read, or else before the commit.
 func (t *tx) runDelayedChecks(ctx context.Context) error {
 	first := slices.Concat(t.lateRequired, t.lateOptional)[0]
 	err := t.completeGuards(ctx)
@@ -165,8 +165,8 @@ func (t *tx) readMarksOnSecondConn(ctx context.Context, fences []fencedstore.Fen
 // uses a spare connection outside the pool if t.store is nil, or if the pool is exhausted: the
 // pool's users may all be waiting for this transaction.
 func (t *tx) secondConn(ctx context.Context) (*claimpool.SQLConn, func(), error) {
-	// There are two spare connections, and the lane selects one. Avoid SingleLane, because a claim
-	// that waits for this transaction may be using that connection.
+	// lane selects one of two spare connections. Claims use the other one (SingleLane), and a claim
+	// may be holding it while it waits for this very transaction.
 	const lane = claimpool.GroupLane
 	if t.store == nil || t.store.pool.Exhausted() {
 		return claimpool.AcquireSQLSpare(ctx, t.conn.Connector(), lane)

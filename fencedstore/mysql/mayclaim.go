@@ -30,9 +30,9 @@ func mayLeadToMySQL(store fencedstore.Claimer) bool {
 	return !isOurs || !slices.Contains(otherStores, name)
 }
 
-// claimsByHand counts the finished Claim calls for locks with no known MySQL store, as when a user
-// calls Claim directly. If the count changes during a transaction, its snapshot may be missing such
-// a claim. The counter is global, because any two sql.DBs may share a database.
+// claimsByHand lets an open transaction notice unexpected claims, which its snapshot may not show.
+// It counts the finished Claim calls for locks that list no MySQL store, as when a user calls Claim
+// directly. The counter is global, because any two sql.DBs may share a database.
 var claimsByHand atomic.Uint64
 
 func countIfByHand(ctx context.Context, f fencedstore.Fence) {

@@ -18,9 +18,10 @@ const (
 
 // Options configures an [SQLStore]. A nil *Options and the zero value mean the defaults.
 type Options struct {
-	// LockTimeout is how long a direct call of Claim waits for the guarded transactions of older
-	// holders before it fails with a *[BusyError]. When a Locker calls Claim, the deadline that the
-	// Locker sets applies instead. Zero means DefaultLockTimeout; the minimum is a millisecond.
+	// LockTimeout is how long a claim waits for the guarded transactions of older holders before it
+	// fails with a *[BusyError]. If the context carries the fence's lease, as when a Locker calls
+	// Claim, the context's deadline applies instead. Zero means DefaultLockTimeout; the minimum is
+	// a millisecond.
 	LockTimeout time.Duration
 	// EvictAfter is how long a lock holder's claim waits for the guarded transactions of older
 	// holders before it kills their connections. Zero means DefaultEvictAfter; the minimum is a

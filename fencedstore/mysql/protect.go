@@ -216,8 +216,9 @@ func acquireScriptLock(ctx context.Context, conn *sql.Conn, table string) error 
 	return nil
 }
 
-// asUnfencedError makes the error from a protected table's trigger match ErrNoFence. It omits
-// ErrNoFence's message, whose advice to use an unguarded repository would mislead here.
+// asUnfencedError makes the error from a protected table's trigger match ErrNoFence. It leaves out
+// ErrNoFence's message, which suggests writing without a guard. A protected table would refuse that
+// too.
 func asUnfencedError(err error) error {
 	e, ok := errors.AsType[*mysqldriver.MySQLError](err)
 	if !ok || string(e.SQLState[:]) != triggers.SQLState || errors.Is(err, fencedstore.ErrNoFence) {

@@ -112,8 +112,8 @@ func (s *SQLStore) connectWithPermit(ctx context.Context, lane claimpool.Lane, r
 // findTables returns the qualified names of the fence tables. It prefers the DSN's database, if
 // known, because a USE may have switched c to another database.
 func (s *SQLStore) findTables(ctx context.Context, c *conn) (*tables, error) {
-	// Run this query even if its result is replaced below. If a tracing driver wraps our connector,
-	// s.handle.Connector() may be nil until a statement has gone through the connector.
+	// This query must come before the call of Connector below. Behind a tracing driver, Connector
+	// may return nil until the DB has run a statement.
 	t, err := currentTables(ctx, c)
 	if err != nil {
 		return nil, err

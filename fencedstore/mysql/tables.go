@@ -81,8 +81,8 @@ func union(selects []string) string {
 // mark is the newest claim of a resource.
 type mark struct {
 	id int64
-	// holder is the hash of Fence.Holder, or empty if the resource has no row. For a missing row,
-	// readMarks leaves id zero, while readMark sets it to the ID that a first claim must exceed.
+	// holder is the hash of Fence.Holder. It is empty if the resource has no row. In that case id
+	// is not a claimed fence: it is either zero, or the ID that a first claim must exceed.
 	holder string
 }
 

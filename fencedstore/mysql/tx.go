@@ -34,11 +34,11 @@ type tx struct {
 	inner driver.Tx
 
 	began        bridge.Moment
-	claimsByHand uint64 // the process-wide count of direct Claim calls, as of BEGIN
+	claimsByHand uint64 // the global counter's value at BEGIN, to detect claims made since
 	isolation    sql.IsolationLevel
 
 	tags      []string      // the named locks to release, one entry per GET_LOCK call
-	idleLimit time.Duration // the idle timeout in force; if not 0, wait_timeout must be restored
+	idleLimit time.Duration // the idle timeout that we set through wait_timeout, or 0 if none
 	lastSent  time.Time     // when the last guarded statement was sent
 
 	mayHaveEnded bool  // the server may have ended the transaction; checkOpen finds out
@@ -67,9 +67,9 @@ func (t *tx) Admit(ctx context.Context, text sqltext.Text) error {
 	if err := checkKeepsGuard(text); err != nil {
 		return err
 	}
-	// If the previous statement succeeded, checkOpen is only a precaution and can be postponed.
-	// Postpone it if this statement asks for ROW_COUNT(), SHOW WARNINGS or the like, because the
-	// SQL that checkOpen sends would overwrite those results.
+	// checkOpen sends SQL, which would overwrite the results of ROW_COUNT(), SHOW WARNINGS and the
+	// like. So postpone the check if the user is asking for those results. Never postpone it after
+	// a failed statement, which may have rolled the transaction back.
 	skipProbe := t.mayHaveEnded && t.statementErr == nil && diagnostics.MatchString(text.SQL)
 	if !skipProbe {
 		if err := t.checkOpen(ctx); err != nil {
@@ -118,9 +118,9 @@ func (t *tx) checkOpen(ctx context.Context) error {
 		t.statementErr = nil
 		return nil
 	case err != nil:
-		// The connection is lost. An earlier statement's error usually explains why, so prefer
-		// statementErr as the cause. The exception is a MySQLError, which is a reply from the
-		// server and not a connection failure.
+		// The connection is lost. If an earlier statement already failed with a connection error,
+		// report that original error. A MySQLError does not qualify, because the server was still
+		// answering.
 		if _, answered := errors.AsType[*mysqldriver.MySQLError](t.statementErr); answered {
 			return endedError{err}
 		}
@@ -145,7 +145,8 @@ func (endedError) Is(target error) bool { return target == ErrRolledBack }
 // Unwrap returns the cause, which callers check before they repeat a transaction.
 func (e endedError) Unwrap() error { return e.cause }
 
-// pingAfterIdle is the idle time after which Verify pings the connection before COMMIT.
+// pingAfterIdle is how long a transaction may be idle before we suspect that it was evicted, and
+// ping the connection before COMMIT.
 const pingAfterIdle = 250 * time.Millisecond
 
 // Verify implements [sqlwrap.Tx]. It pings the connection if an eviction may have killed it. A
@@ -210,8 +211,8 @@ func (t *tx) runOrDiscard(query string) {
 	}
 }
 
-// Restart implements [txguard.Tx]. It is a no-op, because MySQL has no statement that must run
-// between BEGIN and the guard.
+// Restart implements [txguard.Tx]. It is a no-op. Postgres needs a restart to run statements such
+// as SET TRANSACTION between BEGIN and the guard, but MySQL has no statement that must run there.
 func (*tx) Restart(context.Context, sqltext.Prologue, []txguard.Statement, bool) (bool, error) {
 	return false, nil
 }

@@ -56,8 +56,8 @@ func (w *watch) exec(ctx context.Context, conn *conn, statement string) (changed
 // start runs poll periodically in the background until stop is called. stop re-raises any panic
 // from poll.
 //
-// abandon must close the claim's connection. It is the last resort if poll panics, or fails to
-// interrupt a claim that has timed out or been canceled.
+// The abandon callback closes the claim's connection. It is called as a last resort: if poll
+// panics, or if KILL QUERY does not stop the claim's statement in time.
 func (w *watch) start(ctx context.Context, abandon func()) (stop func()) {
 	pending, finish := context.WithCancel(context.WithoutCancel(ctx))
 	overdue := time.AfterFunc(max(time.Until(w.GiveUpAt), 0)+giveUpGrace, abandon)
@@ -167,7 +167,7 @@ func (w *watch) evict(ctx context.Context, conn *conn) bool {
 	fresh := slices.DeleteFunc(slices.Clone(w.busy.PIDs), func(id int64) bool { return slices.Contains(w.eviction.PIDs, id) })
 	killed, err := conn.kill(ctx, f.Resource, fresh, func() (bool, error) {
 		older, err := conn.readMark(ctx, conn, f.Resource)
-		if err != nil || older.id >= f.ID { // never evict this holder or a newer one
+		if err != nil || older.id >= f.ID { // evict only holders with an older fence than ours
 			return false, err
 		}
 		w.eviction.OlderID = older.id
