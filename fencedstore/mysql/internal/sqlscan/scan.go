@@ -12,8 +12,10 @@ import (
 // in one string.
 //
 // A statement that may end the transaction gets the [sqltext.Kind] Standalone, Begin or End.
-// Statements such as SHOW and SET are documented to leave the transaction open. As a precaution
-// they get MayCommit, which tells the caller to verify that afterwards.
+//
+// Statements such as SHOW and SET get MayCommit, so that the caller checks afterwards whether the
+// transaction is still open. The manuals say that they do not commit, but they run too much server
+// code to rely on that.
 func Scan(sql string, multi bool) sqltext.Text {
 	if !multi || !strings.Contains(strings.TrimRight(sql, "; \t\r\n"), ";") {
 		l := lexer{rest: sql, escapesIn: `'"`}
@@ -142,7 +144,8 @@ func (s *statement) hasBody() bool { return s.hasBegin && s.classify().Kind == s
 var kinds = map[[2]string]sqltext.Kind{
 	{"begin"}: sqltext.Begin, {"begin", "not"}: sqltext.Standalone, {"start", "transaction"}: sqltext.Begin,
 	{"commit"}: sqltext.End, {"rollback"}: sqltext.End,
-	// LOCK TABLES counts as an open transaction, because the next BEGIN would release the locks.
+	// Treat LOCK TABLES like an open transaction, so that we do not send BEGIN after it. BEGIN
+	// would release the user's table locks.
 	{"lock"}: sqltext.Begin | sqltext.Standalone, {"unlock"}: sqltext.End | sqltext.Standalone,
 	{"savepoint"}: sqltext.Savepoint, {"release", "savepoint"}: sqltext.Savepoint,
 
