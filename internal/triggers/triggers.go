@@ -30,8 +30,8 @@ type Script struct {
 	// Obstacle is an SQL expression: the reason why the statements must not run, or NULL.
 	Obstacle string
 	// DependsOnRole is an SQL condition, or empty. If it is true, run SET ROLE NONE before the rest
-	// of the script. MariaDB runs triggers without roles, so this exposes a missing privilege now,
-	// instead of on every later write.
+	// of the script. MariaDB runs triggers without roles, so a trigger that needs a role's
+	// privilege would break every write. With the role off, the script fails instead.
 	DependsOnRole string
 	// Probe is a query to run before the statements, or empty. It fails if the account may not read
 	// the column that the triggers read. CREATE TRIGGER would succeed in that case, but every later
