@@ -63,8 +63,8 @@ SELECT owner, pg_catalog.quote_ident(owner), owner = current_user
 // checkTable refuses a version table that may have been tampered with. A trigger, rule, view or row
 // security policy could run another role's code with our privileges.
 func checkTable(ctx context.Context, db *sql.DB) error {
-	// Check the flags in pg_class first. They usually suffice, and a hardened database may deny
-	// access to pg_trigger and pg_rewrite.
+	// Look for triggers and rules through the flags in pg_class first, because a hardened database
+	// may deny access to pg_trigger and pg_rewrite.
 	suspect, err := exists(ctx, db, fmt.Sprintf(unsafeTableSQL, flagsSQL), migrations.TableName)
 	if err != nil || !suspect {
 		return err
