@@ -184,8 +184,8 @@ func (r *report) checkStandbys(ctx context.Context, pool *pgxpool.Pool) {
 // marks take about 330 MB in Postgres.
 const manyMarks = 1_000_000
 
-// checkMarkCount gives a notice if the table of marks is large. scanEstimate reads the server's
-// estimate of its rows, because counting them would be slow.
+// checkMarkCount adds a notice if the table of marks is large. Counting the rows would be slow, so
+// scanEstimate reads the server's estimated row count.
 func (r *report) checkMarkCount(server string, scanEstimate func(dest ...any) error) {
 	var marks int64
 	err := scanEstimate(&marks)
@@ -216,8 +216,8 @@ func (r *report) checkPausedHolders(ctx context.Context, store *postgres.Store, 
 		text := fmt.Sprintf("a paused holder can delay its successor, and Go programs limit an idle transaction to %v: %v", postgres.DefaultIdleTimeout, err)
 		advice := explain.Remedy(err, runGrants)
 		r.add(inPostgres, fencedlock.Warning, "rights", strings.TrimSuffix(text, ": "+advice), advice)
-		// When the role cannot evict, the Go library sets its own idle timeout. So only other
-		// clients, such as psql, can lack one.
+		// The Go library sets its own idle timeout when the role cannot evict. So narrow the
+		// warning below to other clients, such as psql.
 		idleText = "psql and other jobs of fenced run have no idle limit below 8 hours, so a frozen job keeps its row locks"
 		alternative = ""
 	}

@@ -25,8 +25,9 @@ var (
 	// timeValue matches a year or a Unix time. An argument that contains one was probably expanded
 	// already, so any $ left in it is literal.
 	timeValue = regexp.MustCompile(`20\d\d|\d{10}`)
-	// unitSpecifiers matches a date format such as %Y-%m-%d that systemd has expanded as its own
-	// specifiers: %Y to the unit's folder, %m to the machine ID, and %d to the credentials folder.
+	// unitSpecifiers detects a date format such as %Y-%m-%d that systemd has mangled. In a unit
+	// file, %Y expands to the unit's folder, %m to the machine ID, and %d to the credentials
+	// folder.
 	unitSpecifiers = regexp.MustCompile(strings.Join([]string{
 		`/run/(user/\d+/)?credentials/[^/]+\.service`,
 		`/systemd/(system|user).?[0-9a-f]{32}`,

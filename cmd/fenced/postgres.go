@@ -107,8 +107,8 @@ func (s *servers) addRoleToRemedy(ctx context.Context, err error) error {
 func (s *servers) grantsRemedy(ctx context.Context) string {
 	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
 	defer cancel()
-	// Borrow the advice text from a RightsError. Any privilege that a service needs would yield the
-	// same text.
+	// Build a RightsError only to reuse its advice text. The privilege is a placeholder, which the
+	// advice does not mention.
 	rights := &postgres.RightsError{Missing: []string{"USAGE ON SCHEMA fencedstore"}}
 	if err := s.pool.QueryRow(ctx, "select quote_ident(current_user)").Scan(&rights.Role); err != nil {
 		return runGrants

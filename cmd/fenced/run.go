@@ -174,9 +174,9 @@ func (h *helpFlag) Set(text string) (err error) {
 	return err
 }
 
-// String implements pflag.Value. cobra calls it after parsing all arguments, and prints the help if
-// it returns "true". Extra words between NAME and "--" suggest that -h belongs to the user's
-// command, so String then returns "false".
+// String returns "true" if cobra should print the help. cobra calls it after parsing all arguments.
+// If a command follows NAME without a "--" in between, -h probably belongs to that command, so
+// String returns "false".
 func (h *helpFlag) String() string {
 	beforeDashes := h.flags.ArgsLenAtDash()
 	if beforeDashes < 0 {

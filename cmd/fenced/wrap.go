@@ -32,9 +32,9 @@ func wrap(head string, words []string, width int) []string {
 	return lines
 }
 
-// wrapForTerminal escapes text and wraps it to width, but keeps shell commands on one line so that
-// users can copy and paste them. A line that is too wide loses indentation as needed, and is
-// otherwise left for the terminal to wrap.
+// wrapForTerminal escapes text and wraps it to width, but never breaks a shell command, so that
+// users can copy it. A line that does not fit is indented less. If it still does not fit, the
+// terminal soft-wraps it, which adds no newline to the copied text.
 func wrapForTerminal(head, text string, width int) []string {
 	lines := wrap(head, splitKeepingCommands(escape(text), width), width)
 	for i, line := range lines {
