@@ -38,7 +38,8 @@ type Command struct {
 	KillLeftovers bool
 }
 
-// Control connects a running job to its holder.
+// Control holds the channels and callbacks through which the caller of [Run] manages the running
+// job.
 type Control struct {
 	// Signals delivers the signals to forward to the job. Get the channel from [Notify].
 	Signals <-chan os.Signal

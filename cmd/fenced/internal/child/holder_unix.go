@@ -81,9 +81,8 @@ func (h *holder) startSupervisor(env []string) (*os.File, error) {
 	if err != nil {
 		return nil, err
 	}
-	// The supervisor inherits its end of the socket under whatever descriptor number Socketpair
-	// returns. Moving it to a fixed number such as 3 could overwrite a descriptor that the user
-	// passes to the job.
+	// Pass the socket's descriptor number to the supervisor as an argument. A fixed number such as
+	// 3 could collide with a descriptor that the user passes to the job.
 	ends, err := syscall.Socketpair(syscall.AF_UNIX, syscall.SOCK_STREAM, 0)
 	if err != nil {
 		return nil, err
@@ -158,8 +157,8 @@ func (h *holder) handle(e event) {
 	case e.Suspended != 0:
 		h.relaySuspension(e.Suspended)
 	case e.Exited:
-		// Only the command's background processes can be left, and a shell script starts those with
-		// Ctrl-C ignored. Take the terminal back, so that Ctrl-C reaches us and we can end them.
+		// Take the terminal back, so that Ctrl-C reaches us and we can end any remaining background
+		// processes. They would ignore Ctrl-C themselves if a shell script started them.
 		h.tty.takeFrom(h.job)
 	case e.Waiting != "":
 		go h.Waiting(e.Waiting) // printing may block, and must not delay lease updates
@@ -225,8 +224,10 @@ func (h *holder) suspend() {
 	if h.ctrlZ != nil {
 		_ = syscall.Kill(os.Getpid(), syscall.SIGTTIN)
 	}
-	// Give the stop signal time to take effect, because another thread may receive it. Waiting for
-	// SIGCONT could hang: without a controlling shell, the kernel discards the stop signal.
+	// Sleep so that the stop signal can take effect, because another thread may receive it.
+	//
+	// Do not wait for SIGCONT instead. Without a controlling shell, the kernel discards the stop
+	// signal, and no SIGCONT would ever come.
 	time.Sleep(200 * time.Millisecond)
 	select {
 	case <-h.ctrlZ:

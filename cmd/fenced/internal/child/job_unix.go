@@ -98,7 +98,7 @@ func (s *supervisor) leftovers(hasChildren bool) string {
 	if !hasChildren {
 		return ""
 	}
-	// Listing the processes cannot miss a child that exits meanwhile: the child stays a zombie
+	// This does not race with a child that exits right now: the child stays in /proc as a zombie
 	// until we reap it.
 	left := descendants()
 	endsDaemons := s.ending() && !s.spareDaemons
@@ -108,8 +108,8 @@ func (s *supervisor) leftovers(hasChildren bool) string {
 	return cmp.Or(left.String(), "its background processes") // /proc may hide other users' processes
 }
 
-// signal sends sig to the job's processes, once each. To daemons in other Unix sessions, it sends
-// only the signals that we use to terminate a job: SIGTERM, SIGCONT and SIGKILL.
+// signal sends sig to the job's processes, once each. Daemons in other Unix sessions can get only
+// SIGTERM, SIGCONT and SIGKILL, which we need to end a job.
 func (s *supervisor) signal(sig syscall.Signal) {
 	if sig == syscall.SIGKILL {
 		_ = syscall.Setpgid(0, 0)

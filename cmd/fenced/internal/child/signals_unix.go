@@ -45,10 +45,11 @@ func asksToEnd(sig syscall.Signal) bool {
 	return slices.Contains([]syscall.Signal{syscall.SIGHUP, syscall.SIGINT, syscall.SIGQUIT, syscall.SIGTERM, syscall.SIGKILL}, sig)
 }
 
-// Interrupt kills this process with SIGINT. As PID 1, which cannot kill itself, it just returns.
+// Interrupt kills this process with SIGINT, so that a calling shell script or loop stops too. As
+// PID 1, which cannot kill itself, it just returns.
 //
-// A shell aborts its script or loop only if its child died of SIGINT and the shell got the signal
-// too. So if [Result] has OnlyJobGotCtrlC, set wholeGroup to signal our whole process group.
+// The shell stops only if it also received SIGINT. If the Ctrl-C reached only the job
+// ([Result].OnlyJobGotCtrlC), set wholeGroup to signal our whole process group.
 func Interrupt(wholeGroup bool) {
 	if os.Getpid() == 1 {
 		return

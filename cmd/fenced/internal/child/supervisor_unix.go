@@ -88,11 +88,12 @@ func (s *supervisor) run(start startRequest, lease time.Duration) {
 			s.handle(r)
 		}
 	}
-	// At system shutdown, the job may get its signal and exit with 0 before the main fenced process
-	// gets one. Report the supervisor's own signal, so that the run does not count as a success.
+	// A job that a system shutdown cuts short must not count as a success. The job may exit with 0
+	// before the main fenced process gets the shutdown signal. So also report a signal that this
+	// supervisor process received.
 	//
-	// Skip this if the supervisor was in the job's process group, where the signal may have come
-	// from a script's "kill 0".
+	// Skip this if we shared the job's process group, where the signal may have come from a
+	// script's "kill 0".
 	if !inJobsGroup {
 		s.result.AskedToEnd = cmp.Or(s.result.AskedToEnd, endSignal())
 	}
@@ -223,8 +224,9 @@ func (s *supervisor) observe(pid int, status syscall.WaitStatus) {
 	}
 }
 
-// endLeftovers starts to end the processes that have outlived the command. It skips SIGTERM if one
-// was already forwarded, because many programs take a second SIGTERM as "quit now".
+// endLeftovers sends SIGTERM to the processes that have outlived the command, and schedules their
+// SIGKILL. It skips SIGTERM if one was already forwarded, because many programs take a second
+// SIGTERM as "quit now".
 func (s *supervisor) endLeftovers() {
 	s.killAt = time.Now().Add(s.KillAfter)
 	if !s.sentTerm {
