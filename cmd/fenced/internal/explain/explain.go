@@ -136,9 +136,9 @@ func causes(err error) (below []error) {
 	return below
 }
 
-// RedisSaid reports whether err wraps a Redis error reply that contains the given text. A prefix
-// match would miss replies that are quoted inside a Lua error, or inside go-redis's error about
-// Redis Sentinel.
+// RedisSaid reports whether err wraps a Redis error reply that contains the given text. It searches
+// the whole message, because a reply may be quoted in the middle of a Lua error or of go-redis's
+// Sentinel error.
 func RedisSaid(err error, words string) bool {
 	return hasCause(err, func(cause error) bool {
 		_, isReply := cause.(redis.Error) //nolint:errorlint // hasCause unwraps
