@@ -50,9 +50,9 @@ func (r *rehearsal) newActor(ctx context.Context, wrap func(net.Conn) net.Conn, 
 	return a, err
 }
 
-// connect pings the clients so that they find their primary before any lease starts. An
-// unresponsive sentinel can delay that by seconds. A quorum needs no warm-up, because it does not
-// wait for an unresponsive node.
+// connect warms up the clients before any lease starts, because finding the primary can take
+// seconds if a sentinel is unresponsive. A quorum needs no warm-up, because it does not wait for an
+// unresponsive node.
 func (r *rehearsal) connect(ctx context.Context, clients ...redis.UniversalClient) {
 	if !r.Quorum {
 		eachClient(ctx, clients, func(c redis.UniversalClient) { _ = c.Ping(ctx) }) // the next call reports errors

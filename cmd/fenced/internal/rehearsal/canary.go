@@ -97,9 +97,9 @@ func (c *canary) report(name string, outcome Outcome, text string) {
 	c.w.report(Event{Name: name, Outcome: outcome, Subject: c.shard.subject, Text: c.shard.subject + ": " + text})
 }
 
-// verify makes a guarded write with f, to check that the store still has f's claim. f must be our
-// newest confirmed claim of its resource. A refusal then means that the claim was lost, or that
-// somebody raised the marks.
+// verify makes a guarded write with f, and reports an event if the store has lost f's claim or
+// somebody has raised the mark. Pass our newest successfully claimed fence of the resource: an
+// older fence would always be refused.
 func (w *watch) verify(ctx context.Context, f fencedstore.Fence) error {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
@@ -121,8 +121,8 @@ func (w *watch) verify(ctx context.Context, f fencedstore.Fence) error {
 const (
 	probeEvery   = 100 * time.Millisecond
 	probeTimeout = 2 * time.Second
-	// probeTTL is the TTL of the lock that [redisProbe] renews. It outlasts an outage, so if that
-	// lock disappears, Redis has lost data and no TTL would have helped.
+	// probeTTL is the TTL of the lock that [redisProbe] renews. It is so long that the lock should
+	// not expire during an outage. If the lock disappears anyway, Redis has lost data.
 	probeTTL = 10 * time.Minute
 )
 
@@ -161,9 +161,9 @@ const jobEvery = 200 * time.Millisecond
 
 // jobLoop runs small guarded jobs, one at a time, to detect claims that a failover has lost.
 //
-// Each job claims a resource, and then checks that the previous job's claim still exists.
-// Consecutive jobs use different resources. Otherwise the new claim would overwrite the mark that
-// the job is about to check.
+// A failover loses only the newest claims. So each job claims a resource, and then checks that the
+// previous job's claim still exists. Consecutive jobs use different resources. Otherwise the new
+// claim would overwrite the mark that the job is about to check.
 type jobLoop struct {
 	w        *watch
 	names    []string

@@ -81,9 +81,9 @@ func (r *rehearsal) keysOf(name string) (keys []string) {
 	return keys
 }
 
-// deleteKeys deletes the keys on all servers, and returns how many existed. The keys of each group
-// must share a hash slot. enough is the number of servers that must confirm. Once they have, the
-// others get only a moment longer.
+// deleteKeys deletes the keys on all servers, and returns how many existed. It succeeds once the
+// given number of servers has confirmed, and waits only briefly for the rest. The keys of each
+// group must share a hash slot.
 func (r *rehearsal) deleteKeys(ctx context.Context, enough int, groups ...[]string) (deleted int64, err error) {
 	ctx, cancel := context.WithTimeout(ctx, cleanUpTimeout)
 	defer cancel()

@@ -23,7 +23,7 @@ type outageTracker struct {
 
 	mu               sync.Mutex
 	lastOK           time.Time
-	paused           time.Duration // total time this process has spent suspended; already added to lastOK
+	paused           time.Duration // time that this process spent suspended, as of the last skipPauses
 	down             bool
 	cause            error           // the last error reported in this outage
 	reportedRemedies map[string]bool // reset for each outage
@@ -154,8 +154,8 @@ func (p *pauseDetector) run(ctx context.Context) {
 	}
 }
 
-// check detects whether this process was suspended since the previous call. It returns when the
-// process last resumed, and the total time spent suspended.
+// check detects whether this process was suspended since the previous call. It returns the time at
+// which the process last resumed, and the total time spent suspended.
 func (p *pauseDetector) check() (resumed time.Time, total time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

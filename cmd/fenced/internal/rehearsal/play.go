@@ -78,7 +78,7 @@ func (s *scene) hold(ctx context.Context) (*fencedlock.Lock, error) {
 }
 
 // takeOver lets the second actor acquire the lock, and checks that it can write. It also returns
-// how long the takeover took: time.Since(since) at the moment when Acquire returned.
+// how long the takeover took, from the given start time until Acquire returned.
 func (s *scene) takeOver(ctx context.Context, since time.Time) (*fencedlock.Lock, time.Duration, error) {
 	lock, err := s.second.locker.Acquire(ctx, s.resource, nil)
 	if err != nil {
@@ -122,8 +122,8 @@ func (s *scene) loseKeys(ctx context.Context, keys ...string) error {
 // claimAhead claims a fence ID higher than Redis would issue during this scenario. IDs are
 // timestamps in microseconds, so adding the scenario's timeout is enough.
 //
-// Keep the offset well below an hour, the age at which "fenced forget" may delete a mark. Before
-// schema version 9, that command fails if the mark's ID is still in the future.
+// Do not go an hour or more into the future. Before schema version 9, "fenced forget" fails if it
+// finds an hour-old mark whose ID is still ahead of the clock.
 func (s *scene) claimAhead(ctx context.Context, of fencedstore.Fence) (fencedstore.Fence, error) {
 	ahead := fencedstore.Fence{Resource: s.resource, Holder: fencedstore.NewHolder(), ID: of.ID + stepTimeout.Microseconds()}
 	return ahead, s.first.store.Claim(ctx, ahead)

@@ -34,11 +34,12 @@ var ErrFailed = errors.New("the rehearsal has failed")
 const (
 	// maxLease caps the TTL of locks whose expiry a rehearsal may have to wait for.
 	maxLease = 2 * time.Second
-	// claimTimeout is long enough for a claim to evict a hung transaction. It is shorter than
-	// idleTimeout, so that the idle timeout cannot mask a failed eviction.
+	// claimTimeout is long enough for a claim to evict a hung transaction. Keep it below
+	// idleTimeout. Otherwise Postgres would end the transaction by itself, and the claim would
+	// succeed even if eviction is broken.
 	claimTimeout = 5 * time.Second
-	// idleTimeout makes Postgres end our open transaction if this process is suspended. It exceeds
-	// maxLease plus claimTimeout, so it does not fire during a takeover.
+	// idleTimeout makes Postgres end our open transaction if this process is suspended. It must not
+	// fire during a simulated takeover, which takes up to maxLease plus claimTimeout.
 	idleTimeout = 10 * time.Second
 	// stepTimeout bounds the set-up and each scenario.
 	stepTimeout = 30 * time.Second
@@ -159,9 +160,9 @@ func isLockedOut(err error) bool {
 	return refused || atReplica || errors.Is(err, explain.ErrSentinel) || errors.Is(err, explain.ErrUnknownMaster)
 }
 
-// mainSuffix selects the rehearsal's main resource, whose name is just the rehearsal's ID. Reuse
-// that resource where possible: before schema version 9, we may lack the privilege to delete marks,
-// so each extra resource leaves a row behind.
+// mainSuffix is the empty name suffix of the rehearsal's main resource. Prefer that resource to a
+// new one. Each claimed resource adds a row to Postgres, and a service's role cannot delete such
+// rows before schema version 9.
 const mainSuffix = ""
 
 // scratchName returns the name of a temporary resource, and registers it for deletion at the end.

@@ -245,8 +245,8 @@ func (s *scene) lostReply(ctx context.Context) (Event, error) {
 
 // wantUnknownCommit checks that a commit whose reply is lost returns ErrUnknownOutcome.
 //
-// It uses a new pool. The caller has just broken a connection in the old pool, so pgx may still
-// send a cancel request there. The injected fault could hit that request instead of the commit.
+// It uses a new pool, to be sure that the injected fault hits the commit. In the old pool, the
+// fault could hit pgx's cancel request for the claim that the caller has just interrupted.
 func (s *scene) wantUnknownCommit(ctx context.Context, f fencedstore.Fence) error {
 	var faults link
 	store, err := s.newStore(ctx, &faults)

@@ -87,9 +87,9 @@ func (r *rehearsal) sharesSessions(ctx context.Context, conn *pgx.Conn) bool {
 	return false
 }
 
-// forwardsStatementName reports whether a prepared statement reaches the server under its own name.
-// A pooler that supports prepared statements renames them. The test runs in a transaction, to stay
-// on one server session until the statement is deallocated.
+// forwardsStatementName detects a pooler without support for prepared statements. Such a pooler
+// forwards a statement's name to the server unchanged, while other poolers rename the statement.
+// The test runs in a transaction, to stay on one server session.
 func forwardsStatementName(ctx context.Context, conn *pgx.Conn, name string) (forwarded bool) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), claimTimeout)
 	defer cancel()
