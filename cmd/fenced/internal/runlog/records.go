@@ -69,7 +69,8 @@ func decode(kind, value string) (run Run, err error) {
 	_, data, _ := strings.Cut(value, ":")
 	err = json.Unmarshal([]byte(data), &run)
 	if _, escaped, isOwn := strings.Cut(kind, "/"); isOwn && err == nil {
-		// Take the --once key from the Redis key, because JSON encoding replaces invalid UTF-8.
+		// JSON encoding corrupts run.Once if it is not valid UTF-8. Restore the exact value from
+		// the record's Redis key.
 		run.Once, err = url.PathUnescape(escaped)
 	}
 	exitedWell := run.ExitCode != nil && *run.ExitCode == 0 && run.Error == ""
@@ -79,9 +80,8 @@ func decode(kind, value string) (run Run, err error) {
 		run.Done = true
 		run.ExitCode = new(0)
 		run.KillAfterMS = 0
-	// Version 0.3.0 did not record whether a --once run used Postgres, so assume that it did. A
-	// wrong guess is harmless, because a run without Postgres also wrote a separate success record,
-	// which takes priority.
+	// Version 0.3.0 did not record whether a --once run used Postgres, so assume that it did. If it
+	// did not, the run also wrote a "once/KEY" record, and readers prefer that record to this one.
 	case exitedWell:
 		run.Done = true
 		run.InPostgres = run.Once != ""
@@ -150,14 +150,14 @@ func (rs Records) byOnceKey(holderFence int64) map[string][]Run {
 func pickResult(runs []Run) Run {
 	newest := slices.MaxFunc(runs, compare)
 	for _, run := range slices.Backward(slices.SortedFunc(slices.Values(runs), compare)) {
-		// Ignore a success that Postgres has since forgotten. A later attempt is the evidence: if
-		// Postgres still had the success, --once would have skipped that attempt.
+		// --once skips a job while Postgres has its success on record. So if the job ran again
+		// later, Postgres must have lost or deleted that success, and we ignore it too.
 		overruled := run.InPostgres && run.Fence < newest.Fence
 		if !run.Done || overruled {
 			continue
 		}
-		// MarkDone may have recorded the success before the run ended. Take the exit status from
-		// the run's other record.
+		// A success record lacks the exit status if MarkDone wrote it while the job was still
+		// running. Copy the status from another record with the same fence ID.
 		for _, end := range runs {
 			if run.ExitCode == nil && end.ExitCode != nil && end.Fence == run.Fence {
 				run.EndedAt = end.EndedAt
@@ -181,12 +181,13 @@ type Job struct {
 	Failures []Run `json:"failures"`
 }
 
-// summarize finds the job's last success and its outstanding failures. holderFence, the current
-// holder's fence ID, tells a run in progress from an older run that was killed. Neither has a
-// recorded end.
+// summarize finds the job's last success and its outstanding failures. A run without a recorded end
+// counts as killed if its fence ID is below holderFence, the current holder's. Otherwise it counts
+// as still running.
 func (rs Records) summarize(name string, holderFence int64) Job {
-	// The "started", "ended" and "failed" records store the --once key only in JSON, which mangles
-	// invalid UTF-8. Drop records with a mangled key, or they would be listed as separate runs.
+	// JSON encoding corrupts a --once key that is not valid UTF-8, so one run could be listed under
+	// two keys. Drop the corrupted copies. The run's "tried/KEY" or "once/KEY" record has the exact
+	// key.
 	maps.DeleteFunc(rs, func(kind string, run Run) bool {
 		return !strings.Contains(kind, "/") && strings.ContainsRune(run.Once, utf8.RuneError)
 	})
@@ -199,8 +200,8 @@ func (rs Records) summarize(name string, holderFence int64) Job {
 		if run := pickResult(runs); run.Done {
 			successes = append(successes, run)
 		} else if !run.isPending(holderFence) {
-			// Report the most recent attempt. It may differ from run, which was chosen by fence ID:
-			// an attempt that never got the lock has no ID.
+			// Do not just report pickResult's choice, which has the highest fence ID. A newer
+			// attempt may have failed before it got a fence.
 			job.Failures = append(job.Failures, *latest(runs))
 		}
 	}

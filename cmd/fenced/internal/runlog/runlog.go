@@ -23,10 +23,10 @@ import (
 	"github.com/fenced-go/fenced/internal/redisscript"
 )
 
-// A record's kind is part of its Redis key:
-//   - "tried/KEY" is an attempt with --once KEY. Without --once, KEY is empty.
-//   - "once/KEY" is a success. Attempts cannot share this kind, because version 0.3.0 would
-//     mistake them for successes.
+// A record's Redis key ends with the record's kind:
+//   - "tried/KEY" is a run with --once KEY that has not succeeded. Without --once, KEY is empty.
+//   - "once/KEY" is a run that has succeeded. Store nothing else here, because version 0.3.0
+//     treats any such record as a success.
 //   - "stop" asks the current run to end its job.
 const (
 	kindTried = "tried/"
@@ -82,11 +82,10 @@ func (l Log) put(ctx context.Context, run Run, ttl time.Duration, kinds ...strin
 				return nil, err
 			}
 		}
-		// Attempts and successes have separate Redis keys, and a success makes the attempt's key
-		// obsolete. Keep that key until the run has ended, though, because the run may still write
-		// its exit status there.
+		// A success makes the "tried/KEY" record obsolete. Delete that record only once the run has
+		// ended, because a run in progress may still write its exit status there.
 		if run.Done && !run.EndedAt.IsZero() {
-			server.Del(ctx, l.key(kindTried+url.PathEscape(run.Once))) // best effort: the key expires anyway
+			server.Del(ctx, l.key(kindTried+url.PathEscape(run.Once))) // best effort: readers prefer the success record anyway
 		}
 		return nil, nil
 	})
@@ -146,8 +145,8 @@ func (l Log) Result(ctx context.Context, key string) (*Run, error) {
 	records, err := l.readOnceKey(ctx, key)
 	maps.DeleteFunc(records, func(kind string, run Run) bool {
 		isCopy := kind == kindEnded || kind == kindFailed
-		// Drop the "ended" and "failed" records, which duplicate those stored per --once key. But
-		// if release 0.3.0 wrote one (Host is empty), it may be the run's only record.
+		// The "ended" and "failed" records are only copies, so drop them. The exception is a record
+		// from version 0.3.0, which has no Host: it may be the run's only record.
 		return isCopy && run.Host != ""
 	})
 	runs := records.byOnceKey(0)[key]
@@ -190,7 +189,9 @@ func (l Log) Last(ctx context.Context, holderFence int64) (*Run, error) {
 // longer holds the lock. Job rereads such runs, and updates the caller's map. One reread is enough,
 // because a run records its end before it releases the lock.
 func (l Log) Job(ctx context.Context, scanned Records, holderFence int64) (Job, error) {
-	next := int64(1) // a run that began after the scan has at least this fence
+	// A run that began after the scan has a fence ID of at least next. If we see such a run below,
+	// we must treat it as still running, and not as killed.
+	next := int64(1)
 	for run := range maps.Values(scanned) {
 		next = max(next, run.Fence+1)
 	}
@@ -326,8 +327,9 @@ const (
 	timeout     = 3 * time.Second
 	scanTimeout = 5 * time.Minute
 	pageSize    = 1000
-	// lateReplyWait is how long to wait for the remaining servers once a majority has answered. If
-	// a record reached only a bare majority, reads could miss it after one server loses its data.
+	// lateReplyWait is how long to wait for the remaining servers once a majority has answered. The
+	// wait lets a write reach all servers, so that reads still find the record after one server
+	// loses its data.
 	lateReplyWait = 100 * time.Millisecond
 )
 
