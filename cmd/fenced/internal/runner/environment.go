@@ -45,7 +45,8 @@ func outerFences(name string) ([]fencedstore.Fence, error) {
 	return fences, nil
 }
 
-// environment is the command's environment, before the fence is known.
+// environment holds the settings for the command's environment variables. We prepare it before
+// acquiring the lock, and withFence adds the fence later.
 type environment struct {
 	variables     map[string]string // overrides of our own environment; "" unsets a variable
 	outer         []fencedstore.Fence

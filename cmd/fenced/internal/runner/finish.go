@@ -46,9 +46,11 @@ func (r *runner) finish(ctx context.Context, result child.Result, stopCause *exi
 	lost, isLost := errors.AsType[*fencedlock.LostError](err)
 	switch {
 	case err == nil || o.lostErr != nil || o.EndedBy == child.LeaseEnding: // released, or we already knew of the loss
-	// The lock may have been lost while the job ran, so change the exit code. RenewFailed is
-	// harmless here: the lease must have run out after the job ended, or the case above would have
-	// matched.
+	// The release found the lock already lost. That may have happened while the job ran, so change
+	// the exit code.
+	//
+	// RenewFailed means that the lease ran out, which is harmless once the job has ended. The
+	// previous case handles a lease that ran out during the job.
 	case isLost && lost.Reason != fencedlock.RenewFailed:
 		o.lostErr = r.explainLoss(err)
 		exit = o.exit()
@@ -73,8 +75,8 @@ func (r *runner) release(ctx context.Context, o outcome, exit *exitcode.Error) e
 	case keepAsSuccess || keepAnyway:
 		release = r.lock.Release
 	case mayStillWrite && !claimFollows:
-		// Force-release the lock, to shut out the job's late writes. The normal release below still
-		// runs, in case this fails, and to unlock the Redis key named by --legacy-key.
+		// Force-release the lock, to shut out the job's late writes. We still do the normal release
+		// below: it is the fallback if this fails, and it also unlocks --legacy-key.
 		forced = r.endTenure(ctx)
 	}
 	var err error
@@ -90,11 +92,11 @@ func (r *runner) release(ctx context.Context, o outcome, exit *exitcode.Error) e
 }
 
 // endTenure makes the database refuse our fence after a failed job. Otherwise a statement of a
-// killed client could keep running, and commit after the lock is free. It uses ForceRelease, which
-// claims a newer fence before freeing the lock.
+// killed client could keep running, and commit after the lock is free. endTenure calls
+// ForceRelease, which claims a newer fence before freeing the lock.
 //
-// forced is false only if the lock was already lost. After any other error, ForceRelease may still
-// have taken effect.
+// It returns false if the lock was already lost. It returns true after any other error, because
+// ForceRelease may still have taken effect.
 func (r *runner) endTenure(ctx context.Context) (forced bool) {
 	err := r.Locker.ForceRelease(ctx, r.Name, r.lock.Fence().ID)
 	mismatch, isLost := errors.AsType[*fencedlock.FenceMismatchError](err)
@@ -129,7 +131,7 @@ func ClaimIfFree(ctx context.Context, locker *fencedlock.Locker, name string) er
 // confirmFence checks that the database still accepts the fence after the job. The exit code cannot
 // show this: a client such as psql can exit with 0 after a refused write.
 //
-// With --once and --postgres, the same transaction also records the job's success.
+// If the job succeeded under --once and --postgres, the same transaction also records that success.
 func (r *runner) confirmFence(ctx context.Context, succeeded bool) (accepted bool, refused error) {
 	var err error
 	switch {

@@ -151,8 +151,9 @@ func (r *runner) isDone(ctx context.Context) (bool, error) {
 // while another job has inserted the key but not committed.
 const peekTimeout = time.Second
 
-// postgresHasKey reports whether Postgres has recorded the --once key as a success. A result of
-// false is final only while we hold the lock.
+// postgresHasKey reports whether Postgres has recorded the --once key as a success. Unless we hold
+// the lock, false may only mean that the lookup timed out, or that another run has not finished
+// yet.
 func (r *runner) postgresHasKey(ctx context.Context) (bool, error) {
 	if r.Postgres == nil {
 		return false, nil

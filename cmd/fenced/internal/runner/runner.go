@@ -33,8 +33,8 @@ const DefaultKillAfter = 5 * time.Second
 // much of the lease is left. It assumes [DefaultKillAfter].
 func StopMargin(ttl time.Duration) time.Duration { return grace(DefaultKillAfter, ttl) + killTime(ttl) }
 
-// grace returns the time between SIGTERM and SIGKILL when the lease is about to end. A longer grace
-// period means an earlier SIGTERM, so it is capped to leave time for retrying a failed renewal.
+// grace returns the time between SIGTERM and SIGKILL when the lease is about to end. It is at most
+// a quarter of the TTL, which leaves time to retry a failed renewal before the job gets SIGTERM.
 func grace(killAfter, ttl time.Duration) time.Duration { return min(killAfter, ttl/4) }
 
 // killTime returns the margin between SIGKILL and the lease's expiry. The margin lets the job die
