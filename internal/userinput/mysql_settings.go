@@ -50,7 +50,7 @@ var tlsModes = map[string]map[string]TLSMode{
 	"sslverifyidentity":       {"false": 0, "true": TLSVerifyIdentity},
 }
 
-// foreignSettings tune the pools, timeouts and types of other clients. They are dropped, because
+// foreignSettings lists settings that only other MySQL clients understand. We drop them, because
 // the Go driver would send them to the server as session variables.
 var foreignSettings = []string{
 	"reconnect", "pool", "encoding", "connectionlimit", "pooltimeout", "connecttimeout", "sockettimeout",

@@ -50,9 +50,9 @@ func (r *Redactor) findPasswords(text string) {
 // addPassword arranges for password to be masked wherever it appears between the given delimiters,
 // as in ":secret@".
 //
-// The bare password is masked too, unless the masking could reveal it: "***://host" gives away the
-// password "postgres". That risk applies to ordinary words, and to passwords that also occur
-// elsewhere in address.
+// The password is also masked without delimiters, unless it could be an ordinary word or occurs
+// twice in address. Readers could guess such a password from the gaps: "***://host" gives away the
+// password "postgres".
 func (r *Redactor) addPassword(address, before, password, after string) {
 	decoded, err := url.PathUnescape(password)
 	if err != nil {

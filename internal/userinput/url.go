@@ -21,10 +21,12 @@ var (
 	errPort            = errors.New("the port is not a number")
 
 	schemePattern = regexp.MustCompile(`^[A-Za-z][A-Za-z0-9+._-]*$`)
-	// authorityEnd finds where the user:password@host part of a URL ends: at a slash, or at a ?
-	// that clearly starts a query because a known setting such as user= follows. Any other ? or #
-	// may be part of the password, as in libpq. For example, "me:a?b@host" has the password "a?b",
-	// but "host?user=me@corp" has no password.
+	// authorityEnd finds where the user:password@host part of a URL ends: at a slash, or at the
+	// start of the query.
+	//
+	// As in libpq, a password may contain ? or #. So a ? counts only if a known setting such as
+	// user= follows. For example, "me:a?b@host" has the password "a?b", but "host?user=me@corp" has
+	// no password.
 	authorityEnd  = regexp.MustCompile(`/|\?(?:[\w.]+=[^&@/]*&)*(?:user|username|password|application_name|client_name|options|dbname|host|ssl\w*)=`)
 	ports         = regexp.MustCompile(`^(?:\[[^\]]*\]|[^:,]*)(?::\d*)?(?:,(?:\[[^\]]*\]|[^:,]*)(?::\d*)?)*$|^[0-9a-fA-F]*:[0-9a-fA-F:]*:\d+$`)
 	queryPassword = regexp.MustCompile(`(?i)([?&]\w*password=)[^&]*`)
@@ -136,9 +138,9 @@ func (u serverURL) masked() string {
 	if u.password != "" {
 		u.password = mask
 	}
-	// Part of a password may have been parsed as the query, such as "?b=c" in user:1/a?b=c@host. To
-	// hide it, drop all query parameters through the last one that contains an @ (now escaped as
-	// %40).
+	// What looks like a query may be the rest of a password: in user:1/a?b=c@host, the password
+	// could be "1/a?b=c". So drop the query parameters up to and including the last one with an @,
+	// which is %40 by now.
 	if at := strings.LastIndex(u.query, "%40"); at >= 0 {
 		_, rest := cutAt(u.query[at:], "&")
 		u.query = strings.Replace(rest, "&", "?", 1)
