@@ -134,8 +134,8 @@ func LeaseOf(ctx context.Context, f Fence) Lease {
 // with ==. The zero value stands for no fences.
 type Revision struct {
 	tenures *tenures
-	// innerReleased is true once the innermost of several nested locks has been released. It is
-	// part of the revision because the result of Tenures depends on it.
+	// innerReleased makes the revision change when the innermost lock is released. Tenures can then
+	// return more fences for the same context, because it stops hiding released outer locks.
 	innerReleased bool
 }
 

@@ -28,8 +28,8 @@ var (
 	ErrInvalidFence = errors.New("fencedstore: invalid fence")
 	// ErrUnknownOutcome says that a call may or may not have taken effect: it was sent, and its
 	// answer did not arrive in time. It is safe to repeat a claim, or a write that sets a value,
-	// with the same fence. A write that adds something, such as an INSERT without a unique key, may
-	// then happen twice. For details, use errors.As with *[UnknownOutcomeError].
+	// with the same fence. Repeating a write that adds something, such as an INSERT without a
+	// unique key, may apply it twice. For details, use errors.As with *[UnknownOutcomeError].
 	//
 	// Until a newer fence is claimed, the call can still take effect, even after the holder's later
 	// writes.
@@ -51,9 +51,10 @@ var (
 type StaleError struct {
 	// Fence is the fence that the store refused.
 	Fence Fence
-	// Newest is the highest ID claimed for the resource. If Forget has deleted the resource's mark,
-	// Newest is instead the highest ID that Forget has deleted for any resource. In that case
-	// Newest can equal Fence.ID.
+	// Newest is the highest ID claimed for the resource.
+	//
+	// A store's Forget method deletes old marks. If it has deleted this resource's mark, Newest is
+	// the highest ID among all deleted marks, and can equal Fence.ID.
 	Newest int64
 }
 

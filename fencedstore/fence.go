@@ -29,8 +29,8 @@ type Fence struct {
 	// Resource names what is protected: any non-empty string of at most
 	// MaxResource bytes, compared byte for byte.
 	Resource string
-	// ID is a positive number that increases each time the resource's lock is acquired. IDs are not
-	// consecutive.
+	// ID is a positive number that increases with each new holder of the resource. IDs can have
+	// gaps, so they do not count holders.
 	ID int64
 	// Holder is the holder's secret: whoever knows it can write as the holder. It also tells two
 	// holders apart if a lock service loses its data and issues the same ID twice. It has 1 to
