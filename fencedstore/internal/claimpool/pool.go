@@ -1,5 +1,6 @@
-// Package claimpool finds a connection for a claim, even when the transactions that wait for the
-// claim hold the whole pool. In that case it opens a spare: an extra connection outside the pool.
+// Package claimpool finds a connection for a claim, even if the pool is exhausted. Waiting could
+// deadlock, because the transactions that hold the connections may themselves be waiting for the
+// claim. So the package opens a spare: an extra connection outside the pool.
 package claimpool
 
 import (

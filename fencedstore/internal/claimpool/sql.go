@@ -36,7 +36,7 @@ type SQLPool struct {
 	hadIdle     atomic.Bool               // the DB was seen with an idle connection
 
 	mu               sync.Mutex
-	replacementsLeft int // how many more read-only sessions may be replaced
+	replacementsLeft int // how many more read-only connections may be replaced after a failover
 	lastReplaced     time.Time
 }
 
@@ -114,8 +114,8 @@ func (p *SQLPool) check(ctx context.Context, conn *sql.Conn) error {
 	})
 }
 
-// closeIfStuck starts the watchdog of [sqldriver.Conn.CloseIfStuck] on the underlying driver
-// connection. That method ignores connections from package sqlwrap, which run their own watchdog.
+// closeIfStuck starts a watchdog that closes conn if a call hangs after ctx has ended. It is a
+// no-op if the DB uses package sqlwrap, which runs its own watchdog.
 func closeIfStuck(ctx context.Context, conn *sql.Conn) (stop func()) {
 	stop = func() {}
 	_ = conn.Raw(func(raw any) error {
