@@ -102,8 +102,8 @@ func (q *Queue[T, R]) Do(ctx context.Context, item T) (result R, sealed bool, er
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if g.failed {
-		// Re-raise the panic in the earliest caller that is still waiting. Send ran with the first
-		// caller's context values, and one of them may have caused the panic.
+		// Only one caller gets the panic: the earliest that is still waiting. That is usually the
+		// caller whose context values Send used, and those values may have caused the panic.
 		first := slices.IndexFunc(g.items, func(item *T) bool { return item != nil })
 		if i == first {
 			g.relay.Raise()
