@@ -53,8 +53,8 @@ func rowSize(row []driver.Value) int {
 // ReadAhead buffers about limit bytes of rows. If the whole result fits, ended is true, and err
 // comes from the callback given to [NewRows].
 //
-// Otherwise every call of Next tops the buffer up. Draining the buffer first would leave the
-// connection unread for so long that the server might close it.
+// If the result is larger, each call of Next refills the buffer, because a server may disconnect a
+// client that stops reading for too long.
 func (r *Rows) ReadAhead(limit int) (ended bool, err error) {
 	r.freeBytes = limit
 	r.fill()

@@ -80,9 +80,9 @@ func (r *bufferedScanRows) ScanColumn(ctx driver.ScanContext, i int, dest any) e
 	return err
 }
 
-// isUUID reports whether dest points to a uuid.UUID. pgx refuses to scan text or bytea into that
-// type, so ScanColumn falls back to database/sql's conversion. Programs written for fenced 0.6.0
-// may rely on that conversion.
+// isUUID reports whether dest points to a uuid.UUID. database/sql can scan text or bytea into that
+// type, but pgx cannot. For backward compatibility, ScanColumn falls back to database/sql's
+// conversion.
 func isUUID(dest any) bool {
 	switch dest.(type) {
 	case *uuid.UUID, **uuid.UUID:

@@ -61,7 +61,7 @@ func CancelAfter(ctx, other context.Context, grace time.Duration) (context.Conte
 func (c Conn) RunWithGrace(ctx context.Context, grace time.Duration, query string) error {
 	extended, cancel := CancelAfter(context.WithoutCancel(ctx), ctx, grace)
 	defer cancel()
-	if deadline, ok := ctx.Deadline(); ok { // pgdriver heeds only deadlines
+	if deadline, ok := ctx.Deadline(); ok { // bun's pgdriver ignores cancellation, so set a deadline too
 		bounded, release := context.WithTimeout(extended, max(time.Until(deadline), 0)+grace)
 		defer release()
 		return c.Run(bounded, query)
