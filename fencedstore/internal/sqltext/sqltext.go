@@ -61,7 +61,8 @@ type Text struct {
 }
 
 // Prologue describes the setup statements at the start of an SQL string: settings, table locks,
-// savepoints and notifications. They read no table data, and a rollback undoes them.
+// savepoints and notifications. They read no table data and take no snapshot, and a rollback undoes
+// them.
 type Prologue struct {
 	SQL string
 	// Whole is true if the prologue is the entire SQL string.
