@@ -19,7 +19,7 @@ type guardedConn struct {
 
 	tx               *guardedTx // the open transaction, or nil
 	mayHaveStrayTx   bool       // an unguarded call, such as Exec("BEGIN"), may have left a transaction open
-	strayTxAbandoned bool       // the call that may have left a transaction open failed, so no COMMIT will follow
+	strayTxAbandoned bool       // an unguarded call failed, so nobody will end a transaction that it left open
 	checkout         checkout
 }
 
@@ -118,8 +118,9 @@ func (c *guardedConn) BeginTx(ctx context.Context, opts driver.TxOptions) (drive
 	if err := c.beginExplicit(ctx, fs, txOpts); err != nil {
 		return nil, c.discardIfUsed(err)
 	}
-	// Only a guarded transaction of fencedlock.DoTx needs its commit result recorded. If the DB is
-	// wrapped twice, the outer wrapper does both the guarding and the recording.
+	// fencedlock.DoTx needs to know whether its transaction committed, so it gets an observedTx. If
+	// the DB is wrapped twice, the inner wrapper sees no fences, and leaves that job to the outer
+	// wrapper.
 	if !isOne || fs.None() {
 		return c.tx, nil
 	}
@@ -261,9 +262,9 @@ func (c *guardedConn) Query(query string, args []driver.Value) (driver.Rows, err
 	return c.QueryContext(c.rawContext(), query, sqldriver.Named(args))
 }
 
-// rawContext returns a context for Exec and Query, which take none. It reuses the fences of the
-// context given to sql.DB.Conn. If the pool opened the connection in the background, we never saw
-// that context, and there are no fences.
+// rawContext returns a context for Exec and Query, which take none. It carries the fences of the
+// context that was passed to sql.DB.Conn. If the pool has just opened the connection in the
+// background, database/sql never shows us that context, so the result has no fences.
 func (c *guardedConn) rawContext() context.Context {
 	return context.WithoutCancel(cmp.Or(c.checkout.ctx, context.Background()))
 }
@@ -278,8 +279,8 @@ type guardedStmt struct {
 	closeLimit <-chan struct{}
 }
 
-// Close implements driver.Stmt. Outside a transaction, s.closeLimit bounds the wait for the server.
-// Inside a transaction, only the transaction's own time limit applies.
+// Close implements driver.Stmt. It waits for the server, so it may need a watchdog to keep it from
+// hanging. Inside a transaction, it relies on the transaction's watchdog, if any.
 func (s *guardedStmt) Close() error {
 	if s.conn.tx == nil {
 		stop := s.conn.CloseIfStuck(s.closeLimit)

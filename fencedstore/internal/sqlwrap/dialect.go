@@ -52,13 +52,14 @@ type Session interface {
 	// pool, such as pgxpool, Abandon must stop that pool from reusing the connection.
 	Abandon(ctx context.Context)
 
-	// PreparesArgs reports whether the driver returns driver.ErrSkip for every unprepared statement
-	// with arguments. If so, the wrapper returns ErrSkip up front, to avoid beginning a transaction
-	// for nothing.
+	// PreparesArgs reports whether the driver accepts arguments only in prepared statements. Such a
+	// driver returns driver.ErrSkip to make database/sql prepare the statement. The wrapper returns
+	// ErrSkip up front, to avoid beginning a transaction for nothing.
 	PreparesArgs() bool
 }
 
-// Decoder is a [Session] whose driver can scan into more types than database/sql can.
+// Decoder is an optional interface of a [Session]. Some drivers can scan into more types than
+// database/sql can. Decoder keeps those types working for rows that the wrapper has buffered.
 type Decoder interface {
 	// Decode scans a buffered value into dest, as sqldriver.DecodeFunc specifies. ctx is the
 	// query's context.
@@ -74,9 +75,11 @@ type TxOptions struct {
 	Implicit bool
 	// Text describes the single statement of an implicit transaction.
 	Text sqltext.Text
-	// Claim is an optional claim to commit just before BEGIN, in the same round trip. Begin must
-	// fail if the driver cannot do that. After any error DoTx falls back to a separate claim, so
-	// Begin must not report the error to observers.
+	// Claim, if not nil, is a claim statement that Begin must commit just before BEGIN, in the same
+	// round trip. Begin fails if the driver cannot do that.
+	//
+	// With a Claim, Begin must not report errors to observers, because DoTx retries with a separate
+	// claim.
 	Claim *txguard.Statement
 }
 

@@ -70,8 +70,8 @@ func (d *guardedDriver) OpenConnector(dsn string) (driver.Connector, error) {
 	return struct{ driver.Connector }{c}, nil
 }
 
-// soleConnector returns d.parent if d has created no other Connector. Otherwise a DB with this
-// driver could be using either Connector, and the result is nil. d may be nil.
+// soleConnector returns the Connector that every sql.DB with driver d must be using. It returns nil
+// if d has Connectors for several DSNs, or if d is nil.
 func (d *guardedDriver) soleConnector() *Connector {
 	if d == nil || d.other.Load() != nil {
 		return nil

@@ -29,9 +29,9 @@ func (h *Handle) Unguarded(ctx context.Context) context.Context {
 	return context.WithValue(unguarded.NewContext(ctx), handleKey{}, h)
 }
 
-// Connector returns the Connector behind h.DB, or nil if none is known. A wrapping driver, such as
-// a tracer, can hide the Connector at first. The Connector then registers itself with h when it
-// runs a statement whose context comes from [Handle.Unguarded].
+// Connector returns the Connector behind h.DB, or nil if none is known. If another driver, such as
+// a tracer, wraps the Connector, the result is nil until the store has run its first statement with
+// [Handle.Unguarded].
 func (h *Handle) Connector() *Connector {
 	if c := h.connector.Load(); c != nil {
 		return c

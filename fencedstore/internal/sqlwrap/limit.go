@@ -12,15 +12,16 @@ import (
 // blocked caller keeps its lock. So once the context of a call or its transaction has ended, the
 // wrapper waits at most sqldriver.Grace longer.
 //
-// Only fenced calls and the library's own calls need this timeout. After one such call in a
-// transaction, the timeout covers all the rest of the transaction.
+// Only fenced calls and the library's own calls need this timeout. If such a call begins a
+// transaction or runs a statement in it, the timeout covers the rest of the transaction.
 
 func needsLimit(ctx context.Context) bool {
 	return fencedstore.RevisionOf(ctx) != fencedstore.Revision{} || unguarded.Marked(ctx)
 }
 
-// limitCall starts the time limit for one call, if the call needs it, and returns the context to
-// pass to the driver. Call stop once, when the call and its rows have ended.
+// limitCall keeps a fenced or internal call from hanging after its context, or its transaction's
+// context, has ended. It returns the context to pass to the driver. Call stop once, when the call
+// has returned and its rows are closed.
 func (c *guardedConn) limitCall(ctx context.Context) (_ context.Context, stop func()) {
 	txCanEnd := c.inLimitedTx() && c.tx.ctx.Done() != nil
 	sharesTxLimit := txCanEnd && ctx.Done() == c.tx.ctx.Done()
@@ -30,8 +31,8 @@ func (c *guardedConn) limitCall(ctx context.Context) (_ context.Context, stop fu
 	case !txCanEnd || c.IgnoresContext():
 		return ctx, c.CloseIfStuck(ctx.Done())
 	}
-	// The driver watches only the call's context, so cancel that context after the transaction's
-	// context has ended.
+	// The driver watches only the call's context, so the call could hang after the transaction's
+	// context has ended. Propagate that cancellation to the call, after a grace period.
 	return sqldriver.CancelAfter(ctx, c.tx.ctx, sqldriver.Grace)
 }
 
@@ -58,10 +59,11 @@ func (t *guardedTx) endLimit() {
 	}
 }
 
-// preparedContext works around a hang in lib/pq. Canceling a prepared statement blocks the caller
-// until the server answers, possibly forever. Canceling a transaction does not block, and stops the
-// statement too. So if ctx ends together with a guarded transaction's context, preparedContext
-// strips the cancellation from ctx.
+// preparedContext returns the context for running a prepared statement, and avoids a hang in
+// lib/pq. When a statement's context is canceled, lib/pq waits for the server, possibly forever.
+//
+// So if a statement shares a guarded transaction's context, we strip the statement's cancellation.
+// lib/pq still cancels the statement through the transaction, which does not block.
 func (c *guardedConn) preparedContext(ctx context.Context) context.Context {
 	isGuarded := c.tx != nil && c.tx.tracker.Active()
 	if isGuarded && c.Package() == sqldriver.LibPQ && ctx.Done() == c.tx.ctx.Done() {
@@ -70,16 +72,17 @@ func (c *guardedConn) preparedContext(ctx context.Context) context.Context {
 	return ctx
 }
 
-// closeLimit picks a context to time out a later Stmt.Close, which waits for the server but takes
-// no context. It returns that context's Done channel, or nil for no timeout.
+// closeLimit returns the Done channel that keeps a later Stmt.Close from hanging, or nil for no
+// timeout. Close waits for the server, but has no context of its own.
 func (c *guardedConn) closeLimit() <-chan struct{} {
 	switch {
 	// database/sql closes a transaction's statements after the commit, when the transaction's
-	// watchdog has already stopped. So Close must watch the same context itself.
+	// timeout no longer protects them. Give Close its own timeout, based on the transaction's
+	// context.
 	case c.inLimitedTx():
 		return c.tx.ctx.Done()
-	// Use the context that took the connection from the pool, not that of Prepare. A connection
-	// taken without a fence may still be in use after the holder's context has ended.
+	// A timeout closes the connection, so set one only if a fenced or internal call took the
+	// connection from the pool. Any other connection may still be in use after the lock has ended.
 	case c.checkout.ctx != nil && needsLimit(c.checkout.ctx):
 		return c.checkout.ctx.Done()
 	}

@@ -12,9 +12,9 @@ import (
 	"github.com/fenced-go/fenced/internal/panics"
 )
 
-// OneTx runs the transaction of fencedlock.DoTx. The user's function may end the transaction
-// itself, and sql.ErrTxDone does not tell a commit from a rollback. So OneTx has the driver
-// connection report the result of Commit directly.
+// OneTx runs the transaction of fencedlock.DoTx, and tracks whether it committed. If the user's
+// callback calls Commit or Rollback itself, our own Commit would return sql.ErrTxDone in both
+// cases. So the driver connection records the result of Commit in the OneTx.
 type OneTx struct {
 	Package storekit.Package
 	// WrapCallbackError wraps the error of a user's function that committed the transaction itself, and then

@@ -9,7 +9,8 @@ import (
 // it, a database that stays read-only would cause constant reconnects.
 const ResetEvery = time.Second
 
-// resetClock records when a Connector last began to replace its read-only sessions.
+// resetClock rate-limits reconnects after a failover. It records when a Connector last began to
+// replace its read-only connections.
 type resetClock struct {
 	mu   sync.Mutex
 	last time.Time

@@ -81,14 +81,12 @@ func (c *guardedConn) query(ctx context.Context, st statement, send func(context
 }
 
 // stream returns rows that the caller reads directly from the server.
-//
-// In a transaction with a timeout, it closes a result without columns, such as an UPDATE's, right
-// away. MySQL's driver watches our timeout context until the rows are closed, and drops the
-// connection if the next statement starts before then.
 func (c *guardedConn) stream(rows *sqldriver.Rows) driver.Rows {
 	if c.inLimitedTx() && !rows.HasColumns() {
-		// Close the empty result now, by reading to its end, in case the caller forgets to.
-		// rows.Next or rows.Close will report any error.
+		// Callers may forget to close a result without columns, such as an UPDATE's. MySQL's driver
+		// would then keep watching this call's context, and drop the connection at the next
+		// statement. So close the result now, by reading to its end. rows.Next or rows.Close will
+		// report any error.
 		_, _ = rows.ReadAhead(1)
 		return rows
 	}

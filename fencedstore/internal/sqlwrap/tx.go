@@ -75,7 +75,7 @@ func (t *guardedTx) endStatement(ctx context.Context, err error) error {
 	case t.opts.Implicit:
 		_ = t.Rollback() // nothing is committed, so database/sql can safely retry after ErrBadConn
 	}
-	if errors.Is(err, driver.ErrSkip) { // nothing was sent, and database/sql prepares the statement
+	if errors.Is(err, driver.ErrSkip) { // nothing was sent; database/sql retries with a prepared statement
 		return err
 	}
 	return t.classify(ctx, err)
@@ -134,12 +134,12 @@ func (t *guardedTx) verify() error {
 func (t *guardedTx) Rollback() error {
 	defer t.endLimit()
 	t.conn.tx = nil
-	// Once a transaction's context has ended, database/sql rejects even cleanup statements such as
-	// RESET search_path. Discard the connection, so that its next user does not inherit the
-	// setting.
+	// Keep session settings from leaking to the connection's next user. Once a transaction's
+	// context has ended, database/sql rejects cleanup statements such as RESET search_path, so we
+	// discard the connection.
 	//
-	// If an autocommit statement merely timed out, keep the connection, as the plain driver would.
-	// The caller still holds the lock, and so can still clean up.
+	// The exception is an autocommit statement that timed out while its lease was valid. Its caller
+	// can still clean up, so we keep the connection, as the plain driver would.
 	if t.tracker.Active() && (!t.opts.Implicit || txguard.LeaseOver(t.ctx)) {
 		_ = t.conn.discardIfUsed(t.ctx.Err())
 	}
