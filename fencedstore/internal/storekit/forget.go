@@ -5,8 +5,9 @@ import (
 	"time"
 )
 
-// MaxFloor is the highest fence ID that Forget may delete. Later fences must exceed every deleted
-// ID, so deleting a higher one would leave no usable IDs: fencedlock only issues IDs below 1<<62.
+// MaxFloor keeps Forget from using up all fence IDs. New fences must have a higher ID than every
+// deleted mark, and fencedlock only issues IDs below 1<<62. So Forget never deletes a mark above
+// MaxFloor.
 const MaxFloor = 1<<62 - 2
 
 // IsClockID reports whether id is a time from July 2017 until now, in microseconds since 1970.
