@@ -30,9 +30,9 @@ type Plan struct {
 	GiveUpAt time.Time
 	// EvictAt is when the claim starts to evict the sessions that block it, or zero for never.
 	EvictAt time.Time
-	// MinAge is how old the blocking holder's claim must be before that holder is evicted. It is
-	// normally zero. If a short context deadline forces an early EvictAt, MinAge is
-	// Policy.EvictAfter, to spare a holder that has only just started.
+	// MinAge protects a holder that has only just started: that holder is evicted only once its
+	// claim is this old. MinAge is normally zero, because we wait for Policy.EvictAfter anyway. If
+	// a context deadline cuts that wait short, MinAge is Policy.EvictAfter.
 	MinAge time.Duration
 }
 
@@ -67,8 +67,8 @@ func (p Policy) Plan(ctx context.Context, f fencedstore.Fence) Plan {
 // holder may do that, so the result is false if the lease may have expired.
 func (p *Plan) Evicts() bool { return !p.EvictAt.IsZero() && p.Lease.Remaining() > 0 }
 
-// StoresEvict reports whether the lease has at least one store of type S, and the evicts callback
-// returns true for every such store. lease may be nil.
+// StoresEvict reports whether all of a lock's stores of type S can evict paused holders, according
+// to the callback. It returns false if there are no such stores, or if lease is nil.
 func StoresEvict[S any](lease fencedstore.Lease, evicts func(S) bool) (all bool) {
 	if lease == nil {
 		return false
