@@ -22,9 +22,8 @@ type Fences struct {
 	// Optional is the number of optional fences, at the end of All. An optional fence is checked
 	// only if it was claimed in this database.
 	Optional int
-	// Lease is used to choose the transaction's idle timeout, and may be nil. At BEGIN it is the
-	// lease of All[0]. For fences added later, it may belong to any lock in the statement's
-	// context.
+	// Lease is the lease of one of the caller's locks, or nil. Stores use it, for example, to
+	// choose the transaction's idle timeout. It is guaranteed to belong to All[0] only at BEGIN.
 	Lease fencedstore.Lease
 
 	revision fencedstore.Revision // identifies the context's fences, so that a Tracker can skip an unchanged context
@@ -43,8 +42,8 @@ func (fs Fences) Required() int { return len(fs.All) - fs.Optional }
 // can differ from those at BEGIN, for example if the caller has since acquired another lock.
 type Source func(statement context.Context) Fences
 
-// Database decides which of a context's fences must guard a call to one database. Every [Fences]
-// result is also reported to [bridge.ReportGuard].
+// Database decides which of a context's fences must guard a call to one database. It reports every
+// [Fences] result to [bridge.ReportGuard], so that the locks do not warn about unused fences.
 type Database struct {
 	Package storekit.Package
 	// IsHere reports whether a store is known to use this database. A nil IsHere means false for
@@ -61,14 +60,15 @@ func (db Database) claimedHere(t fencedstore.Tenure) bool {
 	return t.Lease != nil && db.IsHere != nil && slices.ContainsFunc(t.Lease.Stores(), db.IsHere)
 }
 
-// Fences returns the fences of the nested locks in ctx, without validating them. If a fence was
-// never claimed in this database, the guard either fails (a required fence) or skips it (an
-// optional fence). The first matching rule decides:
-//   - If the lock lists this database as a store, the fence is required, to detect a lost claim.
-//   - An outer lock's fence is optional.
-//   - The innermost fence is optional if its lock is known to use only other stores, and an
-//     outer lock uses this database.
-//   - Otherwise the innermost fence is required.
+// Fences returns the fences in ctx, without validating them, and classifies each as required or
+// optional. A required fence must have been claimed in this database. An optional fence is checked
+// only if it was claimed here.
+//
+// Locks can be nested. For each lock, the first matching rule decides:
+//   - Required, if the lock lists this database as a store. This detects a lost claim.
+//   - Optional, if the lock is not the innermost.
+//   - Optional, if the lock lists only other stores, and an outer lock lists this database.
+//   - Required otherwise.
 func (db Database) Fences(ctx context.Context) Fences {
 	revision := fencedstore.RevisionOf(ctx)
 	inner, outer := fencedstore.Tenures(ctx)
@@ -92,11 +92,11 @@ func (db Database) Fences(ctx context.Context) Fences {
 	return fs
 }
 
-// TakenInside returns a [Source] that picks up locks acquired inside a transaction. Call it with
-// the transaction's context, just before BEGIN.
+// TakenInside returns a [Source] that picks up locks acquired inside a transaction, if they might
+// use this database. Call it with the transaction's context, just before BEGIN.
 //
-// It is for calls such as InTx, whose arguments already decide which older locks guard the
-// transaction. The Source ignores those locks, and any lock whose stores cannot be this database.
+// The Source ignores locks acquired before BEGIN. It serves calls such as InTx, where the caller
+// chooses the initial fences by passing them as arguments.
 func (db Database) TakenInside(ctx context.Context) Source {
 	began := bridge.Now()
 	return func(statement context.Context) Fences {
@@ -124,9 +124,9 @@ func (db Database) TakenInside(ctx context.Context) Source {
 	}
 }
 
-// Given returns the Fences for a call such as InTx, which takes its fences as arguments. These must
-// have been claimed in this database. If ctx shows that they are held along with other locks, as
-// when locks are nested, those locks guard the call too.
+// Given returns the Fences for a call such as InTx, which takes its fences as arguments. The given
+// fences must have been claimed in this database. If ctx carries one of them, the other locks in
+// ctx, such as an enclosing lock, guard the call too.
 func (db Database) Given(ctx context.Context, given ...fencedstore.Fence) Fences {
 	fs := Fences{All: given, Lease: fencedstore.LeaseOf(ctx, given[0]), revision: fencedstore.RevisionOf(ctx)}
 	required, optional := db.Others(ctx, given...)

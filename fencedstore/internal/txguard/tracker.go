@@ -48,7 +48,7 @@ type status int8
 const (
 	pending status = iota // the guard must be sent before the next statement
 	held
-	retired // a ROLLBACK TO undid the guard, and its lock was released, so it is no longer needed
+	retired // the guard was undone by a ROLLBACK TO, and is not resent because the lock was released
 )
 
 // NewTracker returns a Tracker for tx, which the initial fences already guard. The source, if not
@@ -171,9 +171,9 @@ func (t *Tracker) dropSavepointGuards() {
 	}
 }
 
-// retireReleased stops checking the fences of released locks after a ROLLBACK TO. Normally, a guard
-// that the rollback undid is sent again. A released lock does not need that, because its writes
-// were undone too.
+// retireReleased avoids resending the guards of released locks. A guard is normally resent after a
+// ROLLBACK TO has undone it. But the rollback also undid the writes made under that guard, so a
+// released lock has nothing left to protect.
 func (t *Tracker) retireReleased() {
 	if !t.pending {
 		return
@@ -217,9 +217,9 @@ func (t *Tracker) join(ctx context.Context) error {
 	return nil
 }
 
-// hasSecretCopy reports whether f already guards the transaction under a different Holder. DoTx
-// replaces the Holder of all its fences with one secret value, so that only its own transaction can
-// use the claims. The context still carries the original fences.
+// hasSecretCopy reports whether DoTx already guards the transaction with a copy of f. DoTx copies
+// its fences and gives them all one secret Holder, so that only its transaction can write with
+// them. ctx still carries the originals, which must not be mistaken for new fences.
 func (t *Tracker) hasSecretCopy(ctx context.Context, f fencedstore.Fence) bool {
 	if !t.Active() || !bridge.IsForOneTx(fencedstore.LeaseOf(ctx, f)) {
 		return false
@@ -290,7 +290,7 @@ func (t *Tracker) guardPending(ctx context.Context) error {
 	at := t.position()
 	if fs := t.pendingFences(); !fs.None() {
 		if err := t.tx.Guard(ctx, fs, at); errors.Is(err, ErrTxFailed) {
-			return nil // the caller's statement will fail, too
+			return nil // the transaction is aborted, so let the caller's own statement report the error
 		} else if err != nil {
 			return err
 		}

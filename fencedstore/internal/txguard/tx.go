@@ -38,9 +38,9 @@ type Position int
 const (
 	// AtStart means that no query has run yet. Statements such as SET or LOCK TABLE do not count.
 	AtStart Position = iota
-	// AtTopLevel means that queries have run, and the [Tracker] has seen no savepoint. The caller
-	// could have bypassed the Tracker, so [Tx.Guard] must fail if the server reports a savepoint.
-	// Otherwise a ROLLBACK TO could drop the guard unnoticed.
+	// AtTopLevel means that queries have run, and the [Tracker] has seen no savepoint. [Tx.Guard]
+	// must fail if there is a savepoint after all, set by SQL that bypassed the Tracker. A rollback
+	// to that savepoint would drop the guard unnoticed.
 	AtTopLevel
 	// InSavepoint means that a savepoint was set. The [Tracker] repeats the guard after each
 	// ROLLBACK TO.
@@ -54,12 +54,12 @@ type Tx interface {
 	// fails, and ErrTxFailed if an earlier error has aborted the transaction.
 	Guard(ctx context.Context, fs Fences, at Position) error
 
-	// Restart starts the transaction over if the upcoming statements (next) must run before any
-	// guard, as SET TRANSACTION must. It is called only before the caller has read or written data.
+	// Restart rolls back and begins again if next must run before any guard, as SET TRANSACTION
+	// must. It is never called after the application has read or written data. The new transaction
+	// has the same isolation level and access mode, and no guard.
 	//
-	// The new transaction has the same isolation level and access mode, and no guard. Restart
-	// reruns the caller's earlier statements (replay) in it, and ignores an error if a replayed
-	// ROLLBACK TO recovers from that error.
+	// Restart then reruns the application's earlier statements, given in replay. A replayed
+	// statement may fail, as long as a later ROLLBACK TO in replay recovers from the failure.
 	Restart(ctx context.Context, next sqltext.Prologue, replay []Statement, inSavepoint bool) (restarted bool, err error)
 
 	// NoteAccess announces that the caller's next SQL string sets READ ONLY or READ WRITE. It is
