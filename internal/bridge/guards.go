@@ -7,7 +7,8 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
-// ReportingStore is a store whose guards call [ReportGuard].
+// ReportingStore is a store that calls [ReportGuard] when it uses a fence. A lock can warn that it
+// guarded no write only if it has such a store.
 type ReportingStore interface{ reportsGuards() }
 
 // GuardReporter is embedded to implement [ReportingStore].

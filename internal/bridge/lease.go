@@ -12,7 +12,8 @@ type Lease interface {
 	fencedstore.Lease
 	// AcquiredAt returns the moment at which the acquisition, including all its claims, finished.
 	AcquiredAt() Moment
-	// IsForOneTx reports whether the lock belongs to a DoTx whose work has begun.
+	// IsForOneTx reports whether the lock belongs to a fencedlock.DoTx call that has finished
+	// acquiring.
 	IsForOneTx() bool
 }
 
