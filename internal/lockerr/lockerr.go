@@ -7,6 +7,7 @@ import "errors"
 var (
 	// ErrLateClaim says that a store's claim has timed out.
 	ErrLateClaim = errors.New("it has not claimed within Options.ClaimTimeout")
-	// ErrQuarantined matches the error of a node that has restarted and does not vote yet.
+	// ErrQuarantined matches the error of a Redis node that has recently restarted. The node may
+	// have lost its locks, so it does not count toward a quorum yet.
 	ErrQuarantined = errors.New("it does not vote yet")
 )
