@@ -67,16 +67,18 @@ func ClaimLost(ctx context.Context, stores []fencedstore.Claimer, f fencedstore.
 		case refused && mark != f.ID:
 			return true, nil
 		case refused && reportedMark != f.ID:
-			// Our claim looks intact. But s may be a service with several stores, one of which lost
-			// our claim and has just accepted the trial claim. That store's next refusal will
-			// report f.ID, so the next ClaimLost call will reach the check below.
+			// The store's mark still has our ID, so assume that our claim is intact.
+			//
+			// This can be wrong if s is a service with several stores, and only one of them lost
+			// our claim. A later call catches that: the trial claim has set that store's mark to
+			// f.ID, so its next refusal makes reportedMark equal f.ID.
 			continue
 		}
-		// The trial claim above was inconclusive, so claim f itself:
-		//   - If the store had lost our claim, it accepted the trial claim, and now refuses f as a
-		//     reused ID.
-		//   - If another holder has claimed f.ID, or Forget has deleted the mark, it refuses f too.
-		//   - If our claim is intact, or the store ignores this resource, it accepts f.
+		// We still cannot tell whether the mark is ours, so claim f itself. The store accepts f if
+		// our claim is intact, or if it ignores this resource. It refuses f if:
+		//   - it had lost our claim, so that the trial claim above took over f.ID
+		//   - another holder has claimed f.ID
+		//   - Forget has deleted the mark
 		err = s.Claim(ctx, f)
 		if Is(err) {
 			return true, nil
