@@ -125,7 +125,8 @@ func (s *Store) wrapFenced(op string, f fencedstore.Fence, err error) error {
 	return s.wrapError(op, s.layout.Key(f.Resource), f, err)
 }
 
-// wrapError wraps a non-nil err in an *Error. A notFoundError supplies its own Error.Key.
+// wrapError wraps a non-nil err in an *Error. If err is a notFoundError, Error.Key is the key that
+// was not found.
 func (s *Store) wrapError(op, key string, f fencedstore.Fence, err error) error {
 	if err == nil {
 		return nil

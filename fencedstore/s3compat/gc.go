@@ -25,8 +25,8 @@ type Collected struct {
 	// Uploads counts the unfinished multipart uploads that were aborted.
 	Uploads int
 	// Waiting counts what was left for a later [Store.GC], such as garbage within the grace period,
-	// or for [Store.Repair]. Uncommitted uploads under the caller's own fence count only if GC
-	// cannot tell them from lost or deleted values.
+	// or for [Store.Repair]. It excludes objects that GC knows to be uncommitted uploads under the
+	// caller's own fence.
 	Waiting int
 }
 

@@ -38,8 +38,8 @@ const (
 	// inlineTotal limits the total bytes of the values inside one register, because each commit
 	// uploads all of them again.
 	inlineTotal = 256 << 10
-	// tinyValue is the size in bytes up to which even a large resource stores values inside its key
-	// index. Bigger values would bloat the index, which List and GC must read.
+	// tinyValue caps Options.InlineLimit, in bytes, once a resource has many keys or has used up
+	// inlineTotal. Bigger inline values would bloat the key index, which List and GC must read.
 	tinyValue = 512
 )
 

@@ -126,9 +126,9 @@ func (s *Store) CommitUpload(ctx context.Context, f fencedstore.Fence, key, name
 		if register.DataFence(name) != f.ID {
 			return pkg.Invalid("name", "is not an upload of this fence")
 		}
-		// Check that the uploaded object exists, and check again if the commit is retried. In
-		// between, another writer may have committed the same upload and deleted its key, allowing
-		// GC to remove the object.
+		// The key must not point to a missing object, so check that the upload exists. Using
+		// Prepare repeats the check if the commit is retried. By then, another writer may have
+		// committed and deleted the same value, and GC may have removed its object.
 		var head bucket.Info
 		var headErr error
 		b.write.Prepare = func(ctx context.Context) { head, headErr = s.headUpload(ctx, f, name) }

@@ -94,8 +94,8 @@ func (b *Batch) stage(ctx context.Context, key string, body io.Reader, opts *Put
 	return en, err
 }
 
-// inlineRoom returns how many more bytes of values the resource may store inside its key index. A
-// resource whose index has grown into a tree gets 0.
+// inlineRoom returns how many more bytes of values the resource may store inside its key index.
+// Unless Options.MaxVersion is 2, the result is 0 once the index has outgrown the register.
 func (s *Store) inlineRoom(ctx context.Context, resource string, st commit.State) (int64, error) {
 	if st.Register.Manifest == nil {
 		return inlineTotal - st.Register.InlineSize(), nil
@@ -109,7 +109,8 @@ func (s *Store) inlineRoom(ctx context.Context, resource string, st commit.State
 		return true
 	})
 	if s3err.IsMissing(err) {
-		// st may be outdated, which the commit will handle. Zero is safe: values just get their own
+		// A page of the key index is gone, perhaps only because st is outdated. Leave that to the
+		// commit, which rereads the register. Returning zero is safe: values just get their own
 		// objects.
 		return 0, nil
 	}

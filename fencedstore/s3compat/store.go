@@ -97,10 +97,10 @@ func (s *Store) Report() Report { return s.report }
 // Claim also resolves each unfinished [Store.Publish] of the resource:
 //   - If the upload has passed its final fence check, Claim completes it and waits until the object
 //     is visible.
-//   - Claim aborts the other uploads of older holders.
+//   - Claim tries to abort the other uploads of older holders.
 //
-// If either step fails, the error is a [fencedstore.ErrUnknownOutcome], and the next claim resumes
-// the work.
+// If Claim cannot resolve a Publish, the error is a [fencedstore.ErrUnknownOutcome], and the next
+// claim resumes the work.
 //
 // Claim creates the register if there is none. If this Store knows that one existed, Claim returns
 // [ErrRegisterGone] instead.
