@@ -13,8 +13,9 @@ import (
 
 // Size limits, in bytes, above which keys move out of the register into separate objects (pages).
 const (
-	// Up to these totals for key descriptions and inline values, a resource's whole key index stays
-	// in the register, where one request reads or writes it.
+	// A small resource keeps its whole key index in the register, so that one request reads or
+	// writes it. smallEntries limits the total size of its keys and their metadata, and smallValues
+	// the total size of its inline values.
 	smallEntries = 64 << 10
 	smallValues  = 512 << 10
 	// Once the key index is stored in separate pages, the register buffers up to maxRecent bytes of
@@ -103,8 +104,8 @@ func (d *Draft) releaseShadowed(ctx context.Context) error {
 	return err
 }
 
-// Clear removes every key, even if part of the key index is unreadable. GC later collects that
-// part's values as if they were abandoned uploads.
+// Clear removes every key, even if some pages of the key index are unreadable. The values that
+// those pages referred to cannot be listed as garbage, so GC treats them as abandoned uploads.
 func (d *Draft) Clear(ctx context.Context) error {
 	if err := d.unpage(ctx, new([]KeyRange)); err != nil {
 		return err
@@ -117,7 +118,8 @@ func (d *Draft) Clear(ctx context.Context) error {
 	return nil
 }
 
-// CanCompact reports whether the manifest may hold entries that were replaced or deleted.
+// CanCompact reports whether the register buffers changes that Compact would flush to the pages of
+// the key index. Until then, the pages may still hold replaced or deleted values.
 func (v View) CanCompact() bool { return v.reg.Manifest != nil && len(v.reg.Entries) > 0 }
 
 // Compact tells Finish to flush the changes buffered in the register to the pages of the key index.
@@ -215,8 +217,8 @@ func (d *Draft) addPage(p *Page) Ref {
 	return ref
 }
 
-// releasePage disposes of a page that is no longer needed. A page that this draft added is never
-// uploaded; a stored page is left to GC.
+// releasePage disposes of a page that is no longer needed. If the page is not uploaded yet, it is
+// simply discarded. Otherwise it is handed to GC.
 func (d *Draft) releasePage(ref Ref) {
 	if _, ok := d.written[ref]; ok {
 		delete(d.written, ref)

@@ -9,8 +9,8 @@ import (
 )
 
 const (
-	// MaxDropped limits the length of the garbage list inside a register. In format 3 the list can
-	// overflow into separate objects, so the limit is halved to keep the register small.
+	// MaxDropped limits the length of the garbage list inside a register. A register in format 3
+	// stays smaller: at half this length, it moves the list to separate objects.
 	MaxDropped = 256
 	// maxLogged limits the records in one overflow page of the garbage list.
 	maxLogged = 1024
@@ -100,17 +100,18 @@ func (r *Register) undropReferenced() {
 	r.Dropped = slices.DeleteFunc(r.Dropped, func(d Dropped) bool { return used[d.Data] })
 }
 
-// raiseLapsed notes that the garbage list has lost a record with the given timestamp. GC then
-// counts the grace period of unlisted objects from that time, in case they are still being read.
+// raiseLapsed notes that the garbage list has lost a record with the given timestamp. Any object
+// that is not on the list may have been in use until that time, so GC counts its grace period from
+// then.
 func (r *Register) raiseLapsed(at string) {
 	if !parseTime(r.Lapsed).After(parseTime(at)) {
 		r.Lapsed = at
 	}
 }
 
-// mayHaveLapsed reports whether an object written at the given time could be garbage even though it
-// is not on the garbage list. That is possible if the list has lost records, unless the object is
-// newer than all of them.
+// mayHaveLapsed reports whether an object written at the given time could be garbage that is
+// missing from the garbage list. The list may be incomplete up to the time r.Lapsed, so only
+// objects written by then are affected.
 func (r *Register) mayHaveLapsed(modified time.Time) bool {
 	at := parseTime(r.Lapsed)
 	return r.Lapsed != "" && (at.IsZero() || !modified.After(at))

@@ -34,7 +34,7 @@ type Entry struct {
 	Metadata map[string]string `json:"meta,omitempty"`
 	At       string            `json:"at"`
 	Data     string            `json:"data,omitempty"` // the value's S3 key, relative to the resource's folder
-	ETag     string            `json:"etag,omitempty"` // of the data, without quotes
+	ETag     string            `json:"etag,omitempty"` // the ETag of the value's object, without quotes
 	Offset   *int64            `json:"offset,omitempty,string"`
 
 	Value []byte `json:"-"` // the bytes of an inline value

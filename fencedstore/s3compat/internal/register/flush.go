@@ -87,8 +87,8 @@ func mergeLeaf(items, changes []item) []item {
 	return append(out, items...)
 }
 
-// takePage returns the items of child's page, and releases the page because the caller moves the
-// items elsewhere.
+// takePage returns the items of child's page, for the caller to store elsewhere, and marks the page
+// as no longer needed.
 func (d *Draft) takePage(ctx context.Context, child item) ([]item, error) {
 	defer d.releasePage(*child.child)
 	if p, ok := d.written[*child.child]; ok {
@@ -106,7 +106,7 @@ func (d *Draft) takePage(ctx context.Context, child item) ([]item, error) {
 func (d *Draft) split(items []item) (children []item) {
 	least := 1
 	if isBranch(items) {
-		least = 2 // so that each level is smaller than the one below
+		least = 2 // aim for at least two children per page, or the tree might never narrow to one root
 	}
 	for left := weigh(items); len(items) > 0; {
 		target := left / ((left + pageSize - 1) / pageSize)

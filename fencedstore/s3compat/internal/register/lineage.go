@@ -14,10 +14,11 @@ import (
 const (
 	// maxTakeovers is the maximum number of past claims that a register remembers.
 	maxTakeovers = 16
-	// recentTakeovers is how many of the newest claims a register always remembers. Among older
-	// claims it keeps those that raised the mark the most, because a big jump suggests a rollback.
-	// If a mark of 90 is rolled back to 5, the lock still issues 91 next, and the mark jumps from 5
-	// to 91.
+	// recentTakeovers is how many of the newest claims a register always remembers.
+	//
+	// Of the older claims, it keeps those that raised the mark the most, because a big jump
+	// suggests a rollback. For example, if a restore resets the mark from 90 to 5, the next claim
+	// jumps from 5 to 91.
 	recentTakeovers = 8
 )
 
@@ -45,9 +46,9 @@ func (r *Register) recordTakeover(from int64) {
 	r.Takeovers = list
 }
 
-// contradicts reports whether r's history rules out that the given fence wrote an object at
-// register version seq. For example, if fence 9 took over from fence 5 at version 20, then fence 7
-// never wrote, and fence 5 never wrote at version 21.
+// contradicts reports whether r's history rules out that a fence older than r.Fence wrote an object
+// at register version seq. For example, if fence 9 took over from fence 5 at version 20, then fence
+// 7 never wrote, and fence 5 never wrote at version 21.
 func (r *Register) contradicts(fence, seq int64) bool {
 	return fence < r.Origin || seq > r.Seq || slices.ContainsFunc(r.Takeovers, func(t Takeover) bool {
 		return fence < t.To && (fence > t.From || seq > t.Seq)

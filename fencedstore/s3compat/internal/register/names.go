@@ -94,8 +94,9 @@ func DataFence(name string) int64 {
 	return fence
 }
 
-// dataSeq returns the register version in an object's name, or 0 for a [CopyName]. Register
-// versions below the result predate the object, so they cannot refer to it.
+// dataSeq returns the register version in an object's name, or 0 for a [CopyName]. A writer names
+// an object after the version that it last saw or is writing, so no earlier version can refer to
+// the object.
 func dataSeq(name string) int64 {
 	digits, _, _ := strings.Cut(name[strings.LastIndex(name, "/")+1:], "-")
 	seq, _ := strconv.ParseInt(digits, 10, 64)

@@ -14,8 +14,8 @@ type Record struct {
 	Fence int64  `json:"fence,string"` // the writer's fence ID
 	Write string `json:"write"`        // random ID, also stored in the object's metadata under MetaPublish
 
-	// Upload is the ID of the multipart upload. It and the fields below are empty until the
-	// write is committed.
+	// Upload is the ID of the multipart upload. The register gets this field and the ones below
+	// only after all parts are uploaded.
 	Upload string   `json:"upload,omitempty"`
 	Parts  []string `json:"parts,omitempty"` // ETags
 	Size   int64    `json:"size,omitempty,string"`
@@ -36,8 +36,8 @@ type Record struct {
 // call that wrote it.
 const MetaPublish = "fenced-write"
 
-// Committed reports whether the upload is recorded in r, after which CompleteMultipartUpload may be
-// sent at any time. r may be nil.
+// Committed reports whether the Publish has stored its upload ID in the register. From then on, any
+// writer or claim may complete the upload, unless it is withdrawn. r may be nil.
 func (r *Record) Committed() bool { return r != nil && r.Upload != "" }
 
 // Is reports whether r and other describe the same Publish call. r may be nil.

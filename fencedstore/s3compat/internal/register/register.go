@@ -65,8 +65,8 @@ type Register struct {
 	Dropped  []Dropped         `json:"dropped,omitempty"`
 	// Log is the newest page of the log, a linked list of pages into which Dropped overflows.
 	Log *LogRef `json:"log,omitempty"`
-	// Collected is the Seq of the newest log page that GC has finished with. That page and older
-	// ones may be gone.
+	// Collected records how far GC has processed the overflow pages of the garbage list. Pages with
+	// Seq <= Collected are done, and may have been deleted.
 	Collected int64 `json:"collected,omitempty,string"`
 	// Lapsed is the time up to which the garbage list may be incomplete, because it overflowed or
 	// one of its pages was lost. An object missing from the list may have been in use until then,

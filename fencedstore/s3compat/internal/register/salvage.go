@@ -71,15 +71,14 @@ func (d *Draft) Salvage(ctx context.Context) (lost []KeyRange, err error) {
 	// Objects that are older than the register's recorded history may be values whose keys were
 	// lost. Tell GC to keep them.
 	d.RaiseDoubt(d.reg.Origin - 1)
-	// If the register was restored from a backup under the current holder, that holder's own keys
-	// may be lost too. Such a restore sets Doubt, the highest fence with possibly lost keys, to the
-	// current fence.
+	// Find out whether the register was restored from a backup after the current holder claimed. If
+	// so, that holder's own keys may be lost too.
 	//
-	// An earlier repair can set the same value, but it also erases the history of claims (Origin
-	// and Takeovers). So assume a restore only if some history remains.
+	// Such a restore raises Doubt to the current fence. So does an earlier repair, but a repair
+	// also clears Origin and Takeovers, which tells the two apart.
 	restored := d.reg.Doubt >= d.reg.Fence && (d.reg.Origin != 0 || len(d.reg.Takeovers) > 0)
-	// Let GC run again. It fails if it finds an unlisted object that predates Origin, the first fence
-	// in the register's history. Zero turns that check off.
+	// While Origin is set, GC refuses to run if it finds an unknown object from a fence below
+	// Origin. Clear the field, so that GC works again after the repair.
 	d.reg.Origin = 0
 	err = d.unpage(ctx, &lost)
 	d.lostOwn = restored || len(lost) > 0
@@ -116,7 +115,9 @@ func (d *Draft) Keyless(ctx context.Context, names []string, damaged bool) ([]st
 	d.reg.Dropped = nil
 	d.reg.Log = nil
 	d.reg.Takeovers = nil
-	d.RaiseDoubt(d.reg.Fence) // make GC keep objects that an operator restores after this repair
+	// An operator may restore missing objects after this repair has deleted their keys. Make GC
+	// keep such objects, so that another repair can recover them.
+	d.RaiseDoubt(d.reg.Fence)
 	return slices.DeleteFunc(slices.Sorted(slices.Values(names)), func(name string) bool {
 		fence := DataFence(name)
 		return used[name] || fence == 0 || fence > d.reg.Fence

@@ -124,7 +124,8 @@ func (s *Sweep) NeedsCommit() bool {
 // Forget removes the records whose grace period has passed from the garbage list. The caller must
 // already have deleted every object for which s.Judge returned Remove.
 func (d *Draft) Forget(s *Sweep) {
-	// PresignGet uploads copies of small values. List the obsolete copies for a later GC.
+	// PresignGet uploads copies of small values. Add the obsolete copies to the garbage list, so
+	// that a later GC deletes them.
 	d.released = append(d.released, s.unusedCopies...)
 	done := map[Dropped]bool{}
 	for _, dropped := range s.reg.Dropped {

@@ -128,8 +128,9 @@ func (v View) references(ctx context.Context, copies bool) (map[string]bool, err
 			names[en.Data] = true
 		} else if copies {
 			names[CopyName(en)] = true
-			// The same value may have been copied under another fence. GC recognizes that copy by
-			// the checksum in its name.
+			// If a new holder rewrites the same bytes, CopyName changes, but a presigned URL may
+			// still point to the old copy. Add the checksum, which both names contain, so that GC
+			// keeps the old copy too.
 			names[en.SHA256] = true
 		}
 		return true
