@@ -163,9 +163,9 @@ func notifyLost(leases []*Lease) {
 	}
 }
 
-// ReleaseRequest returns the request that removes an ended lease from the backend. KeepFor, which
-// keeps the resource locked after the release, applies only if the application got the lock and no
-// other holder can have taken it over.
+// ReleaseRequest returns the request that removes an ended lease from the backend. With KeepFor,
+// the request keeps the resource locked for the rest of that time. KeepFor is ignored if the
+// application never got the lock, or if another holder may have had the lock since.
 func (l *Lease) ReleaseRequest() backend.ReleaseRequest {
 	l.scheduler.mu.Lock()
 	defer l.scheduler.mu.Unlock()

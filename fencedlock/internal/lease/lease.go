@@ -70,8 +70,8 @@ type Lease struct {
 	begun    bool // Scheduler.Begin was called
 	begunAt  time.Duration
 	validity Validity
-	// shortened says that a renewal asked for less than the full TTL, so that the lock expires at
-	// MaxHold. The validity field assumes the full TTL, and so overstates the time left.
+	// shortened says that a renewal asked for less than the full TTL, because of FreeAtMaxHold. The
+	// validity field assumes the full TTL, and so overstates the time left.
 	shortened   bool
 	keepDropped bool // a release ignores KeepFor
 	renewal     renewalState

@@ -18,8 +18,8 @@ func (l *Lease) RequestLegacy(newSession func() backend.Session) (backend.LockRe
 	return l.ref, err
 }
 
-// HoldLegacy records that the legacy key (Options.Legacy) was acquired; sent is the request's send
-// time. From now on, renewals extend that key too, and the lease never outlasts it.
+// HoldLegacy records that we have acquired another lock library's key (Options.Legacy); sent is the
+// request's send time. From now on, renewals extend that key too, and the lease never outlasts it.
 func (l *Lease) HoldLegacy(fenceID int64, sent clock.Instant) {
 	s := l.scheduler
 	s.mu.Lock()
@@ -28,8 +28,8 @@ func (l *Lease) HoldLegacy(fenceID int64, sent clock.Instant) {
 	if l.end.err != nil {
 		return
 	}
-	// If the lock was renewed after we requested the other library's key, that key expires first.
-	// Shorten the lease to match.
+	// The lease must not outlast the other lock library's key. A renewal since the key was
+	// requested has extended only our own lock, so count the TTL from the key's request.
 	if sent.Mono < l.validity.Start.Mono {
 		l.validity.Start = sent
 		l.renewal.due = min(l.renewal.due, l.nextRenewal())

@@ -55,9 +55,8 @@ func (s *Scheduler) Renew(ctx context.Context, leases ...*Lease) []error {
 		if ended != nil {
 			continue
 		}
-		// After a clock jump, the time left is unknown, and Remaining returns 0 although the lease
-		// has not ended. Such a lease gets a grace period of up to TTL/3 to be renewed, so use that
-		// as the timeout.
+		// Do not wait for the reply longer than the lease lasts. After a clock jump, left is 0
+		// because the time left is unknown; the lease then has up to TTL/3 to be renewed.
 		timeout = min(timeout, cmp.Or(left, l.terms.TTL/3))
 		s.mu.Lock()
 		attempts[i] = l.newAttempt(0, s.now())
@@ -143,8 +142,8 @@ func (l *Lease) nextTick(now clock.Instant) time.Duration {
 }
 
 // applyResult handles the result of a renewal: it extends the lease, ends it, or schedules a retry.
-// The result is ignored if the lease got a new fence or an additional key while the renewal was in
-// flight.
+// It ignores a renewal that became outdated in flight, because the lease got a new fence or
+// acquired another lock library's key (Options.Legacy).
 func (l *Lease) applyResult(a *attempt, sent, now clock.Instant) {
 	current := (l.state == Granted || l.state == Held) && a.req.FenceID == l.ref.FenceID && a.req.Legacy.FenceID == l.ref.Legacy.FenceID
 	if !current || l.expire(now) {

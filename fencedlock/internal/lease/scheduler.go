@@ -27,8 +27,9 @@ type Scheduler struct {
 	timeouts backend.Timeouts
 	now      clock.Clock
 	onLoss   func(*Lease, Reason)
-	// renewEarly brings each lock's first renewal forward. In a quorum, servers that had not yet
-	// processed the previous release refuse the new lock, and get their copy only with a renewal.
+	// renewEarly brings each lock's first renewal forward. In a quorum, a server refuses a new lock
+	// if it has not yet processed the previous holder's release. A renewal copies the lock to such
+	// servers.
 	renewEarly bool
 	notifier   notifier
 	wg         sync.WaitGroup // counts the timer goroutine and the renewal batches in flight
@@ -43,8 +44,8 @@ type Scheduler struct {
 	timer      *time.Timer
 	wakeAt     time.Duration // when timer fires
 	sleepLimit time.Duration // caps each sleep, so that new leases rarely need to reset timer
-	// keepSleepLimit stops sleepLimit from doubling at the next wake-up, as it normally does. It is
-	// set while leases keep arriving that are due soon.
+	// keepSleepLimit is set while leases keep arriving that are due soon. Unless it is set,
+	// sleepLimit doubles each time the timer fires, up to MaxSleep.
 	keepSleepLimit bool
 	clockOffset    time.Duration // wall clock minus monotonic clock, at the last runDue
 }
@@ -141,7 +142,8 @@ func (s *Scheduler) runDue() bool {
 	return true
 }
 
-// popDue removes the leases that are due: all of them if the wall clock jumped ahead.
+// popDue removes and returns the leases that are due. If the wall clock has jumped ahead, as after
+// a suspend, it returns all leases, because any of them may have expired.
 func (s *Scheduler) popDue(now clock.Instant) (due []*Lease) {
 	offset := now.Wall - now.Mono
 	jumped := offset-s.clockOffset > maxDrift

@@ -15,9 +15,9 @@ type State uint8
 // A Lease starts as Pending. Released, Lost and Aborted are final.
 const (
 	Pending   State = iota // not granted yet
-	Granted                // acquired and renewed, but not yet handed to the application
-	Refencing              // not renewed, because its fence is being replaced
-	Held                   // renewed, and in the application's hands
+	Granted                // acquired and being renewed, but not yet handed to the application
+	Refencing              // renewals are paused while the fence is replaced
+	Held                   // handed to the application, and being renewed
 	Released
 	Lost
 	Aborted
