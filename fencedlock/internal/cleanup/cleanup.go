@@ -133,8 +133,9 @@ func (r *Releaser) Recheck(o Orphan, delay time.Duration) {
 	}
 }
 
-// ReleaseAfter releases the given locks after delay plus backend.RecheckAfter. A shutdown waits for
-// these releases if delay has already elapsed, and drops them otherwise.
+// ReleaseAfter releases the given locks in the background, after delay plus one second
+// (backend.RecheckAfter). A shutdown waits for releases that are due within a second, and drops
+// later ones.
 func (r *Releaser) ReleaseAfter(delay time.Duration, orphans ...Orphan) {
 	jobs := make([]*job, len(orphans))
 	for i, o := range orphans {
