@@ -111,9 +111,9 @@ func (s *Server) Expire(resource string) bool {
 	return expired
 }
 
-// endLocks calls end, which must delete or replace the given keys. For up to half a second, a
-// Locker may keep passing a deleted lock among its own waiters without asking Redis. If that is
-// possible for any of the keys, endLocks sleeps until that time is over.
+// endLocks calls end, which must delete or replace the given keys, and then waits until no Locker
+// can hand out the old locks. A Locker may pass a contended lock among its own waiters for half a
+// second without asking Redis.
 func (s *Server) endLocks(keys []string, end func()) {
 	reserved := slices.ContainsFunc(keys, s.hasReservedFences)
 	end()
