@@ -101,9 +101,8 @@ func wantContextError(done context.Context, what string, err error) error {
 }
 
 // endingContext checks that a write's result matches what was stored, even if its context expires
-// midway. It tries timeouts from zero to about twice the duration of a write. That duration is
-// measured again at each successful write, so that one slow write cannot make all timeouts too
-// long.
+// midway. It tries timeouts from zero to about twice the duration of the last successful write. A
+// single measurement could be unusually slow, and make all timeouts too long.
 func endingContext(ctx context.Context, e Env) error {
 	const tries = 20
 	s := e.New()

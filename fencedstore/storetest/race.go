@@ -223,7 +223,9 @@ func claimDrainsKeys(ctx context.Context, e Env) error {
 		if err := wantAccepted("claim 1", s.Claim(ctx, old)); err != nil {
 			return err
 		}
-		writeNumber := make([]atomic.Int64, len(handles)) // one counter per handle; the writes alternately create a key and delete it
+		// Each handle counts its writes. An even-numbered write creates a key, and the next write
+		// deletes that key.
+		writeNumber := make([]atomic.Int64, len(handles))
 		name := func(w int) string { return fmt.Sprintf("k%d.%d.%d", i, w, writeNumber[w].Load()/2) }
 		seen := make([]error, len(handles))
 		keys := make([]string, len(handles))
