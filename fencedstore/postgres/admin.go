@@ -19,9 +19,10 @@ import (
 // current holder, so never call it while that holder is healthy. If a session starts another
 // transaction just before Evict signals it, that transaction is rolled back instead.
 //
-// Evict needs extra rights. The role needs EXECUTE on fencedstore.evict. To end other roles'
-// sessions, the schema's owner must be a member of pg_signal_backend. If a right is missing, Evict
-// ends no session and returns [ErrRights], as a *[RightsError] if a GRANT would help.
+// Evict needs extra rights. The role needs EXECUTE on fencedstore.evict. The schema's owner must be
+// a member of pg_signal_backend, unless all of the sessions belong to that owner. If a right is
+// missing, Evict ends no session and returns [ErrRights], as a *[RightsError] if a GRANT would
+// help.
 //
 // A bad name causes ErrInvalidFence. An ErrUnknownOutcome means that the answer did not arrive;
 // evicting again is safe.

@@ -17,7 +17,7 @@ import (
 //
 // Unsafe settings are not an error. Check logs these as warnings:
 //
-//   - any error from [Store.CheckEviction]
+//   - any error from [Store.CheckEviction], unless Options.DisableEviction is set
 //   - settings that let commits bypass a synchronous standby
 //   - the findings of [Store.CheckDurability], if Options.Logger is set
 //

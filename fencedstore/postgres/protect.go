@@ -168,7 +168,8 @@ func Protect(ctx context.Context, db Execer, table, resource string, opts *Prote
 //
 //   - before a row moves to another partition
 //   - before every row update, if the partition key has an expression or a custom equality operator
-//   - after every row change, if column is generated
+//
+// If column is generated, the per-row check instead runs after every row change.
 //
 // Call ProtectBy again after adding a partition that is itself partitioned by another column.
 //

@@ -156,8 +156,8 @@ func OpenSQL(driverName, dataSourceName string, opts *ConnectorOptions) (*sql.DB
 // sends one empty statement on each connection that needs them.
 //
 // Under a fence, some scans into a slice, map or struct need a transaction, unless the destination
-// implements sql.Scanner. In these cases, outside a transaction, Scan fails, although a write has
-// been committed:
+// implements sql.Scanner. Outside a transaction, Scan fails in the following cases, although the
+// query's writes are committed:
 //
 //   - a type of your own that you have registered with pgx, such as a composite type or hstore;
 //     arrays of enums work if their names have no capital letters

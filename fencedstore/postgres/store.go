@@ -76,8 +76,8 @@ type Options struct {
 	// EvictAfter is how long a Locker's claim waits for the transactions of older holders before
 	// terminating their sessions. Zero means DefaultEvictAfter; the minimum is a millisecond.
 	//
-	// A claim whose deadline is too close for the full wait evicts early. But it keeps waiting if
-	// the older holder claimed the resource less than EvictAfter ago.
+	// If the context's deadline is too close for the full wait, the claim evicts sooner. Even then,
+	// the older holder gets at least EvictAfter, counted from its own claim.
 	EvictAfter time.Duration
 	// DisableEviction stops claims from ending the sessions of older holders. Claims then only
 	// wait.
