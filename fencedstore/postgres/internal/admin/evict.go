@@ -34,8 +34,8 @@ func Evict(ctx context.Context, db Client, resource string) ([]int32, error) {
 }
 
 // explainEvictRights turns a permission error of fencedstore.evict into an error that names the
-// missing grants. If the function's owner may not end sessions, the server puts that role in the
-// error's detail.
+// missing grants. That function runs as its owner. If the owner lacks pg_signal_backend, the
+// error's detail field has the owner's name.
 func explainEvictRights(ctx context.Context, conn querier, err error) error {
 	if _, owner := pgerr.SQLState(err); owner != "" {
 		return fmt.Errorf("%w (%w)", pgerr.New.Rights(owner, []string{"pg_signal_backend"}), err)

@@ -22,13 +22,13 @@ func Forget(ctx context.Context, db Client, age time.Duration, limit int, oneCou
 	case limit < 1 || limit > MaxForget:
 		return 0, pgerr.Package.Invalid("Max", fmt.Sprintf("is %d, not between 1 and %d", limit, MaxForget))
 	}
-	// An empty batch does not prove that we are done, because the SQL function silently skips the
-	// marks of locked resources. So keep going until the empty batches have asked for more marks
-	// than there are locked resources.
+	// A batch that deletes nothing does not prove that we are done: all marks that it visited may
+	// have been locked, and skipped. So compare with the number of locked resources. If a batch of
+	// 1000 deletes nothing and only 3 resources are locked, no deletable mark is left.
 	cutoff := time.Now().Add(-age) // computed once, so that the set of old marks cannot keep growing
 	var total int64
 	lastDeletion := time.Now()
-	maybeSkipped := 0 // marks requested since lastDeletion, which may all have been locked
+	maybeSkipped := 0 // the most marks that the batches since lastDeletion can have skipped
 	for total < int64(limit) {
 		wanted := limit - int(total)
 		deleted, err := changeMarks(ctx, db, "forget", pgsql.Forget(max(age, time.Since(cutoff)), wanted, oneCounter))
@@ -72,9 +72,8 @@ func countLocked(ctx context.Context, db Client) (locked int, err error) {
 	return locked, nil
 }
 
-// Raise raises every mark to at least id, and returns how many it changed. If id is 0, fence IDs
-// must be timestamps: the new mark is the later of the server's clock and the newest mark, plus an
-// hour.
+// Raise raises every mark to at least id, and returns how many it changed. An id of 0 means
+// max(server's clock, highest mark) plus one hour, which works only if fence IDs are timestamps.
 func Raise(ctx context.Context, db Client, id int64) (int64, error) {
 	if id < 0 || id >= 1<<62 {
 		return 0, pgerr.Package.Invalid("id", "must be from 0 to 2^62 - 1")

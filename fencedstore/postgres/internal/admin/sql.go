@@ -132,9 +132,9 @@ func querySQL(ctx context.Context, q sqlQuerier, st pgsql.Statement, each func(r
 	return withContextErr(ctx, rows.Err())
 }
 
-// withContextErr makes a non-nil err also match ctx.Err() if ctx has ended. pgx's errors already
-// do. But lib/pq reports only that the server canceled the query, and pgdriver reports only a
-// socket timeout.
+// withContextErr wraps ctx.Err() into a non-nil err if ctx has ended, so that errors.Is finds it
+// with every driver. lib/pq reports only that the server canceled the query, and pgdriver reports
+// only a socket timeout.
 func withContextErr(ctx context.Context, err error) error {
 	if err == nil {
 		return nil
