@@ -75,8 +75,8 @@ func (c *Claimer) claim(ctx context.Context, t *pendingClaim) error {
 	if !c.canGroup() {
 		return c.claimAlone(ctx, t)
 	}
-	// If the pool is exhausted, always join a batch of claims. Batches have their own spare
-	// connection, which no blocked claim can tie up.
+	// If the pool is exhausted, always join a batch of claims. Batches may open an extra connection
+	// outside the pool, which no blocked claim can tie up.
 	if !c.pool.Exhausted() {
 		if done, ok := c.groups.TryAlone(); ok {
 			defer done()

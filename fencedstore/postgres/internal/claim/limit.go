@@ -12,9 +12,10 @@ const (
 	probeWait = time.Millisecond
 	// maxProbePause is the longest pause between two attempts of a blocked claim that has to poll.
 	maxProbePause = time.Second
-	// probeExitWait is how long a polling claim waits for evicted sessions to exit. Do not lower
-	// it: the server also derives from this value the grace period in which transactions can finish
-	// before they are evicted.
+	// probeExitWait is how long a polling claim waits for evicted sessions to exit.
+	//
+	// Do not lower it. Before evicting, fencedstore.take_over gives transactions 50 ms to finish,
+	// but never more than a quarter of this value.
 	probeExitWait = 200 * time.Millisecond
 )
 
@@ -55,8 +56,8 @@ func (l *limiter) forSize(poolSize int) *semaphores {
 // if ctx ends first. If an earlier attempt was blocked, it also gives up at t.GiveUpAt. A poolSize
 // of 0 means unknown, and sets no limit.
 func (l *limiter) acquire(ctx context.Context, poolSize int, t *pendingClaim) (s permit, ok bool) {
-	// Claims over the limit have to poll. claimAlone never retries a claim without a lease, so such
-	// a claim cannot poll, and is exempt.
+	// Exempt a claim without a lease. The limit works by making claims time out quickly and retry,
+	// but such a claim gets only one attempt.
 	if poolSize == 0 || t.Lease == nil {
 		return permit{}, true
 	}
@@ -96,7 +97,8 @@ func (l *limiter) acquire(ctx context.Context, poolSize int, t *pendingClaim) (s
 }
 
 // probePause returns the backoff before a blocked claim's next attempt. The backoff grows with the
-// claim's age, but shrinks around the time when eviction is due, so that the eviction is prompt.
+// time already waited. It never sleeps past t.EvictAt, so that the older holder is evicted on time.
+// After t.EvictAt, it grows again from zero.
 func (t *pendingClaim) probePause() time.Duration {
 	pause := min(time.Since(t.Began), maxProbePause, time.Until(t.GiveUpAt)/2)
 	if t.Evicts() {

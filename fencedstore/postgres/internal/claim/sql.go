@@ -55,7 +55,7 @@ func (p sqlPool) underlyingPool() *pgxpool.Pool {
 	return nil
 }
 
-// Acquire implements [claimpool.Pool] for a DB on a pgx pool.
+// Acquire implements [claimpool.Pool]. It is used only if the sql.DB is backed by a pgx pool.
 func (p sqlPool) Acquire(ctx context.Context) (conn, func(), error) {
 	c, release, err := p.sql.Acquire(ctx)
 	return sqlConn{SQLConn: c, pgxPoolSize: p.Size()}, release, err
@@ -85,9 +85,9 @@ func (sqlPool) shared() bool { return true }
 
 type sqlConn struct {
 	*claimpool.SQLConn
-	// pgxPoolSize is the connection limit of a sql.DB that is backed by a pgx pool, or 0. It bounds
-	// how many read-only connections to replace after a failover, since sql.DB.Stats misses pgx's
-	// idle connections.
+	// pgxPoolSize is the maximum number of connections if the sql.DB is backed by a pgx pool, and
+	// otherwise 0. After a failover, we may have to replace that many. sql.DB.Stats would
+	// undercount, because it misses the connections that are idle in the pgx pool.
 	pgxPoolSize int
 }
 
@@ -111,12 +111,12 @@ func (c sqlConn) query(ctx context.Context, st pgsql.Statement, explicit bool) (
 		if !c.isReadOnly(ctx, err) {
 			return value, err
 		}
-		// The session is read-only, probably after a failover, so retry on another connection. To
-		// avoid endless reconnects to a database that stays read-only, limit the replacements to
-		// the pool's size.
+		// The session is read-only, probably after a failover, so retry on another connection.
+		// AllowReplacement rate-limits the reconnects, in case the database stays read-only.
 		//
-		// If the sql.DB keeps no idle connections, it may be backed by another pool of unknown
-		// size. In that case, discard every read-only connection.
+		// That limit depends on the pool's size. A sql.DB that keeps no idle connections may be
+		// borrowing them from another pool, whose size we do not know. In that case, skip the
+		// limit.
 		mayHidePool := c.pgxPoolSize == 0 && c.KeepsNoIdle()
 		retry := others > 0 && (mayHidePool || c.AllowReplacement(c.maxSessions()))
 		if retry || mayHidePool {
@@ -153,9 +153,9 @@ func (c sqlConn) discard(ctx context.Context) {
 	c.Discard()
 }
 
-// queryOnce runs st without retries. It calls the driver directly, to survive a panic in the
-// application's query tracer. After such a panic inside database/sql's query methods, Close and
-// Rollback would block forever.
+// queryOnce runs st without retries. It calls the driver directly to avoid a hang: if the
+// application's tracer panics inside one of database/sql's query methods, Close and Rollback block
+// forever.
 func (c sqlConn) queryOnce(ctx context.Context, st pgsql.Statement, explicit bool) (value string, err error) {
 	stop := c.Limit(ctx)
 	defer stop()

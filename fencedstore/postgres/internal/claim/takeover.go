@@ -33,18 +33,19 @@ type pendingClaim struct {
 	eviction Eviction // an eviction that is not yet reported; there is none if PIDs is empty
 }
 
-// isEvictionDue reports whether it is time to evict the older holder. The preceding wait can end up
-// to a millisecond early, because lock_timeout is rounded down. A polling attempt (probe) does not
-// retry a denied eviction.
+// isEvictionDue reports whether it is time to evict the older holder. It allows 1 ms of slack,
+// because lock_timeout is rounded down, so the wait for t.EvictAt can end early.
+//
+// Once an eviction has been denied, it returns false for quick polling attempts (probe).
 func (t *pendingClaim) isEvictionDue(probe bool) bool {
 	return t.Evicts() && time.Until(t.EvictAt) < time.Millisecond && (!probe || t.evictErr == nil)
 }
 
 // nextLockTimeout returns the lock_timeout for the claim's next attempt.
 //
-// On the pool's last connection, the timeout is short, so that other claims do not starve. But a
-// claim that times out loses its place in the server's lock queue, so this applies only to claims
-// that can evict older holders.
+// If the claim has the pool's last connection, it waits only briefly, so that other claims do not
+// starve. The exception is a claim that cannot evict older holders: it relies on its place in the
+// server's lock queue, which a timeout would lose.
 func (t *pendingClaim) nextLockTimeout(lastConn bool) time.Duration {
 	wait := t.config.LockTimeout
 	if !t.GiveUpAt.IsZero() {

@@ -13,11 +13,10 @@ import (
 // evict older holders.
 const unflushedWait = 100 * time.Millisecond
 
-// PrefersUnflushed reports whether DoTx should try its fast path, [Claimer.Unflushed]. An ordinary
-// Claim is better in two cases:
-//   - The pool is exhausted, and Claim can batch concurrent claims.
-//   - The cached check of the role's right to evict holders is missing or expired. Only Claim
-//     refreshes it.
+// PrefersUnflushed reports whether DoTx should try its fast path, which sends the claim together
+// with BEGIN. An ordinary Claim is better in two cases:
+//   - The pool is exhausted. Claim saves connections by batching concurrent claims.
+//   - It is time to check whether this role can evict holders. Only Claim runs that check.
 func (c *Claimer) PrefersUnflushed() bool {
 	return !c.pool.Exhausted() && !c.isEvictionCheckDue()
 }
