@@ -111,8 +111,8 @@ func isEnumArray(t *pgtype.Type) bool {
 	return ok
 }
 
-// typeMap returns the pgx connection's type map, or nil if there is no access to a pgx connection.
-// A default map would lack the codecs that the application has registered.
+// typeMap returns the pgx connection's type map, which includes the codecs that the application has
+// registered. It returns nil if there is no access to a pgx connection.
 func (s *session) typeMap(ctx context.Context) *pgtype.Map {
 	if conn := pgxconn.FromDriver(s.conn.Driver()); conn != nil {
 		return conn.TypeMap()

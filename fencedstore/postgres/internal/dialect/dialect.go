@@ -45,8 +45,8 @@ func (*Postgres) CheckAutocommit(text sqltext.Text) error { return pgguard.Check
 // ClassifyUnguarded implements [sqlwrap.Dialect].
 func (*Postgres) ClassifyUnguarded(err error) error { return pgerr.AsUnfencedError(err) }
 
-// NewSession implements [sqlwrap.Dialect]. It uses the fast paths for pgx and lib/pq only if conn
-// comes directly from that driver, so that a tracer in between sees every statement.
+// NewSession implements [sqlwrap.Dialect]. It has fast paths for pgx and lib/pq. They are not used
+// if a tracer wraps the driver, because the tracer should see every statement.
 func (p *Postgres) NewSession(_ context.Context, conn *sqlwrap.Conn) (sqlwrap.Session, error) {
 	s := &session{dialect: p, conn: conn}
 	s.open = s.openWith(conn.Run)

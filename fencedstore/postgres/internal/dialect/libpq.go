@@ -34,9 +34,9 @@ func (c *statementCache) run(ctx context.Context, sql string, args ...any) error
 		}
 		c.prepared[sql] = stmt
 	}
-	// On cancellation, a prepared statement of lib/pq waits for its cancel request, and hangs if
-	// the server is unresponsive. So do not give it a cancelable context. The transaction also
-	// watches ctx, and cancels the query in the background.
+	// Hide the cancellation from the prepared statement. lib/pq would wait for its cancel request,
+	// and hang if the server is unresponsive. The query is still canceled in the background,
+	// because the transaction was begun with ctx.
 	err := c.conn.RunPrepared(context.WithoutCancel(ctx), stmt, args...)
 	if pgerr.HasCode(err, pgerr.CodeNoStatement) {
 		clear(c.prepared)

@@ -135,8 +135,8 @@ func (s *session) wrapBeginError(ctx context.Context, fs txguard.Fences, err err
 	return pgerr.WrapBegin(ctx, fs.First(), err)
 }
 
-// openWith returns an openFunc that calls the driver's BeginTx, and then sends the guard's
-// statements through run.
+// openWith returns an openFunc that sends BEGIN and the guard in separate round trips. The run
+// callback executes the guard's statements.
 func (s *session) openWith(run pgguard.RunFunc) openFunc {
 	return func(ctx context.Context, opts sqlwrap.TxOptions, opening []pgsql.Statement) (driver.Tx, error) {
 		if opts.Claim != nil {

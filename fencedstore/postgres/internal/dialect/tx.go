@@ -65,8 +65,8 @@ func (t *tx) Admit(_ context.Context, text sqltext.Text) error {
 	return pgguard.CheckInTx(text, sql.ErrTxDone)
 }
 
-// Classify implements [sqlwrap.Tx]. It need not block later statements, because Postgres itself
-// refuses them in a failed transaction.
+// Classify implements [sqlwrap.Tx]. The interface requires later statements to fail if err aborted
+// the transaction. Postgres enforces that itself.
 func (t *tx) Classify(ctx context.Context, err error) error {
 	t.maybeFailed = true
 	if t.rolledBack {
@@ -78,11 +78,11 @@ func (t *tx) Classify(ctx context.Context, err error) error {
 	return pgerr.AsUnfencedError(err)
 }
 
-// Verify implements [sqlwrap.Tx]. If the transaction may have failed or been ended, Verify tests it
-// with a query, because the result of COMMIT would mislead:
+// Verify implements [sqlwrap.Tx]. If the transaction may be dead, Verify sends a test query before
+// COMMIT, whose own result would mislead:
 //   - pgdriver reports the COMMIT of a failed transaction as a success.
-//   - If the session was evicted, COMMIT finds the connection broken. We would have to report an
-//     unknown outcome, although nothing was committed. On lib/pq, an idle timeout has the same effect.
+//   - After an eviction, or an idle timeout on lib/pq, COMMIT just finds a broken connection. That
+//     looks like an unknown outcome, although nothing was committed.
 func (t *tx) Verify(ctx context.Context) error {
 	idle := cmp.Or(t.Idle(t.lease), pgsql.DefaultIdle)
 	if !t.maybeFailed && !txguard.LeaseOver(ctx) && time.Since(t.lastSent) <= idle/2 {
