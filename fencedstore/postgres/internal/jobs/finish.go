@@ -94,9 +94,10 @@ func (q *Queue) Postpone(ctx context.Context, j Job, d time.Duration) error {
 	return fencedstore.ReportWrite(ctx, state.verdict(f))
 }
 
-// queueUpdate adds an UPDATE and a SELECT of j's row to b. The assignment parameter is the UPDATE's
-// SET clause, whose placeholders start at $3. The returned state is filled in when b's results are
-// read.
+// queueUpdate adds two statements to b: an UPDATE of j's row, and a SELECT that shows why the
+// UPDATE may have missed. The returned state is filled in when b's results are read.
+//
+// Pass the SET clause in assignment, with placeholders from $3 for args.
 func (q *Queue) queueUpdate(b *pgx.Batch, j Job, assignment string, args ...any) *jobState {
 	s := &jobState{}
 	update := "update " + q.table + " set " + assignment + " where id = $1::int8 and attempt = $2::int8 and done_at is null"

@@ -33,9 +33,9 @@ func RunOnce(ctx context.Context, db pgxconn.DB, key string, fn func(tx pgx.Tx) 
 		return false, call.Wrap(ctx, asOnceError(ctx, err))
 	}
 	if !first {
-		// Skip the work, but still commit, in case the first caller's work is not yet replicated.
-		// The key check always writes, so our commit waits until a synchronous standby has all
-		// earlier WAL.
+		// Skip the work, but still commit, so that we do not report "already done" before the first
+		// caller's work is replicated. fencedstore.once makes a dummy write, which makes our commit
+		// wait until a synchronous standby has caught up.
 		fn = nil
 	}
 	committed, err := pgxtx.Run(ctx, conn, tx, call.WrapCommit, fn)
