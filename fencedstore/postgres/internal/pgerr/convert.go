@@ -91,9 +91,9 @@ func AsReadOnly(err error) error { return fmt.Errorf("%w: %w", ErrReadOnly, err)
 // call on other connections, and opens a new connection for its last attempt.
 func AsBadConn(err error) error { return &refusal{err, driver.ErrBadConn} }
 
-// asLockTableError wraps err in ErrLockTableFull if the server's lock table is full. Other memory
-// shortages have the same SQLSTATE, so it looks in the hint for the setting's name, which is never
-// translated.
+// asLockTableError wraps err in ErrLockTableFull if the server's lock table is full. The SQLSTATE
+// only says "out of memory", and messages may be translated. So it also checks that the error's
+// hint mentions max_locks_per_transaction.
 func asLockTableError(err error) error {
 	if HasCode(err, CodeOutOfMemory) && strings.Contains(hint(err), "max_locks_per_transaction") && !errors.Is(err, ErrLockTableFull) {
 		return fmt.Errorf("%w: %w", ErrLockTableFull, err)

@@ -120,12 +120,12 @@ func MayBeFormerPrimary(err error) bool {
 	return err != nil && (MayBeReadOnly(err) || HasCode(err, CodeNotClaimed))
 }
 
-// MayBeOutdatedClaim reports whether err is a "fence reused" error, after which callers must check
-// that the session is writable.
+// MayBeOutdatedClaim reports whether err is a "fence reused" error. Callers must not trust that
+// error until they have checked that the session is writable.
 //
-// An elected leader provokes this error on purpose, as proof that its claim is still the newest. A
-// read-only former primary has outdated marks, and would keep giving that proof after a new leader
-// has taken over.
+// The reason is leader election. A leader tests its claim by claiming its own ID with a different
+// secret. "Fence reused" then means that it is still the leader. A read-only former primary would
+// keep giving that answer after a new leader has taken over.
 func MayBeOutdatedClaim(err error) bool { return err != nil && HasCode(err, CodeReused) }
 
 // maxAttempts bounds Retry.
@@ -133,8 +133,8 @@ const maxAttempts = 3
 
 // Retry calls try, which must have no effect if it fails, up to maxAttempts times. It retries
 // after:
-//   - 40001: another transaction committed between try's snapshot and its lock.
-//   - 26000: the server has lost a prepared statement, as after DEALLOCATE ALL. The client
+//   - 40001, a serialization failure. The next attempt gets a fresh snapshot.
+//   - 26000, a prepared statement that the server has lost, as after DEALLOCATE ALL. The client
 //     prepares it again on the next attempt.
 func Retry(try func() error) error {
 	for attempt := 1; ; attempt++ {
@@ -146,8 +146,8 @@ func Retry(try func() error) error {
 	}
 }
 
-// NotCommitted reports whether err proves that nothing was committed. sent says whether the request
-// may have reached the server. If it is false, any client-side error counts as proof.
+// NotCommitted reports whether err proves that nothing was committed. Pass sent = false if the
+// request cannot have reached the server. Any client-side error then counts as proof.
 func NotCommitted(err error, sent bool) bool {
 	if errors.Is(err, ErrNotReplicated) || errors.Is(err, ErrLateCommit) {
 		return false

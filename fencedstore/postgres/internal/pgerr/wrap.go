@@ -26,8 +26,8 @@ const doTxMisuseReason = "belongs to DoTx, whose fence works only in its transac
 	" or fencedstore.WithoutFences for work that is not part of it"
 
 // isDoTxMisuse reports whether err comes from using DoTx's context outside DoTx's transaction. DoTx
-// claims with a Fence.Holder that only its transaction knows, so any other use of the fence fails
-// with ErrFenceReused.
+// claims with a secret that differs from the one in the context's fence. To the database, such a
+// call therefore looks like a second holder with the same ID: an ErrFenceReused.
 func isDoTxMisuse(ctx context.Context, err error) bool {
 	reused, ok := errors.AsType[*fencedstore.FenceReusedError](err)
 	return ok && bridge.IsForOneTx(fencedstore.LeaseOf(ctx, reused.Fence))
