@@ -78,7 +78,7 @@ type Guarder struct {
 	// primary after a switchover. So the guard restores the session's default.
 	ForcedReadWrite bool
 
-	access    sqltext.Access // each of READ ONLY and READ WRITE that the caller's SQL has ever set
+	access    sqltext.Access // bit set of the access modes that the caller's SQL has set, even if since rolled back
 	restart   *restart       // the state of the latest Restart, or nil
 	isolation string         // the cached isolation level; empty until guardLate reads it
 }
@@ -109,9 +109,9 @@ func (g *Guarder) NoteAccess(modes sqltext.Access) { g.access |= modes }
 // CallerSetReadOnly reports whether the caller may have made the transaction read-only.
 func (g *Guarder) CallerSetReadOnly() bool { return g.ReadOnly || g.access&sqltext.ReadOnly != 0 }
 
-// withDefaultAccess extends the guard's first statement to restore the session's default access
-// mode, which lib/pq overrides by sending BEGIN READ WRITE. It changes nothing if the driver keeps
-// the default, or if the caller chose a mode.
+// withDefaultAccess makes the guard reapply default_transaction_read_only, which lib/pq overrides
+// by sending BEGIN READ WRITE. It is a no-op for drivers that send a plain BEGIN, and if the caller
+// chose an access mode.
 func (g *Guarder) withDefaultAccess(guard []pgsql.Statement) []pgsql.Statement {
 	if g.ForcedReadWrite && !g.ReadOnly && g.access&sqltext.ReadWrite == 0 {
 		guard[0] = pgsql.ThenDefaultAccess(guard[0])
@@ -132,8 +132,8 @@ func (g *Guarder) Guard(ctx context.Context, fs txguard.Fences, at txguard.Posit
 		return txguard.ErrTxFailed
 	case errors.Is(err, fencedstore.ErrInvalidArgument):
 		return err
-	// Skip wrapError, which takes SQLSTATE 25001 (active_sql_transaction) to mean "inside a
-	// savepoint". That is true only for a top-level guard, which tests for savepoints.
+	// Avoid a false ErrSavepoint. wrapError turns SQLSTATE 25001 into that error, but only an
+	// AtTopLevel guard tests for savepoints. From other guards, 25001 has a different cause.
 	case err != nil && at != txguard.AtTopLevel:
 		return pgerr.Wrap(ctx, "guard", fs.First(), AsGuardError(fs, err))
 	}
@@ -158,9 +158,9 @@ func (g *Guarder) guardAtStart(ctx context.Context, fs txguard.Fences) error {
 		return err
 	}
 	if readOnly {
-		// At REPEATABLE READ and SERIALIZABLE, the guard locks a row, so it must run in READ WRITE
-		// mode. Switch only at those levels, because switching is risky: Postgres refuses it once
-		// any query has been run or even prepared.
+		// At REPEATABLE READ and SERIALIZABLE, the guard locks a row, so switch to READ WRITE while
+		// it runs. At READ COMMITTED, skip the switch. It is not needed there, and would fail if
+		// the caller has already prepared a query.
 		isolation, err := g.Client.QueryText(ctx, showIsolation)
 		if err != nil {
 			return err
@@ -177,7 +177,9 @@ func (g *Guarder) guardAtStart(ctx context.Context, fs txguard.Fences) error {
 }
 
 func (g *Guarder) guardLate(ctx context.Context, fs txguard.Fences, at txguard.Position) (err error) {
-	if g.isolation == "" { // read it now, because no query can run after a failed guard
+	// The error handling below needs the isolation level. Read it now, because a failed guard
+	// aborts the transaction.
+	if g.isolation == "" {
 		if g.isolation, err = g.Client.QueryText(ctx, showIsolation); err != nil {
 			return err
 		}
@@ -191,8 +193,9 @@ func (g *Guarder) guardLate(ctx context.Context, fs txguard.Fences, at txguard.P
 		return err
 	}
 	err = g.run(ctx, statements...)
-	// A serialization failure means that a claim committed after the snapshot. If the lease is
-	// still valid, there is no newer holder, so that claim was the caller's own.
+	// Detect a lock that was taken after the transaction's snapshot. A serialization failure means
+	// that some claim committed after the snapshot. If the lease is still valid, there is no newer
+	// holder, so that claim was the caller's own.
 	ownClaim := pgerr.HasCode(err, pgerr.CodeSerialization) && fs.Lease != nil && fs.Lease.Remaining() > 0
 	if keepsSnapshot(g.isolation) && (ownClaim || pgerr.HasCode(err, pgerr.CodeNotClaimed)) {
 		return pgerr.Package.Invalid("transaction", fmt.Sprintf("is %s, and its snapshot is older than the claim of %v, so it cannot see what"+

@@ -11,7 +11,8 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgsql"
 )
 
-// restart is the state that [Guarder.Restart] saves for guarding the restarted transaction.
+// restart records what [Guarder.Restart] did when it rolled back and began again. The next guard
+// needs this state.
 type restart struct {
 	role         string // the role before the caller's statements were replayed
 	madeWritable bool   // makeWritable has lifted READ ONLY, so the guard must restore it
@@ -52,9 +53,11 @@ func (g *Guarder) needsRestart(ctx context.Context, next sqltext.Prologue, inSav
 	if err != nil || !inSavepoint || !locksLate {
 		return !inSavepoint && (next.SetsMode || locksLate), err
 	}
-	// The caller is sending LOCK TABLE inside a savepoint. Restarting the transaction would
-	// recreate that savepoint, in which Postgres refuses SET TRANSACTION. So do not restart if the
-	// caller's SQL sets a transaction mode, or if the new guard would have to switch to READ WRITE.
+	// LOCK TABLE normally needs a restart, so that it runs before the snapshot is taken. But here a
+	// savepoint is open. The restart would recreate it, and Postgres refuses mode changes inside a
+	// savepoint. So skip the restart if the mode would have to change:
+	//   - The caller's SQL has a SET TRANSACTION.
+	//   - The transaction is read-only, and the new guard would need READ WRITE.
 	readOnly, err := g.Client.QueryText(ctx, showReadOnly)
 	return readOnly == "off" && !next.SetsMode, err
 }
@@ -90,9 +93,9 @@ func (g *Guarder) makeWritable(ctx context.Context) error {
 
 const showRole = "show role"
 
-// asFirstRole makes the guard's statements run as the role that began the transaction. This matters
-// after [Guarder.Restart], which replays the caller's SET ROLE before the guard: the new role may
-// lack the right to guard.
+// asFirstRole makes the guard's statements run as the role that began the transaction. After
+// [Guarder.Restart], the caller's SET ROLE has already been replayed, and the new role may lack
+// EXECUTE on fencedstore.guard.
 func (g *Guarder) asFirstRole(ctx context.Context, statements []pgsql.Statement) ([]pgsql.Statement, error) {
 	if g.restart == nil {
 		return statements, nil
