@@ -19,9 +19,11 @@ select format('%I', current_user),
        array_to_string(array(select proname from pg_proc where pronamespace = n.oid and has_function_privilege(oid, 'execute')), chr(10))
   from (select to_regnamespace('fencedstore')::oid) n(oid)`
 
-// UnreachableRoles is a query for the roles that holders can log in as, but whose sessions we
-// cannot evict. Eviction uses the privileges of current_user and of the owner of
-// fencedstore.evict_older. Superusers are ignored, except for session_user.
+// UnreachableRoles is a query for the roles whose sessions we cannot evict. We can evict a session
+// if current_user or the owner of fencedstore.evict_older may terminate it.
+//
+// The query checks only roles that a holder might use: session_user, and non-superusers that may
+// log in and call fencedstore.guard.
 const UnreachableRoles = `
 with owner as (select proowner from pg_proc where oid = 'fencedstore.evict_older'::regproc),
      actor as (select oid, rolsuper from pg_roles

@@ -24,8 +24,9 @@ func ClaimMany(fs []fencedstore.Fence) Statement {
 //   - The session's synchronous_commit is weaker than "on".
 //   - There is a synchronous standby, which a commit without writes would not wait for.
 //
-// The claim function changes synchronous_commit itself. To make Postgres read the original value
-// first, use the alias "setting" in the function's first argument.
+// Callers append a call of the claim function, which itself changes synchronous_commit. The
+// original value, aliased as "setting", must be read before that call. To force this order, mention
+// "setting" in the function's first argument.
 const unflushedPrefix = "select case when setting in ('on', 'remote_apply') and current_setting('synchronous_standby_names') = ''" +
 	" then set_config('synchronous_commit', 'off', true) end" +
 	" from current_setting('synchronous_commit') setting, "
@@ -51,8 +52,9 @@ func TakeOver(f fencedstore.Fence, wait, minAge time.Duration) Statement {
 	}
 }
 
-// CanEvict is a query that yields "true" if this session can evict holders, whichever role they log
-// in as. It fails with SQLSTATE 42883 (undefined function) if the schema is too old for eviction.
+// CanEvict is a query that yields "true" if this session may call the eviction functions, and
+// [UnreachableRoles] finds no role that is out of reach. It fails with SQLSTATE 42883 (undefined
+// function) if the schema is too old for eviction.
 const CanEvict = `select (unreachable = '' and (select bool_and(has_function_privilege(oid, 'execute')) from pg_proc
   where pronamespace = to_regnamespace('fencedstore') and proname in ('take_over', 'evict_older', 'terminate')))::text
   from (` + UnreachableRoles + `) r(owner, may_execute, unreachable)`

@@ -69,11 +69,12 @@ const (
 	// send a slice.
 	guardManySQL = "select fencedstore.guard_many($1::text[], $2::int8[], $3::bytea[], $4::int8)"
 
-	// guardOptionalSQL guards with a list of fences, of which the last ones are optional: they are
-	// skipped if they were not claimed in this database. It locks in the same order as guard_many.
+	// The next two statements guard with a list of fences, of which the last ones are optional. An
+	// optional fence is skipped if it was not claimed in this database.
 	//
-	// It is a DO block, which needs no migration or grant, but takes no parameters. So
-	// guardOptionalArgsSQL first stores the arguments in transaction-local settings.
+	// guardOptionalSQL does the work, and locks in the same order as guard_many. It is a DO block,
+	// so it needs no migration or grant. A DO block takes no parameters, so guardOptionalArgsSQL
+	// first stores them in transaction-local settings.
 	guardOptionalArgsSQL = "select set_config('fencedstore.resources', $1::text, true), set_config('fencedstore.ids', $2::text, true)," +
 		" set_config('fencedstore.holders', $3::text, true) is null, set_config('fencedstore.left_ms', $4::int8::text, true)," +
 		" set_config('fencedstore.required', $5::int8::text, true)"

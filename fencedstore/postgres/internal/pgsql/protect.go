@@ -34,18 +34,19 @@ func FenceRows(table string, wait time.Duration) Statement {
 	return statement("select fencedstore.fence_rows($1::text::regclass, $2::int8)", table, milliseconds(wait))
 }
 
-// ProtectedTables is a query for the tables that have statement-level fencing triggers (tgtype & 1
-// = 0). Its columns are:
+// ProtectedTables is a query for the tables that have statement-level fencing triggers (bit 0 of
+// tgtype is clear). Its columns are:
 //   - the table's name
-//   - whether the triggers only warn, which their last argument says
+//   - whether the triggers only warn: their last argument is "warn"
 //   - whether a trigger is disabled on the table, or on any of its partitions or child tables
 //   - whether the role could remove the triggers
 //   - whether inserts are exempt: there is no unconditional INSERT trigger (tgtype & 4)
 //
-// Protect and ProtectBy deliberately disable the row trigger a_fence_row where it is redundant, and
-// the query must not report that. The CTE spares_rows finds those partitions. They have statement
-// triggers, and rows that move between partitions either keep their resource (Protect) or are
-// checked by the trigger zz_fence_move (ProtectBy).
+// In some partitions, Protect and ProtectBy disable the row trigger a_fence_row on purpose. The CTE
+// spares_rows finds these partitions, so that they are not reported as disabled. They have
+// statement triggers, and do not need a_fence_row for rows that move between partitions either:
+//   - Under Protect, all partitions belong to the same resource.
+//   - Under ProtectBy, the trigger zz_fence_move checks the moves.
 const ProtectedTables = `
 with recursive
   fence as (select t.tgrelid, t.tgname, t.tgtype, t.tgargs, t.tgenabled, t.tgqual, c.relkind, c.relowner, p.proname = 'enforce' as whole

@@ -24,8 +24,9 @@ const (
 	// SameTx is a query that checks that the session is still in the transaction that ran the guard
 	// or MarkTx. Both leave a transaction-local setting, which a COMMIT or ROLLBACK clears.
 	SameTx = "select concat(current_setting('fencedstore.shown', true), current_setting('fencedstore.marked', true)) <> ''"
-	// InTransaction returns a row if an earlier statement has left a transaction open. It works
-	// only in the simple protocol, which every driver uses for an Exec without arguments.
+	// InTransaction returns a row if a transaction was already open: now() is the transaction's
+	// start, which then differs from the statement's start. This works only in the simple protocol,
+	// which every driver uses for an Exec without arguments.
 	InTransaction = "select where pg_catalog.now() <> pg_catalog.statement_timestamp()"
 	// RequireWritable fails if the session is read-only.
 	RequireWritable = "do $$ begin if current_setting('transaction_read_only')::bool then raise read_only_sql_transaction; end if; end $$"

@@ -23,11 +23,11 @@ func Timeout(ctx context.Context, limit time.Duration) time.Duration {
 	return limit
 }
 
-// CallerIdle returns the idle timeout for a transaction that the application began itself: the time
-// until ctx ends.
+// CallerIdle returns the idle timeout for a transaction that the application began itself. By
+// default, that is the time until ctx's deadline.
 //
-// Under a lock, a nonzero limit keeps a paused holder from blocking its successor that long. The
-// transaction may then idle only for limit or the rest of the lease, whichever is longer.
+// If ctx has a lease and limit is not 0, the timeout is capped at max(remaining lease, limit). The
+// cap keeps a paused holder from blocking the next holder until a distant deadline.
 func CallerIdle(ctx context.Context, limit time.Duration) time.Duration {
 	if lease, known := fencedstore.Remaining(ctx); known && limit != 0 {
 		return Timeout(ctx, max(lease, limit))
