@@ -28,7 +28,8 @@ func OpenSpare(pool *pgxpool.Pool) (*pgxpool.Pool, error) {
 }
 
 // NeverPrepares reports whether db is a pool whose exec mode uses no prepared statements, even in
-// batches. It may read files that the connection string names, so cache the result.
+// batches. Cache the result: the call may parse the connection string, which reads files such as
+// TLS certificates.
 func NeverPrepares(db DB) bool {
 	pool, ok := db.(*pgxpool.Pool)
 	if !ok {

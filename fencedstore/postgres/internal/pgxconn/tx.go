@@ -29,9 +29,9 @@ func Begin(ctx context.Context, db Sender, b *pgx.Batch) (pgx.Tx, error) {
 	return tx, nil
 }
 
-// ClaimThenBegin returns a batch that commits claim in one transaction, and then begins another
-// with opts. pgx sees only a single transaction, so the pgx.Tx in the batch's results controls
-// whichever one is left open.
+// ClaimThenBegin returns a batch of four statements: BEGIN, claim, COMMIT, and a second BEGIN with
+// opts. pgx is unaware of the COMMIT, so the batch's pgx.Tx ends up controlling the second
+// transaction. If the claim fails, that pgx.Tx can roll back the first.
 func ClaimThenBegin(claim pgsql.Statement, opts pgx.TxOptions) *pgx.Batch {
 	b := &pgx.Batch{}
 	begin := &pgx.Batch{}
@@ -84,9 +84,9 @@ func Rollback(ctx context.Context, tx pgx.Tx) {
 // would override default_transaction_read_only, and could write to a former primary.
 const DefaultAccess pgx.TxAccessMode = ""
 
-// InOwnTx runs fn, which sends only this library's SQL, in a READ COMMITTED transaction. If the
-// session is read-only, it retries on a new connection. It reports whether COMMIT was sent, in
-// which case an error does not prove a rollback.
+// InOwnTx runs fn, which sends only this library's SQL, in a READ COMMITTED transaction, and
+// commits. If the session is read-only, it retries on a new connection. It reports whether COMMIT
+// was sent, in which case an error does not prove a rollback.
 func (c *Conn) InOwnTx(ctx context.Context, access pgx.TxAccessMode, fn func(tx pgx.Tx) error) (sent bool, err error) {
 	err = c.RetryIfReadOnly(ctx, func() error {
 		b := &pgx.Batch{}
