@@ -48,8 +48,9 @@ func (r *Runner) Exec(ctx context.Context, fs txguard.Fences, sql string, args .
 // [pgguard.CheckAutocommit].
 func (r *Runner) exec(ctx context.Context, fs txguard.Fences, text sqltext.Text, sql string, args []any) (pgconn.CommandTag, error) {
 	tag, err := r.execOnce(ctx, fs, text, sql, args)
-	// On a read-only session, the guard may pass and only the write fail. execOnce then resets the
-	// pool, but does not retry. Try again, because a fresh connection may reach the new primary.
+	// Retry once if the session was read-only. The pool has been reset, so a fresh connection may
+	// reach the new primary. execOnce has its own retry, but only for a failed guard, not for a
+	// failed write.
 	if errors.Is(err, pgerr.ErrReadOnly) {
 		return r.execOnce(ctx, fs, text, sql, args)
 	}
@@ -57,9 +58,9 @@ func (r *Runner) exec(ctx context.Context, fs txguard.Fences, text sqltext.Text,
 }
 
 func (r *Runner) execOnce(ctx context.Context, fs txguard.Fences, text sqltext.Text, sql string, args []any) (pgconn.CommandTag, error) {
-	// Sending the statement in a batch with its guard must not change how pgx runs it. A statement
-	// without parameters runs unprepared in pgx's Exec, but may be prepared and cached in a batch.
-	// So it can go into a batch only if the pool does not use prepared statements.
+	// Batching a statement with its guard must not change how pgx runs the statement. pgx's Exec
+	// never prepares SQL that has no parameters, but a batch does. So batch such SQL only if the
+	// pool does not use prepared statements at all.
 	preparedAlike := hasParameters(ctx, sql, args) || r.NeverPrepares()
 	runner := r
 	switch {

@@ -25,8 +25,9 @@ var ordinaryStatement = sqltext.Text{Statements: 1}
 // Begin implements pgx.Tx.
 func (c *checkedTx) Begin(ctx context.Context) (pgx.Tx, error) {
 	c.state.savepoints++
-	// Use the name that pgx will give the savepoint. If the transaction has to be restarted, this
-	// SQL is replayed, and pgx must still find its savepoint.
+	// Record the savepoint under the name that pgx will give it. A later LOCK TABLE can make us
+	// restart the transaction and replay this SQL, and pgx must still find its savepoint
+	// afterwards.
 	name := "sp_" + strconv.Itoa(c.state.savepoints)
 	if err := c.state.admit(ctx, sqlscan.Scan("savepoint "+name)); err != nil {
 		return nil, err
@@ -75,8 +76,8 @@ func (c *checkedTx) SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResult
 	for i, q := range b.QueuedQueries {
 		texts[i] = c.state.describe(q.SQL, q.Arguments)
 		if len(q.Arguments) > 0 {
-			// Mark the query as not replayable. If the transaction has to be restarted, the batch
-			// is replayed as one SQL string, which cannot carry arguments.
+			// Mark the query as not replayable. If SET TRANSACTION or LOCK TABLE makes us restart
+			// the transaction, we replay the batch as one SQL string, which cannot carry arguments.
 			texts[i].Prologue = sqltext.Prologue{}
 		}
 	}
@@ -98,8 +99,8 @@ func (c *checkedTx) CopyFrom(ctx context.Context, table pgx.Identifier, columns 
 func (c *checkedTx) Prepare(ctx context.Context, name, sql string) (*pgconn.StatementDescription, error) {
 	text := c.state.describe(sql, nil)
 	if text.Prologue.Whole {
-		// Preparing a statement such as SET or LOCK does not affect the transaction, so do not
-		// record it as executed.
+		// Hide statements such as SET and LOCK from admit, which would treat them as executed.
+		// Preparing them has no effect on the transaction.
 		text = sqltext.Text{}
 	}
 	if err := c.state.admit(ctx, text); err != nil {
@@ -152,8 +153,8 @@ func (r *rootTx) Commit(ctx context.Context) error {
 		return r.state.closedError()
 	}
 	r.state.endedByCaller = true
-	// Calls through Conn or LargeObjects bypass this wrapper, so the fences in their contexts were
-	// not guarded. Guard the fences of Commit's context instead.
+	// Calls through Conn or LargeObjects bypass this wrapper, so we never checked the fences in
+	// their contexts. As a substitute, check the fences in Commit's context.
 	if r.state.rawAccess {
 		if err := r.state.admit(ctx, ordinaryStatement); err != nil {
 			return err

@@ -28,7 +28,9 @@ func (r *Repo) BeginTx(ctx context.Context, opts pgx.TxOptions) (pgx.Tx, error) 
 
 type txOptions struct {
 	pgx.TxOptions
-	plainQuery bool // the transaction only wraps one query that locks no row
+	// plainQuery lifts the session's idle timeout, which could cut off a slow reader. It is set if
+	// the transaction wraps only one query that locks no row.
+	plainQuery bool
 }
 
 func (r *Repo) begin(ctx context.Context, fs txguard.Fences, opts txOptions) (*transaction, error) {

@@ -116,9 +116,10 @@ func (r *results) checkReplicated() error {
 	return err
 }
 
-// wrapError returns the public error for a batch that ran in autocommit. Even SELECTs can have an
-// unknown outcome, because they may call functions that write. Their unknown outcomes are left out
-// of the metrics, to avoid false alarms.
+// wrapError returns the public error for a batch that ran in autocommit.
+//
+// If the reply to a batch of SELECTs is lost, the outcome is still unknown, because a SELECT may
+// call a function that writes. That case is left out of the metrics, to avoid false alarms.
 func (r *results) wrapError(err error, sent bool) error {
 	mayWrite := func(q *pgx.QueuedQuery) bool { return !sqlscan.Classify(q.SQL).Reads }
 	if err == nil || pgerr.NotCommitted(err, sent) || slices.ContainsFunc(r.queries, mayWrite) {

@@ -64,8 +64,8 @@ func (t *transaction) run(ctx context.Context, fn func(tx pgx.Tx) error) error {
 	if err == nil {
 		return t.commit(ctx)
 	}
-	// The idle timeout is capped at ctx's deadline, so that deadline may be why the server closed
-	// the connection. Make err match the context's error too.
+	// The server may have closed the connection because ctx expired: we set its idle timeout from
+	// ctx's deadline. So make err match the context's error too.
 	if !t.ended && t.tx.Conn().IsClosed() {
 		err = storekit.WithContextErr(ctx, err)
 	}
@@ -85,8 +85,8 @@ func (t *transaction) handle() pgx.Tx { return &rootTx{checkedTx{t.tx, t}} }
 
 func (t *transaction) committed() bool { return t.ended && t.result == nil }
 
-// unguarded reports whether t can skip our checks: no fence guards it yet, and it does not belong
-// to RunOnce or Queue.Finish.
+// unguarded reports whether t may behave like a plain pgx transaction, without checks for a stray
+// COMMIT. That is true if no fence guards t yet, and t does not belong to RunOnce or Queue.Finish.
 func (t *transaction) unguarded() bool { return !t.isJob && !t.tracker.Active() }
 
 // status is 'T' in a transaction, 'E' in a failed one, and 'I' outside any.
