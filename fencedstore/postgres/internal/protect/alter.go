@@ -27,9 +27,9 @@ type beginner interface {
 	BeginTx(ctx context.Context, opts pgx.TxOptions) (pgx.Tx, error)
 }
 
-// Alter runs st, which changes a table. Our SQL functions refuse to run at REPEATABLE READ or
-// SERIALIZABLE, because they would miss changes made while they wait for the table lock. Alter then
-// retries at READ COMMITTED, unless db is already a transaction.
+// Alter runs st, a call of an SQL function such as fencedstore.protect. That function refuses to
+// run at REPEATABLE READ or SERIALIZABLE, where it would miss changes made while it waits for the
+// table lock. Alter then retries at READ COMMITTED, unless db is already a transaction.
 func Alter(ctx context.Context, db Execer, call pgerr.Call, st pgsql.Statement) error {
 	if err := pgerr.Package.CheckContext(ctx); err != nil {
 		return call.Wrap(ctx, err)
