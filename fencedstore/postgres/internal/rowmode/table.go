@@ -51,9 +51,9 @@ func (t *Table) Claim(ctx context.Context, f fencedstore.Fence, key []any) error
 	r, err := t.run(ctx, "claim", f, row.Claim())
 	switch {
 	case err != nil:
-		// The application claims rows itself, so the Locker does not see a refusal, and cannot
-		// retry with a higher fence. Record the refusal, so that the lock at least logs a warning
-		// when it is next renewed.
+		// If the row refused the fence, tell the lock, which logs a warning at its next renewal.
+		// The lock would not find out otherwise, because rows are claimed by the application, not
+		// by the Locker.
 		bridge.ReportRefusal(err)
 		return err
 	case r.deleted:
@@ -116,9 +116,9 @@ func (t *Table) run(ctx context.Context, op string, f fencedstore.Fence, st pgsq
 		return result{}, pgerr.Wrap(ctx, op, f, err)
 	}
 	defer conn.Release()
-	// Other locks in ctx guard the write too, but only if they list this store. An application
-	// whose locks never claim here may lack EXECUTE on fencedstore.guard, and would get a
-	// permission error.
+	// Other locks in ctx guard the write too, but only if their Stores include this store. Guarding
+	// with the rest could cause a permission error: an application that uses only RowTable may lack
+	// EXECUTE on fencedstore.guard.
 	others, _ := t.database.Others(ctx, f)
 	fs := txguard.Fences{All: others}
 	bridge.ReportGuard(f)
