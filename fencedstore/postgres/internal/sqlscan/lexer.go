@@ -5,12 +5,13 @@ import "strings"
 // lexer splits SQL into tokens as the server does.
 type lexer struct {
 	rest string
-	// legacyStrings: every string has backslash escapes (standard_conforming_strings = off).
+	// legacyStrings enables backslash escapes in all strings, as with standard_conforming_strings =
+	// off.
 	legacyStrings bool
 	// afterEscapeString says that the last token was a string with backslash escapes, such as E'a'.
 	// A string that follows directly is its continuation, and has escapes too.
 	afterEscapeString bool
-	// unterminated: the text has ended inside a string, a quoted name or a comment.
+	// unterminated is true if the SQL ended inside a string, a quoted name or a comment.
 	unterminated bool
 }
 

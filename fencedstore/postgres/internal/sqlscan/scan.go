@@ -139,7 +139,7 @@ type statement struct {
 	concurrently bool
 	writes       bool
 	access       sqltext.Access // the last access mode (READ ONLY or READ WRITE) that the statement names
-	clientCopy   bool           // has FROM STDIN or TO STDOUT; the server also accepts FROM STDOUT and TO STDIN
+	clientCopy   bool           // FROM or TO is followed by STDIN or STDOUT; the server accepts all four pairs
 }
 
 // readStatement reads up to and including the semicolon that ends a statement.
@@ -233,8 +233,8 @@ func (s *statement) createsRoutine() bool {
 	return s.head[0] == "create" && (object == "function" || object == "procedure")
 }
 
-// skipRoutineBody skips the body of BEGIN ATOMIC … END. The closing END stands where a statement
-// would start, which tells it from the END of a CASE.
+// skipRoutineBody skips the body of BEGIN ATOMIC … END. The body may contain CASE … END, so
+// only an END at the start of a statement closes it.
 func skipRoutineBody(l *lexer) {
 	prev := ";"
 	for token := l.next(); token != ""; token = l.next() {
