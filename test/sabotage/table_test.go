@@ -748,7 +748,7 @@ var protections = []sabotage{
 		name:   "a write whose reply was lost is sent again until the register has moved",
 		file:   "fencedstore/s3compat/internal/commit/settle.go",
 		text:   "case bucket.Ambiguous:\n\t\ta.inDoubt = true\n\t\ta.unanswered = true\n",
-		by:     "case bucket.Ambiguous:\n\t\treturn State{}, true, a.err\n",
+		by:     "case bucket.Ambiguous:\n\t\treturn State{}, true, a.lastErr\n",
 		caught: []catch{{s3Pkg, "TestLostAndAmbiguousRepliesAreSettled"}},
 	},
 	{
