@@ -65,9 +65,9 @@ func (l *Locker) Accept(ctx context.Context, t Ticket, opts *AcquireOptions) (*L
 // AcceptMany is like [Locker.Accept], but the ticket may cover any number of resources. It takes
 // all of their locks or none: if one lock is gone, it releases the others.
 //
-// If several receivers have the same ticket, the one that gets the first resource (in sorted order)
-// takes the rest. A call that finds the first resource taken must not disturb that receiver. So it
-// releases the ticket's remaining locks only after Options.TTL, in the background.
+// Receivers with the same ticket race for its first resource, in sorted order. The winner takes the
+// remaining locks. A loser gives the winner Options.TTL to finish, and then releases any locks that
+// are left over, in the background.
 func (l *Locker) AcceptMany(ctx context.Context, t Ticket, opts *AcquireOptions) (*LockSet, error) {
 	a, err := l.newAcceptance(ctx, t, opts, waitForLock)
 	if err != nil {
@@ -127,10 +127,8 @@ func (l *Locker) Discard(ctx context.Context, t Ticket) error {
 	return l.discard(ctx, t, MaxTTL, nil)
 }
 
-// discard takes the locks from t and releases them. ttl is an upper bound on t's lifetime.
-//
-// d is nil unless a job under DoTicket called HandOver and failed to send t. In that case the
-// resources stay locked, and the job's own ticket becomes valid again for a retry.
+// discard takes the locks from t and releases them. ttl is an upper bound on t's lifetime. d is the
+// DoTicket call whose HandOver failed to send t, or nil.
 func (l *Locker) discard(ctx context.Context, t Ticket, ttl time.Duration, d *delivery) error {
 	ctx = context.WithoutCancel(ctx)
 	a, err := l.newAcceptance(ctx, t, &AcquireOptions{Stores: []fencedstore.Claimer{}}, noWait)
@@ -146,6 +144,7 @@ func (l *Locker) discard(ctx context.Context, t Ticket, ttl time.Duration, d *de
 		return a.abort(ctx, failed, err)
 	}
 	a.finished = true
+	// If d is nil, this releases the locks. Otherwise they stay reserved for a retry of d's job.
 	return d.returnLocks(ctx, a.lockSet())
 }
 

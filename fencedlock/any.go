@@ -56,13 +56,14 @@ func (l *Locker) AcquireAny(ctx context.Context, resources []string, opts *Acqui
 	return handOut(l.acquireAny(ctx, resources, opts, waitForLock))
 }
 
-// TryAcquireAny is like [Locker.AcquireAny], but does not wait. If all resources are held, the
-// error wraps the *[HeldError] with the shortest TTL. If none is free but Redis has not answered
-// for some, the error is an [ErrUnavailable].
+// TryAcquireAny is like [Locker.AcquireAny], but does not wait. If ctx already carries the lock of
+// one resource, the call takes another.
 //
-// It concludes that all resources are held when two scans in a row find the same holders, or after
-// twelve scans if the holders keep changing. If ctx already carries the lock of one resource, the
-// call takes another.
+// If all resources are held, the error wraps the *[HeldError] with the shortest TTL. If none is
+// free but Redis has not answered for some, the error is an [ErrUnavailable].
+//
+// Holders can change while the call scans the resources. So it gives up only when two scans in a
+// row find the same holders, or after twelve scans.
 func (l *Locker) TryAcquireAny(ctx context.Context, resources []string, opts *AcquireOptions) (*Lock, error) {
 	return handOut(l.acquireAny(ctx, resources, opts, noWait))
 }
@@ -80,11 +81,12 @@ func (l *Locker) DoAny(ctx context.Context, resources []string, opts *AcquireOpt
 // [Locker.TryAcquireAny] does, and fn is not called.
 //
 // With [AcquireOptions.KeepFor], N resources act as a rate limit: at most N calls start within any
-// period of KeepFor. To delay excess calls instead of rejecting them, use [Locker.DoAny].
+// period of KeepFor. Give all callers the same KeepFor. To delay excess calls instead of rejecting
+// them, use [Locker.DoAny].
 //
-// Give all callers the same KeepFor, and set AcquireOptions.TTL to that duration too. Otherwise,
-// while a holder is at work, a *[HeldError] can understate the time until its resource is free. In
-// a quorum, also raise Options.TTL to match.
+// A rejected call gets a *[HeldError], whose TTL tells when to retry. While the holder is still
+// working, that time covers only its lease, and can be too short. To avoid this, set
+// AcquireOptions.TTL to KeepFor. In a quorum, also raise Options.TTL to match.
 //
 // More than N calls can start in these cases:
 //
@@ -135,14 +137,15 @@ func (l *Locker) acquireAny(ctx context.Context, resources []string, opts *Acqui
 	return a.members[0].lock, nil
 }
 
-// takeAny acquires one of the call's slots. It searches for a free slot. If there is none,
-// TryAcquireAny fails, and AcquireAny joins a queue. To avoid overtaking, AcquireAny skips the
-// search if earlier calls are already queued for the same slots, unless Options.Unfair is set.
+// takeAny acquires one of the call's slots. If none is free, TryAcquireAny fails, and AcquireAny
+// joins a queue.
 func (a *acquisition) takeAny(ctx context.Context) error {
 	l := a.locker
 	k := a.members[0].lock
 	a.beginStep()
 	r := slots.Request{Names: a.slots, Label: k.label, Terms: k.lease.Terms(), MaxWait: a.maxWait}
+	// If earlier calls are already waiting for the same slots, queue behind them. Searching for a
+	// free slot could overtake them.
 	if a.mode != noWait && !l.opts.Unfair {
 		if w := l.slots.JoinExisting(r); w != nil {
 			return a.takeFromQueue(ctx, w)
@@ -208,16 +211,14 @@ var errKeyFromContext = &backend.ConfigError{Need: "a go-redis hook must rewrite
 const checkHooksEvery = time.Second
 
 // takeFromQueue waits for a background goroutine to lock one of the resources for this call.
-//
-// That goroutine does not have ctx. If a go-redis hook builds keys from context values (a tenant
-// prefix, say), the goroutine has locked the wrong key. takeFromQueue checks for such a hook, and
-// fails if it finds one.
 func (a *acquisition) takeFromQueue(ctx context.Context, w *slots.Waiter[*member]) error {
 	if err := a.awaitSlot(ctx, w); err != nil {
 		return err
 	}
 	l := a.locker
 	m := a.members[0]
+	// Check that the background goroutine has locked the right key. A go-redis hook may build keys
+	// from values in ctx, such as a tenant prefix, and that goroutine does not have ctx.
 	if l.now().Mono < time.Duration(l.checkHooksAt.Load()) {
 		return nil
 	}
@@ -292,18 +293,16 @@ func (a *acquisition) adopt(r slots.Result[*member]) error {
 	return nil
 }
 
-// For fairness, a process that waits in AcquireAny moves to the back of Redis' queue each time
-// MaxWait passes. maxYields limits these moves in a row. It is a compromise:
-//   - With too few moves, busy processes stay in front and starve a process that rarely calls.
-//   - With unlimited moves, processes with a longer MaxWait always stay ahead of us.
+// maxYields limits how many times in a row a waiting AcquireAny moves to the back of Redis' queue.
+// The moves let less busy processes get the lock: see [slots.Slot.MaxWait]. Without a limit, we
+// might never reach the front, because processes with a longer MaxWait move back less often.
 const maxYields = 4
 
-// serveSlot acquires one resource again and again, each time for the AcquireAny call that has
-// waited longest, until no call is waiting.
-//
-// The user's hooks may panic or call Close, so they must not run on this background goroutine.
-// Events are forwarded to a waiting call, which runs the hooks.
+// serveSlot acquires one resource in a loop, and gives each lock to the AcquireAny call that has
+// waited longest. It returns when no call is waiting.
 func (l *Locker) serveSlot(ctx context.Context, slot slots.Slot[*member], r slots.Request) {
+	// The user's hooks may panic or call Close, so they must not run on this background goroutine.
+	// Forward the events to a waiting call, which runs the hooks.
 	queue := observer{context.Background(), &Hooks{
 		Contended:     func(_ context.Context, held *HeldError) { slot.SetHeld((*slots.Held)(held)) },
 		Answered:      func(context.Context, string) { slot.Report(nil) },

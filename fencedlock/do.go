@@ -18,30 +18,35 @@ import (
 )
 
 // Do waits for the lock on resource, calls fn, and releases the lock. Give your queries the context
-// that fn gets: it carries the lock's fence, and ends when the lock is lost. opts may be nil.
+// that fn gets: it carries the lock's fence, and ends when the lock is lost (see [Lock.Context]).
+// opts may be nil.
 //
 // Do acquires as [Locker.Acquire] does, so fn is called only after every store has claimed the
 // fence. ctx bounds both the wait and the work. If ctx has a deadline, also set [Options].MaxWait,
 // which bounds the wait alone.
 //
-// The context of fn is made by [Lock.Context] from ctx, and fn should return soon after that context
-// ends. The lock is renewed until fn returns, even if ctx has ended. It is also renewed after a store
-// has refused its fence, so fn should return such an error. Do also releases the lock if fn panics or
-// calls runtime.Goexit.
+// fn should return soon after its context ends. If a store refuses the fence, fn should return that
+// error. Until fn returns, Do keeps renewing the lock, even after ctx has ended or a write was
+// refused. If fn panics or calls runtime.Goexit, the lock is released.
 //
-// Do returns the error of fn, joined with that of [Lock.Release]. So an error does
-// not mean that the work was not done: if fn returned nil but the lock was lost
-// meanwhile, or could not be released, Do returns that [ErrLost] or
-// [ErrUnavailable].
+// Do returns the error of fn, joined with that of [Lock.Release]. Even if fn has finished its work,
+// Do can therefore return:
+//
+//   - [ErrLost], if the lock was lost meanwhile
+//   - [ErrUnavailable], if the lock could not be released
 func (l *Locker) Do(ctx context.Context, resource string, opts *AcquireOptions, fn func(ctx context.Context, f fencedstore.Fence) error) error {
 	return l.do(ctx, resource, opts, waitForLock, fn)
 }
 
-// TryDo is Do without the wait: when somebody else holds the resource it returns a *[HeldError] at
-// once, and fn is not called. Use it for a job that starts on every replica of a service, and
-// should run on only one. With Do, each replica would run it in turn. [AcquireOptions.KeepFor] also
-// turns away replicas that start a little late. If the replica that got the lock fails or dies, no
-// other runs the job. For a job that must be done, use Do, and have fn skip finished work.
+// TryDo is like Do, but does not wait. If somebody else holds the resource, it returns a
+// *[HeldError] at once, and fn is not called.
+//
+// Use it for a job that starts on every replica of a service, but should run on only one. With Do,
+// all replicas would run the job, one after another. Set [AcquireOptions.KeepFor] to also turn away
+// replicas that start a little late.
+//
+// If the replica that got the lock fails or dies, no other runs the job. For a job that must be
+// done, use Do, and have fn skip finished work.
 func (l *Locker) TryDo(ctx context.Context, resource string, opts *AcquireOptions, fn func(ctx context.Context, f fencedstore.Fence) error) error {
 	return l.do(ctx, resource, opts, noWait, fn)
 }
@@ -108,10 +113,12 @@ func (l *Locker) Acquire(ctx context.Context, resource string, opts *AcquireOpti
 	return handOut(l.acquireOne(ctx, resource, opts, waitForLock))
 }
 
-// TryAcquire is Acquire without the wait: when somebody holds the resource it
-// returns a *[HeldError] at once. It does not overtake: if the resource is free
-// but others are waiting for it, the first of them gets it. In an outage it returns
-// [ErrUnavailable] after up to four tries, which take about 12 s if dials hang.
+// TryAcquire is like Acquire, but does not wait. If somebody holds the resource, it returns a
+// *[HeldError] at once. It never jumps the queue: a free resource goes to the first waiter, if
+// there is one.
+//
+// In an outage, it returns [ErrUnavailable] after up to four tries. That takes about 12 s if dials
+// hang.
 func (l *Locker) TryAcquire(ctx context.Context, resource string, opts *AcquireOptions) (*Lock, error) {
 	return handOut(l.acquireOne(ctx, resource, opts, noWait))
 }
@@ -322,10 +329,10 @@ func (a *acquisition) abort(ctx context.Context, failed *member, err error) erro
 	return failed.joinErrors(errs...)
 }
 
-// undo releases the locks that a failed call may have taken. If DoTicket has received its locks and
-// still holds all of them, undo makes the ticket valid again instead, so that the job can be
-// retried.
+// undo releases the locks that a failed call may have taken.
 func (a *acquisition) undo(ctx context.Context, failed *member, timeout time.Duration) error {
+	// DoTicket keeps the resources locked if it can, so that the job can be retried with the same
+	// ticket.
 	if d := a.delivery; d != nil && !d.ticketExpiry.IsZero() {
 		if set := a.lockSet(); set.Err() == nil {
 			return d.returnLocks(ctx, set)

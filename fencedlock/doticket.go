@@ -15,9 +15,11 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
-// maxBlockingTicketAge breaks a deadlock in DoTicket. A worker may wait for a lock that was handed
-// over to another job, while that job waits for a free worker. The worker gives up once the
-// hand-over is this old.
+// maxBlockingTicketAge breaks this deadlock in DoTicket:
+//  1. A lock is handed over to job A, which waits in a job queue for a free worker.
+//  2. The only worker is running job B, which waits for that lock.
+//
+// Job B gives up once A's ticket is this old.
 const maxBlockingTicketAge = 5 * time.Second
 
 // DoTicket runs a job whose locks were handed over through a job queue. It takes the locks with t,
@@ -179,13 +181,12 @@ func (m *member) readTicketExpiry(ctx context.Context) (end time.Time, _ error) 
 	return end, err
 }
 
-// freeLeftovers releases the remaining locks of a ticket that DoTicket could not use. They would
-// otherwise block this call.
-//
-// It is a no-op until we hold the ticket's first resource. Before that, another worker may have
-// accepted the same ticket, and may still be taking over the remaining locks.
+// freeLeftovers releases any locks that an invalid ticket has left in Redis. DoTicket needs the
+// same resources, and would otherwise be blocked by its own ticket.
 func (a *acquisition) freeLeftovers(ctx context.Context) {
 	d := a.delivery
+	// Another worker with the same ticket may still be taking over these locks. We can rule that
+	// out only once we hold the ticket's first resource.
 	if d == nil || len(d.leftovers) == 0 || !a.members[0].isGranted() {
 		return
 	}
@@ -194,9 +195,9 @@ func (a *acquisition) freeLeftovers(ctx context.Context) {
 	a.releases.Wait(a.locker.opts.CommandTimeout, ctx.Done())
 }
 
-// waitUnlessTicketStays waits for the lock on behalf of DoTicket. It gives up with a *HeldError if
-// the lock was handed over to a job that has not started within maxBlockingTicketAge. That job may
-// need this very worker, so waiting longer could deadlock.
+// waitUnlessTicketStays waits for the lock on behalf of DoTicket, but avoids a deadlock: the lock
+// may be reserved for another job, which cannot start until this worker is free. Once that job's
+// ticket is older than maxBlockingTicketAge, the wait ends with a *HeldError.
 func (m *member) waitUnlessTicketStays(ctx context.Context, limit waitqueue.Limit) error {
 	wait, stop := context.WithCancel(ctx)
 	defer stop()
@@ -222,8 +223,8 @@ func (m *member) waitUnlessTicketStays(ctx context.Context, limit waitqueue.Limi
 // maxBlockingTicketAge without a receiver. It returns false if ctx ends first.
 func (l *Locker) awaitIdleTicket(ctx context.Context, keys backend.Keys) (backend.LockInfo, bool) {
 	var fenceID int64
-	// A fence ID is a timestamp, so it tells how long ago the lock was handed over. But that
-	// timestamp may lie in the future, so we also measure from when we first saw the ID.
+	// A ticket's age normally comes from its fence ID, which is a timestamp. firstSeen is the
+	// fallback in case that timestamp is ahead of our clock.
 	var firstSeen time.Time
 	for {
 		lock := l.backend.Inspect(l.requestContext(ctx), []backend.Keys{keys})[0]
@@ -248,9 +249,8 @@ func (d *delivery) Release(ctx context.Context) error {
 	switch {
 	case !d.succeeded:
 		if !d.ticketExpiry.IsZero() {
-			// The job may have failed because Redis is down, and returnLocks gives up after a few
-			// tries. So first wait out any outage: renew blocks until Redis answers, or until ctx
-			// or the lease ends.
+			// Wait out any Redis outage first, because returnLocks gives up after a few tries.
+			// renew does the waiting: it blocks until Redis answers, or ctx or the lease ends.
 			_, _ = d.acquisition.renew(ctx, d.acquisition.members)
 		}
 		return d.returnLocks(ctx, d.LockSet)

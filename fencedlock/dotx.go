@@ -120,10 +120,9 @@ var errNotRun = errors.New("fencedlock: the function was not called")
 
 // withoutUnknownOutcome hides ErrUnknownOutcome in the error of an acquire or a claim. The caller
 // of DoTx would read it as "the transaction may have committed".
-//
-// The cause of ctx is checked too: another call may have canceled ctx with that error, and err's
-// message may quote it.
 func withoutUnknownOutcome(ctx context.Context, err error) error {
+	// Check ctx too. If another call's ErrUnknownOutcome canceled ctx, as in an errgroup, err does
+	// not match that error but may still quote its message.
 	if errors.Is(err, fencedstore.ErrUnknownOutcome) || errors.Is(context.Cause(ctx), fencedstore.ErrUnknownOutcome) {
 		return notRunError{err}
 	}
@@ -183,13 +182,12 @@ func (l *Locker) withStore(opts *AcquireOptions, store fencedstore.Claimer) *Acq
 // txClaim claims the fences of a DoTx at the transaction's store, if possible without waiting for a
 // disk flush.
 //
-// An ordinary claim needs the flush, because its holder may go on writing after a database crash.
-// txClaim uses a secret Holder value, so that only this one transaction can write with the fence. A
-// crash that loses the claim aborts that transaction too.
+// Skipping the flush is safe because only this one transaction can write under the claim. If a
+// database crash loses the claim, it aborts the transaction too.
 type txClaim struct {
 	store  fencedstore.Claimer
 	driver interface{ CanClaim() bool }
-	holder string
+	holder string // a secret Fence.Holder that only this transaction has
 	begin  func(ctx context.Context) (claimed bool)
 	cancel context.CancelFunc // cancels the context that was passed to begin
 	// acquired is set just before the callback of DoTx runs. Stores read it through IsForOneTx, for
@@ -221,9 +219,9 @@ func (c *txClaim) claimAndBegin(ctx context.Context, a *acquisition) (claimed bo
 	for _, m := range a.members {
 		m.lock.tx = c
 	}
-	// A claim that is sent together with BEGIN is not flushed to disk, so a database crash can undo
-	// it. That is unsafe with a second store, where the callback's writes would survive the crash.
-	// Fall back to ordinary claims.
+	// With a second store, fall back to ordinary claims, which are flushed to disk. Without the
+	// flush, a database crash could undo our claim but not our writes to the second store. The
+	// database would accept the previous holder again.
 	if len(first.lock.stores) > 1 {
 		return false, nil
 	}
@@ -251,9 +249,9 @@ func (c *txClaim) claimAndBegin(ctx context.Context, a *acquisition) (claimed bo
 }
 
 // explainSharedDatabase adds advice to err if two of the lock's stores seem to share a database.
-// The symptom is ErrFenceReused: DoTx claims the same fence ID at both stores, but with different
-// Holder values, so the database refuses the second claim.
 func (a *acquisition) explainSharedDatabase(err error) error {
+	// DoTx claims with a secret Holder at the transaction's store, and with the usual Holder at the
+	// others. A shared database sees two holders for one fence ID, and reports ErrFenceReused.
 	if len(a.members[0].lock.stores) == 1 || !errors.Is(err, fencedstore.ErrFenceReused) {
 		return err
 	}

@@ -91,9 +91,8 @@ func (k *Lock) lead(ctx context.Context, fn func(ctx context.Context, f fencedst
 		return fn(ctx, f)
 	})
 	if refusals.Is(t.work) && errors.Is(t.release, errClaimLost) {
-		// fn returned a store's refusal, which means that it resigns and Elect must return. But
-		// watchTerm also noticed the refusal and revoked the lease. Drop the resulting ErrLost,
-		// which would make Elect campaign again.
+		// fn has resigned by returning the error of a refused write, so Elect must return. Ignore
+		// that watchTerm has also revoked the lock: an ErrLost would make Elect campaign again.
 		t.release = nil
 	}
 	return t
@@ -106,9 +105,9 @@ type termWatcher struct {
 	// refusals buffers the error of one refused write until it is checked. Further errors are
 	// dropped while the buffer is full.
 	refusals chan error
-	// sameID is the latest refusal by a store whose mark equals our fence ID, or nil. Such a
-	// refusal is our only hint that another holder has claimed the same ID. It must not get lost
-	// when the channel is full, so it has its own field.
+	// sameID is the latest refusal by a store whose mark equals our fence ID, or nil. Only this
+	// error reveals that another holder has claimed our ID, so we keep it here in case the channel
+	// is full.
 	sameID atomic.Pointer[error]
 }
 
@@ -125,11 +124,10 @@ func watchTerm(ctx context.Context, k *Lock) (stop func()) {
 	}
 }
 
-// add queues a refused write for checking, if the write ran under the leader's lock. A write under
-// nested locks has several fences, and the store reports only one of them as f. So add also looks
-// for the leader's fence in ctx.
+// add queues a refused write for checking, if the write ran under the leader's lock.
 func (w *termWatcher) add(ctx context.Context, f fencedstore.Fence, refusal error) {
 	own := w.lock.fence
+	// Under nested locks, f may belong to another lock, so also look for the leader's fence in ctx.
 	if f != own && fencedstore.LeaseOf(ctx, own) == nil {
 		return
 	}
@@ -155,12 +153,10 @@ func (w *termWatcher) run(ctx context.Context) {
 
 // check runs after a refused write. It asks the lock's stores whether they still accept the
 // leader's fence, and revokes the lease if not. It retries until they answer.
-//
-// Each attempt begins with a sleep, which gives the leader time to resign on its own. The sleep
-// also rate-limits the checks if the refusals keep coming, as they do from a store that is not
-// among the lock's Stores.
 func (w *termWatcher) check(ctx context.Context, refusal error) {
 	k := w.lock
+	// Sleep first, to give the leader time to resign on its own. Sleeping also rate-limits the
+	// checks if writes keep being refused, for example by a store that is missing from Stores.
 	for retry.Sleep(k.lease.Terms().TTL/10, ctx.Done(), nil) {
 		if sameID := w.sameID.Load(); sameID != nil {
 			refusal = *sameID

@@ -102,9 +102,11 @@ func (m *member) takeOver(ctx context.Context, fenceID int64) error {
 	if err != nil {
 		return err
 	}
-	// Absent normally means that the resource was already free. After a lost reply we cannot be
-	// sure: our earlier attempt may have taken the lock, which then expired. The stores must still
-	// be told to refuse the old holder, so we continue in that case.
+	// If the resource was already free, there is no holder to force out. But after a lost reply,
+	// Absent can be the result of our own earlier attempt:
+	//  1. Our first attempt takes the lock from the holder, but the reply is lost.
+	//  2. The lock expires, so our retry gets Absent.
+	//  3. The stores still accept the old holder, so we must go on and claim a higher fence.
 	wasFree := reply.Status == backend.Absent && m.unanswered == 0
 	if reply.Status == backend.Held || wasFree {
 		m.lastHeld = &HeldError{Resource: resource, FenceID: reply.Current.FenceID, Label: reply.Current.Label}

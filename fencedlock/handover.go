@@ -134,8 +134,7 @@ func (l *Locker) handOver(ctx context.Context, validFor time.Duration, send func
 	}
 	defer h.endContexts()
 	// The lock's contexts stay alive during the hand-over, but must not outlast the lock in Redis.
-	// So cancel them when our lease expires. After a successful transfer, the timer is reset to the
-	// ticket's expiry.
+	// Cancel them when our lease expires.
 	expiry := time.AfterFunc(first.lease.ExpiresIn(), h.endContexts)
 	defer expiry.Stop()
 	began := time.Now()
@@ -147,7 +146,7 @@ func (l *Locker) handOver(ctx context.Context, validFor time.Duration, send func
 		return t, nil
 	}
 	end := began.Add(h.validFor)
-	expiry.Reset(time.Until(end))
+	expiry.Reset(time.Until(end)) // the lock in Redis now lasts until the ticket expires
 	ctx, cancel := context.WithDeadline(ctx, end)
 	defer cancel()
 	return t, h.deliver(ctx, t, send)
@@ -222,18 +221,18 @@ func (m *member) failedNodesError() error {
 	return publicCause(m.op, m.lock.fence.Resource, m.reply.Undecided)
 }
 
-// begin ends our leases, but leaves the locks' contexts alive. On success it keeps releaseMu
-// locked, so that a concurrent Release blocks until finish is called. It returns false if a release
-// has already begun.
+// begin starts the hand-over by ending our leases. It returns false if a release has already begun.
+// Otherwise the caller must call finish, which unlocks releaseMu.
 func (h *handOver) begin() bool {
 	first := h.locks[0]
-	first.releaseMu.Lock()
+	first.releaseMu.Lock() // a concurrent Release must wait for the hand-over
 	if first.releaseState != releaseNotStarted {
 		first.releaseMu.Unlock()
 		return false
 	}
 	for _, k := range h.locks {
 		k.handingOver.Store(true)
+		// Keep the lock's contexts alive after the lease ends, for HandOver's send callback.
 		h.cancels = append(h.cancels, k.lease.TakeCancels()...)
 		k.lease.DropKeep()
 		k.releaseErr = k.lease.Release(ErrReleased)
@@ -292,9 +291,8 @@ func (h *handOver) finish(ctx context.Context, err error) error {
 	return err
 }
 
-// abort unlocks the resources after a failed hand-over. The transfer may or may not have happened,
-// so each lock is released under our holder ID and then under the ticket's. In the opposite order,
-// a delayed transfer could arrive in between, and survive both releases.
+// abort unlocks the resources after a failed hand-over. We may not know whether Redis has
+// transferred the locks, so it sends releases for both our holder ID and the ticket's.
 func (h *handOver) abort(ctx context.Context, err error) error {
 	timeout := h.cleanupTimeout(ctx)
 	if errors.Is(err, ErrUnavailable) {
@@ -306,6 +304,10 @@ func (h *handOver) abort(ctx context.Context, err error) error {
 		own[i] = cleanup.Orphan{Resource: k.fence.Resource, Request: k.lease.ReleaseRequest(), Answered: true}
 	}
 	var releases cleanup.Receipt
+	// Release under our own holder ID first. The opposite order could leave the resource locked:
+	//  1. The release for the ticket is a no-op, because we still have the lock.
+	//  2. Our delayed hand-over request arrives, and gives the lock to the ticket.
+	//  3. The release for our ID is a no-op too.
 	h.locker.orphans.Submit(&releases, own...)
 	h.locker.abandon(&releases, h.members)
 	if left := releases.Wait(timeout, nil); left != nil {

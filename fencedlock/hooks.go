@@ -11,27 +11,33 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
-// Hooks observe a [Locker], for metrics and traces. Every field may be nil. Each call of Acquired
-// is followed by exactly one call of Released or Lost, and neither is called otherwise. Use these
-// three hooks for a gauge of held locks.
+// Hooks observe a [Locker], for metrics and traces. Every field may be nil. Hooks may call the
+// Locker and its locks.
+//
+// For a gauge of held locks, add one in Acquired, and subtract one in Released and in Lost. Each
+// call of Acquired pairs with exactly one call of Released or Lost, and vice versa.
 //
 // The ctx of a hook never ends. It has the values of the acquire's context, such as a trace or a
 // tenant. Those values are retained for the lifetime of the lock.
 //
-// Most hooks delay the caller, because they run on its goroutine or on one that it waits for. Lost,
-// Renewed and RenewFailed run on goroutines of the Locker instead, concurrently and in no
-// particular order. They delay neither renewals nor the end of a lease, and may still be running
-// when Close returns. At most eight hooks for renewals run at once; further calls wait in memory.
+// Most hooks delay the caller, because they run on its goroutine or on one that it waits for. A
+// panic on the caller's goroutine leaves no lock behind.
 //
-// Hooks may call the Locker and its locks. A panic on the caller's goroutine leaves no lock behind.
-// A panic on a goroutine of the Locker ends the program.
+// Lost, Renewed and RenewFailed run in the background instead:
+//
+//   - They run concurrently, in no particular order, and may still be running when Close returns.
+//   - They delay neither renewals nor the end of a lease.
+//   - At most eight calls of Renewed and RenewFailed run at once. Further calls wait in memory.
+//   - A panic ends the program, as on any goroutine of the Locker.
 type Hooks struct {
 	// Acquired is called once the lock is held and its fence is claimed at every store.
 	Acquired func(ctx context.Context, f fencedstore.Fence, a Acquisition)
-	// AcquireFailed is called when an acquire ends without the lock. err is the caller's error,
-	// such as [ErrHeld] from TryAcquire. [Locker.Elect] also reports the failures that it retries.
-	// An acquire of several resources reports only one of them. Errors that occur before anything
-	// is sent, such as invalid arguments, are not reported.
+	// AcquireFailed is called when an acquire ends without the lock. err is the error that the
+	// caller gets, such as [ErrHeld] from TryAcquire. The hook is called:
+	//
+	//   - only once for an acquire of several resources
+	//   - for each failed attempt of [Locker.Elect], even if Elect retries
+	//   - never for an error that occurs before anything is sent, such as an invalid argument
 	AcquireFailed func(ctx context.Context, resource string, err error)
 	// Contended is called once for every acquire that finds the resource held.
 	Contended func(ctx context.Context, err *HeldError)
@@ -77,10 +83,11 @@ type Hooks struct {
 	// long the acquire had been waiting for Redis or a store to respond. It is 0 if the acquire was
 	// simply waiting for the lock to become free.
 	Interrupted func(ctx context.Context, resource string, pending time.Duration)
-	// Working lets you add values, such as a span, to the context that [Locker.Do], its variants
-	// and [Lock.Context] create for the work. parent is the context passed to that method; ctx is
-	// as in every hook. Return parent or a child of it. For a [LockSet], Working is called for the
-	// first lock only.
+	// Working lets you add values, such as a span, to the context in which the work runs. parent is
+	// the context that was passed to [Locker.Do], a variant, or [Lock.Context]. Return parent or a
+	// child of it. ctx has the acquire's values, as in every hook.
+	//
+	// For a [LockSet], Working is called for the first lock only.
 	Working func(ctx, parent context.Context) context.Context
 	// Worked is called after the callback of [Locker.Do] or a variant, before the release. err is
 	// the callback's result, or a non-nil error if it panicked. For a [LockSet], Worked is called

@@ -41,8 +41,8 @@ type Status struct {
 	// Nodes has each quorum node's answer, in the order given to NewQuorum. It is nil without a
 	// quorum.
 	//
-	// The fields from Held to TTL show a lock only if a majority reports it. So while a node is
-	// unreachable, a newly acquired lock may briefly appear only in Nodes.
+	// A lock that only a minority of the nodes report appears here, but not in Held and the related
+	// fields. This can happen briefly to a new lock while a node is unreachable.
 	Nodes []NodeStatus
 }
 
@@ -95,11 +95,14 @@ func (l *Locker) Inspect(ctx context.Context, resource string) (Status, error) {
 	return publicStatus(resource, result.Reply), nil
 }
 
-// List yields, in no particular order, the status of every held resource whose
-// name begins with start, which may be empty. It walks through all keys of Redis
-// with SCAN, on every primary of a Cluster, and blocks nobody. It may miss locks that change
-// meanwhile, and yields none twice. Errors are those of [Locker.Inspect], and end the sequence.
-// List fails with [ErrConfig] if a Cluster's client is wrapped, for example in an AutoPipeliner.
+// List yields the status of every held resource whose name begins with start, which may be empty.
+// Each resource appears at most once, in no particular order.
+//
+// List walks through all keys with SCAN, on every primary of a Cluster. It blocks nobody, but may
+// miss locks that change meanwhile.
+//
+// An error ends the sequence. Errors are those of [Locker.Inspect], plus [ErrConfig] if a Cluster's
+// client is wrapped, for example in an AutoPipeliner.
 func (l *Locker) List(ctx context.Context, start string) iter.Seq2[Status, error] {
 	return func(yield func(Status, error) bool) {
 		if err := l.list(ctx, start, func(s Status) bool { return yield(s, nil) }); err != nil {

@@ -43,10 +43,10 @@ type lockState struct {
 	tx         *txClaim // nil unless a DoTx has begun to claim this lock
 	stores     []fencedstore.Claimer
 	acquiredAt bridge.Moment
-	// observer has the hooks for the lock's events. AcquireAny may acquire a lock in the background
-	// before it knows which caller will get it. adoptedBy later overrides observer with that
-	// caller's hooks.
-	observer  observer
+	// observer has the hooks for the lock's events.
+	observer observer
+	// adoptedBy overrides observer for a lock that AcquireAny took in the background. It has the
+	// hooks of the call that received the lock.
 	adoptedBy atomic.Pointer[observer]
 	// lateAcquire is an extra release to send later, or nil. It is needed if an acquire request got
 	// no reply: that request may reach Redis after our normal release, and take the lock again.
@@ -164,12 +164,15 @@ func (k *Lock) renewError(ctx context.Context, failure error) error {
 	return err
 }
 
-// Context returns a child of parent for work under the lock. It carries the lock's fence in
-// addition to those of parent (see [fencedstore.Tenures]), and ends when the lock does. Its cause
-// is then the *[LostError] or [ErrReleased]; if parent ends first, it is parent's cause.
+// Context returns a child of parent for work under the lock. The child carries the lock's fence in
+// addition to any fences of parent (see [fencedstore.Tenures]). A lock can have any number of
+// contexts.
+//
+// When the lock ends, the child is canceled with a *[LostError] or [ErrReleased] as its cause. If
+// parent ends first, the child has parent's cause.
 //
 // Call the returned function when the work is done. That frees the context, and does not release
-// the lock. A lock can have any number of contexts.
+// the lock.
 func (k *Lock) Context(parent context.Context) (context.Context, context.CancelFunc) {
 	if k.check() != nil {
 		return noLockContext(parent)
@@ -197,11 +200,9 @@ func noLockContext(parent context.Context) (context.Context, context.CancelFunc)
 }
 
 // asTenure returns the fence and lease to put into a context.
-//
-// We detect a forgotten Release when the user's *Lock is garbage collected, and k may be that
-// *Lock. A long-lived context (in an idle database connection, say) must not keep k alive. So the
-// result points to the internal copy, k.own.
 func (k *Lock) asTenure() fencedstore.Tenure {
+	// We notice a forgotten Release only when the user's *Lock is garbage collected. Point to our
+	// own copy, so that a long-lived context does not keep the user's *Lock alive.
 	return fencedstore.Tenure{Fence: k.fence, Lease: lockLease{&k.own}}
 }
 
@@ -241,8 +242,8 @@ func (l *Locker) checkReentry(ctx context.Context, resources ...string) error {
 	return nil
 }
 
-// blockedBy reports whether k would block this Locker from acquiring k's resource. It asks Redis,
-// because k may belong to a Locker with another Redis or prefix, or may have been lost unnoticed.
+// blockedBy reports whether this Locker would have to wait for k in order to lock the same name.
+// Only Redis can tell: k may use another server or prefix, or may have been lost unnoticed.
 func (l *Locker) blockedBy(ctx context.Context, k *Lock) bool {
 	status, err := l.Inspect(ctx, k.fence.Resource)
 	if err != nil {

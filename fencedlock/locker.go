@@ -137,17 +137,22 @@ func (l *Locker) onLoss(lost *lease.Lease, reason lease.Reason) {
 	l.waiters.Forget(lost)
 }
 
-// Close ends every lock that is still held, with reason [Closed], and releases it in Redis. It does
-// not wait for running callbacks of [Locker.Do], which could then overlap with the next holder. So
-// cancel those calls first, and wait until they return.
+// Close ends every lock that is still held, with reason [Closed], and releases it in Redis. It also
+// stops the Locker's goroutines. Pending and future calls of Acquire return [ErrClosed].
 //
-// Pending and future calls of Acquire return [ErrClosed]. Close stops the Locker's goroutines and
-// leaves the client open. It also frees locks that canceled calls may have taken, which can take a
-// second. Close returns within a few seconds. An [ErrUnavailable] says that some locks could not be
-// released, and will expire. Repeated calls of Close wait for the first to finish, and return nil.
+// Shut down in this order:
 //
-// Keep the Redis client open until running calls of Acquire and Release have returned. They still
-// need it to release their locks.
+//  1. Cancel running calls of [Locker.Do], and wait until they return. Close does not wait for
+//     their callbacks, which could otherwise overlap with the next holder.
+//  2. Call Close.
+//  3. Wait for running calls of Acquire and Release. They need the Redis client to release their
+//     locks.
+//  4. Close the Redis client, which the Locker leaves open.
+//
+// Close returns within a few seconds. It may spend a second freeing locks that canceled calls have
+// taken. An [ErrUnavailable] says that some locks could not be released, and will expire.
+//
+// Repeated calls of Close wait for the first to finish, and return nil.
 func (l *Locker) Close() error {
 	if !l.tasks.Stop() {
 		<-l.closed

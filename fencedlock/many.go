@@ -15,19 +15,25 @@ import (
 // MaxResources is the maximum number of distinct resources that one call can acquire.
 const MaxResources = 10_000
 
-// AcquireMany is [Locker.Acquire] for several resources: it returns with all of them, or
-// with none. Duplicates are ignored. For an empty list, a bad name or more than [MaxResources]
-// names, it returns [ErrInvalidArgument] and sends nothing.
+// AcquireMany is [Locker.Acquire] for several resources: it returns with all of them, or with none.
+// Two calls never deadlock. The locks may be on different servers.
 //
-// It asks for up to 256 locks in one round trip, and they may be on different servers. If a
-// resource is held, it gives back the other locks and waits for that resource, so a busy resource
-// does not block the rest. After three such waits it holds on to the locks that sort before the
-// busy resource for a while, so that smaller sets cannot starve it. Two calls never deadlock. A
-// lock that is lost during a wait is taken again.
+// Duplicates are ignored. For an empty list, a bad name or more than [MaxResources] names, it
+// returns [ErrInvalidArgument] and sends nothing.
 //
-// opts apply to each lock. MaxHold and KeepFor count from when the set is complete. The fences are
-// claimed after that, up to 128 at a time. Hooks are called for each lock, but AcquireFailed only
-// for the lock that failed.
+// It works in these steps:
+//
+//  1. It requests the locks, up to 256 in one round trip.
+//  2. If a resource is held, it releases the other locks so that they block nobody. It waits for
+//     the busy resource, and returns to step 1.
+//  3. Once it has all locks, it claims their fences, up to 128 at a time.
+//
+// Callers that need fewer locks could keep it waiting forever. So after three waits, step 2 keeps
+// some locks for a while: those whose names sort before the busy resource. A lock that is lost
+// during a wait is taken again.
+//
+// opts apply to each lock. MaxHold and KeepFor count from the start of step 3. Hooks are called for
+// each lock, but AcquireFailed only for the lock that failed.
 func (l *Locker) AcquireMany(ctx context.Context, resources []string, opts *AcquireOptions) (*LockSet, error) {
 	return handOutSet(l.acquireMany(ctx, resources, opts, waitForLock))
 }

@@ -102,57 +102,67 @@ type Options struct {
 	//   - Once the Locker has noticed an outage of Redis, MaxOutage applies instead.
 	//   - With Legacy, a call may pause once, to let users of the old library take the lock.
 	MaxWait time.Duration
-	// Prefix begins every key and channel in Redis; end it with a delimiter.
-	// It has at most 128 bytes, none of them a brace. The default is
-	// DefaultPrefix. Stores do not see the prefix. If Lockers with different prefixes share a
-	// store, give their resources different names, or they make each other's fences stale.
+	// Prefix begins every key and channel in Redis; end it with a delimiter. It has at most 128
+	// bytes, none of them a brace. The default is DefaultPrefix.
+	//
+	// Stores do not see the prefix. If two Lockers with different prefixes both lock "orders", a
+	// shared store sees one resource, and the holders make each other's fences stale. Give their
+	// resources different names.
 	Prefix string
 	// Label is a human-readable name for this process. It appears in the errors that other Lockers
 	// get, in Inspect, and in logs. At most MaxLabel bytes of printable text. The default is
 	// host/pid. Do not begin it with "ticket of ", or others mistake the lock for a [Ticket].
 	Label string
-	// Stores claim the fence of every new lock, in parallel, before Acquire
-	// returns it. The default is none. A store that is not listed refuses your writes, and still
-	// accepts the previous holder's, until you call its Claim yourself.
+	// Stores lists the stores at which each new lock claims its fence. The claims run in parallel,
+	// before Acquire returns. The default is none.
 	//
-	// Every lock writes to all these stores, and fails if one is down. So if a lock needs only some
-	// stores, such as its tenant's shard, pass those in AcquireOptions.Stores instead.
+	// List every store that you write to, or call its Claim yourself. Without a claim, a store
+	// refuses your writes, and still accepts the previous holder's.
+	//
+	// Each claim is a write, and Acquire fails if any listed store is down. If a lock needs only
+	// some stores, such as its tenant's shard, pass those in AcquireOptions.Stores instead.
 	Stores []fencedstore.Claimer
 	// ClaimTimeout limits how long a store may take to claim a new lock's fence. The lock is
 	// renewed meanwhile. On a timeout, Acquire releases the lock and returns the store's error. The
 	// default is DefaultClaimTimeout.
 	//
-	// Allow enough time for a claim to wait for the previous holder. If a Postgres or MySQL store
-	// cannot evict that holder, the wait can last for the holder's IdleTimeout.
+	// A claim may have to wait for the previous holder's open transaction. If your Postgres or
+	// MySQL store cannot evict that holder, allow at least the holder's IdleTimeout.
 	//
-	// A claim is canceled when ClaimTimeout passes or the caller's context ends. If the store
-	// ignores the cancellation for a second, the lock is released in the background, and Acquire
-	// fails once the store returns.
+	// If a store hangs and ignores its context:
 	//
-	// [Locker.DoTicket] gives a hanging store the full ClaimTimeout even if the caller's context
-	// has ended, because releasing the lock would invalidate the ticket.
+	//  1. The claim is canceled when ClaimTimeout passes or the caller's context ends.
+	//  2. A second later, the lock is released in the background.
+	//  3. Acquire fails once the store returns.
+	//
+	// [Locker.DoTicket] always waits the full ClaimTimeout before step 2, because the release
+	// invalidates its ticket.
 	ClaimTimeout time.Duration
-	// Unfair makes waiters poll at random times instead of queueing. Any waiter may then overtake
-	// any other, but a waiter that has gone delays nobody. The default is a queue, first come,
-	// first served.
+	// Unfair makes waiters poll at random times, so they get the lock in any order. The benefit is
+	// that a dead waiter delays nobody. By default, waiters queue, and are served in the order of
+	// arrival.
 	Unfair bool
 	// Durability makes Acquire wait for replicas or the disk. By default it waits for neither.
 	Durability Durability
-	// Lossy tells [NewQuorum] how many nodes may lose their data between two acquisitions. To
-	// ensure that no fence is issued twice, each lock then needs (N+Lossy+1)/2 of the N nodes,
-	// rounded up: four of five if Lossy is 1 or 2.
-	//
-	// In return, a restarted node can grant locks at once. With the default, 0, it must first wait
+	// Lossy tells [NewQuorum] how many nodes may lose their data between two acquisitions. Setting
+	// it lets a restarted node grant locks at once. With the default, 0, the node must first wait
 	// for earlier leases to expire.
+	//
+	// The price is that a lock may need more nodes, so that no fence is issued twice. With five
+	// nodes and a Lossy of 1 or 2, it needs four instead of three. With N nodes, it needs
+	// (N+Lossy+1)/2, rounded up.
 	Lossy int
 	// NodesPersist tells [NewQuorum] that every node keeps its data across a restart (appendonly
-	// yes, appendfsync always), and so may vote at once. By default a restarted node must first be
-	// up for the TTL plus two seconds, and for at least three seconds. NodesPersist cannot be
-	// combined with Lossy. [Locker.Check] verifies the nodes' settings.
+	// yes, appendfsync always). [Locker.Check] verifies those settings. NodesPersist cannot be
+	// combined with Lossy.
+	//
+	// Setting it lets a restarted node grant locks at once. By default, the node must first wait
+	// for the TTL plus two seconds, and at least three seconds in total.
 	NodesPersist bool
 	// Strict makes [Locker.Check] return an error for findings of this severity or worse. By
-	// default no finding is an error. A missing Pub/Sub permission never is, because waiters can
-	// poll instead.
+	// default, Check only reports its findings.
+	//
+	// A missing Pub/Sub permission never causes an error, because waiters can poll instead.
 	Strict Severity
 	// Hooks are called on events, for metrics and traces. The default is none.
 	Hooks *Hooks
@@ -165,9 +175,11 @@ type Options struct {
 	// warnings, and the rest are at debug level. The holder's secret is never logged. A handler must
 	// not call the Locker.
 	Logger *slog.Logger
-	// CommandTimeout is how long Redis may take to answer one command, from 1 ms to a minute. A
-	// command that times out is sent again. A Cluster or a Ring first looks for a new primary, for
-	// up to ConnectTimeout. The default is DefaultCommandTimeout.
+	// CommandTimeout is how long Redis may take to answer one command, from 1 ms to a minute. The
+	// default is DefaultCommandTimeout.
+	//
+	// A command that times out is retried. Before the retry, a Cluster or Ring client spends up to
+	// ConnectTimeout looking for a new primary.
 	//
 	// On a slow network, note these separate limits:
 	//
@@ -183,19 +195,21 @@ type Options struct {
 	// MaxOutage is how long Acquire and Do keep trying while Redis is unavailable, before they
 	// return ErrUnavailable. By default they wait until their context ends.
 	//
-	// If Redis refuses a login that has worked before, calls by default retry for only 10 s, and
-	// then return ErrConfig. MaxOutage replaces that limit too, so set it if a password rotation
-	// takes longer.
+	// MaxOutage also applies if Redis starts to refuse a login that used to work, as in a password
+	// rotation. Without MaxOutage, calls retry the login for 10 s, and then return ErrConfig. Set
+	// it if your rotations take longer.
 	MaxOutage time.Duration
 	// Legacy is for migrating from redsync, redislock or a similar library. It makes that library's
 	// locks and this Locker's locks exclude each other. By default they are independent.
 	Legacy *Legacy
-	// CounterTTL is how long Redis keeps a resource's last fence ID after issuing it. It is at
-	// least a minute, and the default is DefaultCounterTTL. Each ID takes about 170 bytes. IDs are
-	// timestamps, and an ID that lies an hour in the future is kept an hour longer.
+	// CounterTTL is how long Redis remembers a resource's last fence ID, which takes about 170
+	// bytes. It must be at least a minute. The default is DefaultCounterTTL.
 	//
-	// Once the ID has expired, the next ID comes from the client's clock. So IDs rise even without
-	// a store, as long as the clients' clocks differ by less than CounterTTL.
+	// Fence IDs are timestamps. Once Redis has forgotten the last ID, the next one comes from the
+	// client's clock. IDs keep rising, even without a store, as long as the clients' clocks differ
+	// by less than CounterTTL.
+	//
+	// CounterTTL counts from when the ID was issued, or from the ID's timestamp if that is later.
 	CounterTTL time.Duration
 }
 
@@ -224,15 +238,17 @@ type AcquireOptions struct {
 	KeepFor time.Duration
 	// Stores, if not nil, replaces Options.Stores. Pass an empty, non-nil slice to use no stores.
 	Stores []fencedstore.Claimer
-	// MaxHold makes the lock expire at a fixed time after its acquisition. The lock then ends with
-	// reason HeldTooLong, and the resource is freed without a call of Release. It overrides
+	// MaxHold makes the lock expire this long after its acquisition. The lock ends with reason
+	// HeldTooLong, and the resource is freed without a call of Release. It overrides
 	// Options.MaxHold.
 	//
-	// If the holder crashes, Redis frees the resource at that same time, or when the TTL runs out
-	// if that is sooner. After a crash, a MaxHold below half a second counts as half a second.
+	// If the holder crashes, Redis frees the resource when MaxHold or the TTL runs out, whichever
+	// comes first. For this purpose, MaxHold is raised to at least half a second.
 	//
-	// To keep the resource locked after the process exits, set KeepFor and release the lock. Or set
-	// TTL to the same duration as MaxHold, and exit without Close.
+	// To keep the resource locked after the process exits, do one of these:
+	//
+	//   - Set KeepFor, and release the lock.
+	//   - Set TTL and MaxHold to the same duration, and exit without Close.
 	MaxHold time.Duration
 	// MaxWait replaces Options.MaxWait.
 	MaxWait time.Duration
@@ -476,14 +492,14 @@ const (
 )
 
 // Durability makes Acquire wait until a new lock has reached replicas or the disk. The zero value
-// asks for nothing.
+// waits for neither.
 //
-// A failover or a restart is then less likely to lose the lock, but still can: the promoted replica
-// may lack the lock, or a server may come back empty. Only Options.Stores makes a lost lock
-// harmless.
+// Waiting lowers the risk that a failover or a restart loses the lock. Some risk remains: the
+// promoted replica may lack the lock, or a server may come back empty. To keep your writes safe,
+// you still need Options.Stores.
 //
-// Renewals do not wait. If a promoted replica has missed a renewal, the lease ends there up to
-// Options.RenewEvery early, unless the next renewal arrives first.
+// Renewals do not wait for replicas, so a failover can lose the latest renewal. The lock then
+// expires up to Options.RenewEvery early, unless it is renewed again in time.
 //
 // Durability requires a *[redis.Client] or a *[redis.ClusterClient], and cannot be used with
 // [NewQuorum].
@@ -501,9 +517,10 @@ type Durability struct {
 	// [ErrConfig].
 	Local bool
 	// Timeout is how long to wait for the replicas and the disk, from 1 ms to
-	// MaxReplicationTimeout. The default is DefaultReplicationTimeout. WAIT is sent along with each
-	// acquire request. So while too few replicas answer, even a request that finds the resource
-	// held takes this long.
+	// MaxReplicationTimeout. The default is DefaultReplicationTimeout.
+	//
+	// Every acquire request includes a WAIT command, even one that finds the resource held. While
+	// too few replicas answer, each request therefore takes the full Timeout.
 	Timeout time.Duration
 }
 

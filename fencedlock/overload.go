@@ -9,8 +9,8 @@ import (
 const overloadWarning = "the deadline ended under the lock, after most of it was spent behind other holders: " +
 	"set MaxWait low enough to leave time for the work"
 
-// lateStart describes a call that spent over half of its timeout waiting for the lock. This is a
-// sign of overload: in a long FIFO queue, every call reaches the front just before its deadline.
+// lateStart describes a call that spent over half of its timeout waiting for the lock. If the call
+// goes on to miss its deadline, we log overloadWarning.
 type lateStart struct {
 	busy     *Lock // the lock that the call waited for longest
 	deadline time.Time

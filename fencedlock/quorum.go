@@ -160,9 +160,8 @@ func (e *QuorumError) Error() string {
 	return fmt.Sprintf("%d of %d nodes are needed; %s", e.Need, e.Of, strings.Join(texts, "; "))
 }
 
-// Unwrap returns only the nodes' temporary errors; Nodes has the rest. Otherwise one node's
-// [ErrConfig] would make the whole failure look permanent, although a retry can reach a majority
-// without that node.
+// Unwrap returns the nodes' temporary errors. Permanent errors, such as [ErrConfig], are only in
+// Nodes. They would tell the caller to give up, although a retry may succeed on the other nodes.
 func (e *QuorumError) Unwrap() []error {
 	var errs []error
 	for _, n := range e.Nodes {

@@ -25,17 +25,20 @@ const (
 	releaseDone
 )
 
-// Release ends the lock's contexts, and then frees the lock in Redis. It uses only the values of
-// ctx, so it works even if ctx has ended. It tries at most three times, which takes up to six
-// seconds with default options.
+// Release ends the lock's contexts, and then frees the lock in Redis. It never ends a successor's
+// lock.
 //
-// It returns nil if Redis confirmed the release, or if the lock passed to a waiter of the same
-// Locker. It returns a *[LostError] if the lock had already ended: another holder may have had the
-// resource meanwhile. After an [ErrUnavailable], the Locker keeps trying in the background until
-// the lease would end, or until Close.
+// Release uses only the values of ctx, so it works even if ctx has ended. It tries at most three
+// times, which takes up to six seconds with default options. It returns:
 //
-// After nil or a LostError, further calls return the same result and send nothing. After any other
-// error, Release may be called again. It never ends a successor's lock.
+//   - nil if Redis confirmed the release, or if the lock passed to a waiter of the same Locker.
+//   - a *[LostError] if the lock had already ended. Another holder may have had the resource
+//     meanwhile.
+//   - [ErrUnavailable] in an outage. The Locker keeps trying in the background until the lease would
+//     end, or until Close.
+//
+// You may call Release again. After nil or a LostError, it returns the same result and sends
+// nothing. After any other error, it retries.
 func (k *Lock) Release(ctx context.Context) error {
 	if err := cmp.Or(checkContext(ctx), k.check()); err != nil {
 		return err
@@ -169,13 +172,14 @@ func (l *Locker) sendReleases(ctx context.Context, batch []*lockRelease) (outage
 }
 
 // detectLosses sets foundLoss for locks that were already gone when we released them, and asks
-// Redis whether they were released by force. A lease that ran out during the release itself is not
-// a loss, because the work was already done.
+// Redis whether they were released by force.
 func (l *Locker) detectLosses(ctx context.Context, batch []*lockRelease) {
 	var missing []*lockRelease
 	var refs []backend.LockRef
 	for _, r := range batch {
 		gone := r.reply.Err == nil && r.reply.Reply != backend.Released
+		// A lease that ran out during the release itself is no loss, because the work was already
+		// done.
 		r.foundLoss = gone && r.lost == nil && r.lock.releaseState < releaseUncertain && !r.lock.lease.RanOut()
 		if r.foundLoss {
 			missing = append(missing, r)

@@ -18,8 +18,8 @@ const (
 	// minAttemptTimeout is the least time that the first attempt gets, even if the context's
 	// deadline is sooner.
 	minAttemptTimeout = 50 * time.Millisecond
-	// maxHealthySilence is how long even a healthy Redis may take to reply on a busy machine. If a
-	// waiter's context interrupts a request sooner, we do not report an outage.
+	// maxHealthySilence is how long even a healthy Redis may take to reply on a busy machine. A
+	// request that is canceled within this time is no sign of an outage.
 	maxHealthySilence = 250 * time.Millisecond
 	// reportOutageEvery is how often a waiter reports that Redis is still unavailable.
 	reportOutageEvery = 15 * time.Second
@@ -37,22 +37,19 @@ const (
 	// waitForElection waits for other holders, but not through an outage longer than
 	// reportOutageEvery, so that Elect can report the error and try again.
 	waitForElection
-	// waitForSlot is the mode of the background acquires for AcquireAny. It waits like waitForLock,
-	// but never cancels a request in flight. A canceled request could reach Redis after the release
-	// that should undo it, and block the slot for up to a second.
+	// waitForSlot is the mode of AcquireAny's background goroutines. It waits like waitForLock, but
+	// never cancels a request in flight: see attemptContext.
 	waitForSlot
 )
 
-// retryUntilAnswered is the retry loop for requests that acquire or pass a lock.
-//
-// It calls attempt with the number of failures so far. With any error, the callback must also
-// return which resource failed. A transient error is reported to the hooks and to the waiters
-// behind w (which may be nil), and is retried after a backoff. Any other error is converted to its
-// public type and returned.
+// retryUntilAnswered retries a request that acquires or passes a lock, for as long as its errors
+// are transient. attempt sends the request, and on an error also returns which member failed. If w
+// is not nil, the waiters queued behind w are told about outages.
 //
 // The loop gives up:
 //   - when ctx ends, or the Locker or the Redis client is closed
-//   - after Options.MaxOutage or, if that is unset, once logins have failed for maxRefusedLogin
+//   - after Options.MaxOutage
+//   - once logins have failed for maxRefusedLogin, unless MaxOutage is set
 //   - after maxAttempts, if the call does not wait out outages
 //
 // The caller must release whatever the requests have left in Redis.
@@ -143,8 +140,7 @@ func (m *member) backOff(ctx context.Context, w *waitqueue.Waiter, run *retrySta
 }
 
 // isWaitCutShort reports whether a waiter's request failed only because ctx has ended or is about
-// to, and not because Redis is down. Sockets and quorums can time out slightly before the deadline
-// of ctx.
+// to, and not because Redis is down.
 func (m *member) isWaitCutShort(ctx context.Context, w *waitqueue.Waiter, sentAt time.Duration, failure error) bool {
 	took := m.locker.now().Mono - sentAt
 	silence := took
@@ -156,6 +152,7 @@ func (m *member) isWaitCutShort(ctx context.Context, w *waitqueue.Waiter, sentAt
 		return false
 	}
 	end, hasDeadline := ctx.Deadline()
+	// Sockets and quorums can time out slightly before the deadline of ctx.
 	aboutToEnd := hasDeadline && time.Until(end) <= took/4
 	return aboutToEnd || ctx.Err() != nil
 }
@@ -186,9 +183,9 @@ func (clientClosedError) Error() string { return "the Redis client was closed" }
 func (clientClosedError) Is(target error) bool { return target == ErrClosed }
 
 // retriesExhausted reports whether a non-waiting call, such as TryAcquire, should stop retrying.
-// The call gets two attempts even if they are slow, because a new client may spend the first on
-// finding its server.
 func (l *Locker) retriesExhausted(attempts int, elapsed time.Duration) bool {
+	// Allow two attempts even if they are slow: a new client may spend the first finding its
+	// server.
 	slow := attempts >= 2 && elapsed >= l.backend.Timeouts().Request()
 	return attempts >= maxAttempts || slow
 }
@@ -196,6 +193,8 @@ func (l *Locker) retriesExhausted(attempts int, elapsed time.Duration) bool {
 // attemptContext returns the context for one request. The first request gets at least
 // minAttemptTimeout, so that a call with a very short deadline still tries once.
 func (m *member) attemptContext(ctx context.Context, first bool) context.Context {
+	// AcquireAny's background requests ignore cancellation. A canceled request could reach Redis
+	// after we have cleaned up, and leave the resource locked for up to a second.
 	if m.mode == waitForSlot {
 		return deadline.Detach(ctx, m.locker.backend.Timeouts().Request())
 	}

@@ -17,14 +17,16 @@ const claimGrace = time.Second
 
 var errStuckClaim = errors.New("the lock was released")
 
-// watchClaim releases the call's locks if a store's claim still hangs after ctx has ended. For
-// example, lib/pq ignores ctx during a login. The Locker would otherwise renew the locks forever.
+// watchClaim keeps a hung store from blocking the resources forever. A store's claim may ignore
+// ctx, as lib/pq does during a login. If the claim is still running claimGrace after ctx has ended,
+// watchClaim releases the call's locks.
+//
 // Call stop when the stores have returned.
 func (a *acquisition) watchClaim(ctx context.Context) (stop func()) {
 	cancel := func() {}
 	if a.delivery != nil && !a.delivery.ticketExpiry.IsZero() {
-		// A canceled DoTicket must be able to retry with the same ticket, which is impossible once
-		// its locks are released. So ignore ctx, and give a hanging claim the full ClaimTimeout.
+		// For DoTicket, releasing the locks would destroy the ticket that a retry of the job needs.
+		// So give the claim its full ClaimTimeout, even if the caller cancels.
 		ctx, cancel = context.WithTimeoutCause(context.Background(), a.locker.opts.ClaimTimeout, lockerr.ErrLateClaim)
 	}
 	// The channel is unbuffered, so that the function returned below blocks until a running

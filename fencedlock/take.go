@@ -36,11 +36,8 @@ func (a *acquisition) take(ctx context.Context) (*member, error) {
 }
 
 // takeAll requests all locks together. If somebody else holds one, takeAll releases the rest, waits
-// for the busy lock, and tries again.
-//
-// That could go on forever, so later rounds keep the locks that sort before the busy one. Locking
-// in sorted order cannot deadlock. To avoid blocking others, the locks are kept only for a limited
-// time, which grows whenever it proves too short.
+// for the busy lock, and tries again. After several rounds it keeps some locks while it waits, to
+// avoid starvation.
 func (a *acquisition) takeAll(ctx context.Context) (*member, error) {
 	l := a.locker
 	keep := initialKeepTime
@@ -59,6 +56,8 @@ func (a *acquisition) takeAll(ctx context.Context) (*member, error) {
 			return blocker, blocker.lastHeld
 		}
 		a.freeLeftovers(ctx)
+		// While we wait, we may keep only locks that sort before the busy one. Locking in sorted
+		// order cannot deadlock.
 		before := a.members[:blocker.index]
 		a.giveBack(a.members[blocker.index+1:])
 		if waits < waitsBeforeKeeping {
@@ -73,6 +72,8 @@ func (a *acquisition) takeAll(ctx context.Context) (*member, error) {
 		if blocker.contended {
 			a.waits.add(blocker, waited)
 		}
+		// We keep locks for a limited time during a wait, because they block others. If this wait
+		// exceeded the limit, allow more time in the next round.
 		if waited >= keep && len(before) > 0 {
 			keep = 2 * waited
 		}
@@ -143,9 +144,7 @@ func (a *acquisition) requestMissing(ctx context.Context) (*member, error) {
 	}
 }
 
-// requestBatch requests the locks of batch, and retries transient failures. After two failures, a
-// waiting call retries only the failing lock. It releases its other locks, so that they block
-// nobody during the outage.
+// requestBatch requests the locks of batch, and retries transient failures.
 func (a *acquisition) requestBatch(ctx context.Context, batch []*member) (*member, error) {
 	// Stop if ctx has ended, unless nothing was sent yet: even a call with a very short deadline
 	// gets one attempt.
@@ -158,6 +157,8 @@ func (a *acquisition) requestBatch(ctx context.Context, batch []*member) (*membe
 			markUnconfirmed(a.members)
 			batch = filter(batch, (*member).isMissing)
 		}
+		// The outage may last, so release our other locks instead of blocking their resources.
+		// Retry only the lock that failed.
 		if failures > 1 && a.mode != noWait {
 			a.giveBack(filter(a.members, func(m *member) bool { return m != failed }))
 			batch = []*member{failed}

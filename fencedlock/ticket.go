@@ -14,22 +14,24 @@ import (
 // shorter than 800 bytes.
 const MaxTicket = 256 << 10
 
-// Ticket is a lock, or a set of locks, on its way to another process: see [Lock.HandOver]. It is a
-// secret, since whoever has it can take the lock. Package fmt and [Ticket.LogValue] hide the
-// secret; [Ticket.Text], [Ticket.Value] and the marshaling methods carry it. The JSON handler of
-// slog reveals the secret of a Ticket inside a struct. If you log such a struct, give it a LogValue
-// method.
+// Ticket is a lock, or a set of locks, on its way to another process: see [Lock.HandOver].
 //
 // To send a Ticket, use [Ticket.Text] and [ParseTicket], or a field of this type in JSON or gob. In
 // SQL it can be an argument and a target of Scan, for text, varchar and bytea. The text is short:
 // for example, 76 bytes for a resource named "order/7".
 //
-// A Ticket is a value: copy it, compare it with ==, use it from several goroutines. The zero
-// Ticket is refused everywhere with an [ErrInvalidArgument].
+// Keep a Ticket secret, because whoever has it can take the lock:
+//
+//   - Package fmt and [Ticket.LogValue] hide the secret.
+//   - [Ticket.Text], [Ticket.Value] and the marshaling methods reveal it.
+//   - The JSON handler of slog reveals it if the Ticket is inside a struct. Give the struct a
+//     LogValue method before you log it.
+//
+// A Ticket is a value: copy it, compare it with ==, use it from several goroutines. The zero Ticket
+// is refused everywhere with an [ErrInvalidArgument].
 type Ticket struct {
-	// text is behind a pointer to keep the secret out of logs. If a Ticket is in an unexported
-	// struct field, fmt prints it by reflection instead of calling Format, and then shows only an
-	// address.
+	// text is behind a pointer, so that printing it by reflection shows an address instead of the
+	// secret. fmt uses reflection, and bypasses Format, for a Ticket in an unexported field.
 	text unique.Handle[string]
 }
 

@@ -8,9 +8,9 @@ import (
 	"github.com/fenced-go/fenced/fencedlock/internal/waitqueue"
 )
 
-// queuesAtOnce reports whether to join the queue without first trying the lock. It is true if the
-// Locker already has a Pub/Sub subscription or other waiters for the resource. Otherwise we try
-// first, to avoid subscribing for a free lock.
+// queuesAtOnce reports whether to join the queue without first trying the lock. Trying first avoids
+// a Pub/Sub subscription if the lock is free. That saves nothing if the Locker is already
+// subscribed, or has other waiters for the resource.
 func (m *member) queuesAtOnce() bool {
 	l := m.locker
 	return !m.isGranted() && m.mode != noWait && !l.opts.Unfair && l.waiters.Active(m.req.Keys.Lock)
@@ -18,8 +18,8 @@ func (m *member) queuesAtOnce() bool {
 
 // wait blocks until m holds the lock, or returns a *HeldError once limit is reached.
 //
-// With Options.Legacy, it then waits for the old library's key too. Losing the lock during that
-// wait is not an error, because the caller checks the lock and acquires it again.
+// With Options.Legacy, it then waits for the old library's key too. The lock may be lost meanwhile,
+// so the caller must check it even if wait returns nil.
 func (m *member) wait(ctx context.Context, limit waitqueue.Limit) (err error) {
 	switch {
 	case m.isGranted():
@@ -72,9 +72,8 @@ func (m *member) waitInQueue(ctx context.Context, limit waitqueue.Limit) error {
 			m.leavePlaceToNext(w)
 		}
 		if overdue && m.footprint == footprint.Queued {
-			// After MaxWait, our queue entry must be gone before the call returns. Pretend that we
-			// may have the lock, which makes the cleanup wait for the removal instead of leaving it
-			// to the background.
+			// MaxWait promises that nothing stays queued once the call returns. But the cleanup is
+			// synchronous only if we may hold the lock, so pretend that we may.
 			m.footprint.Apply(footprint.OnMaybeGranted)
 		}
 		return err
@@ -97,9 +96,7 @@ func (m *member) waitInQueue(ctx context.Context, limit waitqueue.Limit) error {
 	}
 }
 
-// waitInRedis waits in Redis' queue on behalf of all local waiters, until the lock is granted. A
-// wake-up message means that Redis has reserved the lock for a short time. The next request
-// confirms the reservation, and extends it to the full TTL.
+// waitInRedis waits in Redis' queue on behalf of all local waiters, until the lock is granted.
 func (m *member) waitInRedis(ctx context.Context, w *waitqueue.Waiter, limit waitqueue.Limit) error {
 	w.Subscribe(ctx)
 	var announced backend.Grant // the grant in the latest wake-up message
@@ -115,6 +112,8 @@ func (m *member) waitInRedis(ctx context.Context, w *waitqueue.Waiter, limit wai
 			if limit.Reached() {
 				return m.lastHeld
 			}
+			// When we are next, Redis reserves the lock for us briefly, and wakes us. The loop's
+			// next request extends that reservation to the full TTL.
 			var ok bool
 			if announced, ok = w.AwaitWakeUp(ctx, reply); !ok {
 				return interruptionError(ctx)

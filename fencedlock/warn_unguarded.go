@@ -63,9 +63,9 @@ func (u *usage) isUnused() bool {
 }
 
 // checkUsage logs "the lock guarded no write" if the holder has finished without using the lock.
-// Set cutShort if the work failed or was canceled. The work may not have reached its first query,
-// so a lack of queries alone causes no warning.
+// cutShort says that the work failed or was canceled.
 func (k *Lock) checkUsage(cutShort bool) {
+	// Interrupted work may not have reached its first query, so do not warn about missing queries.
 	if cutShort {
 		k.usage.stopWatching()
 	}
@@ -76,24 +76,22 @@ func (k *Lock) checkUsage(cutShort bool) {
 	}
 }
 
-// checkUsageAtRelease logs "the lock guarded no write" if the holder never used the lock. If the
-// lock was lost or the holder's context has ended, the work may have stopped before its first
-// query. A lack of queries alone then causes no warning.
+// checkUsageAtRelease logs "the lock guarded no write" if the holder never used the lock. It allows
+// for work that was cut short by a lost lock or a canceled context.
 func (k *Lock) checkUsageAtRelease(wasLost bool) {
 	parent := k.usage.parent.Load()
 	wasCancelled := parent != nil && (*parent).Err() != nil
 	k.checkUsage(wasLost || wasCancelled)
 }
 
-// checkUsageAtLoss ends the usage tracking of a lost lock, whose holder may never call Release.
-// Reaching MaxHold counts as a normal end, so an unused lock gets the warning "the lock guarded no
-// write". Any other loss may have interrupted the work, so it causes no warning here.
+// checkUsageAtLoss decides whether a lost lock gets the warning "the lock guarded no write". This
+// cannot wait for Release, which the holder may never call.
 func (k *Lock) checkUsageAtLoss(reason Reason) {
 	switch {
 	case k.usage.inFunction.Load(): // workUnder checks the usage when the caller's function returns
-	case reason == HeldTooLong:
+	case reason == HeldTooLong: // reaching MaxHold counts as a normal end
 		k.checkUsage(false)
-	default:
+	default: // do not warn: the loss may have interrupted the work
 		k.usage.stopWatching()
 	}
 }
