@@ -32,9 +32,10 @@ const (
 	numEvents
 )
 
-// transitions maps a state and an event to the next state. OnRefusal clears MaybeLocked, because
-// somebody else holds the lock. It does not clear QueuedOrLocked, because Redis can grant the lock
-// to the queue entry at any time.
+// transitions maps a state and an event to the next state.
+//
+// A refusal normally proves that we have no lock to clean up. The exception is QueuedOrLocked: we
+// are still in the queue, so Redis may grant us the lock at any moment.
 var transitions = [...][numEvents]State{
 	Nothing:        {OnEnqueue: Queued, OnMaybeGranted: MaybeLocked, OnRefusal: Nothing, OnStart: Locked, OnPlaceTakenOver: Nothing},
 	Queued:         {OnEnqueue: Queued, OnMaybeGranted: QueuedOrLocked, OnRefusal: Queued, OnStart: Locked, OnPlaceTakenOver: Nothing},
