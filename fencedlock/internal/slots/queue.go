@@ -18,9 +18,9 @@ const maxPendingReplies = 16
 // how often it checks for the replies.
 const refreshPoll = 2 * time.Millisecond
 
-// requeueInterval keeps a very short MaxWait from flooding Redis. Each time MaxWait passes, we
-// leave and rejoin Redis' queue for every resource. With N resources, we first stay queued for at
-// least N * requeueInterval.
+// requeueInterval limits how often a waiting process moves to the back of Redis' queues, so that a
+// very short MaxWait cannot flood Redis. It is multiplied by the number of resources, because each
+// has its own queue.
 const requeueInterval = 10 * time.Millisecond
 
 // Request describes the slots and options that a call waits for. Calls share a queue if their
@@ -40,8 +40,9 @@ type queueKey struct {
 func (r Request) key() queueKey { return queueKey{fmt.Sprintf("%q", r.Names), r.Label, r.Terms} }
 
 // queue is a FIFO of the AcquireAny calls that wait for the same resources with the same options.
-// One goroutine per resource acquires that resource and gives it to the first waiter. This saves
-// each call from joining and leaving a Redis queue for every resource.
+//
+// It would be costly for each call to wait in Redis for every resource. Instead, the calls share
+// one goroutine per resource, which acquires the lock and gives it to the first call in line.
 type queue[L any] struct {
 	*Slots[L]
 	Request
@@ -118,8 +119,8 @@ func (q *queue[L]) goroutineDone() {
 	}
 }
 
-// awaitStopping waits up to limit for this Locker to release unneeded locks on any of names. A
-// queue can still hold such locks after its last waiter has left, until its goroutines exit.
+// awaitStopping waits up to limit for the queues that are shutting down, because they may still
+// hold locks. It skips queues that involve none of names.
 func (s *Slots[L]) awaitStopping(ctx context.Context, names []string, limit time.Duration) {
 	s.mu.Lock()
 	stopping := slices.Clone(s.stopping)
@@ -173,12 +174,12 @@ type Slot[L any] struct {
 	index int
 }
 
-// MaxWait returns how long this process may keep its position in Redis' queue before it must move
-// to the back. The result is at least the longest timeout of the waiting calls, or 0 (no limit) if
-// any call has no timeout.
+// MaxWait returns how long this process may stay in Redis' queue before it must move to the back,
+// or 0 for no limit.
 //
-// The move is for fairness. A quiet process loses its position whenever its only call times out. A
-// busy process always has another call waiting, and would otherwise stay ahead.
+// The move keeps a busy process from starving a quiet one. A quiet process leaves the queue
+// whenever its only call times out. A busy process always has another call waiting, so it would
+// never lose its position.
 func (s Slot[L]) MaxWait() time.Duration {
 	longest := time.Duration(len(s.queue.Names)) * requeueInterval
 	s.queue.mu.Lock()

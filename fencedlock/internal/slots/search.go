@@ -31,9 +31,10 @@ type Seeker interface {
 	// Try requests the current slot once. It returns the slot's holder, or nil and nil if the slot
 	// was granted.
 	Try(ctx context.Context) (*Held, error)
-	// Retry runs attempt, and retries it after transient errors. If the errors persist and the call
-	// is allowed to wait, Retry may give up and still return nil. The call then joins the queue,
-	// and waits there for Redis to recover.
+	// Retry runs attempt, and retries it after transient errors.
+	//
+	// In a longer outage, a call that can wait should join the queue instead of searching. Retry
+	// may therefore stop early without reporting an error.
 	Retry(ctx context.Context, attempt func(failures int) error) error
 }
 
@@ -53,10 +54,10 @@ type search[L any] struct {
 }
 
 // Search tries to acquire one of names, which must be sorted, and reports whether it succeeded.
-// False with a nil error means that all slots are held.
+// Finding all slots held is not an error.
 //
-// waits says that the caller will queue if it gets no slot. Search may then also return false and
-// nil if Redis is unavailable.
+// Set waits if the caller will queue when it gets no slot. The queue can wait out an outage, so
+// Search need not report one as an error.
 func (s *Slots[L]) Search(ctx context.Context, seeker Seeker, names []string, waits bool) (bool, States, error) {
 	f := &search[L]{Slots: s, seeker: seeker, names: names, waits: waits, states: make(States, len(names))}
 	f.resetCandidates()
@@ -111,9 +112,8 @@ func (f *search[L]) tryCandidates(ctx context.Context) error {
 	}
 }
 
-// switchAfterFailure moves the search to another free slot, if there is one, after a request has
-// failed. It reports whether to continue the search. If not, the caller waits out the outage in the
-// queue.
+// switchAfterFailure moves the search to another free slot, if there is one, after a failed
+// request. It returns false if the call should stop searching and wait in the queue.
 func (f *search[L]) switchAfterFailure(ctx context.Context) bool {
 	if f.dropHeld(ctx) {
 		f.candidates = append(f.candidates, f.current)
@@ -123,12 +123,13 @@ func (f *search[L]) switchAfterFailure(ctx context.Context) bool {
 	return !f.waits || f.isResponsive(f.current) || f.states.FirstToExpire() == nil
 }
 
-// confirmAllHeld double-checks that no resource is free. One scan can mislead: a rival that moves
-// from A to B between our reads makes both look held. So it rescans until two scans in a row find
-// the same fences, and stops early if it acquires a resource.
-//
-// It first waits for this Locker's pending releases, because those resources look held too.
+// confirmAllHeld rescans the resources until it acquires one, or two scans in a row find the same
+// fences. A single scan can miss a free resource:
+//  1. We read A, which a rival holds.
+//  2. The rival releases A, and locks B.
+//  3. We read B. Both look held, although A is free.
 func (f *search[L]) confirmAllHeld(ctx context.Context) error {
+	// Locks that this Locker is still releasing would look held, so wait for those releases.
 	f.awaitStopping(ctx, f.names, f.readTimeout)
 	for range maxScans - 1 {
 		before := slices.Clone(f.states)
