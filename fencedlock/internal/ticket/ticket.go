@@ -122,11 +122,11 @@ func LockIn(s backend.Snapshot) (lock backend.LockInfo, ok bool) {
 	return lock, ok
 }
 
-// MayHaveWinner reports whether another receiver may be using a ticket that we failed to accept.
-// Receivers race for the ticket's first resource, and lock is the state of that resource.
+// MayHaveWinner reports whether another receiver may have beaten us to a ticket. lock is the state
+// of the ticket's first resource, which receivers race for.
 //
-// On false, the caller releases the ticket's other locks at once. A wrong answer can therefore make
-// the other receiver fail, but never lets two receivers succeed.
+// If we overlook a winner, we release locks that it has yet to take, and it fails too. A wrong
+// answer never lets two receivers succeed.
 func MayHaveWinner(lock backend.Result[backend.Snapshot]) bool {
 	undecided := func(n backend.NodeSnapshot) bool { return n.Err != nil || Holds(n.Reply.LockInfo) }
 	return lock.Err != nil || lock.Reply.Held || slices.ContainsFunc(lock.Reply.Nodes, undecided)
