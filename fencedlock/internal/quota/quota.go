@@ -41,8 +41,9 @@ func (n *Names) Allow(name string, now time.Duration) bool {
 	}
 	name = strings.Clone(name) // do not retain a large string of which name is a substring
 
-	// Count this warning against a prefix only if the segment after that prefix is new. After a
-	// warning for "a/b/1", the name "a/b/2" counts against the limit of "a/b/", but not of "a/".
+	// Charge a prefix only once for each segment that follows it, so that one job cannot use up the
+	// quota of its siblings. For example, "shop/order/1" and "shop/order/2" count twice against
+	// "shop/order/", but only once against "shop/".
 	grown := prefixes(name)
 	for len(grown) > 1 && n.nextWords[grown[1]] > 0 {
 		grown = grown[1:]
@@ -57,12 +58,13 @@ func (n *Names) Allow(name string, now time.Duration) bool {
 	return true
 }
 
-// prefixes returns the prefixes of name that end in a separator, shortest first: "shop:" and
-// "shop:order-" for "shop:order-17". A first segment with a digit, as in "17/orders", is probably
-// an ID. Such names also get the prefix "", so that they are rate-limited as one group.
+// prefixes returns the prefixes of name that end in a separator, shortest first. For
+// "shop:order-17", they are "shop:" and "shop:order-".
 func prefixes(name string) []string {
 	var all []string
 	for i, r := range name {
+		// Names that begin with an ID, like "17/orders" and "18/orders", should share one limit.
+		// Give them the common prefix "".
 		if len(all) == 0 && unicode.IsDigit(r) {
 			all = append(all, "")
 		}
