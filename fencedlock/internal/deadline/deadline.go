@@ -1,9 +1,8 @@
 // Package deadline provides contexts that time out Redis commands, usually without the cost of a
 // timer.
 //
-// go-redis enforces a deadline through the socket, so a timer is needed only to wait for a free
-// connection. go-redis calls Done once for a quick check, and a second time if it must wait. These
-// contexts start their timer on the second call.
+// Most commands need no timer, because go-redis sets the deadline on the socket. These contexts
+// start a timer only if go-redis has to wait for a free connection.
 package deadline
 
 import (
@@ -76,8 +75,8 @@ func Run(ctx context.Context, f func()) bool {
 // Deadline returns the deadline without starting a timer.
 func (c *lazyContext) Deadline() (time.Time, bool) { return c.deadline, true }
 
-// Done ignores the deadline on its first call, to save a timer: go-redis only polls that channel.
-// The second call means that go-redis must wait for a connection, so it starts the timer.
+// Done starts the deadline's timer lazily, on its second call. go-redis makes the first call as a
+// non-blocking check, which needs no timer. It calls again only if it must wait for a connection.
 func (c *lazyContext) Done() <-chan struct{} {
 	c.mu.Lock()
 	defer c.mu.Unlock()
