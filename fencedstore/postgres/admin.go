@@ -11,13 +11,18 @@ import (
 
 // Evict ends the server sessions that have a guarded transaction open on the resource. It returns
 // their process IDs, if any. Their transactions are rolled back; a COMMIT that is under way has an
-// unknown outcome. Other sessions are left alone, including claims that wait. Prepared transactions
-// have no session to end: see [BusyError].Prepared.
+// unknown outcome.
 //
-// A Locker evicts older holders automatically: see [Options].EvictAfter. Evict is for operators,
-// and for claims without a lease: on a [BusyError], evict and claim again. It evicts even the
-// current holder, so never call it while that holder is healthy. If a session starts another
-// transaction just before Evict signals it, that transaction is rolled back instead.
+// Other sessions are left alone, including claims that wait. Prepared transactions have no session
+// to end: see [BusyError].Prepared.
+//
+// Evict is mainly for operators, since a Locker evicts older holders automatically: see
+// [Options].EvictAfter. If you claim without a lease and get a [BusyError], call Evict and claim
+// again.
+//
+// Evict does not spare the current holder, so never call it while that holder is healthy. It can
+// also roll back unrelated work, if a session starts its next transaction just before Evict ends
+// the session.
 //
 // Evict needs extra rights. The role needs EXECUTE on fencedstore.evict. The schema's owner must be
 // a member of pg_signal_backend, unless all of the sessions belong to that owner. If a right is
@@ -102,10 +107,11 @@ func forget(ctx context.Context, db admin.Client, age time.Duration, opts *Forge
 // Raise then takes the later of the server's clock and the newest mark, and adds an hour. With an
 // id of 0, it returns an [ErrNumbering] if any mark is not a timestamp.
 //
-// Raise waits up to a minute for guarded transactions, and then rewrites the marks, which takes
-// minutes for millions of them. Claims and new transactions wait for both steps. To shorten the
-// rewrite, call [Store.Forget] first. Afterwards, raised marks count as newly claimed, and are too
-// young to forget.
+// Raise blocks claims and new transactions while it runs. It first waits up to a minute for open
+// guarded transactions. It then rewrites the marks, which takes minutes for millions of them.
+//
+// To shorten the rewrite, call [Store.Forget] before Raise. Calling it right afterwards does not
+// help, because Raise resets the age of the marks that it raises.
 //
 // The role needs EXECUTE on fencedstore.raise. After an unknown outcome, call Raise again.
 func (s *Store) Raise(ctx context.Context, id int64) (int64, error) {

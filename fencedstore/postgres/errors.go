@@ -76,15 +76,18 @@ func (e *BusyError) Unwrap() error { return e.Err }
 var ErrPoolExhausted = pgerr.ErrPoolExhausted
 
 // ErrLockTableFull says that the server had no room for another lock. The call had no effect, and
-// may be repeated when other transactions have ended. Other sessions can fail with SQLSTATE 53200
-// at the same moment.
+// may be repeated when other transactions have ended. All sessions share the lock table, so others
+// can fail with SQLSTATE 53200 at the same moment.
 //
-// Each guarded resource takes two entries in the server's lock table, or one entry if more than 32
-// resources are guarded at once. All sessions share the table, which has at least
-// max_locks_per_transaction × max_connections entries. The defaults give 6,400, and the table can
-// grow into spare shared memory: Postgres 15 fits one set of 10,000 fences, but not always two.
-// max_locks_per_transaction = 256 leaves room for two. Changing the setting needs a restart;
-// restart the standbys first.
+// Each guarded resource takes two entries in the table. A guard of more than 32 resources takes
+// only one entry for each.
+//
+// The table has at least max_locks_per_transaction × max_connections entries (6,400 by default),
+// and can grow further into spare shared memory. With the defaults, Postgres 15 fits one
+// transaction with 10,000 fences, but not always two.
+//
+// For more room, raise max_locks_per_transaction: 256 fits two transactions of that size. The
+// change needs a restart; restart the standbys first.
 var ErrLockTableFull = pgerr.ErrLockTableFull
 
 // ErrSavepoint says that [Guard] was called inside a savepoint, where a rollback would silently
@@ -95,9 +98,10 @@ var ErrLockTableFull = pgerr.ErrLockTableFull
 // sent together with other statements.
 var ErrSavepoint = pgerr.ErrSavepoint
 
-// ErrNotReplicated says that a commit's wait for a synchronous standby was cancelled:
-// this server has committed, but a failover may lose the transaction. It is the cause of
-// an ErrUnknownOutcome, on connections that [WatchReplication] prepared.
+// ErrNotReplicated says that a commit was canceled while it waited for a synchronous standby. The
+// primary has committed, but a failover may lose the transaction.
+//
+// The error comes wrapped in an ErrUnknownOutcome. Detecting it requires [WatchReplication].
 var ErrNotReplicated = pgerr.ErrNotReplicated
 
 // The errors that [Store.Check] finds. Other methods can return them too. For details, use
@@ -109,12 +113,14 @@ var (
 	// and administrative calls such as Forget return a *[RightsError] that names it.
 	ErrRights = pgerr.ErrRights
 	// ErrReadOnly says that the session cannot write: the server is a standby, or
-	// default_transaction_read_only is on. The call had no effect. The store replaces pooled
-	// connections, in case there is a new primary.
+	// default_transaction_read_only is on. The call had no effect.
 	//
-	// If the server also lacks the claim, as a former primary does, the error matches
-	// [fencedstore.ErrNotClaimed] too. If your role is read-only by default, add
-	// default_transaction_read_only=off to its connection string.
+	// The cause may be a failover, so the store replaces pooled connections to reach the new
+	// primary. If the read-only server never saw the fence's claim, the error also matches
+	// [fencedstore.ErrNotClaimed].
+	//
+	// If your role is read-only by default, add default_transaction_read_only=off to its connection
+	// string.
 	ErrReadOnly = pgerr.ErrReadOnly
 )
 
@@ -230,17 +236,20 @@ func (e *FencesError) Unwrap() error {
 }
 
 // CommitOutcome classifies the error from committing your own transaction, such as one guarded with
-// [Guard] or [GuardSQL]. If err leaves open whether the transaction committed, the result is a
-// [fencedstore.ErrUnknownOutcome]. A nil error, or one that proves a rollback, is returned
-// unchanged. CommitOutcome knows the errors of pgx, lib/pq and bun's pgdriver, even if an ORM wraps
-// them.
+// [Guard] or [GuardSQL]. It returns:
 //
-// Give it the error of Commit, or what an ORM returns from a transaction whose function
-// returned nil. An error from before COMMIT would look like an unknown outcome.
+//   - err itself, if err is nil or proves a rollback
+//   - a [fencedstore.ErrUnknownOutcome], if the transaction may or may not have committed
 //
-// With a synchronous standby, also check the transaction's context, which CommitOutcome cannot see.
-// If the context has ended, treat even nil as an unknown outcome: the driver may have canceled the
-// wait for the standby. lib/pq does that, as does pgx with a CancelRequestContextWatcherHandler.
+// It knows the errors of pgx, lib/pq and bun's pgdriver, even if an ORM wraps them.
+//
+// Pass only the error of Commit, because an earlier error would look like an unknown outcome. With
+// an ORM's transaction helper, pass the helper's error only if your callback returned nil.
+//
+// If you use a synchronous standby, check the transaction's context yourself. When a context ends,
+// the driver may cancel the wait for the standby, and Commit still returns nil. So if the context
+// has ended, treat even nil as an unknown outcome. This affects lib/pq, and pgx with a
+// CancelRequestContextWatcherHandler.
 func CommitOutcome(err error) error {
 	if err == nil || errors.Is(err, fencedstore.ErrUnknownOutcome) || pgerr.CommitRolledBack(err) {
 		return err

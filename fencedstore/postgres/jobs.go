@@ -60,12 +60,16 @@ func RunOnce(ctx context.Context, db DB, key string, fn func(tx pgx.Tx) error) (
 
 // Once records key as done, like [RunOnce], but in the caller's transaction, such as one from
 // [Store.InTx]. Call it before the work, and do the work only if first is true. Of all transactions
-// that get true for a key, at most one commits. The caller commits, and handles an unknown outcome.
-// After an error the transaction can only be rolled back.
+// that get true for a key, at most one commits.
+//
+// The caller commits, and handles an unknown outcome. After an error the transaction can only be
+// rolled back.
 //
 // Once lowers the transaction's idle_in_transaction_session_timeout to the time that ctx has left.
-// So the deadline of ctx must cover the whole transaction, not just this call. Under a lock, a
-// second limit applies: the rest of the lease or DefaultIdleTimeout, whichever is longer.
+// So the deadline of ctx must cover the whole transaction, not just this call.
+//
+// Under a lock, the idle timeout is also capped at the remaining lease or DefaultIdleTimeout,
+// whichever is longer.
 //
 // Rolling back a nested transaction, which is a savepoint, also rolls back a key that was recorded
 // in it. So call Once and do the work in the same savepoint.
@@ -122,17 +126,21 @@ func NewQueue(db DB, table pgx.Identifier, opts *QueueOptions) (*Queue, error) {
 	return &Queue{queue}, nil
 }
 
-// Take hands out at most n jobs that are due, for the length of lease. It picks those that have
-// been due longest, and returns them in the order of their IDs. It skips jobs that another Take or
-// Finish has locked, instead of waiting. Finding no job is not an error. lease is at least a
-// millisecond, and should be several times what the work takes; see [Queue.Postpone]. n is from 1
-// to 10 000. Other values are a [fencedstore.ErrInvalidArgument].
+// Take leases up to n jobs that are due, and returns them in the order of their IDs. Finding no job
+// is not an error.
 //
-// It is one round trip, or three where default_transaction_isolation is not read committed. After
-// an ErrUnknownOutcome, jobs may have been leased without being returned. They are due again when
-// the lease ends.
+// It picks the jobs that have been due longest. It skips jobs that another Take or Finish has
+// locked, instead of waiting.
 //
-// Each call is a commit, so take several jobs at a time.
+// n must be from 1 to 10,000, and lease at least a millisecond. Other values are a
+// [fencedstore.ErrInvalidArgument]. Choose a lease several times as long as the work;
+// [Queue.Postpone] can extend it.
+//
+// After an ErrUnknownOutcome, jobs may have been leased without being returned. They are due again
+// when the lease ends.
+//
+// Each call is a commit, so take several jobs at a time. A call takes one round trip, or three if
+// default_transaction_isolation is not read committed.
 //
 // In a table that is partitioned by the due column, Take fails with SQLSTATE 40001 if another
 // worker moves a job to another partition meanwhile. Nothing was handed out, so repeat the call.
@@ -179,8 +187,8 @@ func (q *Queue) Finish(ctx context.Context, j Job, fn func(tx pgx.Tx) error) err
 	return q.queue.Finish(ctx, jobs.Job(j), fn)
 }
 
-// Postpone moves the end of j's lease to now plus d, when the job becomes due again. Use a long d
-// to keep the job, or a short d to give it back. d must not be negative.
+// Postpone makes j's lease end d from now. After that, the job can be taken again. Use a long d to
+// keep working on the job, or a short d to give it back. d must not be negative.
 //
 // j must be the job's latest attempt. Errors are those of [Queue.Finish], and [ErrJobDone] if j has
 // finished the job.

@@ -15,9 +15,12 @@ import (
 // Each fence must have been claimed. The order of fs does not matter: guards always lock resources
 // in a fixed order, so they cannot deadlock, even while claims are waiting.
 //
-// If fs is empty or repeats a resource, InTxMany sends nothing and returns a *[FencesError]. A
-// refusal names the first fence in fs that was refused; an ErrUnknownOutcome names the first of fs.
-// Too many fences in open transactions can fill the server's lock table: see [ErrLockTableFull].
+// With several fences, the errors differ as follows:
+//
+//   - If fs is empty or repeats a resource, InTxMany sends nothing and returns a *[FencesError].
+//   - If several fences are refused, the error names the one that comes first in fs.
+//   - An ErrUnknownOutcome names fs[0].
+//   - Too many fences in open transactions can cause [ErrLockTableFull].
 //
 // This call is for advanced use. Prefer [Store.RepoWith] or [OpenSQL], which take all fences from
 // the context.

@@ -36,23 +36,28 @@ type ProtectOptions struct {
 	// grows with every offending transaction.
 	WarnOnly bool
 	// Always is the option to check fences even in sessions with session_replication_role =
-	// replica, which normally skip triggers. Leave it off on a table that receives logical
-	// replication, or the initial copy and TRUNCATE would be refused.
+	// replica, which normally skip triggers.
 	//
-	// Even with this option, a replica session can write without a fence to partitions that were
-	// attached after the last call of Protect. Under ProtectBy, it can also MERGE rows into another
-	// partition.
+	// Leave it off on a table that receives logical replication. Otherwise the triggers would
+	// refuse the initial copy and any replicated TRUNCATE.
+	//
+	// Even with this option, a replica session needs no fence to:
+	//
+	//   - write to a partition that was attached after the last call of Protect
+	//   - MERGE rows into another partition, if the table uses ProtectBy
 	//
 	// ALTER TABLE … DISABLE TRIGGER followed by ENABLE TRIGGER turns this option off, so call
 	// Protect again afterwards.
 	Always bool
-	// LockTimeout is how long the call waits for the transactions that use the table. New
-	// transactions queue behind the call. ProtectBy also waits this long for other open
-	// transactions that have called ProtectBy. Zero means DefaultProtectTimeout; the minimum is a
+	// LockTimeout is how long the call waits for the transactions that use the table. Meanwhile,
+	// new transactions queue behind the call. Zero means DefaultProtectTimeout; the minimum is a
 	// millisecond.
 	//
 	// The wait also ends after the session's lock_timeout, or after three quarters of the session's
 	// statement_timeout.
+	//
+	// The same timeout applies when ProtectBy waits for another open transaction that has called
+	// ProtectBy.
 	LockTimeout time.Duration
 	// ExemptInserts makes ProtectBy accept new rows without a fence, so that you can create
 	// resources that nobody has locked yet. That covers INSERT, COPY, ON CONFLICT DO NOTHING, and
@@ -243,12 +248,15 @@ func (opts *ProtectOptions) lockTimeoutOnly(db Execer, table string) (time.Durat
 const MaxPGOptions = 10000
 
 // PGOptions returns text for the environment variable PGOPTIONS. It lets an unmodified client such
-// as psql write to protected tables, whose triggers then check fs. Other tables and DDL are not
-// fenced, and poolers refuse or drop the option. The text contains the holder's secret for each
-// fence.
+// as psql write to protected tables, whose triggers then check fs. The text contains the holder's
+// secret for each fence.
 //
-// If the text would exceed [MaxPGOptions], as with about 100 fences with short names, the error is
-// a *[fencedstore.InvalidFenceError]. An empty list and a repeated resource are a *[FencesError].
+// Unprotected tables and DDL are not fenced. The client must connect directly, because poolers
+// refuse or drop the option.
+//
+// The text is limited to [MaxPGOptions] bytes, or about 100 fences with short names. A longer text
+// is a *[fencedstore.InvalidFenceError]. An empty list and a repeated resource are a
+// *[FencesError].
 func PGOptions(fs ...fencedstore.Fence) (string, error) {
 	if _, err := newFences(fs); err != nil {
 		return "", err

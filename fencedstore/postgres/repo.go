@@ -23,9 +23,10 @@ type DBTX interface {
 
 // RepoOptions configures a [Repo]. A nil *RepoOptions and the zero value mean the defaults.
 type RepoOptions struct {
-	// AllowUnfenced lets a call run unguarded if its context has no fence, so that one Repo can
-	// serve the whole service. The Store's DB must then implement [DBTX], as pgx's pools and
-	// connections do. By default such a call returns ErrNoFence and sends nothing.
+	// AllowUnfenced lets calls without a fence in their context run unguarded, so that one Repo can
+	// serve the whole service. By default, those calls return ErrNoFence and send nothing.
+	//
+	// The option requires the Store's DB to implement [DBTX], as pgx's pools and connections do.
 	AllowUnfenced bool
 }
 
@@ -141,8 +142,9 @@ func (r *Repo) Begin(ctx context.Context) (pgx.Tx, error) { return r.BeginTx(ctx
 // If the context of a statement carries further fences, they guard the transaction from that
 // statement on. If they are refused, the transaction is rolled back.
 //
-// Calls on tx.Conn and tx.LargeObjects bypass the Repo, so their contexts add no fences. If you
-// have used either, Commit also guards with the fences of its own context.
+// The Repo cannot see calls on tx.Conn or tx.LargeObjects, so it misses any further fences in their
+// contexts. To make up for that, a transaction that has used these methods also checks the fences
+// in Commit's context.
 func (r *Repo) BeginTx(ctx context.Context, opts pgx.TxOptions) (pgx.Tx, error) {
 	return r.repo.BeginTx(ctx, opts)
 }

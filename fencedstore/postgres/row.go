@@ -107,16 +107,19 @@ func (t *RowTable) Update(ctx context.Context, f fencedstore.Fence, set map[stri
 	return t.table.Update(ctx, f, set, key)
 }
 
-// Upsert inserts a row, or updates it if it exists. It also restores a soft-deleted row, with its
-// old values in any columns that you do not set. Upsert returns false when the database left the
-// row as it was. The key needs a unique index, and is written as given, even if it is an identity
-// column. A missing row has no mark, so if two holders insert the same row, the older holder is
-// refused only if it comes second.
+// Upsert inserts a row, or updates it if it exists. It returns false if the database left the row
+// as it was. A soft-deleted row is restored, and keeps its old values in the columns that you do
+// not set.
 //
-// Together, the arguments key and set must form a valid new row, even if the row exists: Postgres
-// checks the new row before it looks for a conflict. If set lacks a NOT NULL column that has no
-// default, the server's error is 23502. If the defaults break a CHECK constraint, the error is
-// 23514. To change only some columns of such a row, use [RowTable.Update].
+// The key needs a unique index. It is written as given, even if it is an identity column.
+//
+// Pass enough columns for a valid INSERT, even if the row exists, because Postgres checks the new
+// row before it looks for a conflict. Omitting a NOT NULL column without a default fails with
+// SQLSTATE 23502. A default that breaks a CHECK constraint fails with 23514. To change only some
+// columns, use [RowTable.Update].
+//
+// A row has no mark until it exists, so even a stale holder can insert it. Once a newer holder has
+// written the row, the stale holder is refused.
 func (t *RowTable) Upsert(ctx context.Context, f fencedstore.Fence, set map[string]any, key ...any) (bool, error) {
 	return t.table.Upsert(ctx, f, set, key)
 }

@@ -278,9 +278,12 @@ func NewSQL(db *sql.DB, opts *Options) (*SQLStore, error) {
 
 func (s *SQLStore) evicts() bool { return s.claimer.Evicts() }
 
-// Claim makes f the newest fence of its resource, as [Store.Claim] does. It takes one round trip,
-// or four if default_transaction_isolation is not read committed. On lib/pq without
-// binary_parameters=yes, it takes two instead of one, and six instead of four.
+// Claim makes f the newest fence of its resource, as [Store.Claim] does.
+//
+// The number of round trips depends on default_transaction_isolation:
+//
+//   - read committed: one, or two on lib/pq without binary_parameters=yes
+//   - any other level: four, or six on lib/pq without binary_parameters=yes
 func (s *SQLStore) Claim(ctx context.Context, f fencedstore.Fence) error {
 	return s.claimer.Claim(ctx, f)
 }

@@ -26,11 +26,13 @@ import (
 const pkg = pgerr.Package
 
 // DB is what a [Store] needs of pgx: a *pgxpool.Pool, a *pgx.Conn, or a wrapper around one of them.
-// A pgx.Tx will not do, because a Store begins its own transactions. (To guard your own
-// transaction, use [Guard].) For the same reason, a connection must have no open transaction:
-// otherwise a call returns a [fencedstore.ErrInvalidArgument] before it sends anything. If a
-// wrapper hides the connection, an open transaction goes unnoticed, and calls report commits that
-// have not happened.
+//
+// A Store begins its own transactions, so a DB cannot be a pgx.Tx. To guard your own transaction,
+// use [Guard].
+//
+// Do not call a Store while its connection has an open transaction. The call sends nothing, and
+// returns a [fencedstore.ErrInvalidArgument]. If a wrapper hides the connection, the Store cannot
+// detect this mistake, and reports success for work that is not committed.
 type DB interface {
 	BeginTx(ctx context.Context, opts pgx.TxOptions) (pgx.Tx, error)
 	SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResults
@@ -45,13 +47,14 @@ const (
 
 // Options configures a [Store]. A nil *Options and the zero value mean the defaults.
 type Options struct {
-	// LockTimeout is how long a claim waits for the guarded transactions of older holders. After
-	// the timeout, a claim is retried if its context carries the lock's lease, as it does under a
-	// Locker. Otherwise it fails with a *[BusyError]. Zero means DefaultLockTimeout; the minimum is
-	// a millisecond.
+	// LockTimeout is how long a claim waits for the guarded transactions of older holders. Zero
+	// means DefaultLockTimeout; the minimum is a millisecond.
 	//
 	// The wait also ends at the context's deadline, after the session's lock_timeout, or after
 	// three quarters of the session's statement_timeout.
+	//
+	// After the timeout, a Locker's claim is retried, as is any claim whose context carries the
+	// lock's lease. Other claims fail with a *[BusyError].
 	LockTimeout time.Duration
 	// IdleTimeout is how long a guarded transaction may wait for its holder's next statement before
 	// the server ends it. It is the backstop for a paused holder that nobody evicts. The minimum is
@@ -63,12 +66,12 @@ type Options struct {
 	// Two limits can shorten the timeout:
 	//
 	//   - the deadline of the context given to InTx
-	//   - the session's idle_in_transaction_session_timeout. To spare slow readers, this limit is
-	//     lifted for a standalone query that locks no row.
+	//   - the session's idle_in_transaction_session_timeout. A query outside a transaction is
+	//     exempt from this setting if it locks no row, so that you can read its rows slowly.
 	//
-	// A session is not idle while it runs a statement, sends rows that the holder does not read, or
-	// waits for the rest of a COPY or a large batch. On Postgres 17 and newer, the setting
-	// transaction_timeout bounds those too.
+	// The timeout does not run while the server is executing a statement, sending rows that the
+	// holder does not read, or waiting for the rest of a COPY or a large batch. To limit that time
+	// too, set transaction_timeout (Postgres 17 and newer).
 	//
 	// IdleTimeout does not affect this package's own transactions, such as claims, which may be
 	// idle for 5 s.
@@ -76,22 +79,23 @@ type Options struct {
 	// EvictAfter is how long a Locker's claim waits for the transactions of older holders before
 	// terminating their sessions. Zero means DefaultEvictAfter; the minimum is a millisecond.
 	//
-	// If the context's deadline is too close for the full wait, the claim evicts sooner. Even then,
-	// the older holder gets at least EvictAfter, counted from its own claim.
+	// If the context's deadline is near, the claim shortens its wait. But it never evicts a holder
+	// that claimed the resource less than EvictAfter ago.
 	EvictAfter time.Duration
 	// DisableEviction stops claims from ending the sessions of older holders. Claims then only
 	// wait.
 	DisableEviction bool
 	// ClaimDB is an optional pool for claims, on the same database as the Store's DB. The caller
-	// closes it. If all its connections are in use, a claim waits, and fails with ErrPoolExhausted
-	// when its context ends.
+	// closes it. By default, claims use the Store's DB:
 	//
-	// By default claims use the Store's DB. If that is a *pgxpool.Pool and stays exhausted for 100
-	// ms, claims open up to two spare connections, which close after a second without use. To
-	// forbid spare connections, pass the Store's own pool as ClaimDB.
+	//   - If the DB is a *pgxpool.Pool that stays exhausted for 100 ms, claims open up to two
+	//     spare connections. These close after a second without use.
+	//   - If the DB is a wrapper around a pool, claims get no spare connections, and concurrent
+	//     claims are not batched into one transaction. Set ClaimDB in this case.
 	//
-	// Set ClaimDB if the Store's DB is a wrapper around a pool. Through a wrapper, claims get no
-	// spare connections, and concurrent claims are not batched into one transaction.
+	// With ClaimDB set, claims never open spare connections. They wait for a free connection, and
+	// fail with ErrPoolExhausted if their context ends first. If you only want to forbid spare
+	// connections, pass the Store's own pool.
 	ClaimDB DB
 	// Logger gets a warning whenever a claim evicts an older holder, or is unable to. Nil means
 	// slog.Default(). Setting Logger also makes [Store.Check] log the findings of CheckDurability.
@@ -202,13 +206,15 @@ var (
 // open transaction, so it needs its own connection. Up to 128 concurrent claims are batched into
 // one statement.
 //
-// A claim that waits for an older holder occupies a connection. So a Locker's waiting claims are
-// limited to half of the pool, or two connections if that is more. Claims over the limit poll about
-// once a second or faster, and still evict older holders after EvictAfter.
+// A claim holds its connection while it waits for an older holder. To leave room for other work,
+// waiting claims may use only half of the pool, or two connections if that is more. Further claims
+// poll instead, about once a second or faster. They still evict older holders after EvictAfter.
 //
-// The limit does not apply if you call Claim yourself without a lock's context, or if db is a
-// wrapper around a pool. For an [SQLStore] whose *sql.DB has no maximum size, the limit is 16
-// connections.
+// The limit on waiting claims has these exceptions:
+//
+//   - It does not apply if you call Claim yourself without a lock's context.
+//   - It does not apply if db is a wrapper around a pool.
+//   - It is 16 connections for an [SQLStore] whose *sql.DB has no maximum size.
 func New(db DB, opts *Options) (*Store, error) {
 	if storekit.IsNil(db) {
 		return nil, pkg.Invalid("db", "is nil")
