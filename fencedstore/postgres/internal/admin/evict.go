@@ -34,9 +34,10 @@ func Evict(ctx context.Context, db Client, resource string) ([]int32, error) {
 }
 
 // explainEvictRights turns a permission error of fencedstore.evict into an error that names the
-// missing grants. That function runs as its owner. If the owner lacks pg_signal_backend, the
-// error's detail field has the owner's name.
+// missing grants.
 func explainEvictRights(ctx context.Context, conn querier, err error) error {
+	// fencedstore.evict runs with its owner's privileges. If the owner may not end the sessions,
+	// the function puts the owner's name in the error's detail field.
 	if _, owner := pgerr.SQLState(err); owner != "" {
 		return fmt.Errorf("%w (%w)", pgerr.New.Rights(owner, []string{"pg_signal_backend"}), err)
 	}

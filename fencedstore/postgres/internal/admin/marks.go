@@ -22,9 +22,6 @@ func Forget(ctx context.Context, db Client, age time.Duration, limit int, oneCou
 	case limit < 1 || limit > MaxForget:
 		return 0, pgerr.Package.Invalid("Max", fmt.Sprintf("is %d, not between 1 and %d", limit, MaxForget))
 	}
-	// A batch that deletes nothing does not prove that we are done: all marks that it visited may
-	// have been locked, and skipped. So compare with the number of locked resources. If a batch of
-	// 1000 deletes nothing and only 3 resources are locked, no deletable mark is left.
 	cutoff := time.Now().Add(-age) // computed once, so that the set of old marks cannot keep growing
 	var total int64
 	lastDeletion := time.Now()
@@ -44,6 +41,9 @@ func Forget(ctx context.Context, db Client, age time.Duration, limit int, oneCou
 		if time.Since(lastDeletion) > maxEmptyBatchTime {
 			break
 		}
+		// The batch deleted nothing. Either no old mark is left, or the batch visited only locked
+		// marks, which it skips. If too few resources are locked to explain the empty batches, we
+		// are done.
 		maybeSkipped += wanted
 		locked, err := countLocked(ctx, db)
 		if err != nil || locked < maybeSkipped {
@@ -72,8 +72,8 @@ func countLocked(ctx context.Context, db Client) (locked int, err error) {
 	return locked, nil
 }
 
-// Raise raises every mark to at least id, and returns how many it changed. An id of 0 means
-// max(server's clock, highest mark) plus one hour, which works only if fence IDs are timestamps.
+// Raise raises every mark to at least id, and returns how many it changed. If id is 0, the server
+// picks the new mark: see [pgsql.Raise].
 func Raise(ctx context.Context, db Client, id int64) (int64, error) {
 	if id < 0 || id >= 1<<62 {
 		return 0, pgerr.Package.Invalid("id", "must be from 0 to 2^62 - 1")
