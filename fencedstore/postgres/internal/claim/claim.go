@@ -1,8 +1,10 @@
-// Package claim raises the marks of resources. It groups concurrent claims, and evicts older
+// Package claim raises the marks of resources. It batches concurrent claims, and evicts older
 // holders that are in the way.
 //
-// A claim is busy while an older holder's transaction blocks it. A probe is a claim attempt with a
-// minimal lock_timeout, which frees its connection quickly if the claim is busy.
+// Terms:
+//   - busy: blocked by an older holder's open transaction.
+//   - probe: a claim attempt with a minimal lock_timeout. If it is blocked, it fails at once
+//     instead of tying up a connection.
 package claim
 
 import (
@@ -157,12 +159,12 @@ func (c *Claimer) wrapNoConn(ctx context.Context, f fencedstore.Fence, err error
 	return pgerr.Wrap(ctx, "claim", f, err)
 }
 
-// query runs st at read committed. It tries autocommit first, and switches to explicit transactions
-// if the session defaults to another level. Unless result is nil, it decodes st's JSON value into
-// result.
+// query runs st at READ COMMITTED. If result is not nil, it decodes st's JSON value into result.
 func (c *Claimer) query(ctx context.Context, conn conn, st pgsql.Statement, result any) error {
 	text, err := conn.query(ctx, st, c.needsExplicitTx.Load())
 	if pgerr.HasCode(err, pgerr.CodeIsolation) {
+		// Autocommit used the session's default isolation level, which is not READ COMMITTED. Use
+		// explicit transactions from now on.
 		c.needsExplicitTx.Store(true)
 		text, err = conn.query(ctx, st, true)
 	}

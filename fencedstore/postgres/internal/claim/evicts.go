@@ -67,9 +67,12 @@ func (c *Claimer) queryCanEvict(ctx context.Context) {
 	c.eviction.Store(&evictionState{possible, time.Now()})
 }
 
-// checkOwnTransaction returns an error if evicting could end the caller's own transaction. Suppose
-// that the caller locks a resource inside a transaction, releases it, and locks it again. The first
-// lock's guard lasts until the transaction ends, so the second claim is blocked by its own caller.
+// checkOwnTransaction keeps a claim from evicting its own caller. It returns an error if the
+// following may have happened:
+//  1. The caller begins a transaction, locks a resource, and writes.
+//  2. It releases the lock. The transaction stays open, and so does its guard.
+//  3. It locks the resource again. The old guard blocks the new claim, so evicting would kill the
+//     caller's own transaction.
 func checkOwnTransaction(f fencedstore.Fence) error {
 	if !txguard.OutlivesOlderLock(f) {
 		return nil

@@ -14,8 +14,8 @@ const (
 	maxProbePause = time.Second
 	// probeExitWait is how long a polling claim waits for evicted sessions to exit.
 	//
-	// Do not lower it. Before evicting, fencedstore.take_over gives transactions 50 ms to finish,
-	// but never more than a quarter of this value.
+	// Do not lower it, or older transactions get less time to finish before they are evicted. The
+	// server caps their 50 ms grace period at a quarter of this value.
 	probeExitWait = 200 * time.Millisecond
 )
 
@@ -53,11 +53,10 @@ func (l *limiter) forSize(poolSize int) *semaphores {
 }
 
 // acquire waits until the claim t may use a pool connection for its next attempt. It returns false
-// if ctx ends first. If an earlier attempt was blocked, it also gives up at t.GiveUpAt. A poolSize
-// of 0 means unknown, and sets no limit.
+// if ctx ends or the claim times out first.
 func (l *limiter) acquire(ctx context.Context, poolSize int, t *pendingClaim) (s permit, ok bool) {
-	// Exempt a claim without a lease. The limit works by making claims time out quickly and retry,
-	// but such a claim gets only one attempt.
+	// Skip the limit if the pool's size is unknown (0). Also skip it for a claim without a lease,
+	// which gets only one attempt and so cannot poll.
 	if poolSize == 0 || t.Lease == nil {
 		return permit{}, true
 	}
@@ -97,11 +96,11 @@ func (l *limiter) acquire(ctx context.Context, poolSize int, t *pendingClaim) (s
 }
 
 // probePause returns the backoff before a blocked claim's next attempt. The backoff grows with the
-// time already waited. It never sleeps past t.EvictAt, so that the older holder is evicted on time.
-// After t.EvictAt, it grows again from zero.
+// time already waited.
 func (t *pendingClaim) probePause() time.Duration {
 	pause := min(time.Since(t.Began), maxProbePause, time.Until(t.GiveUpAt)/2)
 	if t.Evicts() {
+		// Wake up in time to evict. Once EvictAt has passed, Abs restarts the backoff from zero.
 		pause = min(pause, time.Until(t.EvictAt).Abs())
 	}
 	return pause

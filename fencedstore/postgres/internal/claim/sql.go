@@ -85,9 +85,8 @@ func (sqlPool) shared() bool { return true }
 
 type sqlConn struct {
 	*claimpool.SQLConn
-	// pgxPoolSize is the maximum number of connections if the sql.DB is backed by a pgx pool, and
-	// otherwise 0. After a failover, we may have to replace that many. sql.DB.Stats would
-	// undercount, because it misses the connections that are idle in the pgx pool.
+	// pgxPoolSize is the maximum size of the pgx pool behind the sql.DB, or 0 if there is none. We
+	// need it because sql.DB.Stats does not count that pool's idle connections.
 	pgxPoolSize int
 }
 
@@ -112,12 +111,9 @@ func (c sqlConn) query(ctx context.Context, st pgsql.Statement, explicit bool) (
 			return value, err
 		}
 		// The session is read-only, probably after a failover, so retry on another connection.
-		// AllowReplacement rate-limits the reconnects, in case the database stays read-only.
-		//
-		// That limit depends on the pool's size. A sql.DB that keeps no idle connections may be
-		// borrowing them from another pool, whose size we do not know. In that case, skip the
-		// limit.
 		mayHidePool := c.pgxPoolSize == 0 && c.KeepsNoIdle()
+		// Rate-limit the reconnects, in case the database stays read-only. The limit needs the
+		// pool's size, so skip it if the sql.DB may be backed by a pool that we cannot see.
 		retry := others > 0 && (mayHidePool || c.AllowReplacement(c.maxSessions()))
 		if retry || mayHidePool {
 			c.discard(ctx)

@@ -33,19 +33,17 @@ type pendingClaim struct {
 	eviction Eviction // an eviction that is not yet reported; there is none if PIDs is empty
 }
 
-// isEvictionDue reports whether it is time to evict the older holder. It allows 1 ms of slack,
-// because lock_timeout is rounded down, so the wait for t.EvictAt can end early.
+// isEvictionDue reports whether this attempt should evict the older holder.
 //
-// Once an eviction has been denied, it returns false for quick polling attempts (probe).
+// Polling attempts (probe is true) must be quick, so they do not retry an eviction that the server
+// has already refused.
 func (t *pendingClaim) isEvictionDue(probe bool) bool {
+	// Allow 1 ms of slack: lock_timeout is rounded down, so the wait can end just before EvictAt.
 	return t.Evicts() && time.Until(t.EvictAt) < time.Millisecond && (!probe || t.evictErr == nil)
 }
 
-// nextLockTimeout returns the lock_timeout for the claim's next attempt.
-//
-// If the claim has the pool's last connection, it waits only briefly, so that other claims do not
-// starve. The exception is a claim that cannot evict older holders: it relies on its place in the
-// server's lock queue, which a timeout would lose.
+// nextLockTimeout returns the lock_timeout for the claim's next attempt. lastConn says that the
+// claim has taken the pool's last free connection.
 func (t *pendingClaim) nextLockTimeout(lastConn bool) time.Duration {
 	wait := t.config.LockTimeout
 	if !t.GiveUpAt.IsZero() {
@@ -53,6 +51,8 @@ func (t *pendingClaim) nextLockTimeout(lastConn bool) time.Duration {
 	}
 	if t.Evicts() && t.evictErr == nil {
 		wait = pgsql.Shorten(wait, time.Until(t.EvictAt))
+		// Give the pool's last connection back soon, so that other claims do not starve. Timing out
+		// loses our place in the server's lock queue, which only a claim that can evict can afford.
 		if lastConn {
 			wait = min(wait, busyPause)
 		}

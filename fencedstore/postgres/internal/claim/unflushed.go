@@ -8,9 +8,8 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgsql"
 )
 
-// unflushedWait limits how long DoTx's fast path, [Claimer.Unflushed], waits for an exhausted pool
-// or for older transactions. DoTx then falls back to Claim, which can open a spare connection and
-// evict older holders.
+// unflushedWait is how long DoTx's fast path waits if the pool is exhausted or an older holder is
+// in the way. After this timeout, DoTx falls back to Claim, which can handle both problems.
 const unflushedWait = 100 * time.Millisecond
 
 // PrefersUnflushed reports whether DoTx should try its fast path, which sends the claim together
@@ -21,11 +20,10 @@ func (c *Claimer) PrefersUnflushed() bool {
 	return !c.pool.Exhausted() && !c.isEvictionCheckDue()
 }
 
-// Unflushed returns the claim statement that DoTx sends in the same round trip as BEGIN. The claim
-// may commit without a disk flush, because committing DoTx's writes flushes the claim too.
+// Unflushed returns a statement that claims the innermost fences in ctx, or false if one statement
+// cannot claim them all. DoTx sends the statement together with BEGIN.
 //
-// ctx carries the fences that DoTx has just acquired. Unflushed returns false if one statement
-// cannot claim them all.
+// For speed, the claim may skip its disk flush. It reaches the disk when DoTx commits its writes.
 func (c *Claimer) Unflushed(ctx context.Context) (pgsql.Statement, bool) {
 	inner, _ := fencedstore.Tenures(ctx)
 	if len(inner) == 1 {
@@ -46,11 +44,11 @@ func (c *Claimer) isEvictionCheckDue() bool {
 	return !c.config.DisableEviction && (state == nil || time.Since(state.at) > evictionCheckInterval)
 }
 
-// UntilExhausted returns a context that is canceled once a periodic check finds the pool exhausted.
-// DoTx then stops waiting for a connection and falls back to Claim, which can open a spare one. A
-// plain timeout would also abort a slow dial.
+// UntilExhausted returns the context with which DoTx waits for a connection. The context is
+// canceled if the pool is found exhausted, so that DoTx can fall back to Claim's spare connections.
 func (c *Claimer) UntilExhausted(ctx context.Context) (wait context.Context, stop func()) {
 	wait, cancel := context.WithCancel(ctx)
+	// Poll the pool instead of setting a timeout, which would also abort a slow dial.
 	var check func()
 	check = func() {
 		if c.pool.Exhausted() {
