@@ -18,8 +18,7 @@ import (
 )
 
 // Decode implements [sqlwrap.Decoder] for pgx's driver. It scans a buffered value into dest with
-// the connection's type map. That needs the server's original bytes, so it fails for values that
-// the driver has already parsed.
+// the connection's type map.
 func (s *session) Decode(ctx context.Context, typeName string, value driver.Value, dest any) error {
 	if v := reflect.ValueOf(dest); v.Kind() == reflect.Pointer && v.IsNil() {
 		return errors.New("destination pointer is nil") // match pgx's error; database/sql would call Scan on the nil pointer
@@ -34,7 +33,7 @@ func (s *session) Decode(ctx context.Context, typeName string, value driver.Valu
 		sent = []byte(v)
 	case []byte:
 		sent = v
-	default: // a number, a bool or a time, which the driver has parsed
+	default: // pgx's codecs need raw bytes, but the driver has already parsed this number, bool or time
 		return errNeedsTransaction(typeName, dest)
 	}
 	types := s.typeMap(ctx)
@@ -89,14 +88,13 @@ const firstUserOID = 16384
 
 // typeOID converts a result of pgx's ColumnTypeDatabaseTypeName to an OID. name is an upper-case
 // type name, or a decimal OID if pgx does not know the type.
-//
-// It rejects types that the application has registered: their names are not unique across schemas,
-// so we might pick the wrong codec. Enum arrays are an exception, because they all decode alike.
 func typeOID(types *pgtype.Map, name string) (oid uint32, ok bool) {
 	if types == nil {
 		return 0, false
 	}
 	if t, ok := types.TypeForName(strings.ToLower(name)); ok {
+		// Reject user-defined types: two schemas may use the same type name, so we might pick the
+		// wrong codec. Enum arrays are safe, because they all decode alike.
 		return t.OID, t.OID < firstUserOID || isEnumArray(t)
 	}
 	number, err := strconv.ParseUint(name, 10, 32)
@@ -118,9 +116,8 @@ func (s *session) typeMap(ctx context.Context) *pgtype.Map {
 		return conn.TypeMap()
 	}
 	if s.hiddenTypes == nil {
-		// A tracing driver hides the pgx connection, but forwards arguments. So send an empty
-		// statement with a callback as its argument, which pgx calls with the connection. The
-		// statement's result does not matter.
+		// We need the pgx connection, but a tracing driver hides it. pgx passes its connection to
+		// any query argument that is a QueryRewriter, so send a dummy statement with one.
 		callback := connCallback(func(conn *pgx.Conn) { s.hiddenTypes = conn.TypeMap() })
 		_, _ = s.conn.ExecContext(ctx, "-- fenced: find the types of pgx", []driver.NamedValue{{Ordinal: 1, Value: callback}})
 	}

@@ -34,9 +34,9 @@ func (c *statementCache) run(ctx context.Context, sql string, args ...any) error
 		}
 		c.prepared[sql] = stmt
 	}
-	// Hide the cancellation from the prepared statement. lib/pq would wait for its cancel request,
-	// and hang if the server is unresponsive. The query is still canceled in the background,
-	// because the transaction was begun with ctx.
+	// Strip ctx's cancellation, because lib/pq hangs if it cancels a prepared statement while the
+	// server is unresponsive. We lose nothing: lib/pq has watched ctx since BEGIN, and cancels the
+	// query from a background goroutine.
 	err := c.conn.RunPrepared(context.WithoutCancel(ctx), stmt, args...)
 	if pgerr.HasCode(err, pgerr.CodeNoStatement) {
 		clear(c.prepared)
@@ -44,9 +44,8 @@ func (c *statementCache) run(ctx context.Context, sql string, args ...any) error
 	return err
 }
 
-// checkDirect enables the cache unless the connection goes through a pooler, where lib/pq's
-// statement names could collide with another client's. A pooler reports a made-up process ID at
-// login, which differs from pg_backend_pid().
+// checkDirect enables the cache only if we are connected directly to Postgres. Behind a pooler,
+// clients share server sessions, so the names of their prepared statements could collide.
 func (c *statementCache) checkDirect(ctx context.Context) error {
 	if c.poolerChecked {
 		return nil
@@ -56,6 +55,8 @@ func (c *statementCache) checkDirect(ctx context.Context) error {
 		return err
 	}
 	c.poolerChecked = true
+	// Compare the server's real process ID with the one that lib/pq got at login. A pooler sends a
+	// made-up ID at login, so a match means a direct connection.
 	conn := reflect.ValueOf(c.conn.Driver()).Elem()
 	for _, name := range []string{"pid", "processID"} { // the field's name depends on the version of lib/pq
 		if field := conn.FieldByName(name); field.CanInt() && strconv.FormatInt(field.Int(), 10) == pid {

@@ -41,19 +41,18 @@ func (*session) PreparesArgs() bool { return false }
 // abandonTimeout limits Abandon, which blocks the caller that is releasing the connection.
 const abandonTimeout = 250 * time.Millisecond
 
-// Abandon implements [sqlwrap.Session]. With stdlib.GetPoolConnector, a connection that
-// database/sql discards goes back to pgx's pool, and could be reused. That pool destroys
-// connections that are closed or inside a transaction, so Abandon puts the connection into one of
-// those states.
+// Abandon implements [sqlwrap.Session]. It makes sure that a connection that database/sql discards
+// is never reused. Otherwise, a sql.DB that is backed by a pgx pool would just return the
+// connection to that pool.
 func (s *session) Abandon(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, abandonTimeout)
 	defer cancel()
 	if conn := pgxconn.FromDriver(s.conn.Driver()); conn != nil {
 		_ = conn.Close(ctx)
 	} else if name := s.conn.Package(); name != sqldriver.LibPQ && name != sqldriver.Pgdriver {
-		// An unknown driver may hide a pgx connection, which we cannot close directly. Leave a
-		// transaction open on purpose, so that pgx's pool destroys the connection instead of
-		// reusing it.
+		// This unknown driver may wrap a pooled pgx connection, which we cannot reach to close it.
+		// Send BEGIN instead: pgx's pool destroys a connection that comes back inside a
+		// transaction.
 		_ = s.conn.Run(ctx, "begin")
 	}
 }

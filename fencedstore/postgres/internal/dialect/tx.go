@@ -78,11 +78,11 @@ func (t *tx) Classify(ctx context.Context, err error) error {
 	return pgerr.AsUnfencedError(err)
 }
 
-// Verify implements [sqlwrap.Tx]. If the transaction may be dead, Verify sends a test query before
-// COMMIT, whose own result would mislead:
-//   - pgdriver reports the COMMIT of a failed transaction as a success.
-//   - After an eviction, or an idle timeout on lib/pq, COMMIT just finds a broken connection. That
-//     looks like an unknown outcome, although nothing was committed.
+// Verify implements [sqlwrap.Tx]. It sends a test query before COMMIT if the transaction may have
+// died, through a failed statement, an eviction or an idle timeout.
+//
+// We cannot leave that discovery to COMMIT. If COMMIT finds the connection broken, we have to
+// report an unknown outcome instead of a certain rollback.
 func (t *tx) Verify(ctx context.Context) error {
 	idle := cmp.Or(t.Idle(t.lease), pgsql.DefaultIdle)
 	if !t.maybeFailed && !txguard.LeaseOver(ctx) && time.Since(t.lastSent) <= idle/2 {
@@ -90,6 +90,7 @@ func (t *tx) Verify(ctx context.Context) error {
 	}
 	err := t.session.conn.Run(ctx, "select 1")
 	if pgerr.HasCode(err, pgerr.CodeFailedTransaction) {
+		// Save the error for Commit. pgdriver would report success, although the server rolls back.
 		t.failure = err
 		return nil
 	}
@@ -116,11 +117,10 @@ func (t *tx) Commit() (unknown bool, err error) {
 	return true, err
 }
 
-// maySucceedLate reports whether to trust a commit that succeeded after its context had ended.
-// Normally we do not, because the driver may have canceled the server's wait for a synchronous
-// standby. The exceptions are pgdriver, which never cancels, and a pure read, which has nothing to
-// replicate.
+// maySucceedLate reports whether a successful commit can be trusted even if its context has ended.
+// The risk is that the driver canceled the server's wait for a synchronous standby.
 func (t *tx) maySucceedLate() bool {
+	// pgdriver never sends cancel requests, and a pure read has nothing to replicate.
 	return t.session.conn.Package() == sqldriver.Pgdriver || sqlscan.WritesNothing(t.implicitText)
 }
 
