@@ -57,9 +57,10 @@ func (q *Queue) beginFinish(ctx context.Context, conn *pgxconn.Conn, j Job) (tx 
 	return tx, state, err
 }
 
-// lockRow takes a row lock to make tx's commit wait for the synchronous standby, which a commit
-// without writes would not do. Otherwise a repeated Finish could report success before the first
-// Finish has been replicated.
+// lockRow locks j's row, as a dummy write for a Finish that finds the job already done.
+//
+// That Finish must not report success until the earlier work is replicated. Its COMMIT waits for
+// the synchronous standby, but only if the transaction has written something.
 func (q *Queue) lockRow(ctx context.Context, tx pgx.Tx, j Job) error {
 	if _, err := tx.Exec(ctx, "select from "+q.table+" where id = $1::int8 for key share", j.ID); err != nil {
 		return pgerr.Wrap(ctx, "finish", q.fence(j), err)

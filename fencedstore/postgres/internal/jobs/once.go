@@ -33,9 +33,9 @@ func RunOnce(ctx context.Context, db pgxconn.DB, key string, fn func(tx pgx.Tx) 
 		return false, call.Wrap(ctx, asOnceError(ctx, err))
 	}
 	if !first {
-		// Skip the work, but still commit, so that we do not report "already done" before the first
-		// caller's work is replicated. fencedstore.once makes a dummy write, which makes our commit
-		// wait until a synchronous standby has caught up.
+		// Another caller has done the work, but it may not be replicated yet. Skip fn and commit
+		// anyway, to wait for the synchronous standby. Only commits with a write wait, so
+		// fencedstore.once has made a dummy write.
 		fn = nil
 	}
 	committed, err := pgxtx.Run(ctx, conn, tx, call.WrapCommit, fn)
