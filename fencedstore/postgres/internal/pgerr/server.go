@@ -120,12 +120,13 @@ func MayBeFormerPrimary(err error) bool {
 	return err != nil && (MayBeReadOnly(err) || HasCode(err, CodeNotClaimed))
 }
 
-// MayBeOutdatedClaim reports whether err is a "fence reused" error. Callers must not trust that
-// error until they have checked that the session is writable.
-//
-// The reason is leader election. A leader tests its claim by claiming its own ID with a different
-// secret. "Fence reused" then means that it is still the leader. A read-only former primary would
-// keep giving that answer after a new leader has taken over.
+// MayBeOutdatedClaim reports whether err is a "fence reused" error. Before passing that error on,
+// callers must check that the session is writable. Otherwise leader election could go wrong:
+//  1. Leader A tests whether its fence is still the newest. It claims the same ID with another
+//     secret, and takes "fence reused" as a yes.
+//  2. The database fails over, and leader B claims on the new primary.
+//  3. A is still connected to the old primary, which is now read-only. A keeps getting "fence
+//     reused", and believes that it still leads.
 func MayBeOutdatedClaim(err error) bool { return err != nil && HasCode(err, CodeReused) }
 
 // maxAttempts bounds Retry.
@@ -163,8 +164,9 @@ func NotCommitted(err error, sent bool) bool {
 }
 
 // onlyFailedToConnect reports whether err says that pgx could not connect, and nothing else.
-// errors.As would not be enough: an application's DB wrapper may retry a call, and join the errors
-// of all attempts. One attempt may then have committed, although another could not connect.
+//
+// Unlike errors.As, it checks every part of a joined error. An application's DB wrapper may retry,
+// and join the errors. Attempt 1 may have committed, even if attempt 2 could not connect.
 //
 //nolint:errorlint // it walks the tree itself
 func onlyFailedToConnect(err error) bool {
@@ -211,9 +213,8 @@ func isConnectionException(code string) bool { return strings.HasPrefix(code, "0
 // connections, timeouts, exhausted resources, shutdowns, I/O and internal errors.
 var fatalCodePrefixes = []string{"08", "25P04", "53", "57P", "58", "XX"}
 
-// endedSession reports whether the server ended the session with err, as in a shutdown. That can
-// happen just after a commit, so such an error does not prove a rollback. It returns false for an
-// idle-in-transaction timeout, which can only occur before COMMIT.
+// endedSession reports whether the server ended the session with err, possibly just after a commit.
+// For example, a shutdown can strike between the commit and its reply.
 func endedSession(err error) bool {
 	code, _ := SQLState(err)
 	severity := cmp.Or(field(err, 'V'), field(err, 'S'))
@@ -224,6 +225,7 @@ func endedSession(err error) bool {
 	case "ERROR":
 		return false
 	case "FATAL", "PANIC":
+		// An idle-in-transaction timeout can only strike before COMMIT.
 		return code != CodeIdleTimeout
 	}
 	// lib/pq reports only the translated severity, so fall back to the SQLSTATE.

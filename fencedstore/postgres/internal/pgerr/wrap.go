@@ -25,9 +25,11 @@ func Wrap(ctx context.Context, op string, f fencedstore.Fence, err error) error 
 const doTxMisuseReason = "belongs to DoTx, whose fence works only in its transaction: use the tx that its function gets," +
 	" or fencedstore.WithoutFences for work that is not part of it"
 
-// isDoTxMisuse reports whether err comes from using DoTx's context outside DoTx's transaction. DoTx
-// claims with a secret that differs from the one in the context's fence. To the database, such a
-// call therefore looks like a second holder with the same ID: an ErrFenceReused.
+// isDoTxMisuse reports whether err was caused by a query that used DoTx's context, but not DoTx's
+// transaction.
+//
+// Only that transaction has the Holder value that DoTx claimed with. Any other query sends the same
+// fence ID with a different Holder, which the database refuses as ErrFenceReused.
 func isDoTxMisuse(ctx context.Context, err error) bool {
 	reused, ok := errors.AsType[*fencedstore.FenceReusedError](err)
 	return ok && bridge.IsForOneTx(fencedstore.LeaseOf(ctx, reused.Fence))
