@@ -70,12 +70,11 @@ type Guarder struct {
 	// row, which READ ONLY forbids, so the mode is set after the guard.
 	ReadOnly bool
 	// PlainQuery says that we began the transaction just to guard one query that locks no row. The
-	// guard then overrides the session's idle timeout. Otherwise a slow reader could be cut off,
-	// since the session counts as idle once the last row is sent.
+	// session's idle timeout does not apply to this transaction.
 	PlainQuery bool
 	// ForcedReadWrite says that the driver may have sent BEGIN READ WRITE unasked, as lib/pq does.
-	// That overrides default_transaction_read_only, which may be all that stops writes to a former
-	// primary after a switchover. So the guard restores the session's default.
+	// The guard then reapplies default_transaction_read_only, so that we cannot write to a former
+	// primary that was made read-only.
 	ForcedReadWrite bool
 
 	access    sqltext.Access // bit set of the access modes that the caller's SQL has set, even if since rolled back
@@ -88,13 +87,14 @@ var (
 	setReadWrite = pgsql.Statement{SQL: "set transaction read write"}
 )
 
-// Opening returns the guard's statements, to be sent right after BEGIN. The guard may lock a row,
-// so do not begin with READ ONLY. Set g.ReadOnly instead, and Opening appends SET TRANSACTION READ
-// ONLY.
+// Opening returns the guard's statements, to be sent right after BEGIN. For a read-only
+// transaction, send a plain BEGIN and set g.ReadOnly.
 func (g *Guarder) Opening(fs txguard.Fences) []pgsql.Statement {
 	idle := g.Idle(fs.Lease)
 	statements := g.withDefaultAccess(pgsql.Guard(fs, idle))
 	if g.PlainQuery {
+		// Override the session's idle timeout, which could cut off a slow reader. The server counts
+		// as idle once it has sent the last row, even if the client is still reading.
 		statements[0] = pgsql.ThenSetIdle(statements[0], idle)
 	}
 	if g.ReadOnly {
@@ -158,16 +158,16 @@ func (g *Guarder) guardAtStart(ctx context.Context, fs txguard.Fences) error {
 		return err
 	}
 	if readOnly {
-		// At REPEATABLE READ and SERIALIZABLE, the guard locks a row, so switch to READ WRITE while
-		// it runs. At READ COMMITTED, skip the switch. It is not needed there, and would fail if
-		// the caller has already prepared a query.
 		isolation, err := g.Client.QueryText(ctx, showIsolation)
 		if err != nil {
 			return err
 		}
+		// At READ COMMITTED, the guard works in a read-only transaction. Do not switch to READ
+		// WRITE, which would fail if the caller has already prepared a query.
 		if isolation == "read committed" {
 			return g.run(ctx, statements...)
 		}
+		// At higher isolation levels, the guard locks a row, which needs READ WRITE.
 		statements = slices.Insert(statements, 0, setReadWrite)
 	}
 	if readOnly || (g.restart != nil && g.restart.madeWritable) {
@@ -193,9 +193,9 @@ func (g *Guarder) guardLate(ctx context.Context, fs txguard.Fences, at txguard.P
 		return err
 	}
 	err = g.run(ctx, statements...)
-	// Detect a lock that was taken after the transaction's snapshot. A serialization failure means
-	// that some claim committed after the snapshot. If the lease is still valid, there is no newer
-	// holder, so that claim was the caller's own.
+	// A serialization failure means that somebody claimed the resource after our snapshot. While
+	// the caller's lease is valid, nobody else holds the lock, so the claim must be the caller's
+	// own.
 	ownClaim := pgerr.HasCode(err, pgerr.CodeSerialization) && fs.Lease != nil && fs.Lease.Remaining() > 0
 	if keepsSnapshot(g.isolation) && (ownClaim || pgerr.HasCode(err, pgerr.CodeNotClaimed)) {
 		return pgerr.Package.Invalid("transaction", fmt.Sprintf("is %s, and its snapshot is older than the claim of %v, so it cannot see what"+

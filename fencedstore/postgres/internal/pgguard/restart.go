@@ -18,12 +18,12 @@ type restart struct {
 	madeWritable bool   // makeWritable has lifted READ ONLY, so the guard must restore it
 }
 
-// Restart implements [txguard.Tx]. The guard is a query, so it takes the transaction's snapshot. If
-// the caller's next statement has to precede the snapshot, Restart rolls back and begins again.
-// There are two such statements:
+// Restart implements [txguard.Tx]. Some statements must run before a transaction's first query, but
+// our guard is itself a query. If the caller sends one of these statements, Restart rolls back and
+// begins again, so that the guard can run after it:
 //   - SET TRANSACTION, which the server refuses after the first query.
-//   - LOCK TABLE at REPEATABLE READ or SERIALIZABLE. The old snapshot would hide whatever other
-//     transactions commit during the wait for the lock.
+//   - LOCK TABLE at REPEATABLE READ or SERIALIZABLE. The first query takes the snapshot, so the
+//     caller would miss whatever others commit while it waits for the table lock.
 func (g *Guarder) Restart(ctx context.Context, next sqltext.Prologue, replay []txguard.Statement, inSavepoint bool) (restarted bool, err error) {
 	if needed, err := g.needsRestart(ctx, next, inSavepoint); pgerr.HasCode(err, pgerr.CodeFailedTransaction) {
 		return false, nil
@@ -53,11 +53,10 @@ func (g *Guarder) needsRestart(ctx context.Context, next sqltext.Prologue, inSav
 	if err != nil || !inSavepoint || !locksLate {
 		return !inSavepoint && (next.SetsMode || locksLate), err
 	}
-	// LOCK TABLE normally needs a restart, so that it runs before the snapshot is taken. But here a
-	// savepoint is open. The restart would recreate it, and Postgres refuses mode changes inside a
-	// savepoint. So skip the restart if the mode would have to change:
-	//   - The caller's SQL has a SET TRANSACTION.
-	//   - The transaction is read-only, and the new guard would need READ WRITE.
+	// The caller is sending LOCK TABLE inside a savepoint, where Postgres refuses to change the
+	// transaction's mode. Restart only if nobody will need a change:
+	//   - Our guard would need one in a read-only transaction, to switch to READ WRITE.
+	//   - The caller would need one if its SQL also has a SET TRANSACTION.
 	readOnly, err := g.Client.QueryText(ctx, showReadOnly)
 	return readOnly == "off" && !next.SetsMode, err
 }
@@ -93,9 +92,10 @@ func (g *Guarder) makeWritable(ctx context.Context) error {
 
 const showRole = "show role"
 
-// asFirstRole makes the guard's statements run as the role that began the transaction. After
-// [Guarder.Restart], the caller's SET ROLE has already been replayed, and the new role may lack
-// EXECUTE on fencedstore.guard.
+// asFirstRole makes the guard's statements run as the role that began the transaction.
+//
+// This matters after [Guarder.Restart], which replays the caller's statements before the guard
+// runs. They may include a SET ROLE to a role that is not allowed to call fencedstore.guard.
 func (g *Guarder) asFirstRole(ctx context.Context, statements []pgsql.Statement) ([]pgsql.Statement, error) {
 	if g.restart == nil {
 		return statements, nil
