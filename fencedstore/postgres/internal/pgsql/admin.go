@@ -69,7 +69,8 @@ select count(distinct objid) from pg_catalog.pg_locks
  where locktype = 'advisory' and classid = 1179538243::oid and objsubid = 2
    and database = (select oid from pg_catalog.pg_database where datname = current_database())`
 
-// Raise returns the statement that raises every mark to at least id, and counts the changes. An id
-// of 0 stands for a timestamp one hour after the server's clock or the highest mark, whichever is
-// later.
+// Raise returns the statement that raises every mark to at least id, and counts the changes.
+//
+// If id is 0, the server treats marks as timestamps. It takes the later of its clock and the
+// highest mark, and adds an hour.
 func Raise(id int64) Statement { return statement("select fencedstore.raise(nullif($1::int8, 0))", id) }

@@ -19,14 +19,14 @@ func ClaimMany(fs []fencedstore.Fence) Statement {
 	return Statement{"select to_json(fencedstore.claim_many($1::text[], $2::int8[], $3::bytea[]))::text", arrayArgs(fs)}
 }
 
-// unflushedPrefix starts a claim query that turns synchronous_commit off, because the holder's own
-// commit will flush the claim too. The claim stays synchronous if we cannot rely on that commit:
-//   - The session's synchronous_commit is weaker than "on".
-//   - There is a synchronous standby, which a commit without writes would not wait for.
+// unflushedPrefix starts a query that claims without waiting for a disk flush. Callers append the
+// call of the claim function.
 //
-// Callers append a call of the claim function, which itself changes synchronous_commit. The
-// original value, aliased as "setting", must be read before that call. To force this order, mention
-// "setting" in the function's first argument.
+// We rely on the holder's own commit to make the claim durable later. The claim stays synchronous
+// where that commit might not be enough:
+//   - The session's synchronous_commit is weaker than "on".
+//   - There is a synchronous standby. If the holder writes nothing, its commit does not wait for
+//     the standby.
 const unflushedPrefix = "select case when setting in ('on', 'remote_apply') and current_setting('synchronous_standby_names') = ''" +
 	" then set_config('synchronous_commit', 'off', true) end" +
 	" from current_setting('synchronous_commit') setting, "
@@ -34,12 +34,15 @@ const unflushedPrefix = "select case when setting in ('on', 'remote_apply') and 
 // ClaimUnflushed claims f like [Claim], but its commit may skip the disk flush, so a crash can undo
 // the claim.
 func ClaimUnflushed(f fencedstore.Fence, wait time.Duration) Statement {
+	// fencedstore.claim changes synchronous_commit, but unflushedPrefix needs the original value.
+	// The always-true CASE forces Postgres to read that value ("setting") before the call.
 	return Statement{unflushedPrefix + "fencedstore.claim(case when setting <> '' then $1::text end, $2::int8, $3::bytea, $4::int8)", fenceArgs(f, wait)}
 }
 
 // ClaimManyUnflushed claims fs like [ClaimMany], but its commit may skip the disk flush. It does
 // not report which fences it failed to claim: the guard that follows refuses them.
 func ClaimManyUnflushed(fs []fencedstore.Fence) Statement {
+	// The always-true CASE forces Postgres to read synchronous_commit before claim_many changes it.
 	return Statement{unflushedPrefix + "fencedstore.claim_many(case when setting <> '' then $1::text[] end, $2::int8[], $3::bytea[])", arrayArgs(fs)}
 }
 

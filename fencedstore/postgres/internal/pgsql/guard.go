@@ -69,15 +69,16 @@ const (
 	// send a slice.
 	guardManySQL = "select fencedstore.guard_many($1::text[], $2::int8[], $3::bytea[], $4::int8)"
 
-	// The next two statements guard with a list of fences, of which the last ones are optional. An
-	// optional fence is skipped if it was not claimed in this database.
-	//
-	// guardOptionalSQL does the work, and locks in the same order as guard_many. It is a DO block,
-	// so it needs no migration or grant. A DO block takes no parameters, so guardOptionalArgsSQL
-	// first stores them in transaction-local settings.
+	// guardOptionalArgsSQL passes arguments to the DO blocks below. A DO block takes no parameters,
+	// so the arguments go into transaction-local settings.
 	guardOptionalArgsSQL = "select set_config('fencedstore.resources', $1::text, true), set_config('fencedstore.ids', $2::text, true)," +
 		" set_config('fencedstore.holders', $3::text, true) is null, set_config('fencedstore.left_ms', $4::int8::text, true)," +
 		" set_config('fencedstore.required', $5::int8::text, true)"
+	// guardOptionalSQL guards with a list of required fences, followed by optional ones. It skips
+	// an optional fence that was not claimed in this database.
+	//
+	// It locks resources in the same order as guard_many. It is a DO block, so that it needs no
+	// migration or grant.
 	guardOptionalSQL = `do $$ declare f record; begin
   for f in select * from unnest(current_setting('fencedstore.resources')::text[], current_setting('fencedstore.ids')::int8[],
                                 current_setting('fencedstore.holders')::bytea[]) with ordinality a(resource, id, holder, n)
@@ -95,12 +96,11 @@ const (
   end loop;
 end $$`
 
-	// guardOptionalLargeSQL does the job of guardOptionalSQL for many fences, where separate guards
-	// would hold too many locks and take quadratic time.
-	//
-	// To learn which optional fences were claimed in this database, it tries each guard in a
-	// subtransaction, and rolls that back by raising a dummy error (ZF999). One guard_many call
-	// then takes the real locks.
+	// guardOptionalLargeSQL replaces guardOptionalSQL for long lists of fences. Guarding those one
+	// by one would hold too many locks and take quadratic time. It works in two steps:
+	//  1. Try the guard of each optional fence, to learn whether it was claimed in this database.
+	//     A dummy error (ZF999) rolls each try back, which frees its locks.
+	//  2. Drop the optional fences that were not claimed, and pass the rest to guard_many.
 	guardOptionalLargeSQL = `do $$ declare
   resources text[] := current_setting('fencedstore.resources');
   ids int8[] := current_setting('fencedstore.ids');

@@ -42,9 +42,10 @@ func FenceRows(table string, wait time.Duration) Statement {
 //   - whether the role could remove the triggers
 //   - whether inserts are exempt: there is no unconditional INSERT trigger (tgtype & 4)
 //
-// In some partitions, Protect and ProtectBy disable the row trigger a_fence_row on purpose. The CTE
-// spares_rows finds these partitions, so that they are not reported as disabled. They have
-// statement triggers, and do not need a_fence_row for rows that move between partitions either:
+// A disabled trigger is not always a gap. Protect and ProtectBy themselves disable the row trigger
+// a_fence_row in partitions that have statement triggers. The CTE spares_rows finds these
+// partitions, so that they are not reported as disabled. Rows that move between them are still
+// covered:
 //   - Under Protect, all partitions belong to the same resource.
 //   - Under ProtectBy, the trigger zz_fence_move checks the moves.
 const ProtectedTables = `

@@ -1,9 +1,11 @@
 // Package pgsql has the text of every statement that uses the schema fencedstore, and encodes the
-// arguments. It sends nothing. Throughout the package, a timeout of 0 means no timeout.
+// arguments. It sends nothing.
 //
-// Every parameter is cast, so that its type depends neither on the SQL around it nor on pgx's
-// execution mode. The holder is always a parameter, so that neither pg_stat_activity nor
-// pg_stat_statements shows it, except in pgx's simple protocol, which has no parameters.
+// Conventions:
+//   - A timeout of 0 means no timeout.
+//   - Every parameter is cast, so that its type is the same in any SQL and any pgx exec mode.
+//   - The holder's secret is always a parameter, to keep it out of pg_stat_activity and
+//     pg_stat_statements. This does not help in pgx's simple protocol, which inlines parameters.
 package pgsql
 
 import "time"
@@ -24,9 +26,11 @@ const (
 	// SameTx is a query that checks that the session is still in the transaction that ran the guard
 	// or MarkTx. Both leave a transaction-local setting, which a COMMIT or ROLLBACK clears.
 	SameTx = "select concat(current_setting('fencedstore.shown', true), current_setting('fencedstore.marked', true)) <> ''"
-	// InTransaction returns a row if a transaction was already open: now() is the transaction's
-	// start, which then differs from the statement's start. This works only in the simple protocol,
-	// which every driver uses for an Exec without arguments.
+	// InTransaction returns a row if a transaction was already open. It tests whether the
+	// transaction's start, now(), differs from the statement's start.
+	//
+	// Send it as an Exec without arguments. That makes every driver use the simple protocol, which
+	// the test needs.
 	InTransaction = "select where pg_catalog.now() <> pg_catalog.statement_timestamp()"
 	// RequireWritable fails if the session is read-only.
 	RequireWritable = "do $$ begin if current_setting('transaction_read_only')::bool then raise read_only_sql_transaction; end if; end $$"

@@ -23,12 +23,11 @@ func Timeout(ctx context.Context, limit time.Duration) time.Duration {
 	return limit
 }
 
-// CallerIdle returns the idle timeout for a transaction that the application began itself. By
-// default, that is the time until ctx's deadline.
-//
-// If ctx has a lease and limit is not 0, the timeout is capped at max(remaining lease, limit). The
-// cap keeps a paused holder from blocking the next holder until a distant deadline.
+// CallerIdle returns the idle timeout for a transaction that the application began itself. It is at
+// most the time until ctx's deadline.
 func CallerIdle(ctx context.Context, limit time.Duration) time.Duration {
+	// The deadline may be far off, and a paused holder would block the next holder until then. So
+	// under a lock, also cap the timeout. A limit of 0 turns this cap off.
 	if lease, known := fencedstore.Remaining(ctx); known && limit != 0 {
 		return Timeout(ctx, max(lease, limit))
 	}
