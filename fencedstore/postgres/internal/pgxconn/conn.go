@@ -82,9 +82,10 @@ func (c *Conn) Pgx() *pgx.Conn { return c.conn }
 // alive reports whether the underlying connection is known and still open.
 func (c *Conn) alive() bool { return c.conn != nil && !c.conn.IsClosed() }
 
-// Sent reports whether a call that failed with a client-side error may have reached the server. pgx
-// closes the connection if such an error occurs after sending, so an open connection means that
-// nothing was sent.
+// Sent reports whether a call that failed with a client-side error may have reached the server.
+//
+// If the connection is still open, nothing was sent: pgx would have closed it after a failure in
+// mid-request.
 func (c *Conn) Sent() bool { return !c.alive() }
 
 // Retry calls try, and repeats it after a serialization failure, a lost prepared statement, or an

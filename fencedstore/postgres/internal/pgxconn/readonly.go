@@ -33,13 +33,15 @@ func (c *Conn) RetryIfReadOnly(ctx context.Context, try func() error) error {
 	return c.DropIfReadOnly(ctx, try())
 }
 
-// DropIfReadOnly checks whether err was caused by a read-only session, and not just a read-only
-// transaction. If so, it resets the pool and wraps err in ErrReadOnly. Otherwise it returns err. It
-// may query the server, so the failed transaction must have ended.
+// DropIfReadOnly resets the pool if err was caused by a read-only session, as after a failover. It
+// returns err, wrapped in ErrReadOnly if the session is read-only.
+//
+// End the failed transaction first, because DropIfReadOnly may query the server.
 func (c *Conn) DropIfReadOnly(ctx context.Context, err error) error {
 	if !pgerr.MayBeFormerPrimary(err) && !pgerr.MayBeOutdatedClaim(err) {
 		return err
 	}
+	// Ask the server, because a READ ONLY transaction on a writable session fails in the same way.
 	probe := &pgx.Batch{}
 	probe.Queue(pgsql.RequireWritable)
 	if !pgerr.HasCode(c.SendBatch(ctx, probe).Close(), pgerr.CodeReadOnly) {

@@ -60,14 +60,13 @@ func (c *Conn) CheckReplicated(ctx context.Context) error {
 }
 
 // SkipResult reads and discards the next result of a batch.
-//
-// If the application has wrapped its pool, a result is our only way to reach the *pgx.Conn. So
-// SkipResult also stores that connection for [Conn.CheckReplicated].
 func (c *Conn) SkipResult(results pgx.BatchResults) error {
 	if c.conn != nil {
 		_, err := results.Exec()
 		return err
 	}
+	// The application's DB wrapper hides the *pgx.Conn, which CheckReplicated needs. Read the
+	// result as rows, because Rows.Conn reveals the connection.
 	rows, err := results.Query()
 	if err != nil {
 		return err
@@ -77,13 +76,14 @@ func (c *Conn) SkipResult(results pgx.BatchResults) error {
 	return rows.Err()
 }
 
-// CheckLate returns an ErrLateCommit if ctx has ended by the time that a commit succeeds. The
-// driver may then have sent a cancel request, which makes the server report success without waiting
-// for the standby.
+// CheckLate returns ErrLateCommit if a successful commit may be unreplicated because ctx has ended:
+//  1. The server commits locally, and waits for the synchronous standby.
+//  2. ctx ends, so the driver sends a cancel request.
+//  3. The server stops waiting, and reports success.
 //
-// With pgx's default context watcher, an interrupted commit fails instead, so CheckLate returns nil
-// if conn has that watcher. Pass a nil conn if there is no access to a pgx connection.
+// conn may be nil.
 func CheckLate(ctx context.Context, conn *pgx.Conn) error {
+	// pgx's default context watcher is safe: it makes an interrupted commit return an error.
 	if ctx.Err() == nil || (conn != nil && hasDefaultContextWatcher(conn)) {
 		return nil
 	}

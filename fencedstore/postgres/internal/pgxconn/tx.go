@@ -29,14 +29,16 @@ func Begin(ctx context.Context, db Sender, b *pgx.Batch) (pgx.Tx, error) {
 	return tx, nil
 }
 
-// ClaimThenBegin returns a batch of four statements: BEGIN, claim, COMMIT, and a second BEGIN with
-// opts. pgx is unaware of the COMMIT, so the batch's pgx.Tx ends up controlling the second
-// transaction. If the claim fails, that pgx.Tx can roll back the first.
+// ClaimThenBegin returns a batch that commits a claim and then begins a transaction with opts:
+//
+//	BEGIN; claim; COMMIT; BEGIN
 func ClaimThenBegin(claim pgsql.Statement, opts pgx.TxOptions) *pgx.Batch {
 	b := &pgx.Batch{}
 	begin := &pgx.Batch{}
 	b.BeginTx(pgx.TxOptions{IsoLevel: pgx.ReadCommitted, CommitQuery: opts.CommitQuery})
 	begin.BeginTx(opts)
+	// Send COMMIT and the second BEGIN as plain SQL, so that pgx sees only one transaction. Its
+	// pgx.Tx controls whichever is left open: normally the second, or the first if the claim fails.
 	Queue(b, claim, pgsql.Statement{SQL: "commit"}, pgsql.Statement{SQL: begin.QueuedQueries[0].SQL})
 	return b
 }
