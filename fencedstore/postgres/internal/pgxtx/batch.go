@@ -48,9 +48,8 @@ func (r *Runner) Exec(ctx context.Context, fs txguard.Fences, sql string, args .
 // [pgguard.CheckAutocommit].
 func (r *Runner) exec(ctx context.Context, fs txguard.Fences, text sqltext.Text, sql string, args []any) (pgconn.CommandTag, error) {
 	tag, err := r.execOnce(ctx, fs, text, sql, args)
-	// Retry once if the session was read-only. The pool has been reset, so a fresh connection may
-	// reach the new primary. execOnce has its own retry, but only for a failed guard, not for a
-	// failed write.
+	// If the write hit a read-only session, the pool has been reset. Retry once, since a fresh
+	// connection may reach the new primary. (execOnce retries only a failed guard.)
 	if errors.Is(err, pgerr.ErrReadOnly) {
 		return r.execOnce(ctx, fs, text, sql, args)
 	}
@@ -58,9 +57,9 @@ func (r *Runner) exec(ctx context.Context, fs txguard.Fences, text sqltext.Text,
 }
 
 func (r *Runner) execOnce(ctx context.Context, fs txguard.Fences, text sqltext.Text, sql string, args []any) (pgconn.CommandTag, error) {
-	// Batching a statement with its guard must not change how pgx runs the statement. pgx's Exec
-	// never prepares SQL that has no parameters, but a batch does. So batch such SQL only if the
-	// pool does not use prepared statements at all.
+	// A batch must behave like the plain Exec that it replaces. They differ for SQL without
+	// parameters, which a batch prepares but Exec does not. That difference disappears if the pool
+	// never prepares anything.
 	preparedAlike := hasParameters(ctx, sql, args) || r.NeverPrepares()
 	runner := r
 	switch {
@@ -77,9 +76,9 @@ func (r *Runner) execOnce(ctx context.Context, fs txguard.Fences, text sqltext.T
 	return resultInTx(ctx, runner, fs, func(tx pgx.Tx) (pgconn.CommandTag, error) { return tx.Exec(ctx, sql, args...) })
 }
 
-// errNotPrepared says that the server refused to prepare a statement that was batched with its
-// guard, so nothing has run. The statement is then resent outside a batch, so that the application
-// gets pgx's usual error instead of a batch error.
+// errNotPrepared signals that a statement must be resent outside a batch. The server refused to
+// prepare it, so nothing has run. Resending gives the application pgx's usual error instead of a
+// batch error.
 var errNotPrepared = errors.New("postgres: the statement was not prepared")
 
 // execBatched sends one statement in the same batch as its guard. If the server cannot prepare the

@@ -13,16 +13,17 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/sqlscan"
 )
 
-// checkQueued rejects SQL that cannot be part of a guarded batch. The simple protocol concatenates
-// a batch's SQL strings, so an unterminated literal or comment would swallow the next query. SQL
-// without a statement yields no result in that protocol, and can make pgx panic.
+// checkQueued rejects SQL that cannot be part of a guarded batch.
 func checkQueued(text sqltext.Text) error {
 	switch err := pgguard.CheckAutocommit(text); {
 	case err != nil:
 		return err
 	case text.Unterminated:
+		// The simple protocol joins a batch into one string, so this SQL would swallow the next
+		// query.
 		return pgerr.Package.Invalid("sql", "ends inside a string, a quoted name or a comment")
 	case text.Statements == 0:
+		// In the simple protocol, empty SQL yields no result, which can make pgx panic.
 		return pgerr.Package.Invalid("sql", "has no statement")
 	}
 	return nil

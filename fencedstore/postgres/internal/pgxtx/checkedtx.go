@@ -25,9 +25,8 @@ var ordinaryStatement = sqltext.Text{Statements: 1}
 // Begin implements pgx.Tx.
 func (c *checkedTx) Begin(ctx context.Context) (pgx.Tx, error) {
 	c.state.savepoints++
-	// Record the savepoint under the name that pgx will give it. A later LOCK TABLE can make us
-	// restart the transaction and replay this SQL, and pgx must still find its savepoint
-	// afterwards.
+	// Use the same savepoint name as pgx. If we later restart the transaction, we recreate the
+	// savepoint under this name, and pgx must still be able to release it or roll back to it.
 	name := "sp_" + strconv.Itoa(c.state.savepoints)
 	if err := c.state.admit(ctx, sqlscan.Scan("savepoint "+name)); err != nil {
 		return nil, err

@@ -15,8 +15,10 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/sqlscan"
 )
 
-// results implements pgx.BatchResults for the caller's queries in a guarded batch. Unlike pgx, it
-// separates server errors, which roll the batch back, from callback and Scan errors, which do not.
+// results implements pgx.BatchResults for the caller's queries in a guarded batch.
+//
+// Unlike pgx, it tells the caller whether the batch committed. A failed callback or Scan does not
+// roll the batch back, so those errors are kept apart from the server's.
 type results struct {
 	ctx        context.Context
 	op         string
@@ -97,9 +99,9 @@ func (r *results) finish(err error) error {
 	if err == nil {
 		err = r.checkReplicated()
 	}
-	// The server has received the batch, so it may have committed despite err. Only a server error
-	// on a connection that is still open proves a rollback: a pooler that loses its server after
-	// the commit also sends a SQLSTATE, but then disconnects.
+	// Decide whether the batch may have committed despite err. A SQLSTATE normally proves a
+	// rollback, but trust it only if the connection is still open. A pooler that loses its server
+	// just after the commit also sends a SQLSTATE, and then disconnects.
 	code, _ := pgerr.SQLState(err)
 	sent := code == "" || r.conn.Sent()
 	return r.wrapError(r.conn.DropIfReadOnly(r.ctx, err), sent)
@@ -117,14 +119,13 @@ func (r *results) checkReplicated() error {
 }
 
 // wrapError returns the public error for a batch that ran in autocommit.
-//
-// If the reply to a batch of SELECTs is lost, the outcome is still unknown, because a SELECT may
-// call a function that writes. That case is left out of the metrics, to avoid false alarms.
 func (r *results) wrapError(err error, sent bool) error {
 	mayWrite := func(q *pgx.QueuedQuery) bool { return !sqlscan.Classify(q.SQL).Reads }
 	if err == nil || pgerr.NotCommitted(err, sent) || slices.ContainsFunc(r.queries, mayWrite) {
 		return pgerr.WrapStatement(r.ctx, r.op, r.fence, err, sent)
 	}
+	// The reply to a batch of SELECTs was lost. A SELECT can call a function that writes, so the
+	// outcome is unknown. Most do not, so bypass WrapStatement's metrics to avoid false alarms.
 	return &fencedstore.UnknownOutcomeError{Op: r.op, Fence: r.fence, Err: storekit.WithCause(r.ctx, err)}
 }
 

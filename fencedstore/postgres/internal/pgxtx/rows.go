@@ -6,9 +6,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgerr"
 )
 
-// rows implements pgx.Rows for a guarded query, which usually shares a batch with its guard. It
-// scans values itself, because a failure in pgx's Scan would become the batch's error, and hide
-// whether the batch committed.
+// rows implements pgx.Rows for a guarded query, which usually shares a batch with its guard.
 type rows struct {
 	pgx.Rows
 	err error        // the error of the query, of a Scan, or of the commit
@@ -81,6 +79,8 @@ func (r *rows) scan(dest []any) error {
 	if conn == nil { // the rows are not pgx's own, so there is no type map to scan with
 		return r.Rows.Scan(dest...)
 	}
+	// Avoid pgx's Rows.Scan. If it failed, pgx would return its error for the whole batch, and we
+	// could no longer tell whether the batch committed.
 	return pgx.ScanRow(conn.TypeMap(), r.FieldDescriptions(), r.RawValues(), dest...)
 }
 

@@ -50,12 +50,10 @@ func (r *Runner) InTx(ctx context.Context, fs txguard.Fences, opts pgx.TxOptions
 
 // Begin begins a guarded transaction for DoTx, and returns the function that runs the callback and
 // commits. It supports READ ONLY at every isolation level.
-//
-// Any lock in a later statement's context guards the transaction too, whereas [Runner.InTx] adds
-// only locks acquired after BEGIN.
 func (r *Runner) Begin(ctx context.Context, fs txguard.Fences, opts pgx.TxOptions) (onetx.Run[pgx.Tx], error) {
 	g := r.guarder(ctx)
 	opts = deferReadOnly(g, opts)
+	// Unlike InTx, guard with every lock in a statement's context, even one acquired before BEGIN.
 	t, err := r.begin(ctx, fs, opts, g, r.Database.Fences)
 	if err != nil {
 		return nil, err
@@ -130,8 +128,9 @@ func resultInTx[T any](ctx context.Context, r *Runner, fs txguard.Fences, call f
 }
 
 // begin acquires a connection, and sends BEGIN together with the guard of fs. The transaction
-// releases the connection when it ends. The follow callback gets the context of a later statement,
-// and returns any further fences to guard.
+// releases the connection when it ends.
+//
+// follow picks additional fences to guard from each later statement's context.
 func (r *Runner) begin(ctx context.Context, fs txguard.Fences, opts pgx.TxOptions, g *pgguard.Guarder, follow txguard.Source) (t *transaction, err error) {
 	conn, err := pgxconn.Acquire(ctx, r.DB)
 	if err != nil {

@@ -32,8 +32,9 @@ type transaction struct {
 	wrapCommit WrapCommitFunc
 	ownsConn   bool             // release conn when the transaction ends
 	tracker    *txguard.Tracker // nil if RunOnce or Queue.Finish runs without a Repo
-	// isJob is set for RunOnce and Queue.Finish, whose work must commit atomically with the record
-	// that it is done. So a COMMIT in the application's SQL is refused even without a fence.
+	// isJob is set for RunOnce and Queue.Finish. It makes us refuse COMMIT in the application's SQL
+	// even without a fence. An early COMMIT would record the job as done with only part of its
+	// work.
 	isJob       bool
 	singleQuery sqltext.Text // set if the transaction was begun only to guard this query
 
@@ -124,9 +125,10 @@ func (t *transaction) admit(ctx context.Context, text sqltext.Text, args ...any)
 	return t.abortOn(ctx, err)
 }
 
-// abortOn rolls the transaction back if err is not nil, and returns the error to report. That is
-// usually err, but is an unknown outcome if the application's own SQL had already ended the
-// transaction.
+// abortOn rolls the transaction back if err is not nil, and normally returns err.
+//
+// If the application's SQL has already ended the transaction, that SQL may have committed, so
+// abortOn returns an unknown outcome instead.
 func (t *transaction) abortOn(ctx context.Context, err error) error {
 	if err == nil {
 		return nil
@@ -157,16 +159,17 @@ func hidesText(sql string, args []any) bool {
 	return sql != "" && !strings.ContainsAny(sql, " \t\n")
 }
 
-// verify returns errEscaped if the connection has left the original transaction. It queries the
-// server in only two cases:
-//   - SQL that we could not inspect may have ended the transaction and begun another.
-//   - The lease is over, so a successor may have killed the session. Finding that out only at COMMIT
-//     would make the outcome unknown.
+// verify checks that the connection is still in the transaction that we began, and returns
+// errEscaped if it is not.
 func (t *transaction) verify(ctx context.Context) error {
 	if t.unguarded() {
 		return nil
 	}
 	same := t.status() != 'I'
+	// Ask the server if SQL that we could not inspect may have run "COMMIT; BEGIN".
+	//
+	// Also ask if the lease is over, because the next holder may have killed our session. An error
+	// now is a certain rollback, whereas an error from COMMIT would be an unknown outcome.
 	if (t.uncheckedSQL || txguard.LeaseOver(ctx)) && t.status() == 'T' && (t.isJob || t.tracker.Holds()) {
 		if err := t.tx.QueryRow(ctx, pgsql.SameTx).Scan(&same); err != nil {
 			return err
@@ -232,12 +235,12 @@ func (t *transaction) end(ctx context.Context, result error) {
 }
 
 // dropIfReadOnly resets the pool if the transaction failed on a read-only session, so that fresh
-// connections can reach the new primary after a failover. If the caller called Rollback itself,
-// only t.execErr has the server's error.
+// connections can reach the new primary after a failover.
 func (t *transaction) dropIfReadOnly(ctx context.Context) {
 	if pgerr.MayBeFormerPrimary(t.result) {
 		t.result = t.conn.DropIfReadOnly(ctx, t.result)
 	} else {
+		// If the caller called Rollback itself, the server's error is only in t.execErr.
 		_ = t.conn.DropIfReadOnly(ctx, t.execErr)
 	}
 }
