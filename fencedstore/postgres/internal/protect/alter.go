@@ -27,9 +27,8 @@ type beginner interface {
 	BeginTx(ctx context.Context, opts pgx.TxOptions) (pgx.Tx, error)
 }
 
-// Alter runs st, a call of an SQL function such as fencedstore.protect. That function refuses to
-// run at REPEATABLE READ or SERIALIZABLE, where it would miss changes made while it waits for the
-// table lock. Alter then retries at READ COMMITTED, unless db is already a transaction.
+// Alter runs st, a call of an SQL function that changes a table's triggers, such as
+// fencedstore.protect.
 func Alter(ctx context.Context, db Execer, call pgerr.Call, st pgsql.Statement) error {
 	if err := pgerr.Package.CheckContext(ctx); err != nil {
 		return call.Wrap(ctx, err)
@@ -48,6 +47,8 @@ func Alter(ctx context.Context, db Execer, call pgerr.Call, st pgsql.Statement) 
 	// outcome.
 	_, inTx := db.(pgx.Tx)
 	_, err := db.Exec(ctx, st.SQL, st.Args...)
+	// The SQL function insists on READ COMMITTED, so that it sees changes made while it waits for
+	// the table lock. If the session defaults to another level, retry in a transaction of our own.
 	if own, ok := db.(beginner); ok && pgerr.HasCode(err, pgerr.CodeIsolation) { // st had no effect, so a retry is safe
 		err = pgx.BeginTxFunc(ctx, own, pgx.TxOptions{IsoLevel: pgx.ReadCommitted}, func(tx pgx.Tx) error {
 			_, err := tx.Exec(ctx, st.SQL, st.Args...)
