@@ -51,9 +51,8 @@ func (t *Table) Claim(ctx context.Context, f fencedstore.Fence, key []any) error
 	r, err := t.run(ctx, "claim", f, row.Claim())
 	switch {
 	case err != nil:
-		// If the row refused the fence, tell the lock, which logs a warning at its next renewal.
-		// The lock would not find out otherwise, because rows are claimed by the application, not
-		// by the Locker.
+		// Tell the lock if the row refused its fence, so that it logs a warning at its next
+		// renewal. The Locker never sees this error, because the application calls Claim directly.
 		bridge.ReportRefusal(err)
 		return err
 	case r.deleted:
@@ -116,9 +115,9 @@ func (t *Table) run(ctx context.Context, op string, f fencedstore.Fence, st pgsq
 		return result{}, pgerr.Wrap(ctx, op, f, err)
 	}
 	defer conn.Release()
-	// Other locks in ctx guard the write too, but only if their Stores include this store. Guarding
-	// with the rest could cause a permission error: an application that uses only RowTable may lack
-	// EXECUTE on fencedstore.guard.
+	// Also guard the write with the other locks in ctx that list this store in their Stores. Ignore
+	// locks that do not list it: an application that uses only RowTable may have no permission to
+	// call fencedstore.guard.
 	others, _ := t.database.Others(ctx, f)
 	fs := txguard.Fences{All: others}
 	bridge.ReportGuard(f)
