@@ -246,15 +246,13 @@ func skipRoutineBody(l *lexer) {
 }
 
 // kinds classifies statements by their first two words or, failing that, their first.
-//
-// MayCommit is for commands that can commit by themselves, such as CALL. It also covers commands
-// such as REINDEX, of which some forms need their own transaction. We run MayCommit commands only
-// between BEGIN and COMMIT, where the server refuses the unsafe forms.
 var kinds = map[[2]string]sqltext.Kind{
 	{"begin"}: sqltext.Begin, {"start"}: sqltext.Begin,
 	{"commit"}: sqltext.End, {"end"}: sqltext.End, {"rollback"}: sqltext.End, {"abort"}: sqltext.End, {"prepare", "transaction"}: sqltext.End,
 	{"savepoint"}: sqltext.Savepoint, {"release"}: sqltext.Savepoint,
 
+	// Some forms of these commands commit by themselves, which would end the guard. To prevent
+	// that, we run them only in an explicit transaction, where the server refuses those forms.
 	{"call"}: sqltext.MayCommit, {"do"}: sqltext.MayCommit, {"analyze"}: sqltext.MayCommit, {"analyse"}: sqltext.MayCommit,
 	{"cluster"}: sqltext.MayCommit, {"reindex"}: sqltext.MayCommit, {"discard"}: sqltext.MayCommit,
 	{"alter", "database"}: sqltext.MayCommit, {"alter", "tablespace"}: sqltext.MayCommit,
