@@ -7,9 +7,10 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 )
 
-// API is what a [Store] needs of the SDK; *s3.Client implements it. A wrapper must pass on the
-// option functions. They turn off the checksums that only AWS understands, and the SDK's retries,
-// which the Store replaces with its own.
+// API is what a [Store] needs of the SDK; *s3.Client implements it.
+//
+// If you wrap the client, forward the opts of each call. The Store uses them to replace the SDK's
+// retries with its own, and to turn off checksums that only AWS understands.
 type API interface {
 	PutObject(ctx context.Context, in *s3.PutObjectInput, opts ...func(*s3.Options)) (*s3.PutObjectOutput, error)
 	GetObject(ctx context.Context, in *s3.GetObjectInput, opts ...func(*s3.Options)) (*s3.GetObjectOutput, error)
@@ -29,7 +30,7 @@ type GetPresigner interface {
 	PresignGetObject(ctx context.Context, in *s3.GetObjectInput, opts ...func(*s3.PresignOptions)) (*v4.PresignedHTTPRequest, error)
 }
 
-// Presigner signs uploads that others make; *s3.PresignClient implements it.
+// Presigner creates the presigned URLs for [Store.PresignPut]; *s3.PresignClient implements it.
 type Presigner interface {
 	PresignPutObject(ctx context.Context, in *s3.PutObjectInput, opts ...func(*s3.PresignOptions)) (*v4.PresignedHTTPRequest, error)
 }

@@ -20,13 +20,15 @@ var (
 	ErrConditionsUnsupported = s3err.ErrConditionsUnsupported
 	// ErrStaleReads says that the store has answered a read without reflecting an earlier write.
 	ErrStaleReads = s3err.ErrStaleReads
-	// ErrRegisterGone says that a resource's register, which holds its mark, was deleted or
-	// replaced by an older copy. A Store that used the register before the loss does not recreate
-	// it, because that would let stale holders in. Such a Store refuses every call until the bucket
-	// has a register with at least as many commits as the lost one.
+	// ErrRegisterGone says that a resource's register, the object that holds its mark, was deleted
+	// or replaced by an older copy. See [Store.Repair].
+	//
+	// A Store that had used the lost register refuses every call, because recreating the register
+	// would let stale holders in. Calls work again once the bucket has a register with at least as
+	// many commits as the lost one.
 	//
 	// In a process started after the loss, only [Store.GC] returns this error, when it finds values
-	// that the current register cannot account for. See [Store.Repair].
+	// that the current register cannot account for.
 	ErrRegisterGone = s3err.ErrRegisterGone
 	// ErrCorrupt says that what was read is not what was written. If objects are lost, see
 	// [Store.Repair].

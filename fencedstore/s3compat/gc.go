@@ -24,9 +24,10 @@ type Collected struct {
 	Bytes   int64
 	// Uploads counts the unfinished multipart uploads that were aborted.
 	Uploads int
-	// Waiting counts what was left for a later [Store.GC], such as garbage within the grace period,
-	// or for [Store.Repair]. It excludes objects that GC knows to be uncommitted uploads under the
-	// caller's own fence.
+	// Waiting counts the objects and uploads that GC has left for a later [Store.GC] or for
+	// [Store.Repair]. An example is garbage within its grace period.
+	//
+	// The caller's own uncommitted uploads are not counted, if GC can recognize them.
 	Waiting int
 }
 
@@ -122,8 +123,7 @@ func (g *collector) commit(ctx context.Context, change func(*register.Draft)) er
 }
 
 // checkLineage returns ErrRegisterGone if the listed objects prove that the register was rolled
-// back, or deleted and recreated. It saves this finding, so that later GCs also fail until a
-// repair.
+// back, or deleted and recreated.
 func (g *collector) checkLineage(ctx context.Context, listed []bucket.Listed) error {
 	names := make([]string, len(listed))
 	for i, o := range listed {
@@ -136,6 +136,8 @@ func (g *collector) checkLineage(ctx context.Context, listed []bucket.Listed) er
 	newest := forgotten[len(forgotten)-1]
 	err := fmt.Errorf("%w: %d objects, such as %q, were written under versions that it does not know; nothing was removed; "+
 		"put the newest register back, or call Store.Repair", ErrRegisterGone, len(forgotten), newest)
+	// Save the finding, so that GC keeps failing until a repair. A later GC might not detect the
+	// rollback itself, because the register remembers only a few past claims.
 	if fenceID := register.DataFence(newest); !g.view.PredatesOrigin(fenceID) {
 		err = errors.Join(err, g.commit(ctx, func(d *register.Draft) { d.RaiseOriginAbove(fenceID) }))
 	}

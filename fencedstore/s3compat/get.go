@@ -38,14 +38,14 @@ type Object struct {
 	// Body is the value, or the range that was asked for. It can be read until the context of Get
 	// ends.
 	//
-	// Body ends with an [ErrCorrupt] instead of [io.EOF] if its length is wrong, or if a whole value
-	// has the wrong checksum. It then withholds the last bytes, so that [io.ReadFull] fails too. For a
-	// range, only position and size are checked, except as described under "Checksums" in the package
-	// documentation.
+	// A whole value is verified by its length and checksum. A range is normally verified only by
+	// its position and length; see "Checksums" in the package documentation. On a mismatch, Read
+	// returns an [ErrCorrupt] in place of the last bytes, so that even [io.ReadFull] sees the
+	// error.
 	//
 	// If the connection breaks, or stalls for Options.AttemptTimeout, the download resumes where it
-	// stopped. If that keeps failing, the error is an [io.ErrUnexpectedEOF] or the transport's own,
-	// and the stored data may be intact.
+	// stopped. If resuming keeps failing, Read returns an [io.ErrUnexpectedEOF] or the transport's
+	// error. Neither implies that the stored data is damaged.
 	Body io.ReadCloser
 }
 
@@ -59,9 +59,10 @@ type GetOptions struct {
 	Length int64
 }
 
-// Get reads a key of a resource, or returns [fencedstore.ErrNotFound]. Get takes no fence, so
-// anybody can call it. If the caller holds the lock, its claim already keeps older holders from
-// changing the value.
+// Get reads a key of a resource, or returns [fencedstore.ErrNotFound].
+//
+// Anybody can call Get, because it takes no fence. Even a holder needs none: once it has claimed,
+// older holders cannot change the value.
 //
 // A small value takes one request, a larger one two. If the resource has more than a few hundred
 // keys, Get also downloads a few pages of the key index, unless they are cached.

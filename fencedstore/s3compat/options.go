@@ -48,14 +48,16 @@ type Options struct {
 	// Prefix is the folder in the bucket for all objects except those of [Store.Publish]. It is
 	// UTF-8 of at most 400 bytes, without a slash at its ends. Empty means DefaultPrefix.
 	Prefix string
-	// InlineLimit is the size in bytes up to which a value is stored inline: in the resource's index
-	// of keys, instead of in an object of its own. Zero means DefaultInlineLimit, a negative number
-	// disables inline values, and the maximum is 256 KiB.
+	// InlineLimit is the size in bytes up to which a value is stored inline: in the resource's
+	// index of keys, instead of in an object of its own. Zero means DefaultInlineLimit, a negative
+	// number disables inline values, and the maximum is 256 KiB.
 	//
-	// Large resources get a lower limit:
-	//   - By default, the limit drops to 512 bytes once a resource's inline values add up to 256 KiB,
-	//     or its index outgrows one object, typically at a few hundred keys.
-	//   - If MaxVersion is 2, the limit drops to zero once the inline values add up to 256 KiB.
+	// The limit drops to 512 bytes for a resource that has either of these:
+	//   - 256 KiB of inline values in total
+	//   - too many keys for one object, typically a few hundred
+	//
+	// If MaxVersion is 2, the number of keys does not matter, and a resource with 256 KiB of inline
+	// values gets no more of them.
 	InlineLimit int
 	// PartSize is the size of a part of a multipart upload, in bytes. A Put or an Update keeps up
 	// to five parts in memory. S3 allows 10,000 parts, so a value of unknown length is limited to
@@ -64,18 +66,21 @@ type Options struct {
 	// AttemptTimeout is how long a request may take before it is retried. Zero means
 	// DefaultAttemptTimeout; the minimum is a millisecond.
 	//
-	// Some requests get more time:
-	//   - A request that transfers a value or part of the key index, or writes a register, gets an
-	//     extra second per 64 KiB.
-	//   - After a timeout, the retry gets twice that extra time, or more if it shares the network
-	//     with other slow transfers.
+	// A request gets extra time if it transfers a value or part of the key index, or writes a
+	// register:
+	//   - The first try gets one extra second per 64 KiB.
+	//   - A retry after a timeout gets two extra seconds per 64 KiB, or more while other slow
+	//     transfers share the network.
 	//
-	// Raise AttemptTimeout if first tries time out on a slow network, or values will be sent twice.
+	// If first tries time out on a slow network, raise AttemptTimeout to avoid sending values
+	// twice.
 	AttemptTimeout time.Duration
 	// SettleTimeout limits how long a request is retried while the store is down or overloaded, or
-	// while the outcome of a claim or commit is unknown. The call then fails with ErrUnknownOutcome
-	// if the write may have taken effect, and otherwise with the last request's error. Zero means
-	// DefaultSettleTimeout; the minimum is a millisecond.
+	// while the outcome of a claim or commit is unknown. Zero means DefaultSettleTimeout; the
+	// minimum is a millisecond.
+	//
+	// When the time is up, the call fails with the last request's error, or with ErrUnknownOutcome
+	// if the write may have taken effect.
 	//
 	// A read or an upload gets eight tries even if they take longer than SettleTimeout. To limit a
 	// whole call, give its context a deadline.

@@ -33,20 +33,24 @@ type Upload struct {
 	Name string
 }
 
-// PresignPut returns an [Upload] to f's resource. The client must start the upload before expires
-// has elapsed. PresignPut may check f against a cached mark, and so miss that f is stale;
-// [Store.CommitUpload] always refuses a stale fence. PresignPut writes nothing. If the upload is
-// never committed, a later holder's GC removes it.
+// PresignPut returns an [Upload], with which a client can send one value to f's resource.
+// PresignPut itself writes nothing. On a bucket with Object Lock, the client must add Content-MD5.
 //
-// On a bucket with Object Lock, the client that uploads must add Content-MD5.
+// After the upload, call [Store.CommitUpload]. Only that call reliably refuses a stale fence,
+// because PresignPut may check f against a cached mark. If the upload is never committed, a later
+// holder's GC removes it.
 //
-// Keep expires within the Options.Grace of every Store that runs GC. Otherwise the URL may still be
-// valid after the value has been deleted and GC has removed its object. A client could then upload
-// the object again, and CommitUpload would accept it. But a GC that is still running could delete
-// the new object as garbage.
+// The client must start the upload before expires has elapsed. An expires below a second or above
+// seven days is a [fencedstore.ErrInvalidArgument]. A request that was signed with temporary
+// credentials stops working when they expire.
 //
-// An expires below a second or above seven days is a [fencedstore.ErrInvalidArgument]. A request
-// that was signed with temporary credentials stops working when they expire.
+// Keep expires within the Options.Grace of every Store that runs GC. Otherwise a committed value
+// can be lost:
+//
+//  1. An upload is committed, and its key is later deleted.
+//  2. After Grace, GC removes the uploaded object.
+//  3. The client reuses the URL, which is still valid, and CommitUpload accepts the new object.
+//  4. A GC that is still running mistakes the new object for the old one, and deletes it.
 func (s *Store) PresignPut(ctx context.Context, f fencedstore.Fence, expires time.Duration) (Upload, error) {
 	const op = "presign"
 	if err := s.checkWritable(ctx, f); err != nil {
@@ -126,11 +130,12 @@ func (s *Store) CommitUpload(ctx context.Context, f fencedstore.Fence, key, name
 		if register.DataFence(name) != f.ID {
 			return pkg.Invalid("name", "is not an upload of this fence")
 		}
-		// The key must not point to a missing object, so check that the upload exists. Using
-		// Prepare repeats the check if the commit is retried. By then, another writer may have
-		// committed and deleted the same value, and GC may have removed its object.
+		// Check that the uploaded object exists, or the key would point to nothing.
 		var head bucket.Info
 		var headErr error
+		// Prepare runs again if the commit is retried. That matters because the object can vanish
+		// between tries: another writer commits the same upload and deletes its key, and GC removes
+		// the object.
 		b.write.Prepare = func(ctx context.Context) { head, headErr = s.headUpload(ctx, f, name) }
 		b.write.Changes = append(b.write.Changes, func(ctx context.Context, d *register.Draft) error {
 			if headErr != nil {

@@ -30,15 +30,18 @@ type DownloadOptions struct {
 }
 
 // PresignGet returns a [Download] for the current value of a key, or [fencedstore.ErrNotFound]. It
-// needs no fence. expires must be between a second and seven days. A URL that was signed with
-// temporary credentials stops working when they expire.
+// needs no fence.
+//
+// The URL is valid for expires, which must be between a second and seven days. A URL that was
+// signed with temporary credentials stops working when they expire.
 //
 // If the key is replaced or deleted, the URL serves the old value until GC removes it. GC waits at
 // least Options.Grace.
 //
-// A small value that is stored inline has no object for the URL to point to. For such a value,
-// PresignGet uploads a copy that lasts as long as the value, or returns [ErrReadOnly] if
-// Options.ReadOnly is set. To avoid inline values, give the writers a negative Options.InlineLimit.
+// PresignGet may need to write. A small value has no object of its own for the URL to point to, so
+// PresignGet uploads a copy, which lasts as long as the value. With Options.ReadOnly, it returns
+// [ErrReadOnly] instead. To give every value its own object, set a negative Options.InlineLimit in
+// the writers.
 func (s *Store) PresignGet(ctx context.Context, resource, key string, expires time.Duration, opts *DownloadOptions) (Download, error) {
 	opts = cmp.Or(opts, new(DownloadOptions))
 	if !printable(opts.ContentDisposition) {

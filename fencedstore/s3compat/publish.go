@@ -27,9 +27,10 @@ type PublishOptions struct {
 	// Metadata is sent as x-amz-meta- headers, and is limited to 2,000 bytes in total. Publish
 	// always sets the entry "fenced-write" to a random write ID.
 	Metadata map[string]string
-	// Size is the body's length in bytes, or zero if unknown, as in [PutOptions]. It is required
-	// only if the body exceeds 10,000 times Options.PartSize. Publish then uses larger parts,
-	// because S3 allows only 10,000.
+	// Size is the body's length in bytes, or zero if unknown, as in [PutOptions].
+	//
+	// S3 allows 10,000 parts per upload. If the body exceeds 10,000 times Options.PartSize, you
+	// must set Size, so that Publish can choose larger parts.
 	Size int64
 }
 

@@ -22,9 +22,11 @@ type PutOptions struct {
 	ContentType string
 	// Metadata is kept with the value: UTF-8, at most 2 KiB together with ContentType.
 	Metadata map[string]string
-	// Size is the body's length in bytes, or zero if unknown. It is required only if the body
-	// exceeds 10,000 times Options.PartSize, so that Put can choose larger parts. The body is read
-	// to its end whatever Size says.
+	// Size is the body's length in bytes, or zero if unknown. It is a hint: Put always reads the
+	// body to its end.
+	//
+	// S3 allows 10,000 parts per upload. If the body exceeds 10,000 times Options.PartSize, you
+	// must set Size, so that Put can choose larger parts.
 	Size int64
 }
 
@@ -50,15 +52,17 @@ func (o *PutOptions) validate() error {
 	return nil
 }
 
-// Put sets a key of f's resource to the contents of body, which may have any size. A small value is
-// written into the register. A larger value is uploaded to an object of its own, in parts if
-// necessary, and becomes visible when the register refers to it. Up to four parts are sent at once,
-// so a Put holds at most five parts in memory. Concurrent calls on one resource share a commit, and
-// each succeeds or fails by itself.
+// Put sets a key of f's resource to the contents of body, which may have any size. Concurrent calls
+// on one resource share a commit, but each succeeds or fails by itself.
 //
-// Errors are those of [Store.Update]. After a refusal nothing has changed, and
-// what was uploaded is removed. After a [fencedstore.ErrUnknownOutcome] nothing
-// is removed.
+// A small value is written into the register, the object that holds the resource's mark. A larger
+// value is uploaded to its own object, and becomes visible once the register refers to that object.
+//
+// From Options.PartSize upward, a value is uploaded in parts. Put sends up to four parts at once,
+// and holds at most five in memory.
+//
+// Errors are those of [Store.Update]. A refused Put changes nothing, and deletes what it has
+// uploaded. After a [fencedstore.ErrUnknownOutcome], the uploaded data stays in the bucket.
 func (s *Store) Put(ctx context.Context, f fencedstore.Fence, key string, body io.Reader, opts *PutOptions) error {
 	return s.update(ctx, "put", f, func(b *Batch) error { return b.Put(ctx, key, body, opts) })
 }
@@ -95,7 +99,6 @@ func (b *Batch) stage(ctx context.Context, key string, body io.Reader, opts *Put
 }
 
 // inlineRoom returns how many more bytes of values the resource may store inside its key index.
-// Unless Options.MaxVersion is 2, the result is 0 once the index has outgrown the register.
 func (s *Store) inlineRoom(ctx context.Context, resource string, st commit.State) (int64, error) {
 	if st.Register.Manifest == nil {
 		return inlineTotal - st.Register.InlineSize(), nil
@@ -109,9 +112,8 @@ func (s *Store) inlineRoom(ctx context.Context, resource string, st commit.State
 		return true
 	})
 	if s3err.IsMissing(err) {
-		// A page of the key index is gone, perhaps only because st is outdated. Leave that to the
-		// commit, which rereads the register. Returning zero is safe: values just get their own
-		// objects.
+		// A missing page of the key index may only mean that st is outdated, so do not fail the
+		// write. Reporting no room is safe: each value just gets its own object.
 		return 0, nil
 	}
 	return room, err

@@ -44,11 +44,10 @@ type Found struct {
 	// if the original key is unknown, or would make Key too long or a duplicate.
 	Key string
 	// Was holds the value's original key: the key that was given to Put, even if the value was
-	// later copied. The field is empty for a presigned upload, and for most values written by
-	// release 0.2.0 or older.
-	//
-	// An original key that is too long to embed in the Key field is not saved, so only the Repair that
-	// recovers the value reports it.
+	// later copied. The field is empty in these cases:
+	//   - The value is a presigned upload.
+	//   - Release 0.2.0 or older wrote the value (with some exceptions).
+	//   - An earlier Repair recovered the value, and the original key was too long to include in Key.
 	Was string
 }
 
@@ -100,11 +99,13 @@ func (s *Store) Repair(ctx context.Context, f fencedstore.Fence) (Repaired, erro
 	return repairedOf(report), nil
 }
 
-// PreviewRepair returns what [Store.Repair] would report if you acquired the lock now and called
-// it. So it treats the current holder's uncommitted uploads as damage.
+// PreviewRepair is a dry run of [Store.Repair]. It needs no fence, writes nothing, and works with
+// Options.ReadOnly.
 //
-// PreviewRepair needs no fence, writes nothing, and works with Options.ReadOnly. The report is
-// empty if the resource does not exist. Errors are those of [Store.List].
+// The report is the one that the lock's next holder would get. To that holder, the current holder's
+// uncommitted uploads look like values whose keys were lost, so they count as damage.
+//
+// The report is empty if the resource does not exist. Errors are those of [Store.List].
 func (s *Store) PreviewRepair(ctx context.Context, resource string) (Repaired, error) {
 	var report repair.Report
 	err := s.view(ctx, resource, func(st commit.State) (err error) {

@@ -30,13 +30,14 @@ type Store struct {
 
 var _ fencedstore.Claimer = (*Store)(nil)
 
-// Open returns a Store on an existing bucket. First it sends about fifty requests for scratch
-// objects, to test whether the store honors conditional writes; [Store.Report] has the results. If
-// nothing can be fenced there, Open fails with [ErrConditionsIgnored], [ErrConditionsUnsupported]
-// or [ErrStaleReads]. A bad argument is a [fencedstore.ErrInvalidArgument]. With Options.ReadOnly
-// it sends one read, and writes nothing.
+// Open returns a Store on an existing bucket. Open a Store once per process, not per call. The
+// caller keeps ownership of api.
 //
-// Open a Store once per process, not per call. The caller keeps ownership of api.
+// Open tests whether the provider honors conditional writes, with about fifty requests on scratch
+// objects. [Store.Report] has the results. With Options.ReadOnly, Open only sends one read.
+//
+// If the provider cannot fence, the error is [ErrConditionsIgnored], [ErrConditionsUnsupported] or
+// [ErrStaleReads]. A bad argument is a [fencedstore.ErrInvalidArgument].
 func Open(ctx context.Context, api API, bucket string, opts *Options) (*Store, error) {
 	s, err := newStore(api, bucket, opts)
 	if err != nil {
