@@ -12,9 +12,11 @@ const (
 	// HintNow tells a waiter that the lock is free and reserved for it. The waiter's holder ID
 	// follows.
 	HintNow = ":now "
-	// HintSoon tells the next waiter in line to poll in half a second (FirstLease). The waiter
-	// ahead has that long to take the lock. If that waiter has crashed, the lock becomes free, and
-	// no other message says so. The recipient's holder ID follows.
+	// HintSoon tells the second waiter in line to poll in half a second (FirstLease). The
+	// recipient's holder ID follows.
+	//
+	// The poll is needed in case the first waiter has crashed: its lock would expire without a
+	// wake-up message.
 	HintSoon = ":soon "
 	// PingInterval is how long a subscription may be silent before it is pinged, and how
 	// long the reply may take.
@@ -48,8 +50,8 @@ type PubSubGroup interface {
 	PubSubs() (servers []PubSub, need int)
 }
 
-// ShardedPubSub is a Backend that may support sharded Pub/Sub, where a lock's channels are on the
-// same Cluster node as its key. The publisher can then count subscribers, as in [Direct] mode.
+// ShardedPubSub is a Backend that may support a Cluster's sharded Pub/Sub. Waiters subscribe on the
+// node that stores their lock, so that node can tell which of them are still alive.
 type ShardedPubSub interface {
 	// ShardOf returns the address of the server that stores key, or false if sharded Pub/Sub is
 	// unavailable.

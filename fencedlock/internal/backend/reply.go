@@ -83,8 +83,8 @@ type AcquireReply struct {
 	// SentAt is when a quorum began the round of voting that granted the lock. Other backends leave
 	// it zero.
 	SentAt clock.Instant
-	// Undecided is set, along with Status Absent, if a hand-over fell short of a majority and the
-	// nodes that failed could have made the difference. The error names those nodes.
+	// Undecided says that a hand-over failed (Status is Absent), but might have succeeded if all
+	// quorum nodes had been available. The error names the unavailable nodes.
 	Undecided error
 }
 

@@ -16,8 +16,7 @@ type Owner struct {
 	Label   string
 	Session Session
 	// CounterTTL is how long Redis keeps the fence counter after a grant; 0 means
-	// DefaultCounterTTL. Fences are timestamps: if a fence is a minute ahead of the clock, its
-	// counter is kept a minute longer.
+	// DefaultCounterTTL. A counter that is ahead of the clock is kept longer.
 	CounterTTL time.Duration
 }
 
