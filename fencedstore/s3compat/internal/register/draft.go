@@ -13,11 +13,10 @@ import (
 
 // Size limits, in bytes, above which keys move out of the register into separate objects (pages).
 const (
-	// A small resource keeps its whole key index in the register, so that one request reads or
-	// writes it. smallEntries limits the total size of its keys and their metadata, and smallValues
-	// the total size of its inline values.
-	smallEntries = 64 << 10
-	smallValues  = 512 << 10
+	// A resource within both of these limits keeps its whole key index in the register, so that one
+	// request reads or writes the index.
+	smallEntries = 64 << 10  // total size of the keys and their metadata
+	smallValues  = 512 << 10 // total size of the inline values
 	// Once the key index is stored in separate pages, the register buffers up to maxRecent bytes of
 	// changes, so that most commits need not upload a page.
 	maxRecent = 32 << 10
@@ -104,9 +103,9 @@ func (d *Draft) releaseShadowed(ctx context.Context) error {
 	return err
 }
 
-// Clear removes every key, even if some pages of the key index are unreadable. The values that
-// those pages referred to cannot be listed as garbage, so GC treats them as abandoned uploads.
+// Clear removes every key, even if some pages of the key index are unreadable.
 func (d *Draft) Clear(ctx context.Context) error {
+	// Skip unreadable pages. GC will treat their values as abandoned uploads.
 	if err := d.unpage(ctx, new([]KeyRange)); err != nil {
 		return err
 	}

@@ -17,8 +17,10 @@ const (
 )
 
 // Dropped is one record of the garbage list: at time At, a commit removed a reference to the object
-// named Data. In register format 3, another key may still use the object, because a commit does not
-// read the whole key index to check.
+// named Data.
+//
+// Keys can share an object, so GC must still check that the object is unused. In register format 3,
+// commits skip that check, because it needs the whole key index.
 type Dropped struct {
 	Data string `json:"data"`
 	At   string `json:"at"`
@@ -100,9 +102,8 @@ func (r *Register) undropReferenced() {
 	r.Dropped = slices.DeleteFunc(r.Dropped, func(d Dropped) bool { return used[d.Data] })
 }
 
-// raiseLapsed notes that the garbage list has lost a record with the given timestamp. Any object
-// that is not on the list may have been in use until that time, so GC counts its grace period from
-// then.
+// raiseLapsed notes that the garbage list has lost a record with the given timestamp. r.Lapsed
+// keeps the latest of these timestamps.
 func (r *Register) raiseLapsed(at string) {
 	if !parseTime(r.Lapsed).After(parseTime(at)) {
 		r.Lapsed = at
@@ -117,9 +118,9 @@ func (r *Register) mayHaveLapsed(modified time.Time) bool {
 	return r.Lapsed != "" && (at.IsZero() || !modified.After(at))
 }
 
-// walkLog visits the log of dropped objects, newest page first. It stops before the first page that
-// has Seq <= since, or that GC has already processed. If a page is missing or corrupt, walkLog
-// stops and returns that page as lost.
+// walkLog visits the overflow pages of the garbage list that were added after register version
+// since, newest first. If a page is missing or corrupt, walkLog stops and returns that page as
+// lost.
 func (v View) walkLog(ctx context.Context, since int64, visit func(LogRef, []Dropped)) (lost *LogRef, err error) {
 	for ref := v.reg.Log; ref != nil && ref.Seq > max(since, v.reg.Collected); {
 		pages, err := v.pages.Load(ctx, []Ref{ref.Ref})

@@ -39,8 +39,9 @@ func (d *Draft) flush(ctx context.Context) error {
 	return nil
 }
 
-// merge applies changes, sorted by key, to the subtree whose top page holds items. It returns that
-// page's new items, which the caller must split if they no longer fit one page.
+// merge applies changes, sorted by key, to one page of the tree and the pages below it. It takes
+// the page's items and returns the new ones. If they no longer fit one page, the caller must split
+// them.
 func (d *Draft) merge(ctx context.Context, items, changes []item) ([]item, error) {
 	if !isBranch(items) {
 		return mergeLeaf(items, changes), nil

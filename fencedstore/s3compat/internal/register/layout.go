@@ -33,12 +33,11 @@ func (l Layout) Resource(folder string) (string, bool) {
 	return Unescape(strings.TrimSuffix(strings.TrimPrefix(folder, l.Root()), "/"))
 }
 
-// The S3 metadata keys for an object's fence ID and a register's write ID. They help operators, and
-// let a reader detect a response whose headers and body come from different writes. The IDs in a
-// register's body are authoritative.
+// The S3 metadata keys that show operators who wrote an object. For a register, the IDs in its body
+// are authoritative.
 const (
 	MetaFence = "fence-id"
-	MetaWrite = "write-id"
+	MetaWrite = "write-id" // also lets a reader check that headers and body come from the same write
 )
 
 // Metadata returns S3 metadata that tags an object with its writer's fence ID.

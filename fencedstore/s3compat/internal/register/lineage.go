@@ -6,19 +6,17 @@ import (
 	"slices"
 )
 
-// This file detects that a register was rolled back, or deleted and recreated. Either way it has
-// lost keys, and GC would mistake their values for abandoned uploads and delete them. Each object's
-// name contains its writer's fence ID and a register version, so the loss shows as names that do
-// not fit the register's history.
+// A register loses keys if it is rolled back, or deleted and recreated. GC would mistake the values
+// of those keys for abandoned uploads, and delete them.
+//
+// This file detects the loss from object names, which contain the writer's fence ID and a register
+// version. For example, an object is named after fence 7, but the register says that fence 7 never
+// claimed.
 
 const (
 	// maxTakeovers is the maximum number of past claims that a register remembers.
 	maxTakeovers = 16
 	// recentTakeovers is how many of the newest claims a register always remembers.
-	//
-	// Of the older claims, it keeps those that raised the mark the most, because a big jump
-	// suggests a rollback. For example, if a restore resets the mark from 90 to 5, the next claim
-	// jumps from 5 to 91.
 	recentTakeovers = 8
 )
 
@@ -39,6 +37,9 @@ func (r *Register) recordTakeover(from int64) {
 	}
 	list := append(slices.Clone(r.Takeovers), Takeover{From: from, To: r.Fence, Seq: r.Seq})
 	if len(list) > maxTakeovers {
+		// Forget the older claim that raised the mark the least. Big jumps are worth keeping as
+		// evidence of a rollback: if a restore resets the mark from 90 to 5, the next claim jumps
+		// from 5 to 91.
 		older := list[:len(list)-recentTakeovers]
 		i := slices.Index(older, slices.MinFunc(older, func(a, b Takeover) int { return cmp.Compare(a.To-a.From, b.To-b.From) }))
 		list = slices.Delete(list, i, i+1)
@@ -46,18 +47,19 @@ func (r *Register) recordTakeover(from int64) {
 	r.Takeovers = list
 }
 
-// contradicts reports whether r's history rules out that a fence older than r.Fence wrote an object
-// at register version seq. For example, if fence 9 took over from fence 5 at version 20, then fence
-// 7 never wrote, and fence 5 never wrote at version 21.
+// contradicts reports whether r's history says that the given fence cannot have written at register
+// version seq. The fence must be older than r.Fence.
 func (r *Register) contradicts(fence, seq int64) bool {
 	return fence < r.Origin || seq > r.Seq || slices.ContainsFunc(r.Takeovers, func(t Takeover) bool {
+		// Suppose that fence 9 took over from fence 5 at version 20. Fences 6 to 8 never wrote, and
+		// fence 5 wrote nothing after version 20.
 		return fence < t.To && (fence > t.From || seq > t.Seq)
 	})
 }
 
-// Forgotten returns, oldest first, the unreferenced objects that prove that the register was rolled
-// back or recreated. An example is an object written under fence 7 when the register's mark went
-// straight from 5 to 9. The caller must pass the names of all objects of the resource.
+// Forgotten looks for proof that the register was rolled back or recreated. It returns, oldest
+// first, the unreferenced objects that cannot have been written according to the register's
+// history. names must list all objects of the resource.
 func (s *Sweep) Forgotten(names []string) (forgotten []string) {
 	// Each name contains a fence ID and a register version, and normally both grow together. If
 	// fence 5 wrote at version 90 but fence 6 at version 40, the register was rolled back. To find
@@ -89,16 +91,13 @@ func (s *Sweep) Forgotten(names []string) (forgotten []string) {
 // register may lack keys written under such a fence, so GC cannot tell their values from garbage.
 func (v View) PredatesOrigin(fenceID int64) bool { return fenceID < v.reg.Origin }
 
-// RaiseOriginAbove records that the register has lost writes made under fences up to fenceID. Until
-// a repair, GC then refuses to run rather than delete the values of those writes.
-//
-// Without this record, a later GC could miss the loss: detection relies on the register's list of
-// past claims, which new claims overwrite.
+// RaiseOriginAbove records that the register has lost keys written under fences up to fenceID. To
+// protect the values of those keys, GC refuses to run until a repair.
 func (d *Draft) RaiseOriginAbove(fenceID int64) {
 	d.reg.Origin = max(d.reg.Origin, min(fenceID, math.MaxInt64-1)+1)
 }
 
-// RaiseDoubt records that keys written under fences up to fenceID may have been lost, for example
-// in a restore from a backup. So that a repair can recover their values, GC keeps those fences'
-// objects unless they are explicitly listed as garbage.
+// RaiseDoubt tells GC to keep the seemingly abandoned uploads of all fences up to fenceID. Call it
+// when keys may have been lost, as in a restore from a backup, so that a repair can still recover
+// their values.
 func (d *Draft) RaiseDoubt(fenceID int64) { d.reg.Doubt = max(d.reg.Doubt, fenceID) }

@@ -62,8 +62,8 @@ func DataName(fenceID, seq int64) string {
 	return fmt.Sprintf(DataPrefix+"%020d/%012d-%s", fenceID, seq, rand.Text())
 }
 
-// CopyName returns the name under which PresignGet uploads a small value that has no object of its
-// own. The name is not stored; it is derived from the value's fence and checksum.
+// CopyName returns the object name for a copy of en's inline value. PresignGet uploads the copy so
+// that its URL has an object to point to.
 func CopyName(en *Entry) string {
 	return fmt.Sprintf(DataPrefix+"%020d/copy-%s", en.Fence, en.SHA256)
 }
@@ -94,9 +94,8 @@ func DataFence(name string) int64 {
 	return fence
 }
 
-// dataSeq returns the register version in an object's name, or 0 for a [CopyName]. A writer names
-// an object after the version that it last saw or is writing, so no earlier version can refer to
-// the object.
+// dataSeq returns the register version in an object's name, or 0 for a [CopyName]. All earlier
+// versions predate the object, so they cannot refer to it.
 func dataSeq(name string) int64 {
 	digits, _, _ := strings.Cut(name[strings.LastIndex(name, "/")+1:], "-")
 	seq, _ := strconv.ParseInt(digits, 10, 64)

@@ -42,12 +42,11 @@ type Loader interface {
 	Load(ctx context.Context, refs []Ref) ([]*Page, error)
 }
 
-// item is one element of a page. In a leaf, entry is set. In a branch, child is set and key is the
-// child's first key. In a list of changes, a nil entry deletes the key.
+// item is one element of a page of the key index, or one change to apply to a page.
 type item struct {
-	key   string
-	entry *Entry
-	child *Ref
+	key   string // in a branch page, the child's first key
+	entry *Entry // set in a leaf page; in a change, nil deletes the key
+	child *Ref   // set in a branch page
 }
 
 func isBranch(items []item) bool { return len(items) > 0 && items[0].child != nil }

@@ -26,9 +26,9 @@ type Record struct {
 	Conditional bool `json:"conditional,omitempty"`
 	// Withdrawn says that nobody may complete the upload, and anybody may abort it.
 	Withdrawn bool `json:"withdrawn,omitempty"`
-	// Until is set if the multipart upload is gone but its object has not appeared. The provider
-	// may still be assembling it, so claims wait until this time rather than let the object appear
-	// under a new holder.
+	// Until is when claims stop waiting for the object to appear. It is set if the provider no
+	// longer knows the upload, but may still be assembling the object. Without the wait, an old
+	// holder's object could appear after a new claim.
 	Until time.Time `json:"until,omitzero"`
 }
 

@@ -68,22 +68,26 @@ type Register struct {
 	// Collected records how far GC has processed the overflow pages of the garbage list. Pages with
 	// Seq <= Collected are done, and may have been deleted.
 	Collected int64 `json:"collected,omitempty,string"`
-	// Lapsed is the time up to which the garbage list may be incomplete, because it overflowed or
-	// one of its pages was lost. An object missing from the list may have been in use until then,
-	// so GC counts the grace period from this time. Lapsed is empty if the list is complete.
-	Lapsed string `json:"lapsed,omitempty"`
-	// Origin is the fence ID at which the register's history begins, or 0 if unknown. It starts as
-	// the fence that created the register, and GC raises it on detecting a rollback.
+	// Lapsed is set if the garbage list has lost records, by overflowing or by losing a page. It is
+	// the latest time at which the objects in those records can have become garbage.
 	//
-	// An object from a fence below Origin that is neither in use nor listed as garbage may be a
-	// value whose key was lost. If GC finds such an object, it refuses to run until a repair.
+	// GC waits a full grace period after Lapsed before it deletes an unlisted object, which
+	// somebody may still be reading.
+	Lapsed string `json:"lapsed,omitempty"`
+	// Origin is the fence ID from which the register's history is complete, or 0 if unknown.
+	// Normally it is the fence that created the register. GC raises it on detecting a rollback.
+	//
+	// Keys written under older fences may have been lost. To protect their values, GC refuses to
+	// run if it finds an unknown object from one of those fences. A repair clears Origin.
 	Origin int64 `json:"origin,omitempty,string"`
 	// Doubt is the highest fence ID whose keys may have been lost, for example in a restore from a
-	// backup. The values of lost keys look like abandoned uploads. So GC keeps all uploads that
-	// look abandoned up to this fence, and a repair can still recover them.
+	// backup.
+	//
+	// GC cannot tell the value of a lost key from an abandoned upload. For fences up to Doubt it
+	// keeps both, so that a repair can recover the values.
 	Doubt int64 `json:"doubt,omitempty,string"`
 	// Takeovers lists up to maxTakeovers claims that raised the mark, oldest first. GC uses the
-	// list to detect a rollback of the register. See recentTakeovers for which claims are kept.
+	// list to detect a rollback of the register.
 	Takeovers []Takeover `json:"takeovers,omitempty"`
 	// Publishing has the records of unfinished Publish calls, by S3 object key.
 	Publishing map[string]*Record `json:"publishing,omitempty"`

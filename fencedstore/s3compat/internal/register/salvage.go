@@ -64,18 +64,17 @@ func (d *Draft) takeSubtree(ctx context.Context, items []item, end string, all m
 	return nil
 }
 
-// Salvage begins a repair. It loads every readable key into memory and discards the old key index,
-// so that Finish builds a new one. It returns the key ranges that it could not read.
+// Salvage begins a repair by loading every readable key into memory. Finish later builds a new key
+// index from these keys. Salvage returns the key ranges that it could not read.
 func (d *Draft) Salvage(ctx context.Context) (lost []KeyRange, err error) {
 	d.changed = true
 	// Objects that are older than the register's recorded history may be values whose keys were
 	// lost. Tell GC to keep them.
 	d.RaiseDoubt(d.reg.Origin - 1)
-	// Find out whether the register was restored from a backup after the current holder claimed. If
-	// so, that holder's own keys may be lost too.
-	//
-	// Such a restore raises Doubt to the current fence. So does an earlier repair, but a repair
-	// also clears Origin and Takeovers, which tells the two apart.
+	// The current holder's own keys may be lost if the register was restored from a backup after
+	// the holder claimed. Doubt >= Fence has two possible causes:
+	//   - that restore, which leaves Origin or Takeovers set
+	//   - an earlier repair, which clears both fields
 	restored := d.reg.Doubt >= d.reg.Fence && (d.reg.Origin != 0 || len(d.reg.Takeovers) > 0)
 	// While Origin is set, GC refuses to run if it finds an unknown object from a fence below
 	// Origin. Clear the field, so that GC works again after the repair.
@@ -86,11 +85,11 @@ func (d *Draft) Salvage(ctx context.Context) (lost []KeyRange, err error) {
 }
 
 // Keyless returns the objects that no key refers to, oldest first, for a repair to examine. It
-// returns nil if the resource is intact. Call it after Salvage with the names of all objects, and
-// set damaged if you have already found damage.
+// returns nil if the resource is intact. The caller must either recover each returned object with
+// Put, or hand it to GC with Release.
 //
-// For a damaged resource, Keyless also empties the garbage list, so the caller must Put or Release
-// each returned object.
+// Call Keyless after Salvage, with the names of all objects. Set damaged if you have already found
+// damage.
 func (d *Draft) Keyless(ctx context.Context, names []string, damaged bool) ([]string, error) {
 	s, err := d.NewSweep(ctx, time.Time{})
 	if err != nil {

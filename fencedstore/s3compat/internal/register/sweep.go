@@ -17,9 +17,11 @@ const (
 	Remove                // the object is garbage, and its grace period has passed
 )
 
-// Sweep decides which objects are garbage, based on one version of the register. Its decisions stay
-// valid after later commits, because only a repair can bring garbage back into use. A Sweep is not
-// safe for concurrent use.
+// Sweep decides which objects are garbage, based on one version of the register. It is not safe for
+// concurrent use.
+//
+// Writers may keep committing while GC deletes those objects. That is safe because no commit,
+// except a repair, starts using garbage again.
 type Sweep struct {
 	reg          *Register
 	cutoff       time.Time
@@ -121,8 +123,8 @@ func (s *Sweep) NeedsCommit() bool {
 		slices.ContainsFunc(s.reg.Dropped, func(d Dropped) bool { return d.Before(s.cutoff) })
 }
 
-// Forget removes the records whose grace period has passed from the garbage list. The caller must
-// already have deleted every object for which s.Judge returned Remove.
+// Forget removes expired records from the garbage list. The caller must already have deleted every
+// object for which s.Judge returned Remove.
 func (d *Draft) Forget(s *Sweep) {
 	// PresignGet uploads copies of small values. Add the obsolete copies to the garbage list, so
 	// that a later GC deletes them.

@@ -128,9 +128,8 @@ func (v View) references(ctx context.Context, copies bool) (map[string]bool, err
 			names[en.Data] = true
 		} else if copies {
 			names[CopyName(en)] = true
-			// If a new holder rewrites the same bytes, CopyName changes, but a presigned URL may
-			// still point to the old copy. Add the checksum, which both names contain, so that GC
-			// keeps the old copy too.
+			// Also keep the copies of these bytes from older fences, because a presigned URL may
+			// still point to one. GC recognizes those copies by the checksum in their names.
 			names[en.SHA256] = true
 		}
 		return true
