@@ -142,8 +142,7 @@ func (b *batcher) wait(ctx context.Context, p *pendingCommand) error {
 }
 
 // releasePermit ends a round trip. If commands are waiting, it wakes one of their callers to send
-// them as the next batch. It picks the caller with the latest deadline, because sending may block
-// until that deadline.
+// them as the next batch.
 func (b *batcher) releasePermit() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -154,6 +153,8 @@ func (b *batcher) releasePermit() {
 	size := min(len(b.waiting), backend.MaxBatch)
 	batch := slices.Clone(b.waiting[:size])
 	b.waiting = slices.Delete(b.waiting, 0, size)
+	// Sending may block until the latest deadline in the batch. Pick the caller with that deadline
+	// as the sender, since no other can wait so long.
 	leader := batch[0]
 	for _, p := range batch {
 		p.taken = true

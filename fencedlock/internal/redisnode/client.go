@@ -9,14 +9,15 @@ import (
 )
 
 // cloneClient returns a client that shares the connections and hooks of c, but honors deadlines and
-// never retries. Neither can be set per command, and by default go-redis ignores a deadline once
-// the command is sent. timeout bounds each read and write.
+// never retries. We need a clone because go-redis has these settings only per client. timeout
+// bounds each read and write.
 func cloneClient(c *redis.Client, timeout time.Duration) *redis.Client {
 	clone := c.WithTimeout(timeout)
 	if !clonesKeepHooks() {
 		borrowHooks(clone, c)
 	}
 	o := clone.Options() // the clone's own copy
+	// By default, go-redis ignores a deadline once the command is sent.
 	o.ContextTimeoutEnabled = true
 	o.MaxRetries = 0
 	if o.Limiter != nil {
@@ -26,10 +27,10 @@ func cloneClient(c *redis.Client, timeout time.Duration) *redis.Client {
 }
 
 // newDirectClient is like cloneClient, but the new client has its own pool and no hooks. The caller
-// must close it. Only the options needed to connect and log in are copied, because other options
-// hold per-client state.
+// must close it.
 func newDirectClient(c *redis.Client, timeout time.Duration) *redis.Client {
 	o := c.Options()
+	// Copy only what is needed to connect and log in. Other options hold per-client state.
 	direct := &redis.Options{
 		Network: o.Network, Addr: o.Addr, Dialer: o.Dialer, DialTimeout: o.DialTimeout, TLSConfig: o.TLSConfig,
 		Username: o.Username, Password: o.Password, CredentialsProvider: o.CredentialsProvider,

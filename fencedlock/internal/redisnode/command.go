@@ -44,10 +44,11 @@ func counterTTL(o backend.Owner) int64 {
 // time.Duration. grant.lua has the same value.
 const maxLead = 100 * 365 * 24 * time.Hour
 
-// counterTTLAt returns the TTL in ms for a fence counter that is set to fenceID. Fences are
-// timestamps, and once the counter expires, the next fence comes from the clock. So if fenceID is
-// in the future, the TTL is extended by the difference, to keep fences from going backward.
+// counterTTLAt returns the TTL in ms for a fence counter that is set to fenceID.
 func counterTTLAt(o backend.Owner, fenceID int64) int64 {
+	// Once the counter has expired, the next fence is the current time in µs. If fenceID were still
+	// ahead of the clock, fences would go backward. So add the time that the clock needs to catch
+	// up.
 	lead := (fenceID - time.Now().UnixMicro()) / 1000
 	return counterTTL(o) + min(max(lead, 0), maxLead.Milliseconds())
 }

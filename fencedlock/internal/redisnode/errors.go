@@ -61,8 +61,7 @@ func notSent(err error) bool {
 }
 
 // refusedTLS reports whether TLS failed because one side rejects the other, or does not speak TLS.
-// Our command has not been sent then: even a rejected client certificate shows up during go-redis'
-// connection setup.
+// These failures, even a rejected client certificate, occur before go-redis sends our command.
 func refusedTLS(err error) bool {
 	if op, ok := errors.AsType[*net.OpError](err); ok && op.Op == "remote error" {
 		return true

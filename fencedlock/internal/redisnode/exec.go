@@ -211,21 +211,19 @@ func (n *Node) processOnOneConn(ctx context.Context, commands []command, last *r
 	return replyTexts(cmds)
 }
 
-// retryReadOnly calls resend for as long as Redis replies READONLY. After a failover, pooled
-// connections may still lead to the demoted primary, although the address now points to the new
-// one. go-redis closes a connection that gets READONLY, so we retry at most once for each idle
-// connection.
-//
-// go-redis before 9.19 does not recognize Redis 6.2's READONLY, so every resend fails there.
+// retryReadOnly calls resend while Redis replies READONLY. After a failover, the pool may still
+// hold connections to the demoted primary. go-redis closes a connection that gets READONLY, so each
+// retry removes one of them from the pool.
 func (n *Node) retryReadOnly(ctx context.Context, err error, pipelined bool, resend func() error) {
 	c, ok := n.pools.(*redis.Client)
 	if !ok || !isReadOnly(err) {
 		return
 	}
-	// Count idle connections in the pool that resend will use. Newer go-redis versions have a
-	// separate pool for pipelines, but we bypass it with Sentinel, and when hooks force us to send
-	// commands one by one.
+	// Newer go-redis versions have a separate pool for pipelines. Work out whether resend uses that
+	// pool. It does not with Sentinel (see newPipeline), or if hooks rule out pipelining.
 	pipelined = pipelined && n.sentinel == nil && n.currentHooks().knownKeys().allowsPipelines()
+	// With Redis 6.2 and go-redis before 9.19, these retries all fail: go-redis does not recognize
+	// the READONLY error, and keeps the bad connection.
 	for left := idleConns(c, pipelined); left > 0 && ctx.Err() == nil; left-- {
 		if !isReadOnly(resend()) || idleConns(c, pipelined) == 0 {
 			return

@@ -60,12 +60,12 @@ func (n *Node) rediscover() {
 	}
 }
 
-// reloadSlots reloads the Cluster's slot map, as a side effect of ForEachMaster. It avoids
-// ReloadState, where one reload that hangs on an unresponsive node blocks all later reloads. See
-// also slotsGuard.
+// reloadSlots reloads the Cluster's slot map. See also slotsGuard.
 func reloadSlots(c *redis.ClusterClient, t backend.Timeouts) {
 	ctx, cancel := context.WithTimeout(context.Background(), t.Request())
 	defer cancel()
+	// ForEachMaster reloads the slot map as a side effect. Avoid ReloadState: if one of its reloads
+	// hangs on an unresponsive node, all later ones are blocked.
 	_ = c.ForEachMaster(ctx, func(context.Context, *redis.Client) error { return nil })
 }
 

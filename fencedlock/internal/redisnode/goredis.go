@@ -18,14 +18,11 @@ import (
 const firstKey = 3
 
 // newCmd converts c to a go-redis command, as Script.Run would build it.
-//
-// c.args may contain pointers, to save allocations. That is safe only for a *redis.Client without
-// application hooks. Other clients get a copy with plain values, because:
-//
-//   - Hooks may modify the arguments, and a Cluster or Ring may have hooks on its nodes.
-//   - In older go-redis versions, a Cluster or Ring hashes the pointer instead of the key.
 func (n *Node) newCmd(ctx context.Context, h *hookState, c command) *redis.Cmd {
 	if !n.cloned || h.appHooks != 0 {
+		// c.args may contain pointers, to save allocations. Send plain values if hooks could modify
+		// the arguments. A Cluster or Ring always gets plain values: its nodes may have hooks, and
+		// older go-redis versions route by the pointer instead of the key.
 		c.args = plainArgs(c.args)
 	}
 	cmd := redis.NewCmd(ctx, c.args...)
@@ -76,11 +73,11 @@ func replyTexts(cmds []*redis.Cmd) []backend.Result[string] {
 	return results
 }
 
-// newPipeline returns a pipeline, and a function to call after it has run. Newer go-redis versions
-// dial separate connections for pipelines. A failover client cannot dial while its sentinel is
-// unresponsive, so its pipelines borrow a connection from the main pool instead.
+// newPipeline returns a pipeline, and a function to call after it has run.
 func newPipeline(rdb redis.UniversalClient) (p redis.Pipeliner, done func()) {
 	if c, ok := rdb.(*redis.Client); ok && UsesSentinel(c) {
+		// Avoid dialing, which hangs while the sentinel is unresponsive. c.Conn reuses a connection
+		// from the main pool, whereas newer versions of c.Pipeline dial their own.
 		conn := c.Conn()
 		return conn.Pipeline(), func() { _ = conn.Close() }
 	}
@@ -143,9 +140,9 @@ var (
 	// sharesSlotReloads says that go-redis merges concurrent reloads of a Cluster's slot map into
 	// one query.
 	sharesSlotReloads = minorVersion() >= 24
-	// HangsOnSilentSentinel says that this go-redis version cannot switch away from an unresponsive
-	// sentinel. To switch, go-redis closes its connection pool for that sentinel. In this version,
-	// closing waits for pending reads after clearing their deadlines, and so hangs.
+	// HangsOnSilentSentinel says that this go-redis version hangs when it switches away from an
+	// unresponsive sentinel. While closing the connections to that sentinel, it waits for their
+	// pending reads without a timeout.
 	HangsOnSilentSentinel = minorVersion() == 19
 )
 

@@ -61,15 +61,16 @@ var (
 )
 
 // hookListReader returns a function that reads a client's private list of hooks. It looks the
-// fields up only once, since every command reads the list. Older go-redis versions keep the list in
-// hooksMixin.slice, newer ones behind the *atomic.Pointer hooksMixin.state.
+// fields up only once, since every command reads the list.
 func hookListReader[Client any]() func(*Client) reflect.Value {
 	mixin, _ := reflect.TypeFor[Client]().FieldByName("hooksMixin")
+	// Older go-redis versions keep the hooks in hooksMixin.slice.
 	if list, ok := fieldOf(mixin.Type, "slice"); ok && list.Type == reflect.TypeFor[[]redis.Hook]() {
 		return func(c *Client) reflect.Value {
 			return reflect.ValueOf(c).Elem().FieldByIndex(mixin.Index).FieldByIndex(list.Index)
 		}
 	}
+	// Newer versions keep the hooks behind the *atomic.Pointer hooksMixin.state.
 	state, _ := fieldOf(mixin.Type, "state")
 	target := atomicTarget(state.Type)
 	if list, ok := fieldOf(target, "slice"); ok && list.Type == reflect.TypeFor[[]redis.Hook]() {
@@ -100,13 +101,14 @@ func atomicTarget(t reflect.Type) reflect.Type {
 	return nil
 }
 
-// borrowHooks makes clone run the hooks of original. In go-redis 9.16 to 9.23, a clone made by
-// WithTimeout has no hooks, so the application's traces and metrics would miss our commands.
+// borrowHooks makes clone run the hooks of original, so that the application's traces and metrics
+// include our commands. In go-redis 9.16 to 9.23, a clone made by WithTimeout has no hooks.
 //
-// go-redis does not export the hooks, but a Conn inherits them. So each command goes through a
-// Conn, whose last hook hands the command back to clone. The Conn never takes a connection.
-// original is not modified, since other goroutines may be using it.
+// It must not modify original, which other goroutines may be using.
 func borrowHooks(clone, original *redis.Client) {
+	// go-redis does not export a client's hooks, but original.Conn() inherits them. Run each
+	// command through that Conn, with a final hook that diverts the command back to clone. The Conn
+	// itself never connects.
 	clone.AddHook(processWrapper(func(next redis.ProcessHook) redis.ProcessHook {
 		hooked := original.Conn()
 		hooked.AddHook(processWrapper(func(redis.ProcessHook) redis.ProcessHook { return next }))
@@ -125,9 +127,10 @@ func borrowHooks(clone, original *redis.Client) {
 }
 
 // clonesKeepHooks reports whether, in this go-redis version, a clone from WithTimeout runs the
-// original's hooks. The test must add a hook, so it uses a throwaway client. Even a clone of the
-// application's client would be unsafe, because the two may share their list of hooks.
+// original's hooks.
 var clonesKeepHooks = sync.OnceValue(func() bool {
+	// Use a throwaway client. Adding our test hook to the application's client, or even to a clone
+	// of it, could change the application's hooks.
 	probe := redis.NewClient(&redis.Options{Addr: "127.0.0.1:0", Protocol: 2}) // never connects
 	defer func() { _ = probe.Close() }()
 	installs := 0

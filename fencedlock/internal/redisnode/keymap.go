@@ -21,8 +21,8 @@ type keyMap struct {
 	opaque    bool // hooks change more than a key's prefix and suffix, so we cannot predict the result
 	probed    bool // this keyMap was verified by having Redis echo a key
 
-	// serverHooks lets resolveKeys notice new hooks on the per-server clients of a Cluster or Ring.
-	// It is the number of application hooks on the client that this keyMap was tested with.
+	// serverHooks is how many application hooks the per-server client of a Cluster or Ring had when
+	// this keyMap was made. If the number grows, the keyMap may be out of date.
 	serverHooks int
 }
 
@@ -93,9 +93,8 @@ func (h *hookState) observeKey(key string, cmd *redis.Cmd) {
 // echoKey is a script that returns its key as Redis received it, after any hooks.
 const echoKey = "return KEYS[1]"
 
-// resolveKeys returns how the application's hooks rewrite keys. If the answer is not cached, it
-// runs a script that returns key as Redis received it. The script runs both as a single command and
-// in a pipeline, since hooks may treat those differently. The error may be a raw go-redis error.
+// resolveKeys returns how the application's hooks rewrite keys. Unless the answer is cached, it
+// finds out by having Redis echo key. The error may be a raw go-redis error.
 func (n *Node) resolveKeys(ctx context.Context, key string) (keyMap, error) {
 	h := n.currentHooks()
 	onServer := n.hooksOnServer(ctx, key)
@@ -112,6 +111,7 @@ func (n *Node) resolveKeys(ctx context.Context, key string) (keyMap, error) {
 		return known, err
 	}
 	m := newKeyMap(key, actual)
+	// Hooks may treat pipelines differently, so test a pipeline too.
 	piped := n.processPipeline(ctx, []command{probe})[0]
 	if piped.Err != nil {
 		return known, piped.Err
@@ -168,9 +168,8 @@ func (valuelessContext) Value(any) any { return nil }
 
 var errTwoRewrites = &backend.ConfigError{Need: "with Options.Durability, hooks may rewrite keys on the Cluster client or on its nodes, not on both"}
 
-// forClusterNode prepares commands for being sent straight to node. Such commands bypass the
-// Cluster client's hooks, so forClusterNode rewrites their keys as those hooks would. If the hooks
-// that rewrite keys are on node instead, they still run, and commands is returned unchanged.
+// forClusterNode rewrites the keys in commands as the Cluster client's hooks would. The caller
+// sends commands straight to node, so those hooks do not run.
 func (m keyMap) forClusterNode(ctx context.Context, node *redis.Client, commands []command) ([]command, error) {
 	if m.opaque {
 		return commands, errOpaqueKeys
@@ -188,6 +187,7 @@ func (m keyMap) forClusterNode(ctx context.Context, node *redis.Client, commands
 		}
 		return commands, nil
 	}
+	// node has its own hooks that rewrite keys. They will run, so leave commands unchanged.
 	if echo, err = replyText(node.Eval(ctx, echoKey, []string{key})); err == nil && echo != actual {
 		err = errTwoRewrites
 	}

@@ -54,6 +54,8 @@ func (n *Node) Renew(ctx context.Context, reqs []backend.RenewRequest) []backend
 			}
 		case second := <-direct:
 			direct = nil
+			// Trust only successes. The direct connection may lead to the wrong server, which would
+			// report a valid lock as lost.
 			if copyRenewed(results, second) {
 				return results
 			}
@@ -64,9 +66,7 @@ func (n *Node) Renew(ctx context.Context, reqs []backend.RenewRequest) []backend
 	return results
 }
 
-// copyRenewed copies the Renewed results from src to dst, and reports whether there were any. Other
-// results are not trusted: src comes from a connection that bypasses the client's routing, so the
-// lock may be on another server.
+// copyRenewed copies the Renewed results from src to dst, and reports whether there were any.
 func copyRenewed(dst, src statusResults) (copied bool) {
 	for i, r := range src {
 		if r.Reply == backend.Renewed {
@@ -78,8 +78,7 @@ func copyRenewed(dst, src statusResults) (copied bool) {
 }
 
 // renewDirectly renews on a new connection outside the pool, or returns nil if the client does not
-// allow one. The connection is not reused, because go-redis does not know it and would not close it
-// in a failover.
+// allow one.
 func (n *Node) renewDirectly(ctx context.Context, reqs []backend.RenewRequest) statusResults {
 	primary, err := n.PrimaryFor(ctx, reqs[0].Keys.Lock)
 	c, ok := primary.(*redis.Client)
@@ -87,6 +86,7 @@ func (n *Node) renewDirectly(ctx context.Context, reqs []backend.RenewRequest) s
 		return nil
 	}
 	direct := newDirectClient(c, n.timeouts.Command)
+	// Do not keep the connection: after a failover, it would still lead to the old primary.
 	defer func() { _ = direct.Close() }()
 	if n.sentinel != nil {
 		direct.AddHook(dialWrapper(n.sentinel.wrap))

@@ -31,9 +31,9 @@ var (
 	renewScript = loadScript("renew")
 	// releaseScript grants the lock to the first live waiter, or deletes the lock if nobody waits.
 	releaseScript = loadScript("release")
-	// keepScript replaces a release if the resource must stay locked for a while (KeepFor). It sets
-	// the lock's expiry, and appends a space to the value so that a delayed renewal cannot extend
-	// the lock.
+	// keepScript makes a released lock expire after KeepFor, instead of deleting it. To stop
+	// delayed renewals, it also appends a space to the lock's value, which a renewal must match
+	// exactly.
 	keepScript = loadScript("keep")
 	// forceScript replaces a lock's holder, and saves the old value in Keys.Forced.
 	forceScript = loadScript("force")
@@ -51,7 +51,7 @@ var (
 	// fence counter.
 	mendScript = loadScript("mend")
 	// passScript passes a lock from one holder to another, with a higher fence. It fails if the
-	// lock is free, because somebody else may have held it since the old holder lost it.
+	// lock has expired, because a hand-over promises that nobody else held the lock in between.
 	passScript = loadScript("pass")
 	// legacyScript is an idempotent SET NX PX on the key of another lock library.
 	legacyScript = loadScript("legacy")

@@ -14,9 +14,10 @@ import (
 )
 
 const (
-	// sentinelTimeout is how long a dial may take before we switch to another sentinel. It must be
-	// below the default ReadTimeout of every go-redis version. If go-redis timed out first, it
-	// would retry the unresponsive sentinel while holding a mutex, and so block all other dials.
+	// sentinelTimeout is how long a dial may take before we switch to another sentinel.
+	//
+	// Keep it below the default ReadTimeout of every go-redis version. Once ReadTimeout expires,
+	// go-redis retries the unresponsive sentinel, and blocks all other dials meanwhile.
 	sentinelTimeout = 2500 * time.Millisecond
 	// detachedDialTimeout bounds a dial that continues after its caller has given up. It is long
 	// because go-redis may have to search for a working sentinel several times.
@@ -27,16 +28,12 @@ const (
 
 // sentinelGuard makes a failover client switch sentinels when its current one stops answering.
 //
-// On every dial, go-redis asks its current sentinel for the primary. If the dial's context ends
-// before the sentinel answers, go-redis keeps using that sentinel. So sentinelGuard forces a search
-// for another one.
-//
-// The search blocks other dials for a whole ReadTimeout, and a dial that times out meanwhile makes
-// go-redis discard the new sentinel. So sentinelGuard lets dials finish in the background.
+// On every dial, go-redis asks its current sentinel for the primary. If that sentinel hangs, the
+// dial's context expires, but go-redis asks the same sentinel next time. Without a forced switch,
+// the client could not connect.
 type sentinelGuard struct {
-	// epoch keeps one switch of sentinels from triggering the next. A slow dial causes a switch,
-	// but a switch also slows down other dials. So a dial that overlapped a switch is ignored.
-	// replaceSentinel increments epoch on entry and on exit, so epoch is odd during a switch.
+	// epoch is incremented when a switch of sentinels begins, and again when it ends. It is odd
+	// during a switch.
 	epoch atomic.Uint64
 	dials atomic.Int64
 	// lastProbe is when a probe last succeeded, or nil.
@@ -68,6 +65,9 @@ func (g *sentinelGuard) wrap(dial redis.DialHook) redis.DialHook {
 			defer g.dials.Add(-1)
 			epoch := g.epoch.Load()
 			watchdog := time.AfterFunc(sentinelTimeout, func() { g.replaceSentinel(epoch, dial, network, addr) })
+			// Ignore ctx's deadline. A search for a new sentinel can block this dial for a whole
+			// ReadTimeout. If the dial timed out, go-redis would blame the new sentinel and drop
+			// it.
 			conn, err := dialDetached(ctx, dial, network, addr)
 			watchdog.Stop()
 			select {
@@ -96,14 +96,13 @@ func (g *sentinelGuard) probe(ctx context.Context, o *redis.Options) error {
 	return err
 }
 
-// awaitSentinel waits for a test dial if the next command would have to open a connection. This
-// protects go-redis' switch from an unresponsive sentinel to a working one.
+// awaitSentinel delays a command that needs a new connection until a test dial has finished.
 //
-// If a dial times out during that switch, go-redis discards the sentinel that it has found. Our
-// test dial continues in the background instead, so the switch can finish. From go-redis 9.22 on, a
-// hook does the same for every dial, and awaitSentinel is a no-op.
+// go-redis may be switching to a new sentinel. If the command's own dial timed out, it would abort
+// that switch. The test dial is safe, because it continues in the background after a timeout.
 func (n *Node) awaitSentinel(ctx context.Context) error {
 	c, ok := n.pools.(*redis.Client)
+	// With CanHookLiveClients, our hook makes every dial safe, so no test dial is needed.
 	if n.sentinel == nil || CanHookLiveClients || !ok || !n.connected.Load() || idleConns(c, false) > 0 {
 		return nil
 	}
@@ -120,6 +119,8 @@ func (n *Node) awaitSentinel(ctx context.Context) error {
 
 // replaceSentinel makes the client drop its sentinel and search for another.
 func (g *sentinelGuard) replaceSentinel(epoch uint64, dial redis.DialHook, network, addr string) {
+	// Ignore a slow dial that overlapped a switch of sentinels. The switch itself slows dials down,
+	// so each switch would otherwise trigger the next.
 	if epoch%2 == 1 || !g.epoch.CompareAndSwap(epoch, epoch+1) {
 		return
 	}
@@ -142,8 +143,9 @@ func discard(conn net.Conn, err error) {
 	}
 }
 
-// failedContext is a canceled context whose Err is not a standard context error. go-redis has no
-// API to drop its current sentinel, but drops it when a query fails with such an error.
+// failedContext tricks go-redis into dropping its current sentinel, for which there is no API.
+// go-redis drops a sentinel when a query fails, except with a standard context error. So this
+// context is canceled, but its Err returns a custom error.
 type failedContext struct{ context.Context }
 
 var errSentinelSilent = errors.New("fencedlock: the sentinel does not answer")

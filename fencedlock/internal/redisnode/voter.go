@@ -78,9 +78,8 @@ func (v *Voter) Identify(ctx context.Context) (backend.Identity, error) {
 	return id, err
 }
 
-// verifyDialHook opens a connection, and fails if Dials does not count it. The quorum checks for a
-// server restart only after a dial, so it must see every dial. A client made by WithTimeout fails
-// this test, because its dials bypass our hook.
+// verifyDialHook opens a connection, and fails if Dials does not count it. The quorum relies on
+// that count to notice server restarts.
 func (v *Voter) verifyDialHook(ctx context.Context) error {
 	if hasAllPools(v.original) {
 		sub := v.original.Subscribe(ctx) // Pub/Sub bypasses the pool, so the Ping below forces a dial
@@ -90,6 +89,7 @@ func (v *Voter) verifyDialHook(ctx context.Context) error {
 		}
 	}
 	if v.Dials() == 0 {
+		// The dial bypassed our hook, as happens on a client made by WithTimeout.
 		return &backend.ConfigError{Need: needOwnClient}
 	}
 	return nil
