@@ -57,8 +57,8 @@ func (r *repairer) adopt(ctx context.Context, names []string) error {
 	if err != nil {
 		return err
 	}
-	// A value's S3 object lacks the checksum and the user's metadata. Old pages of the key index
-	// may still have them, along with the key, so collect these details by object name.
+	// A recovered value should get back its key, checksum and metadata. Old pages of the key index
+	// may still have these details, so collect them by object name.
 	described := map[string]*register.Entry{}
 	keyOf := map[string]string{}
 	for _, o := range objects {

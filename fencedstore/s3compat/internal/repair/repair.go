@@ -71,8 +71,8 @@ type repairer struct {
 	oldKeys map[string]string // maps each new lost+found key to the value's original key
 }
 
-// checkValues compares each key's entry with the object sizes from a listing. It deletes a key whose
-// object is not listed only if a read confirms that the object is absent: a listing may be out of date.
+// checkValues deletes the keys whose objects are gone, and reports those whose objects have the
+// wrong size. sizes comes from a listing of the bucket.
 func (r *repairer) checkValues(ctx context.Context, sizes map[string]int64) error {
 	var keys, names []string // keys whose objects the listing lacks, and those objects' names
 	err := r.draft.Range(ctx, "", "", func(key string, en *register.Entry) bool {
@@ -89,6 +89,7 @@ func (r *repairer) checkValues(ctx context.Context, sizes map[string]int64) erro
 	if err != nil {
 		return err
 	}
+	// The listing may be out of date, so confirm with a read that each unlisted object is gone.
 	absent := make([]bool, len(keys))
 	err = parallel.Each(ctx, len(keys), object.MaxParallel, func(i int) error {
 		_, err := r.read(ctx, names[i], 0)
