@@ -19,8 +19,9 @@ const (
 	ReservedFences = 7
 	// maxRounds limits how many times one Acquire tries to win a majority.
 	maxRounds = 8
-	// minPause and maxPause bound the backoff after a split vote. The backoff grows with the
-	// round-trip time, so with distant nodes it could otherwise use up the time for retries.
+	// minPause and maxPause bound the backoff after a split vote. The backoff is a multiple of the
+	// round-trip time. Without maxPause, a caller far from the nodes could spend its whole timeout
+	// pausing.
 	minPause = 200 * time.Microsecond
 	maxPause = 50 * time.Millisecond
 )
@@ -57,18 +58,19 @@ var proposeOp = operation[backend.ProposeRequest, backend.AcquireReply]{
 	},
 }
 
-// Acquire implements [backend.Backend]. It proposes one fence to all nodes. A node accepts if the
-// lock is free and the fence is above all that it accepted before. Two majorities share a node, so
-// a fence that a majority accepted is unique.
+// Acquire implements [backend.Backend]. It proposes the same fence to all nodes, and wins the lock
+// if a majority accepts.
 //
-// If the fence is too low or the vote is split, Acquire starts a new round with a higher fence.
-// Votes of earlier rounds do not count. All of reqs share one round trip per round.
+// Two callers cannot win with the same fence. Their majorities would have a node in common, and a
+// node accepts each fence only once.
 func (q *Quorum) Acquire(ctx context.Context, reqs []backend.AcquireRequest) []backend.Result[backend.AcquireReply] {
 	results := make([]backend.Result[backend.AcquireReply], len(reqs))
 	open := make([]*round, len(reqs))
 	for i, req := range reqs {
 		open[i] = q.newRound(req, 1, &results[i])
 	}
+	// Each iteration is one round trip for all open requests. After a split vote, or if its fence
+	// was too low, a request starts over with a higher fence and no votes.
 	for len(open) > 0 {
 		q.runRounds(ctx, open)
 		var pause time.Duration
@@ -157,8 +159,8 @@ func (r *round) conclude(ctx context.Context) (pause time.Duration, again bool) 
 	switch r.result.Reply.Status {
 	case backend.Granted:
 		r.ballot.setGranted(r.proposal.LastID)
-		// An earlier attempt may have left our lock on some nodes with a lower fence. Delete those
-		// leftovers, because Renew can replicate the current lock only to nodes that have none.
+		// Some nodes may still have our lock from an earlier attempt, with a lower fence. Delete
+		// those leftovers, or they would keep Renew from copying the new lock to those nodes.
 		q.withdraw(req.Owner, req.TTL, r.proposal.FenceID-1)
 		q.counters.update(req.Keys.Counter, r.proposal.LastID, r.behind > 0)
 		return 0, false
@@ -185,9 +187,11 @@ func (r *round) conclude(ctx context.Context) (pause time.Duration, again bool) 
 		return 0, false
 	default:
 	}
-	// The round has failed. Withdraw its votes, so that they do not block callers who can reach
-	// more nodes. But if MinFence is set, the request gives a new fence to a lock that is already
-	// held, and withdrawing would delete that lock.
+	// The round has failed. Delete our lock from the nodes that granted it, so that it does not
+	// block other callers.
+	//
+	// Skip the deletion if MinFence is set: we already hold the lock, and only asked for a higher
+	// fence.
 	if req.MinFence == 0 {
 		q.withdraw(req.Owner, req.TTL, r.proposal.LastID)
 	}
@@ -256,8 +260,9 @@ func (r *round) decide(pending int) (result backend.Result[backend.AcquireReply]
 // the lock.
 func (r *round) isSplitVote() bool {
 	other, votes := mostCommon(r.others)
-	// Replies identify a rival only by fence and label, so several rivals that share both can look
-	// like one holder with a majority. Suspect that case if the rival also shares them with us.
+	// Even an apparent majority may be a split vote. Two rivals that happen to use the same fence
+	// and label are counted as one. If a rival's fence and label equal ours, assume that other
+	// rivals have collided too.
 	looksLikeOurs := other.FenceID == r.proposal.FenceID && other.Label == r.proposal.Label
 	return votes < r.quorum.toKeep || looksLikeOurs
 }

@@ -146,11 +146,10 @@ func (v *vote) beginWrite() {
 	}
 }
 
-// followWrite lets the caller wait for an in-flight request that sets the lock on the node. It
-// returns a channel that is closed when the next such request finishes, or nil if there is none.
+// followWrite returns a channel that is closed when the next write to the node finishes, or nil if
+// no write is in flight. A write is a request that sets the lock.
 //
-// If the channel is not nil, background cleanup of the lock on that node is suspended until the
-// caller calls finishWrite.
+// After a non-nil result, the caller must call finishWrite.
 func (b *ballot) followWrite(node int) <-chan struct{} {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -158,8 +157,8 @@ func (b *ballot) followWrite(node int) <-chan struct{} {
 	if v.writes == 0 {
 		return nil
 	}
-	// Suspend the background cleanup by registering a dummy write. Cleanup never deletes a lock
-	// while a write is in flight.
+	// The caller is about to hand this lock over, so background cleanup must not delete it.
+	// Register a dummy write, because cleanup waits until all writes have finished.
 	v.beginWrite()
 	if v.nextWrite == nil {
 		v.nextWrite = make(chan struct{})
@@ -215,13 +214,13 @@ func (v *vote) clear() (replyLost bool) {
 }
 
 // voidUpTo marks the owner's locks with a fence of at most id as unwanted. It returns the deletions
-// that the caller must send, by node index. A node with a write in flight is left out: finishWrite
-// returns its deletion later.
+// that the caller must send, by node index.
 func (b *ballot) voidUpTo(id int64) (undos map[int]undo) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.withdrawUpTo = max(b.withdrawUpTo, id)
 	for i := range b.votes {
+		// This skips nodes with a write in flight. finishWrite cleans those up later.
 		if v := &b.votes[i]; v.unwanted(b.withdrawUpTo) {
 			if undos == nil {
 				undos = make(map[int]undo)
@@ -252,8 +251,7 @@ func (b *ballot) voidAll(keepUntil time.Duration) (released int) {
 }
 
 // finishQueueing handles a Queued reply from the node. It returns true if the caller must remove
-// the new queue entry, because the owner has stopped waiting meanwhile. The owner's release may
-// have reached the node before the entry existed.
+// the new queue entry, because the owner has stopped waiting meanwhile.
 func (b *ballot) finishQueueing(node int) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -264,6 +262,7 @@ func (b *ballot) finishQueueing(node int) bool {
 		v.queuedDuringRelease = true
 		return false
 	}
+	// A release that has already finished may have run before the queue entry existed.
 	return b.withdrawUpTo == backend.AllFences && !v.releaseDue
 }
 
@@ -281,9 +280,10 @@ func (b *ballot) needsRelease(node int) bool {
 	return b.votes[node].needsRelease()
 }
 
-// announceRelease records that a release is about to be sent, so that background cleanup does not
-// delete the lock first. Afterwards, call beginRelease or skipRelease for each node that needs the
-// release.
+// announceRelease keeps background cleanup from deleting a lock that we are about to release.
+// Otherwise the release would find no lock, and report it as lost.
+//
+// Afterwards, call beginRelease or skipRelease for each node that needs the release.
 func (b *ballot) announceRelease() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -309,8 +309,8 @@ func (b *ballot) beginRelease(node int) {
 	v.releases++
 }
 
-// finishRelease records the node's result for a release. It returns true if the node may still have
-// the owner's lock or queue entry: a reply was lost, or a write may have arrived after the release.
+// finishRelease records the node's result for a release. If the node may still have the owner's
+// lock or queue entry, it returns a deletion for the caller to send, and true.
 func (b *ballot) finishRelease(node int, result backend.Result[backend.Status]) (undo, bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -320,6 +320,7 @@ func (b *ballot) finishRelease(node int, result backend.Result[backend.Status]) 
 		return undo{upTo: backend.AllFences, recheck: true}, true // v is not cleared, so a retried release asks this node again
 	}
 	found := result.Reply == backend.Released
+	// A concurrent write may have set the lock after the release ran.
 	overtaken := (!found || v.severalWrites) && v.writeDuringRelease && v.writes == 0
 	if found {
 		v.released = true

@@ -21,9 +21,9 @@ type operation[Request, Reply any] struct {
 	// skipped runs for each request that is not sent because the node's breaker is open.
 	skipped func(n *node, req Request)
 	send    func(ctx context.Context, n *node, reqs []Request) []backend.Result[Reply]
-	// urgent makes collect give up on unresponsive nodes as soon as a majority has answered. A node
-	// counts as unresponsive if its previous request got no reply. Set urgent if a delay would
-	// block other callers.
+	// urgent is set for operations whose delay would block other callers. Once a majority has
+	// answered, an urgent operation does not wait for nodes that left their previous request
+	// unanswered.
 	urgent bool
 }
 
@@ -42,12 +42,11 @@ type responses[Reply any] struct {
 	urgent   bool
 }
 
-// nodeTimeout returns how long one node may take to answer: the request timeout, shortened to a
-// fifth of ttl because the lease is already running.
-//
-// The timeout also has a minimum. Otherwise one lock with a tiny TTL could trip a healthy node's
-// circuit breaker, and all locks would skip that node.
+// nodeTimeout returns how long one node may take to answer. Waiting uses up the lock's lease, so
+// the request timeout is normally capped at ttl/5.
 func (q *Quorum) nodeTimeout(ttl time.Duration) time.Duration {
+	// Enforce a minimum. Otherwise one lock with a tiny TTL could time out on a healthy node, and
+	// trip that node's circuit breaker for all locks.
 	return min(q.Timeouts().Request(), max(ttl/5, min(q.config.TTL/5, q.Timeouts().Command), time.Millisecond))
 }
 

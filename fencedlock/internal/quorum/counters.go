@@ -4,9 +4,9 @@ import "sync"
 
 const maxCachedCounters = 1000
 
-// counterCache caches the fence counters that are ahead of this host's clock. We normally propose
-// the current time as the fence. Nodes with a higher counter refuse that proposal, so without the
-// cache each acquire would need a second round.
+// counterCache saves a round of voting when a resource's fence counter is ahead of this host's
+// clock. We normally propose the current time as the fence, which the nodes would refuse as too
+// low. With the counter cached, we propose counter+1 right away.
 type counterCache struct {
 	mu    sync.Mutex
 	byKey map[string]int64

@@ -73,8 +73,7 @@ func (p *inspectPoll) decide(pending int) (result backend.Result[backend.Snapsho
 }
 
 // mergeSnapshots combines the nodes' views of a resource. The parameter need is how many nodes must
-// have the same lock for it to count as held. The copies expire at different times, so the merged
-// TTL is how long the lock will still count as held.
+// have the same lock for it to count as held.
 func mergeSnapshots(nodes []backend.NodeSnapshot, need int) backend.Snapshot {
 	s := backend.Snapshot{Nodes: nodes}
 	var locks []backend.LockInfo
@@ -87,6 +86,7 @@ func mergeSnapshots(nodes []backend.NodeSnapshot, need int) backend.Snapshot {
 	if top, votes := mostCommon(locks); votes >= need {
 		locks = slices.DeleteFunc(locks, func(l backend.LockInfo) bool { return compareLocks(l, top) != 0 })
 		slices.SortFunc(locks, compareTTLs)
+		// The nodes' copies expire one by one. Report the time until too few are left.
 		top.TTL = locks[votes-need].TTL
 		s.Held = true
 		s.LockInfo = top

@@ -57,15 +57,14 @@ func single[Reply any](reply Reply, err error) []backend.Result[Reply] {
 	return []backend.Result[Reply]{{Reply: reply, Err: err}}
 }
 
-// propose asks n to grant locks, provided that n may vote: a recently restarted server may not. The
-// check is repeated afterwards, because the requests may have gone over a new connection to a
-// restarted server.
+// propose asks n to grant locks. It fails if n may not vote, such as after a recent restart.
 func (n *node) propose(ctx context.Context, reqs []backend.ProposeRequest) []backend.Result[backend.AcquireReply] {
 	began := n.quorum.now()
 	if err := n.checkEligible(ctx, began); err != nil {
 		return backend.FailAll[backend.AcquireReply](len(reqs), err)
 	}
 	results := n.Voter.Propose(ctx, reqs)
+	// Check again, because Propose may have reconnected to a server that has just restarted.
 	ineligible := n.checkEligible(ctx, began)
 	for i, r := range results {
 		switch {

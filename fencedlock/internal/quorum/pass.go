@@ -10,11 +10,8 @@ import (
 // passRound counts the votes on a proposal that passes the lock from one holder to another.
 type passRound struct{ *round }
 
-// decide returns the result of a hand-over. If a majority has answered, but too few nodes had the
-// old holder's lock, it replies Absent and the lock is lost.
-//
-// The missing copies may be on unreachable nodes, but waiting for those nodes would block the
-// resource for the whole outage.
+// decide returns the result of a hand-over. Absent means that the lock is lost, because too few
+// nodes confirmed that the old holder had it.
 func (r passRound) decide(pending int) (result backend.Result[backend.AcquireReply], ok bool) {
 	q := r.quorum
 	lacking := r.absent + r.taken
@@ -31,6 +28,8 @@ func (r passRound) decide(pending int) (result backend.Result[backend.AcquireRep
 	case voted < q.majority:
 		result.Err = r.failure()
 	case lacking <= q.Tolerance():
+		// The unreachable nodes might complete a majority. Give up the lock anyway, because waiting
+		// for them would block the resource for the whole outage.
 		result.Reply = backend.AcquireReply{Status: backend.Absent, Undecided: r.failure()}
 	default:
 		result.Reply.Status = backend.Absent
@@ -58,9 +57,10 @@ func (n *node) awaitOldHolders(reqs []backend.ProposeRequest) (done func()) {
 	if delayed == nil {
 		return func() {}
 	}
-	// Keep the wait short, because the hand-over may finish on the other nodes meanwhile. The
-	// receiving process then deletes leftover locks one last time after RecheckAfter. If our
-	// request reached n later than that, nobody would clean up the lock that it sets.
+	// Do not delay the hand-over for long, or it could leave an orphaned lock on n:
+	//  1. The other nodes complete the hand-over without n.
+	//  2. The receiving process cleans up n, for the last time after RecheckAfter.
+	//  3. Our delayed request reaches n, and sets a lock that nobody will delete.
 	end := time.Now().Add(backend.RecheckAfter / 2)
 	for _, finished := range writes {
 		retry.Sleep(time.Until(end), finished, nil)
@@ -75,8 +75,6 @@ func (n *node) awaitOldHolders(reqs []backend.ProposeRequest) (done func()) {
 }
 
 // retireOldHolders deletes the old holder's lock from the nodes that missed a successful hand-over.
-// It waits for each node's response first, so that the deletion cannot overtake the hand-over
-// request.
 func retireOldHolders(rs *responses[backend.AcquireReply], reqs []backend.ProposeRequest, results []backend.Result[backend.AcquireReply]) {
 	var passed []int
 	for i, req := range reqs {
@@ -90,6 +88,8 @@ func retireOldHolders(rs *responses[backend.AcquireReply], reqs []backend.Propos
 	if len(passed) == 0 {
 		return
 	}
+	// Wait for each node's response. An earlier deletion could overtake the hand-over request, and
+	// leave it no lock to pass.
 	rs.visit(func(r response[backend.AcquireReply]) {
 		for _, i := range passed {
 			if r.results[i].Reply.Status != backend.Granted {

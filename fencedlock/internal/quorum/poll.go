@@ -83,15 +83,13 @@ func (t *tally) failure() error {
 }
 
 // mostCommon returns the lock that most nodes report; compareLocks breaks ties.
-//
-// If any copy of that lock is marked as released (Kept), so is the result, because the release may
-// not have reached all nodes yet.
 func mostCommon(locks []backend.LockInfo) (top backend.LockInfo, votes int) {
 	for _, lock := range locks {
 		n := 0
 		for _, other := range locks {
 			if compareLocks(lock, other) == 0 {
 				n++
+				// A release may not have reached all nodes yet, so believe any node that saw it.
 				if other.Kept {
 					lock.Kept = true
 				}

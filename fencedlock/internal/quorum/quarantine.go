@@ -22,8 +22,10 @@ func (e *QuarantineError) Error() string {
 // Is matches [lockerr.ErrQuarantined].
 func (e *QuarantineError) Is(target error) bool { return target == lockerr.ErrQuarantined }
 
-// quarantine keeps a recently restarted node from voting, because it may have lost its locks. A
-// restart breaks all connections, so it is enough to check the server's run ID after each dial.
+// quarantine keeps a recently restarted node from voting, because it may have lost its locks.
+//
+// A restart changes the server's run ID. It also forces us to reconnect, so we fetch the run ID
+// only after a dial.
 type quarantine struct {
 	voter       backend.Voter
 	period      time.Duration

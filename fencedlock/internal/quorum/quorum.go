@@ -70,7 +70,10 @@ func New(members []Member, config Config) *Quorum {
 }
 
 // majority returns how many of n nodes must grant a lock. lossy is how many nodes may lose their
-// data. Any two majorities share at least lossy+1 nodes, so one shared node still has its data.
+// data.
+//
+// Any two majorities overlap in more than lossy nodes. So a second caller always needs the vote of
+// a node that remembers the first caller's lock.
 func majority(n, lossy int) int { return (n + lossy + 2) / 2 }
 
 // toKeep returns how many of n nodes must have a lock so that no other caller can win a majority,

@@ -13,8 +13,9 @@ import (
 	"github.com/fenced-go/fenced/fencedlock/internal/backend"
 )
 
-// Two quorums that share only some servers can both grant the same lock. So each quorum in use
-// stores its member list on its nodes, where Locker.Check can detect the mismatch.
+// This file helps Locker.Check detect clients that are configured with different nodes. Quorums on
+// nodes A, B, C and on C, D, E could both grant the same lock. To expose the mismatch, each quorum
+// stores its member list on its nodes.
 
 const (
 	registerEvery = 10 * time.Minute

@@ -33,9 +33,7 @@ var releaseOp = operation[backend.ReleaseRequest, backend.Status]{
 	},
 }
 
-// Release implements [backend.Locks]. With KeepFor, the resource must stay locked for a while, so
-// Release also copies the lock to the nodes that lack it. Otherwise a single restart could free the
-// resource too early.
+// Release implements [backend.Locks].
 func (q *Quorum) Release(ctx context.Context, reqs []backend.ReleaseRequest) []backend.Result[backend.Status] {
 	polls := make([]poll[backend.Status], len(reqs))
 	for i, req := range reqs {
@@ -49,6 +47,8 @@ func (q *Quorum) Release(ctx context.Context, reqs []backend.ReleaseRequest) []b
 	}
 	rs := releaseOp.broadcast(ctx, q, q.Timeouts().Request(), reqs...)
 	results := rs.collect(ctx, polls...)
+	// With KeepFor, the resource must stay locked for a while, even if a node restarts. So copy the
+	// lock to the nodes that lack it.
 	var kept []backend.LockRef
 	for i, req := range reqs {
 		if req.KeepFor > 0 && results[i].Reply == backend.Released {
@@ -72,11 +72,8 @@ type releasePoll struct {
 	wasGranted bool
 }
 
-// decide replies Released if a majority confirms the release.
-//
-// A node that returned an error gets the benefit of the doubt: we assume that it still had our
-// lock, and do not report the lock as lost on its account. But the other nodes must form a
-// majority. Otherwise our lock could still block the next holder, and decide returns an error.
+// decide combines the nodes' replies to a release. It replies Released if we still held the lock,
+// and Absent or Taken if we did not.
 func (p *releasePoll) decide(pending int) (result backend.Result[backend.Status], ok bool) {
 	switch q := p.quorum; {
 	case p.yes >= q.majority:
@@ -88,7 +85,9 @@ func (p *releasePoll) decide(pending int) (result backend.Result[backend.Status]
 	case pending > 0:
 		return result, false
 	case len(p.errs) > q.Tolerance():
+		// So many nodes failed that our lock on them could still block the next holder.
 		result.Err = backend.MarkMaybeApplied(p.failure()) // the release is retried in the background
+	// An error does not prove that the lock was lost, so assume that the failed nodes still had it.
 	case p.yes+len(p.errs) >= q.toKeep:
 		result.Reply = backend.Released
 	default:
@@ -97,13 +96,13 @@ func (p *releasePoll) decide(pending int) (result backend.Result[backend.Status]
 	return result, true
 }
 
-// copyKeptLock copies a lock to n after a release with KeepFor, which leaves the resource locked
-// for a while. The extra copy lets the lock survive another node's restart. copyKeptLock retries,
-// because n may be unresponsive, or still have another caller's leftover lock.
+// copyKeptLock copies a lock to n, so that the lock survives another node's restart. It is called
+// after a release with KeepFor, which leaves the resource locked for a while.
 func (n *node) copyKeptLock(ctx context.Context, ref backend.LockRef) {
 	b := ballotOf(ref.Owner)
 	req := backend.RepairRequest{LockRef: ref, Kept: true}
 	req.LastID, _ = b.highestGranted()
+	// Retry, because n may be unresponsive, or still have another caller's leftover lock.
 	for attempt := 1; ; attempt++ {
 		now := n.quorum.now()
 		if req.TTL = b.keepRemaining(now); b.isReleased(n.index) || req.TTL < time.Millisecond {

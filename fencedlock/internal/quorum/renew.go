@@ -18,8 +18,7 @@ var renewOp = renewOperation{
 }
 
 // renewWithSlowNodesOp retries a failed renewal, and includes slow nodes that the circuit breaker
-// skipped. It still skips nodes that have stopped answering altogether, because waiting for them
-// would delay the renewal of other leases.
+// skipped.
 var renewWithSlowNodesOp = renewOperation{
 	send: renewOp.send,
 	bypassBreaker: func(n *node, reqs []backend.RenewRequest) bool {
@@ -27,13 +26,14 @@ var renewWithSlowNodesOp = renewOperation{
 		for _, req := range reqs {
 			patience = min(patience, req.TTL/3)
 		}
+		// Skip a node that hangs, because waiting for it would delay other leases' renewals.
 		return !n.breaker.frozen(n.quorum.now(), patience)
 	},
 }
 
-// Renew implements [backend.Locks]. It also copies renewed locks to the nodes that lack them.
-// Otherwise a long-held lock would lose a node with each restart. A new copy counts toward the
-// majority from the next renewal on.
+// Renew implements [backend.Locks]. It also copies renewed locks to the nodes that lack them. A
+// node may forget its locks in a restart, so without the copies, a rolling restart could end a
+// long-held lock.
 func (q *Quorum) Renew(ctx context.Context, reqs []backend.RenewRequest) []backend.Result[backend.Status] {
 	results := q.renew(ctx, &renewOp, reqs)
 	var indexes []int
@@ -81,6 +81,7 @@ func (q *Quorum) renew(ctx context.Context, op *renewOperation, reqs []backend.R
 				repairs = append(repairs, backend.RepairRequest{LockRef: req.LockRef, TTL: req.TTL, LastID: lastID})
 			}
 		}
+		// The new copies count toward the majority only from the next renewal on.
 		r.node.repair(ctx, repairs)
 	})
 	q.registerIfDue()

@@ -10,20 +10,20 @@ import (
 	"github.com/fenced-go/fenced/fencedlock/internal/ticket"
 )
 
-// dropSpentTickets deletes locks left over from finished hand-overs, which can keep us from winning
-// a majority. It reports whether it found any.
-//
-// While a lock is handed from one process to another, a placeholder (the ticket) holds it. A node
-// that is down when the hand-over finishes keeps that placeholder for up to a day.
+// dropSpentTickets deletes locks left over from finished hand-overs, and reports whether it found
+// any. A leftover arises like this:
+//  1. A process starts a hand-over, and passes its lock to a placeholder, the ticket.
+//  2. The receiving process takes the lock from the ticket while node C is down.
+//  3. C comes back with the ticket's lock, and refuses every caller for up to a day.
 func (r *round) dropSpentTickets(ctx context.Context) (dropped bool) {
 	q := r.quorum
 	if r.yes == 0 || len(r.errs) == 0 || !slices.ContainsFunc(r.others, ticket.Holds) {
 		return false
 	}
 	keys := r.proposal.Keys
-	// A ticket is used up if any node has handed over its fence, or a later one. Each node records
-	// its highest such fence under keys.Passed. To get the maximum over all nodes, have Inspect
-	// read that key in place of the fence counter.
+	// Find out which hand-overs have finished. Each node stores the newest fence that it has handed
+	// over in keys.Passed. Inspect reports the highest counter of all nodes, so have it read
+	// keys.Passed as the counter.
 	keys.Counter = keys.Passed()
 	snapshot := q.Inspect(ctx, []backend.Keys{keys})[0].Reply
 	var wg sync.WaitGroup

@@ -11,9 +11,9 @@ import (
 	"github.com/fenced-go/fenced/fencedlock/internal/task"
 )
 
-// These limit how many background deletions of locks may be pending per node, and how long each is
-// retried. If a release fails on a majority, its caller gets an error, and keeps retrying
-// regardless of these limits.
+// Deleting leftover locks from a node is best effort. These constants limit how many deletions may
+// be pending per node, and how long each is retried. They do not apply to a Release that returns an
+// error: package cleanup retries that.
 const (
 	maxWithdrawals   = 50_000
 	maxWithdrawalAge = time.Minute
