@@ -1,8 +1,11 @@
 // Package bucket makes every S3 request of s3compat, and decides which errors are worth a retry.
-// The SDK's own retries are off: if a conditional write succeeds but its reply is lost, a retry
-// fails its condition, which hides the success.
-//
 // Methods retry as [Bucket.Retry] does, unless their documentation says that they send one request.
+//
+// The SDK's own retries are off, because they can misreport a conditional write:
+//
+//  1. The write succeeds and changes the ETag, but the reply is lost.
+//  2. The SDK resends the write with the old ETag, and gets HTTP 412.
+//  3. The caller wrongly concludes that nothing was written.
 //
 // A completion is a CompleteMultipartUpload request, during which the store joins the parts.
 package bucket
@@ -50,8 +53,8 @@ type Traits struct {
 	Unquoted bool
 	// NeedsCondition says that a policy denies writes without a condition.
 	NeedsCondition bool
-	// ChecksSignature says that the store compares a body with its signed SHA-256, so that data
-	// needs no other digest. It is cleared if the store later refuses an upload without an MD5.
+	// ChecksSignature says that uploads need no MD5, because the store verifies each body against
+	// the SHA-256 in the request's signature.
 	ChecksSignature atomic.Bool
 	// NoConditionalReads says that the provider mishandles If-None-Match on GET. Any read that
 	// discovers this sets the flag.

@@ -32,8 +32,8 @@ func NewPayload(body []byte) Payload {
 	})}
 }
 
-// withDigest calls write with a digest of p, so that the store can detect a damaged body. write
-// gets an MD5 or, if the store checks signatures, an SDK option that signs the SHA-256.
+// withDigest calls write with a digest of p, so that the store can detect a damaged body. The
+// digest is either an MD5, or a SHA-256 passed as an SDK option.
 func (b *Bucket) withDigest(p Payload, write func(md5 *string, opts ...func(*s3.Options)) error) error {
 	if !b.Traits.ChecksSignature.Load() {
 		return write(b.contentMD5(p.Bytes))

@@ -47,8 +47,8 @@ func (b *Bucket) CreateUploadOnce(ctx context.Context, o Object) (Upload, error)
 
 // PutPart uploads one part in one request, and returns its ETag. index starts at 0.
 //
-// Retrying cannot corrupt the object. At worst, a delayed duplicate changes the part's ETag, and
-// CompleteMultipartUpload fails.
+// It is safe to retry. If an earlier try arrives late and changes the part's ETag,
+// CompleteMultipartUpload fails, but no data is corrupted.
 func (b *Bucket) PutPart(ctx context.Context, u Upload, index int, p Payload) (etag string, err error) {
 	err = b.withDigest(p, func(md5 *string, opts ...func(*s3.Options)) error {
 		out, err := send(ctx, b, b.api.UploadPart, &s3.UploadPartInput{
@@ -68,11 +68,7 @@ func partNumber(index int) *int32 {
 }
 
 // CompleteUpload completes an upload, and returns the object's ETag. size is the object's expected
-// length. CompleteUpload checks the object with a HEAD request in two cases:
-//   - The request failed or returned no ETag. The object may exist anyway: if a successful reply is
-//     lost, the retry fails with NoSuchUpload.
-//   - The reply's ETag is not trusted yet. Some stores return a wrong ETag here, so every upload is
-//     checked until a reply and its HEAD agree.
+// length.
 func (b *Bucket) CompleteUpload(ctx context.Context, u Upload, partETags []string, size int64) (string, error) {
 	in := b.newCompletion(u, partETags)
 	if b.Traits.NeedsCondition {
@@ -88,9 +84,12 @@ func (b *Bucket) CompleteUpload(ctx context.Context, u Upload, partETags []strin
 		}
 		return err
 	})
+	// Some stores reply with a wrong ETag, so trust replies only once a HEAD has confirmed one.
 	if replyETag != "" && b.trustCompletionETag.Load() {
 		return replyETag, nil
 	}
+	// Look for the object even after an error. If the first try succeeded but its reply was lost,
+	// the retry has failed with NoSuchUpload.
 	head, headErr := b.Head(ctx, u.Key)
 	switch {
 	case headErr != nil:

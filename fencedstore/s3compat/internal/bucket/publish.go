@@ -117,8 +117,8 @@ func (b *Bucket) isUnlisted(ctx context.Context, u Upload) bool {
 	if len(ids) == 0 {
 		return true
 	}
-	// One of the listed uploads could still be u: Cloudflare R2 reportedly gives an upload a new ID
-	// in each listing. So trust the IDs only if a second listing returns the same ones.
+	// u's ID is not listed, but that proves nothing unless IDs are stable. Cloudflare R2 reportedly
+	// gives an upload a new ID in each listing. List again, to check that the IDs stay the same.
 	again, err := b.UploadsOf(ctx, u.Key)
 	slices.Sort(ids)
 	slices.Sort(again)

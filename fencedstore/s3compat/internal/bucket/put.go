@@ -24,13 +24,15 @@ type Object struct {
 	ContentEncoding, ContentDisposition, CacheControl string
 }
 
-// Put creates an object with one request, and returns its ETag. The caller must pick a new key for
-// each try, or a delayed earlier try could change the ETag.
+// Put creates an object with one request, and returns its ETag.
+//
+// Use a new key for each retry. Otherwise an earlier try could arrive late, overwrite the object,
+// and invalidate the returned ETag.
 func (b *Bucket) Put(ctx context.Context, o Object, p Payload) (string, error) {
 	etag, err := b.put(ctx, o, p, "")
 	if b.Traits.NeedsCondition && Classify(err) == Lost {
-		// Nobody else uses this new key, so If-None-Match failed because a proxy sent our request
-		// twice. We did not get the object's ETag, so let the caller retry under another key.
+		// The key is new and only ours, yet the object exists: a proxy must have sent our request
+		// twice. The failed copy's response has no ETag, so let the caller retry under another key.
 		err = &transientError{err}
 	}
 	return etag, err
@@ -94,8 +96,7 @@ func (b *Bucket) PutIf(ctx context.Context, o Object, body []byte, etag string, 
 }
 
 // StreamIf sends a conditional PUT like PutIf, but reads the bytes from stream, so that the caller
-// can stall the upload. body must hold the same bytes; it supplies only the length and the MD5. The
-// payload is not signed, since signing would read the whole stream first.
+// can stall the upload. body must hold the same bytes, for computing the length and the MD5.
 func (b *Bucket) StreamIf(ctx context.Context, o Object, body []byte, stream io.Reader, etag string) error {
 	in := b.newPut(o, body)
 	in.Body = stream
@@ -103,6 +104,7 @@ func (b *Bucket) StreamIf(ctx context.Context, o Object, body []byte, stream io.
 	b.setCondition(in, etag)
 	_, err := send(ctx, b, b.api.PutObject, in, func(o *s3.Options) {
 		o.RequestChecksumCalculation = aws.RequestChecksumCalculationWhenRequired
+		// Do not sign the payload: signing would read the whole stream before sending any of it.
 		o.APIOptions = append(o.APIOptions, v4.SwapComputePayloadSHA256ForUnsignedPayloadMiddleware)
 	})
 	return err

@@ -18,18 +18,19 @@ import (
 // space to keep the connection alive.
 const maxPreamble = 64 << 10
 
-// findErrorIn200 is an SDK option that turns a 200 with an error body into a 500. The SDK itself
-// does so for only a few operations; for the others it would report a write as done, or a listing
-// as empty.
+// findErrorIn200 is an SDK option that turns an HTTP 200 with an error body into a 500. For most
+// operations the SDK overlooks the error, and would report a failed write as done, or a failed
+// listing as empty.
 func findErrorIn200(o *s3.Options) {
 	o.APIOptions = append(o.APIOptions, func(stack *middleware.Stack) error {
 		return stack.Deserialize.Add(middleware.DeserializeMiddlewareFunc("fenced:ErrorIn200", checkBody), middleware.After)
 	})
 }
 
-// storeErrorHeader is a header that checkBody adds to an HTTP 200 or 507 whose body is an S3 error.
-// It distinguishes a 507 from the store (out of space) from a 507 from a proxy. The error code
-// cannot do that, because the SDK may report InsufficientStorage for both.
+// storeErrorHeader marks an HTTP 200 or 507 whose body is an S3 error. checkBody adds it.
+//
+// We need the header to tell the store's own 507 (out of space) from a proxy's 507. The SDK may
+// report the same error code for both.
 const storeErrorHeader = "Fenced-Store-Error"
 
 // hasStoreError reports whether err comes from a 200 or 507 whose body is an S3 error.

@@ -19,8 +19,8 @@ const (
 	// minRate is the bandwidth of the slowest network link that timeouts allow for, in bytes per
 	// second. Concurrent slow transfers only have to reach this rate together.
 	minRate = 64 << 10
-	// maxSlowdown limits how far a retry's timeout is extended on a congested link. At most, the
-	// timeout allows for this many transfers sharing minRate.
+	// maxSlowdown caps the timeout of a retry on a congested link. Competing transfers can stretch
+	// the time allowed for the retry's data by at most this factor.
 	maxSlowdown = 64
 	// maxJoinSize is the upload size beyond which CompletionTimeout stops growing. At this size,
 	// the timeout is AttemptTimeout plus ten minutes. AWS says that completing an upload can take
@@ -66,23 +66,24 @@ func isInconsistentRead(err error) bool {
 	return errors.Is(err, register.ErrCorrupt) || errors.Is(err, s3err.ErrRegisterGone)
 }
 
-// isOutage reports whether a retryable error means that the store is down or overloaded. A missing
-// response counts only if the endpoint has answered before; otherwise its address is more likely
-// misspelled.
+// isOutage reports whether a retryable error means that the store is down or overloaded.
 func (b *Bucket) isOutage(err error) bool {
 	status, code := Status(err)
 	switch {
 	case isInconsistentRead(err), IsTransient(err), isUnsent(err) && !isDialError(err):
 		return false
 	case status == 0:
+		// There was no response. If the endpoint has never answered, a wrong address is more likely
+		// than an outage.
 		return b.reached.Load()
 	}
 	return isOverloaded(status, code)
 }
 
-// timeoutFor returns the timeout for transferring size bytes with no competing traffic. A
-// progress-based timeout would not work: the transport buffers megabytes, so an upload looks
-// stalled while those buffers drain.
+// timeoutFor returns the timeout for transferring size bytes with no competing traffic.
+//
+// We go by size because we cannot watch an upload's progress. The transport buffers megabytes, and
+// a healthy upload looks stalled while those buffers drain.
 func (b *Bucket) timeoutFor(size int64) time.Duration {
 	return b.AttemptTimeout + time.Duration(size/minRate)*time.Second
 }
@@ -97,10 +98,11 @@ func (b *Bucket) RetryWithTimeout(ctx context.Context, size int64, try func(ctx 
 	})
 }
 
-// tryWithTimeout calls try once, with a timeout for size bytes. Normally the timeout assumes that
-// the transfer has the network link to itself, so that a dead connection is noticed early. If the
-// previous try timed out (lastErr), the link may just be congested, and this try gets more time.
+// tryWithTimeout calls try once, with a timeout for size bytes. lastErr is the error of the
+// previous try, if any.
 func (b *Bucket) tryWithTimeout(ctx context.Context, size int64, lastErr error, try func(ctx context.Context) error) error {
+	// Start with a short timeout, to notice a dead connection early. If the previous try timed out,
+	// the link may just be congested, so allow more time.
 	limit := b.timeoutFor(size)
 	if errors.Is(lastErr, context.DeadlineExceeded) {
 		size *= 2 // this try shares the link with the previous try's bytes, which the kernel is still sending
@@ -119,6 +121,8 @@ func (b *Bucket) tryWithTimeout(ctx context.Context, size int64, lastErr error, 
 func (b *Bucket) transfer(ctx context.Context, size int64, try func(ctx context.Context) error) error {
 	transferCtx, cancel := context.WithCancel(ctx)
 	defer cancel()
+	// Count this transfer as slow only after AttemptTimeout. Each slow transfer extends the others'
+	// timeouts, so counting healthy ones would delay noticing a dead connection.
 	slow := time.AfterFunc(b.AttemptTimeout, func() {
 		b.waitAtSharedRate(transferCtx, size)
 		cancel()
@@ -131,12 +135,9 @@ func (b *Bucket) transfer(ctx context.Context, size int64, try func(ctx context.
 	return err
 }
 
-// waitAtSharedRate sleeps for as long as it takes to transfer size bytes at minRate, or until ctx
-// ends. The caller uses it as the timeout of a slow transfer. Concurrent calls share minRate, so
-// two calls each sleep twice as long.
-//
-// Call it only after a transfer has exceeded AttemptTimeout. If healthy transfers called it too,
-// they would stretch the timeout of a dead connection.
+// waitAtSharedRate simulates a transfer of size bytes over the slowest supported link (minRate). It
+// returns when that transfer would be done, or ctx ends. Concurrent calls share the simulated link,
+// so two calls each take twice as long.
 func (b *Bucket) waitAtSharedRate(ctx context.Context, size int64) {
 	const ticksPerSecond = 10
 	b.slowTransfers.Add(1)

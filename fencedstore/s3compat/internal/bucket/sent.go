@@ -33,13 +33,14 @@ func (w *sendTracker) HandleDeserialize(ctx context.Context, in middleware.Deser
 	return next.HandleDeserialize(ctx, in)
 }
 
-// wrap adds what the tracker knows to err. It returns an *unsentError if nothing was sent, and a
-// *repeatedError for a dial error that came after the request was already sent once.
+// wrap annotates err with whether the request was sent, so that Classify can tell whether it may
+// have taken effect.
 func (w *sendTracker) wrap(err error) error {
 	switch {
 	case w.watched.Load() && !w.sent.Load():
 		return &unsentError{err}
 	case w.wroteHeaders.Load() && isDialError(err):
+		// The HTTP client sent the request once, and then failed to connect for its own retry.
 		return &repeatedError{err}
 	}
 	return err
