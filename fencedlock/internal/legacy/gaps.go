@@ -13,10 +13,8 @@ const (
 	maxGaps = 1000
 )
 
-// gaps records how long to leave each legacy key free, so that users of the old library can get it.
-// The gap is half the time for which this process last held the key, up to maxGap: after holding a
-// key for 100 ms, we wait 50 ms. If all processes do so, a busy key is free for up to a third of
-// the time.
+// gaps keeps us from starving the users of the old lock library. For each of that library's keys,
+// it records how long we pause before taking the key again.
 type gaps struct {
 	mu    sync.Mutex
 	byKey map[string]time.Duration
@@ -28,6 +26,7 @@ func (g *gaps) record(key string, held time.Duration) {
 	if g.byKey == nil || len(g.byKey) >= maxGaps {
 		g.byKey = map[string]time.Duration{} // clearing is fine: a busy key is added again at its next release
 	}
+	// Holding for 100 ms and pausing for 50 ms leaves a busy key free a third of the time.
 	g.byKey[key] = min(held/2, maxGap)
 }
 
