@@ -5,8 +5,8 @@ import "sync"
 // sharedBuffers lets a batch reuse the upload buffers of finished batches. It holds *[]byte.
 var sharedBuffers sync.Pool
 
-// buffers is a free list that lets one batch reuse its upload buffers. A sync.Pool alone could use
-// more memory, because it may drop buffers and so force new allocations.
+// buffers is a free list that lets one batch reuse its upload buffers. Unlike a sync.Pool, it never
+// drops a buffer on its own, which keeps the batch's allocations low.
 type buffers struct {
 	mu    sync.Mutex
 	spare [][]byte

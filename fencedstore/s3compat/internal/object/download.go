@@ -57,10 +57,8 @@ func (s *Store) openData(ctx context.Context, key string, en *register.Entry, of
 	return newVerifier(d, n, sum), nil
 }
 
-// checkETag detects an overwritten object during a range read. A changed ETag is not proof, because
-// copying or re-encrypting the bucket can change it too. So on a mismatch, checkETag verifies the
-// checksum of the whole value, and caches a success. It skips values that are too large or have no
-// checksum.
+// checkETag returns an error if a range read hits an object that was overwritten with other data.
+// It cannot check values that are too large or have no checksum.
 func (s *Store) checkETag(ctx context.Context, got version, en *register.Entry) error {
 	if got.etag == en.ETag || en.SHA256 == "" || en.Size > maxVerifySize {
 		return nil
@@ -68,6 +66,8 @@ func (s *Store) checkETag(ctx context.Context, got version, en *register.Entry) 
 	if _, ok := s.verified.Get(got); ok {
 		return nil
 	}
+	// The ETag has changed, but copying or re-encrypting the bucket can cause that too. Read the
+	// whole value, so that its checksum decides.
 	whole, err := s.openData(ctx, got.key, en, 0, en.Size)
 	if err != nil {
 		return err

@@ -58,9 +58,11 @@ type Value struct {
 	InlineLimit int64
 }
 
-// Add reads v to its end, and makes it the value of en. It returns the value's size if the value is
-// stored inline in en, and otherwise 0. An upload may continue in the background, so call Wait
-// before using en.
+// Add reads v to its end, and makes it the value of en. It returns the number of bytes stored
+// inline in en.
+//
+// A value that is too large to inline may still be uploading when Add returns, so call Wait before
+// using en.
 func (u *Staging) Add(ctx context.Context, en *register.Entry, v Value) (inline int64, err error) {
 	src := &source{r: v.Body}
 	prefix, err := src.fill(nil, int(v.InlineLimit)+1)

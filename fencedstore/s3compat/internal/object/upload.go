@@ -22,8 +22,10 @@ func (s *Store) Describe(f fencedstore.Fence, name, contentType string) bucket.O
 	return bucket.Object{Key: s.layout.Folder(f.Resource) + name, ContentType: contentType, Metadata: register.Metadata(f.ID)}
 }
 
-// Put uploads body, retrying under the same name. A delayed try can later change the object's ETag,
-// so use Put only if readers ignore the ETag, as they do for pages of the key index.
+// Put uploads body, retrying under the same name.
+//
+// Use it only for objects whose ETag does not matter, such as pages of the key index. A try that
+// timed out can still reach the store after Put returns, and change the ETag.
 func (s *Store) Put(ctx context.Context, o bucket.Object, body []byte) error {
 	return s.bucket.RetryWithTimeout(ctx, int64(len(body)), func(ctx context.Context) error {
 		return s.bucket.Overwrite(ctx, o, body)
@@ -43,9 +45,6 @@ func (u *Staging) newObject(key string, en *register.Entry) bucket.Object {
 }
 
 // putWhole uploads the value of en in one request.
-//
-// Each retry uses a new object name. Otherwise a delayed earlier try could overwrite the object and
-// invalidate en.ETag, because some stores assign a new ETag even to identical bytes.
 func (u *Staging) putWhole(key string, en *register.Entry, buf []byte) error {
 	var tried []string
 	err := u.sendBuffer(u.background, buf, func(ctx context.Context, p bucket.Payload) (err error) {
@@ -54,6 +53,8 @@ func (u *Staging) putWhole(key string, en *register.Entry, buf []byte) error {
 		var hashing sync.WaitGroup
 		defer hashing.Wait()
 		hashing.Go(func() { en.SHA256 = p.SHA256() })
+		// Use a new object name for each try, so that an earlier try cannot arrive late and
+		// overwrite the object. On some stores, even identical bytes would invalidate en.ETag.
 		en.ETag, err = u.store.bucket.Put(ctx, u.newObject(key, en), p)
 		tried = append(tried, en.Data)
 		return err
