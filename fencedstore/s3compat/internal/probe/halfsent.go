@@ -19,9 +19,9 @@ const (
 	// slowSize is the body size of the write that checkHalfSent stalls halfway. A small body could
 	// sit in buffers without reaching the store.
 	slowSize = 256 << 10
-	// minHold is how long the stalled write waits for the competing write to finish, before
-	// adjusting for latency and AttemptTimeout. Waiting forever would deadlock on MinIO, which
-	// blocks the competing write until the stalled write is done.
+	// minHold is the base timeout for which checkHalfSent stalls one write while a second write
+	// runs. Without a timeout the test would deadlock on MinIO, where the second write waits for
+	// the first.
 	minHold = 500 * time.Millisecond
 )
 
@@ -106,8 +106,9 @@ func (p *prober) judge(r overtakeResult) (string, error) {
 		return "", p.diagnose(r.fastErr)
 	}
 	detail := "others wait for a write that is half-sent: " + formatAnswer(cmp.Or(r.conflict, r.fastErr))
-	// The competing write failed its If-Match, so the object has changed. Only the write that we
-	// stalled can have changed it, even if that write returned an error. Read the new ETag.
+	// Later checks need the object's new ETag, so read it. The stalled write must have changed the
+	// object, even if it returned an error: nothing else could make the second write fail its
+	// If-Match.
 	_, info, err := p.get()
 	if err == nil {
 		p.etag, err = bucket.StrongETag(info.ETag)

@@ -84,15 +84,15 @@ const (
 	hintWrite = "set Options.ReadOnly for credentials that cannot write, or ServerSideEncryption or ACL if the bucket's policy demands them"
 )
 
-// diagnose adds the likely cause to an unexpected error of a conditional write. Stores use the same
-// codes for an unsupported condition as for other headers that they refuse, so diagnose tries an
-// unconditional write to tell them apart.
+// diagnose adds the likely cause to an unexpected error of a conditional write.
 func (p *prober) diagnose(err error) error {
 	status, code := bucket.Status(err)
 	aboutHeaders := status == http.StatusNotImplemented || (status == http.StatusBadRequest && badHeaderCodes[code])
 	if !aboutHeaders && !bucket.IsDenied(err) {
 		return err
 	}
+	// The error does not say whether the store objects to the condition or to another header. To
+	// find out, write without the condition.
 	plain := p.sibling(".plain")
 	plainErr := p.bucket.RetryWithTimeout(p.ctx, 0, func(ctx context.Context) error {
 		return p.bucket.Overwrite(ctx, plain.object(), randomBody())

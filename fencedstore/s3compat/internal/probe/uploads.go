@@ -27,8 +27,10 @@ func Uploads(ctx context.Context, b *bucket.Bucket, layout register.Layout) (con
 		return false, err
 	}
 	// Replay the older upload's CompleteMultipartUpload, as a stale holder might. The newer object
-	// must survive even if If-Match passes, so send the current ETag. A stale holder's If-Match can
-	// pass too: an object can regain its old ETag if a successor writes the old bytes again.
+	// must survive.
+	//
+	// Send the current ETag to test the worst case, in which If-Match passes. A real stale holder's
+	// If-Match passes if its successor has rewritten the object with unchanged bytes.
 	older.Over = p.etag
 	err = b.Retry(ctx, func() error {
 		answer := b.Complete(ctx, p.key, older)
