@@ -76,15 +76,16 @@ func (c *completer) run(ctx context.Context) error {
 	}
 }
 
-// giveUp runs after the writer's ctx has ended. It abandons the upload if the store keeps refusing
-// to complete it.
+// giveUp abandons an upload that the store keeps refusing to complete. The original writer calls it
+// after its ctx has ended.
 //
-// Aborting an upload can destroy an object that is being assembled. Only the writer knows whether
-// one of its requests may still be running, so a later holder could not safely make this decision.
+// We cannot leave this job to the next holder. An abort can destroy the object if one of our
+// CompleteMultipartUpload requests is still running, and only we have seen their responses.
 func (c *completer) giveUp(ctx context.Context) {
-	// Decide whether the failure is permanent. With no InternalError, the store has refused
-	// outright. After MaxTries InternalErrors, it is unlikely to recover. Anything in between is
-	// probably temporary, so leave the upload for the next holder to complete.
+	// Give up only if the failure looks permanent. Judge by the number of InternalError responses:
+	//   - None: the store has refused outright, so give up.
+	//   - MaxTries or more: the store is unlikely to recover, so give up.
+	//   - Only a few: leave the upload for the next holder to complete.
 	c.facts.OutOfRetries = c.internalErrors == 0 || c.internalErrors >= bucket.MaxTries
 	if completion.Next(c.facts) != completion.Withdraw {
 		return
@@ -169,9 +170,9 @@ func (c *completer) try(ctx context.Context) error {
 func (c *completer) abort(ctx context.Context) error {
 	found, err := c.Bucket.AbortIfOpen(ctx, c.upload())
 	if !found && c.facts.Answer != completion.Invalid {
-		// The upload is gone, but its object may yet appear, so we must not report that nothing was
-		// written. For example, a load balancer sent our CompleteMultipartUpload twice, and the
-		// store refused one copy but is executing the other.
+		// Do not report that the write was refused: the upload is gone, so another request may be
+		// completing it. For example, a load balancer sent our CompleteMultipartUpload twice, and
+		// the store refused one copy but is executing the other.
 		c.refusal = nil
 	}
 	return err
@@ -205,9 +206,8 @@ func (c *completer) complete(ctx context.Context) error {
 	return c.answer
 }
 
-// withAdvice adds a hint for operators to err. An unfinished upload blocks new claims, so the hint
-// gives the command that aborts the upload. If the upload is already gone, the hint says when
-// claims will stop waiting for its object.
+// withAdvice adds a hint for operators to err, because an unfinished upload blocks new claims. The
+// hint says either how to abort the upload, or how long claims will stay blocked.
 func (c *completer) withAdvice(err error) error {
 	switch {
 	case err == nil, isFenceRefusal(err):

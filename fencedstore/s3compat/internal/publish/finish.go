@@ -39,8 +39,8 @@ func (p *Publisher) FinishAll(ctx context.Context, f fencedstore.Fence, records 
 // abortStrayUploads tries to abort the uploads that failed attempts have left open on t's key. It
 // spares r.Upload.
 //
-// Do not call it once r is committed. From then on, the store may be assembling r's object, which
-// an abort could destroy.
+// Call it only before r.Upload is stored in the register. After that, the store may be assembling
+// the object, and an abort could destroy it.
 func (p *Publisher) abortStrayUploads(ctx context.Context, t target, r *register.Record) {
 	ids, _ := p.Bucket.UploadsOf(ctx, t.key)
 	if r.Upload != "" && !slices.Contains(ids, r.Upload) {

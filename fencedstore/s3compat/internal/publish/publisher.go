@@ -45,9 +45,8 @@ type Publisher struct {
 	conditional atomic.Pointer[bool] // whether CompleteMultipartUpload accepts If-Match and If-None-Match; nil until tested
 }
 
-// target is an object key and the fence under which it is written. A Publisher runs one write per
-// target at a time. The fence is included so that a successor never waits for an older holder's
-// write.
+// target identifies what a write locks within this process: an object key under one fence.
+// Including the fence keeps a new holder from waiting for an older holder's write of the same key.
 type target struct {
 	f   fencedstore.Fence
 	key string

@@ -62,8 +62,8 @@ func (p *Publisher) Write(ctx context.Context, f fencedstore.Fence, o bucket.Obj
 	if err := w.upload(ctx, o, body, sizeHint); err != nil {
 		return w.explainUploadError(ctx, err)
 	}
-	// Disarm the deferred cleanup before the commit. If a hook of the S3 client panics, the commit
-	// may still have taken effect, and the upload must then not be aborted.
+	// A committed upload must not be aborted. Disarm the deferred cleanup now, because the S3
+	// client could panic after the commit has taken effect.
 	abandoned = false
 	if err := w.commitUpload(ctx); err != nil {
 		abandoned = !errors.Is(err, fencedstore.ErrUnknownOutcome)
