@@ -164,13 +164,14 @@ func notifyLost(leases []*Lease) {
 }
 
 // ReleaseRequest returns the request that removes an ended lease from the backend. With KeepFor,
-// the request keeps the resource locked for the rest of that time. KeepFor is ignored if the
-// application never got the lock, or if another holder may have had the lock since.
+// the request keeps the resource locked for the rest of that time.
 func (l *Lease) ReleaseRequest() backend.ReleaseRequest {
 	l.scheduler.mu.Lock()
 	defer l.scheduler.mu.Unlock()
 	now := l.scheduler.now()
 	req := backend.ReleaseRequest{LockRef: l.ref, TTL: l.terms.TTL, Proposal: now.Proposal()}
+	// Apply KeepFor only if we ended a held lease ourselves. After any other loss, another holder
+	// may have had the lock.
 	givenUp := l.state == Lost && (l.end.reason == HeldTooLong || l.end.reason == Closed)
 	if l.state == Released || givenUp {
 		req.KeepFor = l.keepRemaining(now)

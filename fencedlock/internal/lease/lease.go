@@ -156,7 +156,8 @@ func (l *Lease) start(grant backend.Grant, v Validity, now clock.Instant) bool {
 }
 
 // maxInheritAge is how long after its last grant or renewal a lock may be passed to a local waiter.
-// Passing skips the backend, so it would not notice that an operator has force-released the lock.
+// Passing sends no request, so without this limit we could keep passing a lock that an operator has
+// force-released.
 const maxInheritAge = backend.FirstLease
 
 // Inherit passes the lock from prev, which was just released, to l without a request to the

@@ -28,8 +28,8 @@ func (l *Lease) HoldLegacy(fenceID int64, sent clock.Instant) {
 	if l.end.err != nil {
 		return
 	}
-	// The lease must not outlast the other lock library's key. A renewal since the key was
-	// requested has extended only our own lock, so count the TTL from the key's request.
+	// The lease must not outlast the other library's key, whose TTL started at sent. If our own
+	// lock was renewed after that time, move the start of the lease back.
 	if sent.Mono < l.validity.Start.Mono {
 		l.validity.Start = sent
 		l.renewal.due = min(l.renewal.due, l.nextRenewal())

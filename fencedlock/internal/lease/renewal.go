@@ -55,8 +55,8 @@ func (s *Scheduler) Renew(ctx context.Context, leases ...*Lease) []error {
 		if ended != nil {
 			continue
 		}
-		// Do not wait for the reply longer than the lease lasts. After a clock jump, left is 0
-		// because the time left is unknown; the lease then has up to TTL/3 to be renewed.
+		// Do not wait for the reply longer than the lease lasts. If a clock jump has made the time
+		// left unknown (0), wait up to TTL/3.
 		timeout = min(timeout, cmp.Or(left, l.terms.TTL/3))
 		s.mu.Lock()
 		attempts[i] = l.newAttempt(0, s.now())
@@ -90,8 +90,7 @@ func (l *Lease) tick(now clock.Instant) {
 	l.scheduler.schedule(l, now)
 }
 
-// expire ends the lease if its time is up, and reports whether it did. After a clock jump, the time
-// left is uncertain, so a renewal becomes due at once and must succeed within TTL/3 at most.
+// expire ends the lease if its time is up, and reports whether it did.
 func (l *Lease) expire(now clock.Instant) bool {
 	r := &l.renewal
 	var over bool
@@ -100,6 +99,8 @@ func (l *Lease) expire(now clock.Instant) bool {
 		l.lose(HeldTooLong)
 		return true
 	case l.validity.ClockJumped(now):
+		// The clock jump makes the time left uncertain. Renew at once, and end the lease unless a
+		// renewal succeeds by confirmBy.
 		if r.confirmBy == 0 {
 			r.confirmBy = now.Mono + min(l.terms.TTL/3, l.validity.remainingMono(now))
 			r.due = now.Mono
@@ -142,9 +143,9 @@ func (l *Lease) nextTick(now clock.Instant) time.Duration {
 }
 
 // applyResult handles the result of a renewal: it extends the lease, ends it, or schedules a retry.
-// It ignores a renewal that became outdated in flight, because the lease got a new fence or
-// acquired another lock library's key (Options.Legacy).
 func (l *Lease) applyResult(a *attempt, sent, now clock.Instant) {
+	// Ignore an outdated renewal: one sent before the lease got a new fence, or before it acquired
+	// another lock library's key (Options.Legacy).
 	current := (l.state == Granted || l.state == Held) && a.req.FenceID == l.ref.FenceID && a.req.Legacy.FenceID == l.ref.Legacy.FenceID
 	if !current || l.expire(now) {
 		return

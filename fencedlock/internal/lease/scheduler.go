@@ -27,9 +27,9 @@ type Scheduler struct {
 	timeouts backend.Timeouts
 	now      clock.Clock
 	onLoss   func(*Lease, Reason)
-	// renewEarly brings each lock's first renewal forward. In a quorum, a server refuses a new lock
-	// if it has not yet processed the previous holder's release. A renewal copies the lock to such
-	// servers.
+	// renewEarly brings each lock's first renewal forward, because a renewal copies the lock to the
+	// quorum servers that lack it. A new lock can be missing on a server that was slow to process
+	// the previous holder's release.
 	renewEarly bool
 	notifier   notifier
 	wg         sync.WaitGroup // counts the timer goroutine and the renewal batches in flight
@@ -88,11 +88,12 @@ func (s *Scheduler) schedule(l *Lease, now clock.Instant) {
 	case !s.running:
 		s.start(due, now)
 	case due < s.wakeAt:
-		// l is due before the timer fires, so reset the timer. A reset is costly, because it wakes
-		// the network poller's thread. So also shorten future sleeps: similar leases will then be
-		// due after the next wake-up, and need no reset.
+		// l is due before the timer fires, so reset the timer.
 		s.wakeAt = due
 		s.keepSleepLimit = true
+		// Avoid further timer resets, which are costly: each wakes the network poller's thread. If
+		// l is due in 100 ms, limit future sleeps to 100 ms. The timer then fires in time for the
+		// next lease like l.
 		s.sleepLimit = min(s.sleepLimit, max(due-now.Mono, minSleepLimit))
 		s.timer.Reset(due - now.Mono)
 	case due < s.wakeAt+s.sleepLimit:

@@ -68,11 +68,11 @@ func (s *Scheduler) startSenders(q *serverQueue) {
 	}
 }
 
-// runSender renews one batch and notifies the observers. Only maxSenders batches may run at once,
-// so it makes room for the next batch as soon as the reply arrives or is overdue. Otherwise a slow
-// reply or observer would delay other renewals.
+// runSender renews one batch and notifies the observers.
 func (s *Scheduler) runSender(q *serverQueue) {
 	batch := s.takeBatch(q)
+	// A slow reply must not delay other renewals, so an overdue batch stops counting toward
+	// maxSenders.
 	overdue := time.AfterFunc(s.timeouts.Command, func() { s.freeSender(q) })
 	if len(batch) > 0 { // the leases may have ended meanwhile
 		ctx, cancel := context.WithTimeout(context.Background(), s.timeouts.Request())
@@ -83,6 +83,7 @@ func (s *Scheduler) runSender(q *serverQueue) {
 		s.freeSender(q)
 	}
 	s.wg.Done()
+	// Notify last, so that a slow observer does not delay other renewals.
 	s.notifier.notify(batch)
 }
 
