@@ -18,9 +18,11 @@ var (
 	ErrContended             = errors.New("s3compat: other writers came first too often")
 )
 
-// MissingError says that the register refers to an object that does not exist. The error matches
-// [register.ErrCorrupt], but does not prove corruption: a newer version of the register may no
-// longer need the object.
+// MissingError says that the register refers to an object that does not exist. It matches
+// [register.ErrCorrupt].
+//
+// The cause may be harmless: after we read the register, a commit replaced the object and GC
+// deleted it.
 type MissingError struct {
 	Name string // the object's key, relative to the resource's folder
 	Err  error
