@@ -65,12 +65,11 @@ type Receipt struct {
 	overdue bool // Wait returned before all releases were confirmed; reset by Submit
 }
 
-// Submit releases abandoned locks in the background, and tracks them in receipt. If one of our
-// acquires is still in flight and could take a lock again, that lock is released a second time
-// later.
+// Submit releases abandoned locks in the background, and tracks them in receipt.
 func (r *Releaser) Submit(receipt *Receipt, orphans ...Orphan) {
 	jobs := make([]*job, len(orphans))
 	for i, o := range orphans {
+		// By default, plan a second release, in case a delayed acquire arrives after the first.
 		jobs[i] = r.newJob(o, releaseAndRecheck)
 		if o.Answered || r.backend.Capabilities().UndoesLateGrants {
 			jobs[i].step = releaseOnce

@@ -113,10 +113,6 @@ func (w *worker) run() {
 
 // next returns the jobs to send, and moves them to the back of the queue. If no job is due, it
 // returns how long to wait. An empty batch with no wait means that the worker should exit.
-//
-// During shutdown, jobs are sent at once, except for rechecks: releases that are meant to undo a
-// delayed acquire. Sent early, a recheck could overtake that acquire, and the lock would stay held
-// for its TTL.
 func (w *worker) next() (batch, expired []*job, wait time.Duration) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -125,6 +121,9 @@ func (w *worker) next() (batch, expired []*job, wait time.Duration) {
 	var later []*job
 	for _, j := range w.queue {
 		tooFarOff := stopped && j.due > now+backend.RecheckAfter
+		// During shutdown, send releases without delay. The exception is a recheck, whose job is to
+		// undo a delayed acquire: if the recheck arrived first, the lock would stay held for its
+		// TTL.
 		hurried := stopped && j.step != recheck
 		switch {
 		case j.step == finished, j.step == recheck && (now >= j.expires || tooFarOff):
@@ -194,13 +193,14 @@ func (w *worker) send(batch []*job) bool {
 	return ok
 }
 
-// advance updates j after the backend has answered its release. If our own acquire may still be in
-// flight, it could take the lock after this release, so advance schedules a second release.
+// advance updates j after the backend has answered its release.
 func (j *job) advance(status backend.Status, now time.Duration) {
 	if j.step != recheck {
 		close(j.confirmed)
 	}
 	if j.step == releaseAndRecheck && (status != backend.Released || j.Duplicated) {
+		// Our own acquire may still be in flight, and take the lock after this release. Release
+		// again later.
 		j.step = recheck
 		j.due = now + backend.RecheckAfter
 	} else {
