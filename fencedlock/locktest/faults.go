@@ -31,12 +31,13 @@ const (
 //	locker := server.Locker(t, nil, faults)
 //	faults.Only(locktest.Renew).FailNext(3, nil)
 //
-// Each command in a pipeline counts separately toward the n of [Faults.FailNext] and
-// [Faults.LoseReply]. The commands with which go-redis sets up a connection are ignored. Faults are
-// injected above the client's own retries, so the caller sees every fault.
+// Add a Faults to a client before you create a Locker on that client. The client does not retry an
+// injected fault, so its caller sees every one.
 //
-// Add a Faults to a client before you create a Locker on that client. Clients and Lockers that
-// share a Faults share its counts.
+// [Faults.FailNext] and [Faults.LoseReply] count commands as follows:
+//   - Each command in a pipeline counts separately.
+//   - The commands with which go-redis sets up a connection are ignored.
+//   - Clients and Lockers that share a Faults share its counts.
 type Faults struct {
 	mu       sync.Mutex
 	only     []string

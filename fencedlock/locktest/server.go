@@ -96,8 +96,9 @@ func (s *Server) Locker(tb testing.TB, opts *fencedlock.Options, hooks ...redis.
 func (s *Server) Held(resource string) bool { return len(s.lockKeys(resource)) > 0 }
 
 // Expire ends the lease on resource as if its TTL had run out, and reports whether there was a
-// lock. It finds the lock under any key prefix. The holder notices the loss at its next renewal.
-// Expire may take half a second, as [Server.Steal] does.
+// lock. The holder notices the loss at its next renewal.
+//
+// Like [Server.Steal], Expire finds the lock under any key prefix, and may block for half a second.
 func (s *Server) Expire(resource string) bool {
 	expired := false
 	locks := s.lockKeys(resource)
@@ -111,13 +112,13 @@ func (s *Server) Expire(resource string) bool {
 	return expired
 }
 
-// endLocks calls end, which must delete or replace the given keys, and then waits until no Locker
-// can hand out the old locks. A Locker may pass a contended lock among its own waiters for half a
-// second without asking Redis.
+// endLocks calls end, which must delete or replace the given keys. It then waits until no Locker
+// can hand out the old locks.
 func (s *Server) endLocks(keys []string, end func()) {
 	reserved := slices.ContainsFunc(keys, s.hasReservedFences)
 	end()
 	if reserved {
+		// For this long, a Locker may still pass the lock to its own waiters without asking Redis.
 		time.Sleep(backend.FirstLease)
 	}
 }
@@ -159,17 +160,21 @@ local fence = redis.call('GET', KEYS[2])
 redis.call('SET', KEYS[1], ARGV[1] .. ':' .. fence .. ':locktest', 'PX', ARGV[3])
 return fence`
 
-// Steal gives resource to a new holder, as happens when a lease runs out while its holder is
-// paused, and returns the new holder's fence. That fence is higher than the old one, and no store
-// has claimed it: claim it in the test if you need to. The new holder keeps the lock until the test
-// ends or the lock is stolen again, and waiters go on waiting.
+// Steal gives resource to a new holder, and returns that holder's fence. It simulates a lease that
+// runs out while its holder is paused.
+//
+// The new fence is higher than the old one. No store has claimed it: claim it in the test if you
+// need to.
+//
+// The new holder keeps the lock until the test ends or the lock is stolen again. Waiters go on
+// waiting.
 //
 // Steal finds the lock under any key prefix (fencedlock.Options.Prefix). If resource is not locked,
 // Steal uses the default prefix.
 //
-// Steal blocks for half a second if the old holder had to wait for the lock. A Locker may pass a
-// contended lock among its own waiters for that long without asking Redis. Blocking ensures that
-// none of them gets the stolen lock after Steal returns.
+// Steal may block for half a second. If the old holder had to wait for the lock, its Locker may
+// pass the lock to its other waiters for that long, without asking Redis. Steal returns once no
+// waiter can get the stolen lock.
 func (s *Server) Steal(tb testing.TB, resource string) fencedstore.Fence {
 	tb.Helper()
 	lock := fencedlock.DefaultPrefix + "{" + tagEscaper.Replace(resource) + "}:lock"
