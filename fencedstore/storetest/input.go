@@ -101,8 +101,7 @@ func wantContextError(done context.Context, what string, err error) error {
 }
 
 // endingContext checks that a write's result matches what was stored, even if its context expires
-// midway. It tries timeouts from zero to about twice the duration of the last successful write. A
-// single measurement could be unusually slow, and make all timeouts too long.
+// midway. It tries timeouts from zero to about twice the duration of a write.
 func endingContext(ctx context.Context, e Env) error {
 	const tries = 20
 	s := e.New()
@@ -128,6 +127,7 @@ func endingContext(ctx context.Context, e Env) error {
 		switch {
 		case err == nil:
 			value = next
+			// Measure again, or one unusually slow write would make all timeouts too long.
 			usual = time.Since(start)
 		case errors.Is(err, fencedstore.ErrUnknownOutcome):
 			// The timed-out write may still be in flight, and could overwrite later writes. Claim a

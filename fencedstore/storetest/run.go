@@ -51,14 +51,16 @@ type Harness struct {
 	//
 	// Interrupt enables the case "applied-write-is-not-refused".
 	Interrupt func(tb testing.TB, s fencedstore.Store, meanwhile func()) fencedstore.Store
-	// Forget must make all marks in s old enough to be removed, and then return the results of the
-	// store's Forget method. This field enables the case "forgotten-holders-stay-refused". That
-	// case uses timestamps from two days ago, in Unix microseconds, as fence IDs.
+	// Forget enables the case "forgotten-holders-stay-refused". Your implementation must:
+	//  1. Make all marks in s old enough to be removed.
+	//  2. Call the store's Forget method, and return its results.
+	//
+	// The case's fence IDs are timestamps from two days ago, in Unix microseconds.
 	Forget func(tb testing.TB, s fencedstore.Store) (int64, error)
-	// Check must set up a backend, and run the store's health check on it. If unsafe is true, it
-	// must first misconfigure the backend so that a stale holder could be accepted again. It
-	// returns an error if the health check fails or reports a finding. This field enables the case
-	// "unsafe-setting-reaches-check".
+	// Check enables the case "unsafe-setting-reaches-check". Your implementation must:
+	//  1. Set up a backend.
+	//  2. If unsafe is true, misconfigure it so that a stale holder could be accepted again.
+	//  3. Run the store's health check, and return an error if it fails or reports a finding.
 	Check func(tb testing.TB, unsafe bool) error
 }
 
