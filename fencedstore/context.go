@@ -104,8 +104,8 @@ func FromContext(ctx context.Context) (Fence, error) {
 //
 // The slices are copies, and are empty if ctx has no fence.
 //
-// While the inner lock is held, released outer locks are omitted, so that the inner work can
-// outlive them. A lost lock is never omitted.
+// Work under the inner lock may continue after an outer lock was released. To allow that, Tenures
+// omits released outer locks while the inner lock is held. It never omits a lock that was lost.
 func Tenures(ctx context.Context) (inner, outer []Tenure) {
 	ts := fromContext(ctx)
 	if ts == nil {
@@ -142,8 +142,8 @@ type Revision struct {
 // RevisionOf returns the current [Revision] of the fences in ctx. Its cost does not depend on the
 // number of fences.
 //
-// Releasing a lock can change what [Tenures] returns for the same context. To avoid missing such a
-// change, call RevisionOf before Tenures.
+// Call RevisionOf before [Tenures]. In the opposite order, a lock released between the two calls
+// could leave you with outdated fences under a current revision.
 func RevisionOf(ctx context.Context) Revision {
 	ts := fromContext(ctx)
 	return Revision{tenures: ts, innerReleased: ts != nil && ts.parent != nil && ts.inner[0].released()}
@@ -172,10 +172,12 @@ func Remaining(ctx context.Context) (left time.Duration, known bool) {
 	return left, known
 }
 
-// Cause is like [context.Cause], but the result never matches ErrStale, ErrFenceReused,
-// ErrNotClaimed or ErrUnknownOutcome in errors.Is. Such a cause is reduced to its message.
-// Otherwise, when one call's ErrStale cancels an errgroup, all the other calls would appear to have
-// been refused too.
+// Cause is like [context.Cause], but keeps one call's store error from being mistaken for
+// another's. For example, if one call's ErrStale cancels an errgroup, the other calls must not
+// appear to have been refused too.
+//
+// If the cause matches ErrStale, ErrFenceReused, ErrNotClaimed or ErrUnknownOutcome, Cause returns
+// a plain error with the same message.
 func Cause(ctx context.Context) error {
 	cause := context.Cause(ctx)
 	for _, verdict := range []error{ErrStale, ErrFenceReused, ErrNotClaimed, ErrUnknownOutcome} {

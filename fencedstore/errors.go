@@ -27,17 +27,19 @@ var (
 	// For details, use errors.As with *[InvalidFenceError].
 	ErrInvalidFence = errors.New("fencedstore: invalid fence")
 	// ErrUnknownOutcome says that a call may or may not have taken effect: it was sent, and its
-	// answer did not arrive in time. It is safe to repeat a claim, or a write that sets a value,
-	// with the same fence. Repeating a write that adds something, such as an INSERT without a
-	// unique key, may apply it twice. For details, use errors.As with *[UnknownOutcomeError].
+	// answer did not arrive in time. For details, use errors.As with *[UnknownOutcomeError].
 	//
-	// Until a newer fence is claimed, the call can still take effect, even after the holder's later
-	// writes.
+	// The call may also take effect late, even after the holder's later writes. Only the claim of a
+	// newer fence rules that out.
+	//
+	// It is safe to repeat a claim, or a write that sets a value, with the same fence. Repeating a
+	// write that adds something, such as an INSERT without a unique key, may apply it twice.
 	//
 	// If the database has a synchronous standby, acquire the lock again before you retry a write.
-	// The first attempt may have committed on the primary only. A retry would find the work done
-	// and report success, although a failover could still lose it. The new lock's claim prevents
-	// that by waiting for the standby to catch up.
+	// Acquiring makes a claim, which waits for the standby to catch up. Without that wait:
+	//  1. The first attempt commits on the primary only.
+	//  2. The retry finds the work done, and reports success.
+	//  3. A failover loses the write.
 	ErrUnknownOutcome = errors.New("fencedstore: outcome unknown")
 	// ErrInvalidArgument says that an argument or an option cannot be used. The call had no effect.
 	// Every ErrInvalidFence also matches ErrInvalidArgument. For details, use errors.As with
@@ -53,8 +55,8 @@ type StaleError struct {
 	Fence Fence
 	// Newest is the highest ID claimed for the resource.
 	//
-	// A store's Forget method deletes old marks. If it has deleted this resource's mark, Newest is
-	// the highest ID among all deleted marks, and can equal Fence.ID.
+	// If the store's Forget method has deleted the resource's mark, Newest is the highest ID that
+	// Forget has deleted for any resource. That ID may be Fence.ID itself.
 	Newest int64
 }
 

@@ -45,6 +45,7 @@ type Store interface {
 	Read(ctx context.Context, key string) ([]byte, error)
 }
 
-// TxStore is a database in which fencedlock.DoTx can run a transaction of type T. A *postgres.Store
-// is one for pgx.Tx, and a *postgres.SQLStore for *sql.Tx. Other modules cannot implement it.
+// TxStore is a database in which fencedlock.DoTx can run a transaction of type T. Use a
+// *postgres.Store for pgx.Tx, or a *postgres.SQLStore for *sql.Tx. Other modules cannot implement
+// TxStore.
 type TxStore[T any] interface{ onetx.Store[T] }
