@@ -1,6 +1,8 @@
-// Package claimpool finds a connection for a claim, even if the pool is exhausted. Waiting could
-// deadlock, because the transactions that hold the connections may themselves be waiting for the
-// claim. So the package opens a spare: an extra connection outside the pool.
+// Package claimpool finds a connection for a claim. If the pool is exhausted, it opens a spare: an
+// extra connection outside the pool.
+//
+// Just waiting for the pool could deadlock, because every connection may belong to a transaction
+// that is waiting for this claim.
 package claimpool
 
 import (

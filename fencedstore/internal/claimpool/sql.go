@@ -19,9 +19,7 @@ const (
 	// unlimitedSize is the size assumed for an sql.DB without SetMaxOpenConns, since the server
 	// still limits connections.
 	unlimitedSize = 32
-	// pingWindow is how long the pool keeps pinging connections before use, once a reply has been
-	// lost. The server may have restarted, which kills every idle connection, and some drivers
-	// notice that only after sending a statement.
+	// pingWindow is how long after a lost reply the pool keeps pinging connections before use.
 	pingWindow = time.Minute
 )
 
@@ -95,6 +93,8 @@ var errLeftOpen = &fencedstore.ArgumentError{Package: "fencedstore", Name: "db",
 func (p *SQLPool) check(ctx context.Context, conn *sql.Conn) error {
 	stop := closeIfStuck(ctx, conn)
 	defer stop()
+	// A recent lost reply may mean that the server restarted, killing every idle connection. Ping
+	// first, because some drivers notice a dead connection only after sending a statement.
 	if at := p.lostReplyAt.Load(); at != nil && time.Since(*at) <= pingWindow {
 		if err := conn.PingContext(ctx); err != nil {
 			return err
@@ -197,15 +197,14 @@ func (c *SQLConn) KeepsNoIdle() bool {
 }
 
 // AllowReplacement reports whether the caller may discard a read-only connection and try another.
-//
-// After a failover, every pooled connection may still lead to the former primary, and sql.DB does
-// not reveal which ones do. So up to poolConns calls return true, enough to replace the whole pool.
-// Further calls return false until [sqlwrap.ResetEvery] has passed.
+// It allows a burst of poolConns replacements, and then none for [sqlwrap.ResetEvery].
 func (c *SQLConn) AllowReplacement(poolConns int) bool {
 	p := c.pool
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if time.Since(p.lastReplaced) > sqlwrap.ResetEvery {
+		// After a failover, any pooled connection may lead to the former primary, and sql.DB does
+		// not reveal which. Allow for replacing them all.
 		p.replacementsLeft = poolConns
 	}
 	if p.replacementsLeft == 0 {
