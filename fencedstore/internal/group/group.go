@@ -26,8 +26,9 @@ type Queue[T, R any] struct {
 	MaxSize int
 	// MaxDelay is how long a request in flight holds back the next one.
 	MaxDelay time.Duration
-	// Send sends one batch of items as a single request, and runs on its own goroutine. It calls
-	// seal to close the batch and get the items. Items of callers that gave up are left out.
+	// Send sends one batch as a single request, on its own goroutine. It gets the items by calling
+	// seal, after which no more items can join the batch. seal omits the items of callers that gave
+	// up.
 	//
 	// ctx has the first caller's context values, and ends when all callers have given up.
 	Send func(ctx context.Context, seal func() []T) R
