@@ -52,9 +52,6 @@ func rowSize(row []driver.Value) int {
 
 // ReadAhead buffers about limit bytes of rows. If the whole result fits, ended is true, and err
 // comes from the callback given to [NewRows].
-//
-// If the result is larger, each call of Next refills the buffer, because a server may disconnect a
-// client that stops reading for too long.
 func (r *Rows) ReadAhead(limit int) (ended bool, err error) {
 	r.freeBytes = limit
 	r.fill()
@@ -130,6 +127,8 @@ func (r *Rows) Next(dest []driver.Value) error {
 	if r.buffered.rows > 0 {
 		row := r.buffered.pop(len(r.names))
 		copy(dest, row)
+		// Refill the buffer after every row, because a server may disconnect a client that stops
+		// reading for too long.
 		r.freeBytes += rowSize(row)
 		clear(row) // so that the queue does not keep the values alive
 		r.fill()
