@@ -74,9 +74,11 @@ type Prologue struct {
 	Locks, SetsMode, Savepoints bool
 }
 
-// MayNeedToRunFirst reports whether p may have to run before the guard's query. On Postgres, the
-// isolation level cannot change after the first query. And LOCK TABLE must come before that query
-// takes the snapshot, or the transaction could read outdated rows from the locked table.
+// MayNeedToRunFirst reports whether p may have to run before the guard's query. Postgres needs two
+// kinds of statement to precede a transaction's first query:
+//   - SET TRANSACTION, because the isolation level cannot change afterwards.
+//   - LOCK TABLE, because the first query takes the snapshot. A snapshot from before the lock could
+//     show outdated rows.
 func (p Prologue) MayNeedToRunFirst() bool { return p.Locks || p.SetsMode }
 
 // Join merges the descriptions of SQL strings that are sent as one batch.
@@ -123,9 +125,9 @@ type Command struct {
 	Kind Kind
 	// Name is the statement's keywords, such as "commit".
 	Name string
-	// Ambiguous is true if the command was found by parsing the SQL under a non-default sql_mode,
-	// such as NO_BACKSLASH_ESCAPES. In MySQL's default mode, the same words may be inside a string
-	// literal.
+	// Ambiguous is true if it may depend on MySQL's sql_mode whether this is a command or just text
+	// inside a string literal. The scanner found it by trying a non-default mode, such as
+	// NO_BACKSLASH_ESCAPES.
 	Ambiguous bool
 }
 
