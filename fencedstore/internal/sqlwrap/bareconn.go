@@ -36,15 +36,16 @@ func (c *Conn) Finish(ctx context.Context, query string) error {
 	return c.RunWithGrace(ctx, finishGrace, query)
 }
 
-// TextTx is a driver.Tx that sends COMMIT and ROLLBACK as SQL strings, through [Conn.Finish]. It
-// replaces a driver's Tx whose Commit and Rollback ignore the context. The driver must keep no
-// transaction state of its own.
+// TextTx is a driver.Tx for drivers whose Commit and Rollback ignore the context. It sends COMMIT
+// and ROLLBACK as SQL strings instead, which can time out (see [Conn.Finish]).
+//
+// TextTx bypasses the driver's Tx, so it suits only drivers that keep no transaction state.
 type TextTx struct {
 	Ctx  context.Context
 	Conn *Conn
-	// Traced is the underlying driver's Tx if that driver is a tracer, and otherwise nil. After
-	// sending its own COMMIT or ROLLBACK, TextTx also ends Traced, so that the tracer sees the
-	// transaction finish. The duplicate statement is a no-op on the server.
+	// Traced is the Tx of a tracing driver, or nil. The tracer sees the transaction finish only if
+	// we also call Commit or Rollback on Traced. That call sends a second COMMIT or ROLLBACK, which
+	// is a no-op on the server.
 	Traced driver.Tx
 }
 

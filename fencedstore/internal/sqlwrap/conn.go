@@ -72,9 +72,7 @@ func (c *guardedConn) IsValid() bool {
 	return !c.discarded && c.tx == nil && c.Conn.IsValid()
 }
 
-// ResetSession implements driver.SessionResetter. If a failed call has left a transaction open, a
-// claim or guarded call gets driver.ErrBadConn, so that database/sql picks another connection.
-// Other calls get the connection as it is, as they would without the wrapper.
+// ResetSession implements driver.SessionResetter.
 func (c *guardedConn) ResetSession(ctx context.Context) error {
 	if !c.IsValid() { // an outer wrapper may not forward IsValid
 		return driver.ErrBadConn
@@ -83,15 +81,20 @@ func (c *guardedConn) ResetSession(ctx context.Context) error {
 	if err := c.Conn.ResetSession(ctx); err != nil || !c.strayTxAbandoned {
 		return err
 	}
+	// A failed call may have left a transaction open, in which a claim or guarded call must not
+	// run. ErrBadConn makes database/sql pick another connection. All other calls pass this check,
+	// as they would without the wrapper.
 	if c.checkIdle(ctx, c.connector.db.Fences(ctx)) != nil {
 		return driver.ErrBadConn
 	}
 	return nil
 }
 
-// discardIfUsed keeps session settings from leaking to the next borrower of the connection. If we
-// reject a call such as a deferred RESET search_path, the earlier SET stays in effect. So if err is
-// not nil and this borrower has run any statement, the connection is discarded. The result is err.
+// discardIfUsed discards the connection if err is not nil and the current borrower has run any
+// statement. It returns err.
+//
+// Discarding keeps session settings from leaking. Suppose that a borrower runs SET search_path, and
+// we reject its deferred RESET. The next borrower would inherit the search_path.
 func (c *guardedConn) discardIfUsed(err error) error {
 	if err != nil && c.checkout.used {
 		c.Discard()
@@ -118,10 +121,8 @@ func (c *guardedConn) BeginTx(ctx context.Context, opts driver.TxOptions) (drive
 	if err := c.beginExplicit(ctx, fs, txOpts); err != nil {
 		return nil, c.discardIfUsed(err)
 	}
-	// fencedlock.DoTx needs to know whether its transaction committed, so it gets an observedTx. If
-	// the DB is wrapped twice, the inner wrapper sees no fences, and leaves that job to the outer
-	// wrapper.
-	if !isOne || fs.None() {
+	// Only fencedlock.DoTx needs an observedTx, to learn whether its transaction committed.
+	if !isOne || fs.None() { // in a DB that is wrapped twice, only the outer wrapper sees fences
 		return c.tx, nil
 	}
 	one.guarded = true
@@ -262,10 +263,11 @@ func (c *guardedConn) Query(query string, args []driver.Value) (driver.Rows, err
 	return c.QueryContext(c.rawContext(), query, sqldriver.Named(args))
 }
 
-// rawContext returns a context for Exec and Query, which take none. It carries the fences of the
-// context that was passed to sql.DB.Conn. If the pool has just opened the connection in the
-// background, database/sql never shows us that context, so the result has no fences.
+// rawContext supplies the fences for Exec and Query, which take no context. It takes them from the
+// context that the user passed to sql.DB.Conn.
 func (c *guardedConn) rawContext() context.Context {
+	// If the pool opened this connection in the background, database/sql never showed us the user's
+	// context, and the call gets no fences.
 	return context.WithoutCancel(cmp.Or(c.checkout.ctx, context.Background()))
 }
 
@@ -279,9 +281,10 @@ type guardedStmt struct {
 	closeLimit <-chan struct{}
 }
 
-// Close implements driver.Stmt. It waits for the server, so it may need a watchdog to keep it from
-// hanging. Inside a transaction, it relies on the transaction's watchdog, if any.
+// Close implements driver.Stmt.
 func (s *guardedStmt) Close() error {
+	// Closing a statement waits for the server, and could hang. Start a watchdog, unless an open
+	// transaction is responsible for that.
 	if s.conn.tx == nil {
 		stop := s.conn.CloseIfStuck(s.closeLimit)
 		defer stop()

@@ -34,8 +34,9 @@ type Config struct {
 	DSN *string
 	// BareDriver makes Driver return the wrapped driver, which is not guarded.
 	BareDriver bool
-	// BareDriverFor is an import path. If that package calls Driver, it gets the unguarded driver
-	// even if BareDriver is false. bun's pgdriver needs this, because it asserts the driver's type.
+	// BareDriverFor is the import path of a package that always gets the unguarded driver from
+	// Driver. bun's pgdriver needs this exception, because it type-asserts the result to its own
+	// driver type.
 	BareDriverFor string
 }
 

@@ -52,9 +52,9 @@ type Session interface {
 	// pool, such as pgxpool, Abandon must stop that pool from reusing the connection.
 	Abandon(ctx context.Context)
 
-	// PreparesArgs reports whether the driver accepts arguments only in prepared statements. Such a
-	// driver returns driver.ErrSkip to make database/sql prepare the statement. The wrapper returns
-	// ErrSkip up front, to avoid beginning a transaction for nothing.
+	// PreparesArgs reports whether the driver rejects unprepared statements that have arguments,
+	// with driver.ErrSkip. Knowing this in advance saves the wrapper from beginning a transaction
+	// for a call that the driver will reject.
 	PreparesArgs() bool
 }
 
@@ -69,17 +69,19 @@ type Decoder interface {
 // TxOptions extends driver.TxOptions with what [Session.Begin] needs for a guarded transaction.
 type TxOptions struct {
 	driver.TxOptions
-	// Implicit is true if the transaction only exists to guard a single autocommit statement. It
-	// must use the session's default isolation level and access mode, even if the driver's BeginTx
-	// would override them. Commit and Rollback must return soon after the context ends.
+	// Implicit is true if the transaction only exists to guard a single autocommit statement. The
+	// transaction must behave like that statement would alone:
+	//   - It uses the session's default isolation level and access mode, even if the driver's BeginTx
+	//     would override them.
+	//   - Its Commit and Rollback return soon after the context ends.
 	Implicit bool
 	// Text describes the single statement of an implicit transaction.
 	Text sqltext.Text
 	// Claim, if not nil, is a claim statement that Begin must commit just before BEGIN, in the same
 	// round trip. Begin fails if the driver cannot do that.
 	//
-	// With a Claim, Begin must not report errors to observers, because DoTx retries with a separate
-	// claim.
+	// If Begin fails, DoTx retries with a separate claim. Since the failure is not final, Begin
+	// must not report it to observers.
 	Claim *txguard.Statement
 }
 
@@ -94,10 +96,11 @@ type Tx interface {
 	// wrapper then rolls back.
 	Admit(ctx context.Context, text sqltext.Text) error
 
-	// Classify converts an error from preparing or running a guarded statement, or from reading its
-	// rows, into the error for the caller. If the server may have ended the transaction, later
-	// calls of Admit and Verify must fail. For an autocommit statement, Classify is called after
-	// the rollback.
+	// Classify converts a guarded statement's error into the error for the caller. err may come
+	// from preparing, running or reading rows. For an autocommit statement, the wrapper has already
+	// rolled back.
+	//
+	// If err may have ended the transaction, later calls of Admit and Verify must fail.
 	Classify(ctx context.Context, err error) error
 
 	// Verify is called before a guarded Commit. It returns an error if the transaction cannot

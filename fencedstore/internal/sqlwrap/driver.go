@@ -50,10 +50,11 @@ func (d *guardedDriver) Open(dsn string) (driver.Conn, error) {
 	return c.Connect(context.Background())
 }
 
-// OpenConnector implements driver.DriverContext. It reuses the Connector for a known DSN, because
-// we compare Connectors to tell whether two sql.DBs use the same database. The result has no Close
-// method, so that one DB cannot close the shared Connector.
+// OpenConnector implements driver.DriverContext. Several sql.DBs may share the returned Connector,
+// so it is wrapped in a struct that hides its Close method.
 func (d *guardedDriver) OpenConnector(dsn string) (driver.Connector, error) {
+	// Reuse the Connector for a known DSN, because we compare Connectors to tell whether two
+	// sql.DBs use the same database.
 	for _, c := range []*Connector{d.parent, d.other.Load()} {
 		if c != nil && c.config.DSN != nil && *c.config.DSN == dsn {
 			return struct{ driver.Connector }{c}, nil

@@ -29,9 +29,10 @@ func (h *Handle) Unguarded(ctx context.Context) context.Context {
 	return context.WithValue(unguarded.NewContext(ctx), handleKey{}, h)
 }
 
-// Connector returns the Connector behind h.DB, or nil if none is known. If another driver, such as
-// a tracer, wraps the Connector, the result is nil until the store has run its first statement with
-// [Handle.Unguarded].
+// Connector returns the Connector behind h.DB, or nil if none is known.
+//
+// A tracing driver can hide the Connector from us. We discover a hidden Connector when the store
+// runs its first statement with [Handle.Unguarded].
 func (h *Handle) Connector() *Connector {
 	if c := h.connector.Load(); c != nil {
 		return c

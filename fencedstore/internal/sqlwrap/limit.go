@@ -8,20 +8,22 @@ import (
 	"github.com/fenced-go/fenced/internal/unguarded"
 )
 
-// This file implements timeouts. If the server stops answering, some drivers block forever, and the
-// blocked caller keeps its lock. So once the context of a call or its transaction has ended, the
-// wrapper waits at most sqldriver.Grace longer.
+// This file keeps calls from hanging. If the server stops answering, some drivers block forever,
+// and the blocked caller never releases its lock. We therefore abort a call sqldriver.Grace after
+// its context, or its transaction's context, has ended.
 //
-// Only fenced calls and the library's own calls need this timeout. If such a call begins a
-// transaction or runs a statement in it, the timeout covers the rest of the transaction.
+// The timeout applies to:
+//   - calls with a fence, and the library's own calls
+//   - the rest of a transaction, once it has run one of those calls
 
 func needsLimit(ctx context.Context) bool {
 	return fencedstore.RevisionOf(ctx) != fencedstore.Revision{} || unguarded.Marked(ctx)
 }
 
-// limitCall keeps a fenced or internal call from hanging after its context, or its transaction's
-// context, has ended. It returns the context to pass to the driver. Call stop once, when the call
-// has returned and its rows are closed.
+// limitCall keeps a driver call from hanging after ctx or the transaction's context has ended.
+//
+// Pass the returned context to the driver. Call stop once, when the call has returned and its rows
+// are closed.
 func (c *guardedConn) limitCall(ctx context.Context) (_ context.Context, stop func()) {
 	txCanEnd := c.inLimitedTx() && c.tx.ctx.Done() != nil
 	sharesTxLimit := txCanEnd && ctx.Done() == c.tx.ctx.Done()
@@ -59,14 +61,13 @@ func (t *guardedTx) endLimit() {
 	}
 }
 
-// preparedContext returns the context for running a prepared statement, and avoids a hang in
-// lib/pq. When a statement's context is canceled, lib/pq waits for the server, possibly forever.
-//
-// So if a statement shares a guarded transaction's context, we strip the statement's cancellation.
-// lib/pq still cancels the statement through the transaction, which does not block.
+// preparedContext returns the context for running a prepared statement. It works around a hang in
+// lib/pq, which can wait forever for the server when a statement's context is canceled.
 func (c *guardedConn) preparedContext(ctx context.Context) context.Context {
 	isGuarded := c.tx != nil && c.tx.tracker.Active()
 	if isGuarded && c.Package() == sqldriver.LibPQ && ctx.Done() == c.tx.ctx.Done() {
+		// The transaction has the same context, so lib/pq still cancels the statement through the
+		// transaction. That path does not block.
 		return context.WithoutCancel(ctx)
 	}
 	return ctx
@@ -81,8 +82,8 @@ func (c *guardedConn) closeLimit() <-chan struct{} {
 	// context.
 	case c.inLimitedTx():
 		return c.tx.ctx.Done()
-	// A timeout closes the connection, so set one only if a fenced or internal call took the
-	// connection from the pool. Any other connection may still be in use after the lock has ended.
+	// Give Close a timeout only if the connection was checked out under a lock, or by this library.
+	// A timeout closes the connection, which would break a user's sql.Conn that outlives the lock.
 	case c.checkout.ctx != nil && needsLimit(c.checkout.ctx):
 		return c.checkout.ctx.Done()
 	}

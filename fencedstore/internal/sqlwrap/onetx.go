@@ -12,9 +12,10 @@ import (
 	"github.com/fenced-go/fenced/internal/panics"
 )
 
-// OneTx runs the transaction of fencedlock.DoTx, and tracks whether it committed. If the user's
-// callback calls Commit or Rollback itself, our own Commit would return sql.ErrTxDone in both
-// cases. So the driver connection records the result of Commit in the OneTx.
+// OneTx runs the transaction of fencedlock.DoTx, and records whether it committed.
+//
+// We need our own record because the user's callback may end the transaction itself. After that,
+// database/sql only returns sql.ErrTxDone, which does not tell a commit from a rollback.
 type OneTx struct {
 	Package storekit.Package
 	// WrapCallbackError wraps the error of a user's function that committed the transaction itself, and then

@@ -16,17 +16,17 @@ type resetClock struct {
 	last time.Time
 }
 
-// DiscardReadOnly handles a connection that turned out to be read-only, and reports whether it
-// discarded c. After a failover, a replacement connection reaches the new primary.
-//
-// To limit reconnects, only connections opened before a cutoff time are discarded. The cutoff
-// advances to the current time at most once per [ResetEvery].
+// DiscardReadOnly discards a connection that turned out to be read-only, so that the pool can
+// reconnect to the new primary after a failover. Discards are rate-limited, and the result reports
+// whether c was discarded.
 func (c *Conn) DiscardReadOnly() (discarded bool) {
 	c.resets.mu.Lock()
 	defer c.resets.mu.Unlock()
 	if time.Since(c.resets.last) > ResetEvery {
 		c.resets.last = time.Now()
 	}
+	// Keep a connection that is itself a fresh replacement. Otherwise a database that stays
+	// read-only would cause constant reconnects.
 	if c.opened.After(c.resets.last) {
 		return false
 	}

@@ -53,9 +53,10 @@ func (c *guardedConn) query(ctx context.Context, st statement, send func(context
 		return nil, err
 	}
 	source, err := sendIn(ctx, tx, send)
-	// A query's error may not arrive until its rows are read. Even without a guard, we need that
-	// error in two cases: a protected table may refuse a write, or a failed statement may leave a
-	// transaction open.
+	// A query's error may not arrive until its rows are read. We must see that error even for an
+	// unguarded query:
+	//   - to return ErrNoFence if a protected table refuses a write
+	//   - to notice that a failed statement may have left a transaction open
 	needsFinalErr := st.text.Writes || st.text.Has(mayLeaveOpen)
 	needsEnd := needsFinalErr || c.isLimited(ctx)
 	switch {
@@ -83,23 +84,21 @@ func (c *guardedConn) query(ctx context.Context, st statement, send func(context
 // stream returns rows that the caller reads directly from the server.
 func (c *guardedConn) stream(rows *sqldriver.Rows) driver.Rows {
 	if c.inLimitedTx() && !rows.HasColumns() {
-		// Callers may forget to close a result without columns, such as an UPDATE's. MySQL's driver
-		// would then keep watching this call's context, and drop the connection at the next
-		// statement. So close the result now, by reading to its end. rows.Next or rows.Close will
-		// report any error.
-		_, _ = rows.ReadAhead(1)
+		// Close the result now, by reading to its end. Callers may forget to close a result without
+		// columns, such as an UPDATE's. If the result stayed open, MySQL's driver would drop the
+		// connection at the next statement.
+		_, _ = rows.ReadAhead(1) // rows.Next or rows.Close will report any error
 		return rows
 	}
 	return rows.WithDriverScan()
 }
 
-// sendIn calls send, which may panic, for example in a driver.Valuer. After a panic, sendIn rolls
-// tx back if the wrapper began tx for this statement alone. tx may be nil.
+// sendIn calls send, and cleans up if send panics, for example in a driver.Valuer. tx may be nil.
 func sendIn[T any](ctx context.Context, tx *guardedTx, send func(context.Context) (T, error)) (T, error) {
 	returned := false
 	defer func() {
 		if !returned && tx != nil && tx.opts.Implicit {
-			_ = tx.Rollback()
+			_ = tx.Rollback() // we began this transaction, so the user cannot end it
 		}
 	}()
 	result, err := send(ctx)
@@ -108,8 +107,9 @@ func sendIn[T any](ctx context.Context, tx *guardedTx, send func(context.Context
 }
 
 // A guarded query outside a transaction buffers its rows, so that it can commit before Query
-// returns. Committing in Rows.Close would be too late: callers seldom check its error, and may
-// update the same rows while they iterate.
+// returns. Committing later, in Rows.Close, would cause two problems:
+//   - A failed commit would go unnoticed, because callers seldom check the error of Close.
+//   - A caller that updates the rows while iterating could block on the query's row locks.
 const (
 	// maxReadBuffer is how many bytes of rows are buffered for a query that appears to be
 	// read-only. A larger result is streamed, and the commit is delayed until the rows end.
@@ -120,8 +120,7 @@ const (
 )
 
 // bufferAndCommit reads the result of an autocommit query into memory, and commits the transaction
-// that was begun to guard it. If the result is too large, a write fails, while a read commits
-// later, when its rows end.
+// that was begun to guard it.
 func (c *guardedConn) bufferAndCommit(ctx context.Context, text sqltext.Text, rows *sqldriver.Rows) (driver.Rows, error) {
 	var result driver.Rows = rows
 	if decoder, ok := c.session.(Decoder); ok {
@@ -134,6 +133,8 @@ func (c *guardedConn) bufferAndCommit(ctx context.Context, text sqltext.Text, ro
 		limit = maxWriteBuffer
 	}
 	ended, err := rows.ReadAhead(limit)
+	// If the result overflows the buffer, a read can commit later, when its rows end. A write must
+	// commit before we return, so it fails.
 	if !ended && text.Writes {
 		reason := fmt.Sprintf("writes, and returns more than %d MiB: nothing is committed; run it in a transaction", maxWriteBuffer>>20)
 		err = rows.Abort(c.config().Package.Invalid("sql", reason))
@@ -169,8 +170,9 @@ func (c *guardedConn) beginStatement(ctx context.Context, st statement) (*guarde
 	return tx, nil
 }
 
-// replayArgs returns the arguments of st if st starts with SET, LOCK TABLE or the like, or else
-// nil. The tracker needs the arguments to replay st after restarting the transaction.
+// replayArgs returns the arguments to save in case the transaction is restarted and st must run
+// again. Only setup statements such as SET are ever rerun, so the result is nil for other
+// statements.
 func (st statement) replayArgs() []any {
 	if st.text.Prologue.SQL == "" {
 		return nil

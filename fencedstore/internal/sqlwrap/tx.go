@@ -108,8 +108,8 @@ func (t *guardedTx) Commit() error {
 	}
 	t.conn.Discard()
 	err = &fencedstore.UnknownOutcomeError{Op: "commit", Fence: t.tracker.First(), Err: sqldriver.NoRetry(err)}
-	// Do not report a lone SELECT to metrics and alerts, since it rarely writes. The caller still
-	// gets the error, because the SELECT may have called a function that writes.
+	// A lone SELECT rarely writes, so keep its unknown outcome out of metrics and alerts. Still
+	// return the error, because the SELECT may have called a function that writes.
 	if t.opts.Text.Reads {
 		return err
 	}
@@ -134,12 +134,12 @@ func (t *guardedTx) verify() error {
 func (t *guardedTx) Rollback() error {
 	defer t.endLimit()
 	t.conn.tx = nil
-	// Keep session settings from leaking to the connection's next user. Once a transaction's
-	// context has ended, database/sql rejects cleanup statements such as RESET search_path, so we
-	// discard the connection.
+	// Once the transaction's context has ended, database/sql rejects the user's cleanup statements,
+	// such as RESET search_path. Discard the connection, so that its next user does not inherit the
+	// session's settings.
 	//
-	// The exception is an autocommit statement that timed out while its lease was valid. Its caller
-	// can still clean up, so we keep the connection, as the plain driver would.
+	// An autocommit statement has no sql.Tx to reject the cleanup, so we keep its connection unless
+	// the lease is over.
 	if t.tracker.Active() && (!t.opts.Implicit || txguard.LeaseOver(t.ctx)) {
 		_ = t.conn.discardIfUsed(t.ctx.Err())
 	}
