@@ -5,9 +5,8 @@ import (
 	"time"
 )
 
-// MaxFloor keeps Forget from using up all fence IDs. New fences must have a higher ID than every
-// deleted mark, and fencedlock only issues IDs below 1<<62. So Forget never deletes a mark above
-// MaxFloor.
+// MaxFloor is the highest fence ID that Forget may delete. It leaves room for new fences, whose IDs
+// must be above every deleted ID, but below fencedlock's limit of 1<<62.
 const MaxFloor = 1<<62 - 2
 
 // IsClockID reports whether id is a time from July 2017 until now, in microseconds since 1970.
@@ -32,9 +31,10 @@ func CheckForget(age time.Duration, limit, maxLimit int, invalid func(name, reas
 // that it found, and the number that it deleted.
 type ForgetBatch func(limit int) (found []string, deleted int64, err error)
 
-// ForgetUpTo calls batch until it has deleted limit marks, or finds no new ones. One call is not
-// enough, because a batch skips marks that are in use. The caller of Forget would mistake the short
-// count for "nothing is left".
+// ForgetUpTo calls batch until it has deleted limit marks, or finds no new ones.
+//
+// Callers of Forget take a count below limit to mean that nothing is left. A single batch cannot
+// promise that, because it also falls short when it skips marks that are in use.
 func ForgetUpTo(limit int, batch ForgetBatch) (total int64, _ error) {
 	seen := map[string]bool{}
 	for total < int64(limit) {

@@ -15,7 +15,7 @@ import (
 	"github.com/fenced-go/fenced/internal/refusals"
 )
 
-// Ready returns an error if f is invalid or ctx has ended.
+// Ready checks that a request with f is worth sending.
 func Ready(ctx context.Context, f fencedstore.Fence) error {
 	if err := f.Validate(); err != nil {
 		return err
@@ -42,14 +42,15 @@ func HolderHash(f fencedstore.Fence) string {
 	return hex.EncodeToString(sum[:16])
 }
 
-// ClaimAll claims f at one store after another. If stores refuse f, it still tries the rest, and
-// returns a refusal with the highest mark. The caller can then retry once, with an ID above all
-// marks.
+// ClaimAll claims f at one store after another. If several stores refuse f, the error reports the
+// highest of their marks.
 func ClaimAll(ctx context.Context, stores []fencedstore.Claimer, f fencedstore.Fence) error {
 	var highest int64
 	for i, s := range stores {
 		err := s.Claim(ctx, f)
 		if _, newest, ok := refusals.As(err); ok && newest >= f.ID {
+			// Go on to the other stores, so that the caller's next fence ID can exceed all their
+			// marks at once.
 			highest = max(highest, newest)
 		} else if err != nil {
 			return fmt.Errorf(phrase.Store+": %w", i, s, err)
