@@ -30,9 +30,11 @@ type Plan struct {
 	GiveUpAt time.Time
 	// EvictAt is when the claim starts to evict the sessions that block it, or zero for never.
 	EvictAt time.Time
-	// MinAge protects a holder that has only just started: that holder is evicted only once its
-	// claim is this old. MinAge is normally zero, because we wait for Policy.EvictAfter anyway. If
-	// a context deadline cuts that wait short, MinAge is Policy.EvictAfter.
+	// MinAge is how old a holder's claim must be before we evict that holder. It is normally zero.
+	//
+	// A short context deadline can make us evict early, which could hit a healthy holder that has
+	// just started. In that case MinAge is Policy.EvictAfter, so that the holder gets its full
+	// time.
 	MinAge time.Duration
 }
 
@@ -67,8 +69,9 @@ func (p Policy) Plan(ctx context.Context, f fencedstore.Fence) Plan {
 // holder may do that, so the result is false if the lease may have expired.
 func (p *Plan) Evicts() bool { return !p.EvictAt.IsZero() && p.Lease.Remaining() > 0 }
 
-// StoresEvict reports whether all of a lock's stores of type S can evict paused holders, according
-// to the callback. It returns false if there are no such stores, or if lease is nil.
+// StoresEvict reports whether a lock can rely on its stores of type S to evict paused holders. The
+// lock must have at least one store of that type, and evicts must return true for each. A nil lease
+// yields false.
 func StoresEvict[S any](lease fencedstore.Lease, evicts func(S) bool) (all bool) {
 	if lease == nil {
 		return false
