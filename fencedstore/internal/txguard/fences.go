@@ -1,9 +1,11 @@
 // Package txguard decides which fences guard a transaction, and when to check them. It is
 // independent of the database and the client.
 //
-// A required fence must have been claimed in the database. An optional fence is checked only if it
-// was claimed there. Checks may have to wait until after the transaction's prologue: leading
-// statements that touch no data, such as SET or LOCK TABLE.
+// It uses these terms:
+//   - A required fence must have been claimed in the database.
+//   - An optional fence is checked only if it was claimed there.
+//   - The prologue is a transaction's leading statements that touch no data, such as SET or LOCK
+//     TABLE. It may have to run before the guards.
 package txguard
 
 import (
@@ -22,8 +24,8 @@ type Fences struct {
 	// Optional is the number of optional fences, at the end of All. An optional fence is checked
 	// only if it was claimed in this database.
 	Optional int
-	// Lease is the lease of one of the caller's locks, or nil. Stores use it, for example, to
-	// choose the transaction's idle timeout. It is guaranteed to belong to All[0] only at BEGIN.
+	// Lease is the lease of All[0], or nil. For fences added after BEGIN, it may belong to another
+	// of the caller's locks. Stores use it, for example, to choose the transaction's idle timeout.
 	Lease fencedstore.Lease
 
 	revision fencedstore.Revision // identifies the context's fences, so that a Tracker can skip an unchanged context
@@ -42,8 +44,10 @@ func (fs Fences) Required() int { return len(fs.All) - fs.Optional }
 // can differ from those at BEGIN, for example if the caller has since acquired another lock.
 type Source func(statement context.Context) Fences
 
-// Database decides which of a context's fences must guard a call to one database. It reports every
-// [Fences] result to [bridge.ReportGuard], so that the locks do not warn about unused fences.
+// Database decides which of a context's fences must guard a call to one database.
+//
+// A lock warns if its fence is never used, so each method that returns [Fences] must report them to
+// [bridge.ReportGuard].
 type Database struct {
 	Package storekit.Package
 	// IsHere reports whether a store is known to use this database. A nil IsHere means false for
@@ -92,11 +96,8 @@ func (db Database) Fences(ctx context.Context) Fences {
 	return fs
 }
 
-// TakenInside returns a [Source] that picks up locks acquired inside a transaction, if they might
+// TakenInside returns a [Source] that picks up only locks that are acquired after BEGIN and might
 // use this database. Call it with the transaction's context, just before BEGIN.
-//
-// The Source ignores locks acquired before BEGIN. It serves calls such as InTx, where the caller
-// chooses the initial fences by passing them as arguments.
 func (db Database) TakenInside(ctx context.Context) Source {
 	began := bridge.Now()
 	return func(statement context.Context) Fences {
@@ -106,6 +107,8 @@ func (db Database) TakenInside(ctx context.Context) Source {
 		fs := Fences{revision: fencedstore.RevisionOf(statement)}
 		var optional []fencedstore.Fence
 		for _, t := range slices.Concat(fencedstore.Tenures(statement)) {
+			// Skip locks from before BEGIN. The caller of InTx has already chosen among those, by
+			// passing fences as arguments.
 			earlier := bridge.AcquiredBefore(t.Lease, began) || fencedstore.LeaseOf(ctx, t.Fence) != nil
 			switch {
 			case earlier, t.Lease == nil, t.Lease.Released():
@@ -138,11 +141,8 @@ func (db Database) Given(ctx context.Context, given ...fencedstore.Fence) Fences
 	return fs
 }
 
-// Others returns the fences of the other locks that are held along with the given fences. A fence
-// is returned as required if its lock is known to use this database, and otherwise as optional.
-//
-// If ctx carries none of the given fences, its locks are considered unrelated, and Others returns
-// nothing.
+// Others returns the fences of the other locks in ctx, besides the given ones. A fence is required
+// if its lock is known to use this database, and otherwise optional.
 func (db Database) Others(ctx context.Context, given ...fencedstore.Fence) (required, optional []fencedstore.Fence) {
 	inner, outer := fencedstore.Tenures(ctx)
 	if len(inner)+len(outer) < 2 {
@@ -165,6 +165,7 @@ func (db Database) Others(ctx context.Context, given ...fencedstore.Fence) (requ
 			optional = append(optional, t.Fence)
 		}
 	}
+	// If ctx carries none of the given fences, assume that its locks are unrelated to this call.
 	if !carried {
 		return nil, nil
 	}

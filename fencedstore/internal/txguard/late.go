@@ -6,8 +6,8 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
-// lateLocks has, for each open transaction of this process, the locks whose fences were added after
-// BEGIN. Even if such a lock is released, its guard blocks new claims until the transaction ends.
+// lateLocks records the locks that each open transaction of this process has picked up after BEGIN.
+// A blocked claim consults it to avoid evicting its own caller: see [OutlivesOlderLock].
 var lateLocks = lockSet{byTx: map[*Tracker][]fencedstore.Tenure{}}
 
 type lockSet struct {
@@ -27,18 +27,19 @@ func (s *lockSet) remove(t *Tracker) {
 	delete(s.byTx, t)
 }
 
-// OutlivesOlderLock reports whether an open transaction of this process has outlived an older lock
-// on f.Resource, as in: BEGIN, acquire, write, release, acquire again. The old guard blocks the
-// claim of f until the transaction ends. The claim must not evict that transaction, which may be
-// the caller's own.
-//
-// Locks are matched by resource name, in any database, because two pools may lead to the same
-// database. So a test of this sequence needs a name that no parallel test uses.
+// OutlivesOlderLock reports whether the claim of f may be blocked by the caller's own transaction,
+// which the claim must not evict. It detects this sequence within the process:
+//  1. A transaction begins.
+//  2. The caller locks f.Resource, writes in the transaction, and releases the lock.
+//  3. The caller locks f.Resource again, and gets f. The transaction still holds the guard from
+//     step 2, which blocks the claim of f.
 func OutlivesOlderLock(f fencedstore.Fence) bool {
 	lateLocks.mu.Lock()
 	defer lateLocks.mu.Unlock()
 	for _, locks := range lateLocks.byTx {
 		for _, lock := range locks {
+			// Match the name in any database, because two pools may lead to the same one. Parallel
+			// tests therefore need distinct resource names, even in separate databases.
 			if lock.Fence.Resource == f.Resource && lock.Fence.ID < f.ID && lock.Lease.Released() {
 				return true
 			}

@@ -51,8 +51,8 @@ const (
 	retired // the guard was undone by a ROLLBACK TO, and is not resent because the lock was released
 )
 
-// NewTracker returns a Tracker for tx, which the initial fences already guard. The source, if not
-// nil, finds further fences in the contexts of later statements. Call [Tracker.Close] when tx ends.
+// NewTracker returns a Tracker for tx. The caller must already have guarded tx with the initial
+// fences, and must call [Tracker.Close] when tx ends. source may be nil.
 func NewTracker(tx Tx, initial Fences, db *Database, source Source) *Tracker {
 	t := &Tracker{tx: tx, db: db, source: source, guardRan: !initial.None(), lease: initial.Lease, revision: initial.revision, guards: make([]guardState, len(initial.All))}
 	for i, f := range initial.All {
@@ -76,13 +76,12 @@ func (t *Tracker) First() fencedstore.Fence { return t.guards[0].fence }
 // Tracker never restarts the transaction, because a restart would undo their writes.
 func (t *Tracker) DisableRestart() { t.pastPrologue = true }
 
-// Before must be called before each SQL string is sent. It runs the guard for any new fence in ctx,
-// and tracks savepoints. It keeps args in case the transaction has to be restarted and the
-// statement replayed.
+// Before must be called before each SQL string is sent, with the string's arguments. It runs the
+// guard for any new fence in ctx, and tracks savepoints.
 func (t *Tracker) Before(ctx context.Context, text sqltext.Text, args ...any) error {
 	if len(args) > 0 && !text.Prologue.Whole {
-		// We sometimes split off a leading SET or LOCK TABLE, to run it before the guards. Do not
-		// split SQL that has arguments, since they belong to the entire string.
+		// The arguments belong to the entire SQL string, so a leading SET or LOCK TABLE cannot be
+		// split off and run before the guards. Treat the string as one ordinary statement.
 		text.Prologue = sqltext.Prologue{}
 	}
 	if text.Access != 0 {
@@ -136,11 +135,11 @@ func (t *Tracker) prepare(ctx context.Context, next sqltext.Prologue) error {
 // Covers reports whether a statement with ctx needs no further guard.
 func (t *Tracker) Covers(ctx context.Context) bool { return t.join(ctx) == nil && !t.pending }
 
-// After should be called when a statement has succeeded and left no rows to read. It sends any
-// guards that had to wait for that statement, such as a SET TRANSACTION.
+// After sends the guards that were postponed for a statement such as SET TRANSACTION. Call it when
+// a statement has succeeded and left no rows to read.
 //
-// Skipping the call is safe: the guards are then sent before the next query or the commit. But
-// eviction finds a transaction by its guards, and so would miss this one until then.
+// The next query or the commit would send the guards anyway. We send them sooner because a
+// transaction without guards is invisible to eviction.
 func (t *Tracker) After(ctx context.Context) error {
 	if !t.postponed {
 		return nil
@@ -171,9 +170,9 @@ func (t *Tracker) dropSavepointGuards() {
 	}
 }
 
-// retireReleased avoids resending the guards of released locks. A guard is normally resent after a
-// ROLLBACK TO has undone it. But the rollback also undid the writes made under that guard, so a
-// released lock has nothing left to protect.
+// retireReleased keeps the guards of released locks from being resent after a ROLLBACK TO. The
+// rollback that dropped a guard also undid the writes made under it, so there is nothing left to
+// protect.
 func (t *Tracker) retireReleased() {
 	if !t.pending {
 		return
@@ -217,9 +216,10 @@ func (t *Tracker) join(ctx context.Context) error {
 	return nil
 }
 
-// hasSecretCopy reports whether DoTx already guards the transaction with a copy of f. DoTx copies
-// its fences and gives them all one secret Holder, so that only its transaction can write with
-// them. ctx still carries the originals, which must not be mistaken for new fences.
+// hasSecretCopy reports whether f already guards the transaction under a different Holder.
+//
+// That happens in DoTx, which swaps the Holder for a secret so that only its own transaction can
+// write. ctx still carries the original f, which must not be mistaken for a new fence.
 func (t *Tracker) hasSecretCopy(ctx context.Context, f fencedstore.Fence) bool {
 	if !t.Active() || !bridge.IsForOneTx(fencedstore.LeaseOf(ctx, f)) {
 		return false
@@ -274,8 +274,9 @@ func (t *Tracker) restartFor(ctx context.Context, next sqltext.Prologue) error {
 	if next.Savepoints {
 		t.hasSavepoint = true
 	}
-	// In "LOCK TABLE t; UPDATE ...", the guards belong between the two statements, so run the LOCK
-	// TABLE now. The caller will repeat it as part of the full string.
+	// In "LOCK TABLE t; UPDATE ...", the guards belong between the two statements. To get that
+	// order, we run the LOCK TABLE alone now, and the guards next. The caller then sends the full
+	// string, which harmlessly locks the table again.
 	if err := t.tx.Run(ctx, next.SQL); err != nil {
 		t.pastPrologue = true
 		return &StatementError{err}

@@ -16,11 +16,10 @@ var (
 	ErrTxFailed = errors.New("the transaction has already failed")
 )
 
-// StatementError reports that the application's own SQL failed inside [Tracker.Before], which may
-// run a leading statement such as LOCK TABLE ahead of the guards.
+// StatementError wraps an error from the application's own SQL, as opposed to a guard.
+// [Tracker.Before] returns it if a statement that it ran early, such as LOCK TABLE, has failed.
 //
-// The caller of Before should return Err instead of running the application's SQL. The transaction
-// need not be rolled back.
+// The caller should return Err instead of running the SQL again. It need not roll back.
 type StatementError struct{ Err error }
 
 // Error implements error.
@@ -38,9 +37,10 @@ type Position int
 const (
 	// AtStart means that no query has run yet. Statements such as SET or LOCK TABLE do not count.
 	AtStart Position = iota
-	// AtTopLevel means that queries have run, and the [Tracker] has seen no savepoint. [Tx.Guard]
-	// must fail if there is a savepoint after all, set by SQL that bypassed the Tracker. A rollback
-	// to that savepoint would drop the guard unnoticed.
+	// AtTopLevel means that queries have run, and the [Tracker] has seen no savepoint.
+	//
+	// SQL that bypasses the Tracker can still set a savepoint, and rolling back to it would
+	// silently drop the guard. [Tx.Guard] must therefore fail if it finds a savepoint.
 	AtTopLevel
 	// InSavepoint means that a savepoint was set. The [Tracker] repeats the guard after each
 	// ROLLBACK TO.
@@ -54,12 +54,12 @@ type Tx interface {
 	// fails, and ErrTxFailed if an earlier error has aborted the transaction.
 	Guard(ctx context.Context, fs Fences, at Position) error
 
-	// Restart rolls back and begins again if next must run before any guard, as SET TRANSACTION
-	// must. It is never called after the application has read or written data. The new transaction
-	// has the same isolation level and access mode, and no guard.
-	//
-	// Restart then reruns the application's earlier statements, given in replay. A replayed
-	// statement may fail, as long as a later ROLLBACK TO in replay recovers from the failure.
+	// Restart starts the transaction over if next must run before any guard, as SET TRANSACTION
+	// must. It is never called after the application has read or written data. The steps are:
+	//  1. Roll back, which drops the guards.
+	//  2. Begin again, with the same isolation level and access mode.
+	//  3. Rerun the application's earlier statements, given in replay. Ignore a failure if a later
+	//     ROLLBACK TO in replay recovers from it.
 	Restart(ctx context.Context, next sqltext.Prologue, replay []Statement, inSavepoint bool) (restarted bool, err error)
 
 	// NoteAccess announces that the caller's next SQL string sets READ ONLY or READ WRITE. It is
