@@ -1,7 +1,8 @@
 // Package onetx connects fencedlock.DoTx with the stores that can run its transaction.
 //
-// It is internal because its claims can skip the flush to disk, and so can be lost in a crash. That
-// is safe for DoTx, where the same crash aborts the only transaction that uses the fence.
+// Claims made through this package can skip the flush to disk, so a crash can lose them. DoTx
+// tolerates the loss, because the crash also aborts the only transaction that uses the fence. Other
+// callers would not be safe, so the package is internal.
 package onetx
 
 import "context"
@@ -20,9 +21,11 @@ type Driver[T any] interface {
 	Begin(ctx context.Context) (Run[T], error)
 	// CanClaim reports whether ClaimAndBegin is worth trying now.
 	CanClaim() bool
-	// ClaimAndBegin claims the fences most recently added to ctx and begins a transaction, in one
-	// round trip. The claim does not wait for a flush to disk. On failure, ClaimAndBegin returns
-	// nil, and reports nothing to any fencedstore.Observer.
+	// ClaimAndBegin is the fast path of DoTx. In one round trip, it claims the innermost fences of
+	// ctx and begins a transaction. The claim does not wait for a flush to disk.
+	//
+	// On failure it returns nil without notifying observers, because DoTx falls back to an ordinary
+	// claim.
 	ClaimAndBegin(ctx context.Context) Run[T]
 }
 
