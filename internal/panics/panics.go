@@ -33,15 +33,16 @@ func (r *Relay) Raise() {
 // maxCleanUp limits how long CleanUp waits for the cleanup function during a panic.
 const maxCleanUp = time.Second
 
-// CleanUp runs the given cleanup function, and must be deferred directly. During a panic it waits
-// at most a second for the cleanup, and then panics again. The timeout is needed because, after a
-// driver has panicked, sql.Conn.Close and sql.Tx.Rollback can block forever.
+// CleanUp runs a cleanup function without letting it hang during a panic. Use it as "defer
+// panics.CleanUp(end)".
 func CleanUp(end func()) {
 	value := recover()
 	if value == nil {
 		end()
 		return
 	}
+	// After a driver has panicked, sql.Conn.Close and sql.Tx.Rollback can block forever. Run the
+	// cleanup with a timeout, and then resume the panic.
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
