@@ -47,18 +47,18 @@ func As(err error) (f fencedstore.Fence, newest int64, ok bool) {
 	return f, 0, false
 }
 
-// ClaimLost reports whether any of the stores no longer accepts f. A leader calls it after a
-// refused write, since the refusal may have come from an unrelated store. reportedMark is the
-// newest fence ID according to that refusal. The caller must have confirmed that it is still the
-// leader.
+// ClaimLost reports whether any of the stores no longer accepts f. After a refused write, it tells
+// a leader whether its own claim is gone, or the refusal came from an unrelated store.
 //
-// A Claimer has no read method, so ClaimLost sends a trial claim with the ID of f but another
-// holder. A store that still has our claim refuses the trial claim, and reports f.ID as its mark.
+// reportedMark is the newest fence ID according to that refusal. The caller must have confirmed
+// that it is still the leader.
 func ClaimLost(ctx context.Context, stores []fencedstore.Claimer, f fencedstore.Fence, reportedMark int64) (bool, error) {
 	holder := sha256.Sum256([]byte("probe of " + f.Holder)) // deterministic, so that a retry sends the same probe
 	probe := fencedstore.Fence{Resource: f.Resource, ID: f.ID, Holder: hex.EncodeToString(holder[:16])}
 	probeCtx := fencedstore.WithTenures(ctx, fencedstore.Tenure{Fence: probe, Lease: fencedstore.LeaseOf(ctx, f)})
 	for _, s := range stores {
+		// A Claimer has no method to read the mark, but a refusal reveals it. Provoke a refusal
+		// with a trial claim that has our ID and a different holder.
 		err := s.Claim(probeCtx, probe)
 		_, mark, refused := As(err)
 		switch {
@@ -69,14 +69,16 @@ func ClaimLost(ctx context.Context, stores []fencedstore.Claimer, f fencedstore.
 		case refused && reportedMark != f.ID:
 			// The store's mark still has our ID, so assume that our claim is intact.
 			//
-			// This can be wrong if s is a service with several stores, and only one of them lost
-			// our claim. A later call catches that: the trial claim has set that store's mark to
-			// f.ID, so its next refusal makes reportedMark equal f.ID.
+			// If s is a service with several stores, one of them may have lost our claim. We find
+			// that out later:
+			//  1. Our trial claim has just set that store's mark to f.ID.
+			//  2. That store refuses the leader's next write, and reports f.ID as its mark.
+			//  3. ClaimLost runs again with reportedMark == f.ID, and skips this case.
 			continue
 		}
-		// We still cannot tell whether the mark is ours, so claim f itself. The store accepts f if
-		// our claim is intact, or if it ignores this resource. It refuses f if:
-		//   - it had lost our claim, so that the trial claim above took over f.ID
+		// The trial claim was inconclusive, so claim f itself. Success means that our claim is
+		// intact, or that the store ignores this resource. A refusal means that our claim is gone:
+		//   - the store lost it, and then accepted the trial claim in its place
 		//   - another holder has claimed f.ID
 		//   - Forget has deleted the mark
 		err = s.Claim(ctx, f)
