@@ -18,15 +18,19 @@ import (
 // trips. When it returns nil, every transaction guarded by an older fence has ended, and none can
 // begin. Call Claim before you first read the resource's data.
 //
-// An open transaction of an older holder blocks the claim. If ctx carries the lease of f, as it
-// does when a Locker calls Claim, the claim evicts that holder after Options.EvictAfter, and waits
-// at most until the deadline of ctx. Without the lease, the claim does not evict, and waits for at
-// most Options.LockTimeout. A claim that is still blocked after its wait fails with a *[BusyError].
+// An open transaction of an older holder blocks the claim. What happens next depends on whether ctx
+// carries the lease of f, as it does when a Locker calls Claim:
+//   - With the lease, Claim evicts the older holder after Options.EvictAfter. It waits at most
+//     until the deadline of ctx.
+//   - Without the lease, Claim does not evict. It waits for at most Options.LockTimeout.
 //
-// Other errors are a *[fencedstore.StaleError], a *[fencedstore.FenceReusedError], an
-// ErrInvalidFence, an [ErrSchema], an [ErrRights], an [ErrReadOnly], an [ErrUnsafe] or an
-// [ErrPoolExhausted]. An ErrUnknownOutcome means that the server's reply did not arrive, or that a
-// semi-synchronous replica did not confirm in time.
+// The errors are:
+//   - *[BusyError] if the claim is still blocked after its wait
+//   - *[fencedstore.StaleError], *[fencedstore.FenceReusedError] or ErrInvalidFence if f is refused
+//   - [ErrSchema], [ErrRights], [ErrReadOnly], [ErrUnsafe] or [ErrPoolExhausted] for a problem with
+//     the setup
+//   - ErrUnknownOutcome if the server's reply did not arrive, or a semi-synchronous replica did not
+//     confirm in time
 //
 // Claim is idempotent. If f is already claimed, Claim does not wait for any transaction.
 func (s *SQLStore) Claim(ctx context.Context, f fencedstore.Fence) error {
@@ -121,9 +125,9 @@ func (c *claim) attempt(ctx context.Context) (err error) {
 	statement := fmt.Sprintf("UPDATE %s SET holder = X'%s', fence_id = %d, claimed_at = UTC_TIMESTAMP(6) WHERE resource = %s AND fence_id < %[3]d",
 		conn.marks, holderHash(f), f.ID, literal(f.Resource))
 	// If the resource has no mark yet, insert one, provided that f is above the floor (the lower
-	// bound for new marks). The shared lock keeps Forget and Raise from raising the floor before
-	// the INSERT commits.
+	// bound for new marks).
 	if current.holder == "" {
+		// The shared lock keeps Forget and Raise from raising the floor before the INSERT commits.
 		statement = fmt.Sprintf("INSERT INTO %s (holder, fence_id, claimed_at, resource) SELECT X'%s', %d, UTC_TIMESTAMP(6), %s"+
 			" FROM %s WHERE name = 'floor' AND n < %[3]d LOCK IN SHARE MODE", conn.marks, holderHash(f), f.ID, literal(f.Resource), conn.state)
 	}
@@ -147,12 +151,10 @@ func (c *claim) connect(ctx context.Context) (*conn, error) {
 	return nil, err
 }
 
-// confirmExisting handles a repeated claim, whose fence is already the mark. The earlier claim may
-// not be durable yet, so there are two steps:
-//  1. Read the mark again, because the first read may have seen uncommitted data.
-//  2. Commit a dummy write. With semi-synchronous replication, the commit waits until a replica has
-//     received all earlier writes, including the mark.
+// confirmExisting handles a repeated claim, whose fence is already the mark. It makes sure that the
+// earlier claim is committed and replicated.
 func (c *claim) confirmExisting(ctx context.Context, conn *conn) error {
+	// Read the mark again, because the caller's read may have seen uncommitted data.
 	committed, err := conn.readCommittedMark(ctx, c.fence.Resource)
 	if err != nil {
 		return err
@@ -160,6 +162,8 @@ func (c *claim) confirmExisting(ctx context.Context, conn *conn) error {
 	if committed.refusal(c.fence) != nil {
 		return errRaced
 	}
+	// Commit a dummy write. With semi-synchronous replication, the commit waits until a replica has
+	// received all earlier writes, including the mark.
 	_, err = conn.exec(ctx, "UPDATE "+conn.state+" SET n = n + 1 WHERE name = 'repeats'")
 	return asWriteError(ctx, "claim", c.fence, err)
 }
@@ -194,12 +198,12 @@ func (c *claim) write(ctx context.Context, conn *conn, connID int64, statement s
 
 var errWithdrawn = errors.New("it was withdrawn during its commit, so a semi-synchronous replica may lack it")
 
-// handleLateKill handles a claim that committed despite our KILL QUERY. The kill may have
-// interrupted the wait for a semi-synchronous replica, so we do not know whether the claim was
-// replicated. If time remains, handleLateKill returns errRaced to trigger a retry, which waits for
-// the replica again.
+// handleLateKill handles a claim that committed despite our KILL QUERY. The claim does not count as
+// a success yet, because the kill may have cut short the commit's wait for a semi-synchronous
+// replica.
 func (c *claim) handleLateKill(ctx context.Context) error {
 	c.unknownOutcome = asWriteError(ctx, "claim", c.fence, errWithdrawn)
+	// Retry if time remains. The next attempt waits for the replica again.
 	if ctx.Err() == nil && time.Now().Before(c.GiveUpAt) {
 		return errRaced
 	}

@@ -25,11 +25,12 @@ type ConnectorOptions struct {
 	// connection. It is the backstop for a paused holder that nobody can evict. The timeout is
 	// rounded up to seconds, and costs two round trips per transaction.
 	//
-	// Zero chooses automatically. There is normally no timeout, because the next holder's claim
-	// evicts a paused holder. DefaultIdleTimeout applies where eviction is not assured:
-	//   - The lock has no [SQLStore], or has an SQLStore with DisableEviction.
-	//   - The fence does not come from a Locker in this process, but from "fenced run" or an HTTP
-	//     request, for example.
+	// Zero normally means no timeout, because the next holder's claim evicts a paused holder. In
+	// these cases eviction is not assured, and zero means DefaultIdleTimeout:
+	//   - The lock has no [SQLStore].
+	//   - The lock has an SQLStore with DisableEviction.
+	//   - The fence does not come from a Locker in this process. For example, it comes from
+	//     "fenced run" or an HTTP request.
 	IdleTimeout time.Duration
 	// BareDriver makes sql.DB.Driver return the underlying driver, for code that asserts its type.
 	// Handles that are opened with that driver are not guarded. By default sql.DB.Driver returns a

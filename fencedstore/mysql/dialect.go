@@ -124,9 +124,9 @@ type session struct {
 	dialect *dialect
 	*traits
 	conn *sqlwrap.Conn
-	// mayHaveMode is true if the user may have sent SET TRANSACTION, for example to choose an
-	// isolation level. That setting lasts for only one transaction. If we read a table before
-	// BEGIN, our read would use it up.
+	// mayHaveMode is true if the user may have sent SET TRANSACTION, which configures only the next
+	// transaction. We must not read a table before BEGIN in that case, because the server would
+	// apply the setting to our read instead.
 	mayHaveMode bool
 }
 
@@ -162,12 +162,13 @@ func (s *session) InTransaction(ctx context.Context) (bool, error) {
 	return false, err
 }
 
-// isLeftOpen reports whether an earlier user of conn has left a transaction open. If the real cause
-// is a setting such as autocommit=0, it returns an ErrUnsafe that names the setting.
+// isLeftOpen reports whether an earlier user of conn has left a transaction open.
 func isLeftOpen(ctx context.Context, conn sqldriver.Conn) (bool, error) {
 	if open, err := inTransaction(ctx, conn); !open {
 		return false, err
 	}
+	// A setting such as autocommit=0 also keeps a transaction open. Report that as an ErrUnsafe
+	// that names the setting.
 	rows, err := conn.QueryAll(ctx, "SELECT "+sessionColumns+" LIMIT 1")
 	if err == nil {
 		err = checkSession(rows[0])
@@ -267,13 +268,17 @@ func (s *session) beginGuarded(ctx context.Context, fs txguard.Fences, opts sqlw
 	return t, err
 }
 
-// begin starts the driver's transaction, and stores it in t.inner. It returns the optional fences
-// whose locks use this database. After an error, the caller must roll back t.inner unless it is
-// nil.
+// begin starts the driver's transaction, and returns the optional fences that apply to this
+// database.
+//
+// The transaction is stored in t.inner. If begin fails after setting t.inner, the caller must roll
+// back.
 func (t *tx) begin(ctx context.Context, optional []fencedstore.Fence, opts driver.TxOptions) (outer []fencedstore.Fence, err error) {
-	// Read the marks before BEGIN if possible, so that our read does not take the snapshot ahead of
-	// the user's first statement. But if the user has sent SET TRANSACTION, a read before BEGIN
-	// would use up that setting.
+	// We prefer to read the marks before BEGIN, because a read inside the transaction would take
+	// its snapshot too early.
+	//
+	// A pending SET TRANSACTION from the user forces us to begin first. Otherwise the server would
+	// apply the setting to our read, and not to the user's transaction.
 	mustKeepMode := t.mayHaveMode && len(optional) > 0
 	t.mayHaveMode = false
 	if !mustKeepMode {

@@ -85,9 +85,9 @@ func (e *BusyError) Is(target error) bool { return target == ErrBusy }
 const lockedTableAdvice = "the table fenced_marks may be locked, as by OPTIMIZE TABLE or a backup: see SHOW PROCESSLIST"
 
 // explainUnansweredRead adds advice to err if a non-locking read of the marks may have timed out.
-// Such a read never waits for row locks, so the whole table may be locked. ErrInvalidConn is how
-// the driver reports its readTimeout.
+// Row locks cannot block that read, so the advice is to look for a lock on the whole table.
 func explainUnansweredRead(err error) error {
+	// The driver reports an expired readTimeout as ErrInvalidConn.
 	clientGaveUp := errors.Is(err, context.DeadlineExceeded) || errors.Is(err, mysqldriver.ErrInvalidConn)
 	if clientGaveUp || hasCode(err, codeLockTimeout, codeStatementTimeout, codeQueryTimeout) {
 		return fmt.Errorf("%w; if the server answers other queries, %s", err, lockedTableAdvice)
@@ -137,13 +137,14 @@ func hasCode(err error, codes ...uint16) bool {
 }
 
 // mayHaveCommitted reports whether a COMMIT, or a statement in autocommit, may have taken effect
-// despite err. Codes 2000 to 2999 are client errors, such as a lost connection, which a proxy may
-// forward.
+// despite err.
 func mayHaveCommitted(err error) bool {
 	e, ok := errors.AsType[*mysqldriver.MySQLError](err)
 	if !ok {
 		return err != nil && !errors.Is(err, driver.ErrBadConn) // ErrBadConn means that nothing was sent
 	}
+	// Codes 2000 to 2999 are client errors, such as a lost connection. A proxy may forward them
+	// from its own connection to the server.
 	ofConnection := (2000 <= e.Number && e.Number < 3000) || strings.HasPrefix(string(e.SQLState[:]), "08")
 	return ofConnection || hasCode(err, codeShutdown, codeDuringCommit, codeInterrupted, codeKilled, codeSessionKilled)
 }

@@ -33,9 +33,7 @@ func (s *SQLStore) Evict(ctx context.Context, resource string) ([]int64, error) 
 		return nil, err
 	}
 	return withConn(ctx, s, "evict", func(c *conn) ([]int64, error) {
-		// If the resource's row is locked but we find no connection to kill, the account probably
-		// lacks the privilege to see that connection. Try twice before reporting that, because a
-		// transaction may also have begun or ended between our queries.
+		// Try twice, because a transaction may begin or end between our queries.
 		for range 2 {
 			processes, err := c.processes(ctx)
 			if err != nil {
@@ -52,6 +50,8 @@ func (s *SQLStore) Evict(ctx context.Context, resource string) ([]int64, error) 
 				return nil, asSetupError(err)
 			}
 		}
+		// The row is locked, but we found no connection to kill. The account probably lacks the
+		// privilege to see that connection.
 		return nil, fmt.Errorf("%w: a transaction that this account cannot see has locked the mark: %s", ErrRights, evictGrant)
 	})
 }

@@ -27,20 +27,23 @@ type ForgetOptions struct {
 }
 
 // Forget deletes the marks of resources whose newest fence was claimed more than age ago, and
-// returns how many it deleted. age must be at least an hour.
+// returns how many it deleted. age must be at least an hour. A resource with an open guarded
+// transaction is skipped, and does not count towards Max.
 //
 // Run Forget periodically, in a loop until it returns less than Max. Each call on a store resumes
 // where the last one stopped. The whole loop costs about two table scans, because the final call
-// searches the entire table again. A resource with a guarded transaction open is not forgotten, and
-// does not count towards Max. After an error the count is a lower bound.
+// searches the entire table again.
 //
-// Older holders stay locked out: resources without a mark share one lower bound, the floor, which
-// is at least the highest forgotten fence. A fence at or below the floor fails with a
-// *[fencedstore.StaleError]. That works only if all resources take their fence IDs from one
-// increasing sequence, such as the timestamps of package fencedlock. If a fence ID is not a
-// timestamp, Forget fails with [ErrNumbering], unless OneCounter is set.
+// Older holders stay locked out. The store keeps one ID, the floor, that is at least as high as
+// every forgotten fence. On a resource without a mark, a fence at or below the floor fails with a
+// *[fencedstore.StaleError].
 //
-// The account needs DELETE on fenced_marks ([ErrRights]). After an ErrUnknownOutcome, call it again.
+// Because all resources share the floor, their fence IDs must come from one increasing sequence,
+// such as the timestamps of package fencedlock. If a fence ID is not a timestamp, Forget fails with
+// [ErrNumbering], unless OneCounter is set.
+//
+// The account needs DELETE on fenced_marks, or Forget fails with [ErrRights]. After any error, the
+// returned count is a lower bound. After an ErrUnknownOutcome, call Forget again.
 func (s *SQLStore) Forget(ctx context.Context, age time.Duration, opts *ForgetOptions) (int64, error) {
 	o := *cmp.Or(opts, &ForgetOptions{})
 	if err := storekit.CheckForget(age, o.Max, DefaultForgetMax, pkg.Invalid); err != nil {
@@ -71,8 +74,8 @@ func (s *SQLStore) forgetMarks(ctx context.Context, c *conn, old []oldMark, oneC
 	if err != nil {
 		return 0, err
 	}
-	// A claim of a resource without a mark must exceed a shared minimum ID, the floor. Raise the
-	// floor before deleting, so that a forgotten fence can never be claimed again.
+	// A forgotten fence must never be claimed again. Before deleting the marks, raise the floor:
+	// the ID that a claim must exceed if its resource has no mark.
 	if err := c.raiseFloor(ctx, "forget", floor); err != nil {
 		return 0, err
 	}
@@ -121,10 +124,10 @@ func (c *conn) raiseFloor(ctx context.Context, op string, floor int64) error {
 // deleteMarks deletes the given marks in one transaction. It skips any that were claimed again or
 // are locked by a guard.
 func (c *conn) deleteMarks(ctx context.Context, old []oldMark) (int64, error) {
-	// If this process paused inside the transaction, it would block claims, and eviction only finds
-	// guarded transactions. So set a short idle timeout. Discard the connection afterwards, so that
-	// its next user does not inherit the timeout.
+	// Keep the connection's next user from inheriting the timeout that we set below.
 	defer c.Discard()
+	// Set a short idle timeout, in case this process pauses inside the transaction. Our row locks
+	// would block claims, and a claim can evict only guarded transactions.
 	if _, err := c.exec(ctx, "SET @@wait_timeout = 10"); err != nil {
 		return 0, err
 	}

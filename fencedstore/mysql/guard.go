@@ -13,10 +13,11 @@ import (
 	"github.com/fenced-go/fenced/internal/refusals"
 )
 
-// readApplicable returns the fences that the guard must check. It keeps a fence only if that fence
-// or a newer one was claimed in this database. It reads without locking, because locking a missing
-// row takes a gap lock, which would block the first claims of other resources.
+// readApplicable returns the optional fences that apply to this database. A fence applies if it, or
+// a newer fence for its resource, was claimed here.
 func (t *tx) readApplicable(ctx context.Context, optional []fencedstore.Fence) ([]fencedstore.Fence, error) {
+	// Read without locking. Locking a missing row takes a gap lock, which would block the first
+	// claims of other resources.
 	marks, err := t.readMarks(ctx, optional, false)
 	return filterApplicable(optional, marks), err
 }
@@ -57,13 +58,14 @@ func (t *tx) lockMarks(ctx context.Context, fences []fencedstore.Fence) error {
 func (t *tx) firstRefusal(ctx context.Context, fences []fencedstore.Fence, marks []mark) error {
 	for i, f := range fences {
 		if marks[i].holder == "" {
+			// The resource had no row to lock, so f must be refused. This read only decides whether
+			// the error is "stale" or "not claimed".
 			floor, err := t.tables.readMark(ctx, t.conn, f.Resource)
 			if err != nil {
 				return err
 			}
-			// The resource had no row to lock, so f must be refused. The read above only chooses
-			// the error, "stale" or "not claimed". Do not copy floor.holder: if f has just been
-			// claimed, the holder would match, and we would accept f without a row lock.
+			// Copy only the ID, and not the holder. If f was claimed just now, the holder would
+			// match, and we would accept f without holding a row lock.
 			marks[i].id = floor.id
 		}
 		if err := marks[i].refusal(f); err != nil {
@@ -74,8 +76,7 @@ func (t *tx) firstRefusal(ctx context.Context, fences []fencedstore.Fence, marks
 }
 
 // readMarks returns the mark for each fence's resource, or a zero mark if there is none. If lock is
-// true, it locks the rows, and also calls GET_LOCK so that a successor can find and evict this
-// connection. Each row has its own SELECT, because IN (...) can lock other rows.
+// true, it also locks the rows.
 func (t *tx) readMarks(ctx context.Context, fences []fencedstore.Fence, lock bool) ([]mark, error) {
 	if t.tables == nil {
 		return nil, errNoDatabase
@@ -87,11 +88,13 @@ func (t *tx) readMarks(ctx context.Context, fences []fencedstore.Fence, lock boo
 			tagging := "0"
 			locking := ""
 			if lock {
+				// Also take a named lock, by which a successor can find and evict this connection.
 				tag := t.tables.tag(fences[i].Resource, "CONNECTION_ID()")
 				t.tags = append(t.tags, tag)
 				tagging = "GET_LOCK(" + tag + ", 0)"
 				locking = " LOCK IN SHARE MODE"
 			}
+			// Use one SELECT per row, because WHERE resource IN (...) can lock other rows.
 			selects = append(selects, fmt.Sprintf("(SELECT %d, fence_id, HEX(holder), %s, %s FROM %s WHERE resource = %s%s)",
 				i, tagging, sessionColumns, t.tables.marks, literal(fences[i].Resource), locking))
 		}
@@ -109,10 +112,10 @@ func (t *tx) readMarks(ctx context.Context, fences []fencedstore.Fence, lock boo
 	return marks, nil
 }
 
-// noSnapshotIsolation is a statement prefix that makes MariaDB's locking reads behave like MySQL's.
-// Without it, the guard's read would take the transaction's snapshot before the user's first query
-// does. If a snapshot already existed, the read would fail on a row that has changed since. MySQL
-// ignores the prefix.
+// noSnapshotIsolation is a statement prefix that turns off MariaDB's snapshot isolation. MySQL
+// ignores the prefix. With snapshot isolation, the guard's locking read would misbehave:
+//   - If the transaction has no snapshot yet, the read would take one ahead of the user's queries.
+//   - If the snapshot is older than the mark, the read would fail.
 const noSnapshotIsolation = "/*M!110602 SET STATEMENT innodb_snapshot_isolation = OFF FOR */ "
 
 // wrapGuardError converts a guard's error for the caller, and reports a refusal to observers. first

@@ -16,10 +16,6 @@ import (
 )
 
 // Guard implements [txguard.Tx]. It adds fences to a transaction that is already open.
-//
-// Guard must not take the transaction's snapshot, or the user's later SELECTs could see older data
-// than they would without fencing. Any non-locking read takes the snapshot, so checks that need
-// such a read are left to runDelayedChecks.
 func (t *tx) Guard(ctx context.Context, fs txguard.Fences, at txguard.Position) error {
 	t.limitCommitAndRollback()
 	if at != txguard.AtStart { // an earlier unguarded statement may have ended the transaction unnoticed
@@ -29,6 +25,8 @@ func (t *tx) Guard(ctx context.Context, fs txguard.Fences, at txguard.Position) 
 		return err
 	}
 	required, optional := fs.All[:fs.Required()], fs.All[fs.Required():]
+	// Leave the checks that need a non-locking read to runDelayedChecks. Reading now would take the
+	// transaction's snapshot early, and the user's later SELECTs could see outdated data.
 	t.lateOptional = append(t.lateOptional, optional...)
 	if at != txguard.AtStart {
 		t.lateRequired = append(t.lateRequired, required...)
@@ -37,9 +35,10 @@ func (t *tx) Guard(ctx context.Context, fs txguard.Fences, at txguard.Position) 
 	return t.wrapLateError(ctx, fs.First(), t.startGuard(ctx, required, fs.Lease))
 }
 
-// runDelayedChecks finishes checking the fences that were added after BEGIN. The checks were
-// delayed because their reads would have taken the transaction's snapshot too early. They run just
-// before the user's next non-locking read, or else before the commit.
+// runDelayedChecks finishes checking the fences that were added after BEGIN.
+//
+// Its reads take the transaction's snapshot. To avoid changing what the user sees, call it only
+// just before a user's query that would take the snapshot anyway, or before the commit.
 func (t *tx) runDelayedChecks(ctx context.Context) error {
 	first := slices.Concat(t.lateRequired, t.lateOptional)[0]
 	err := t.completeGuards(ctx)
@@ -68,17 +67,15 @@ func (t *tx) completeGuards(ctx context.Context) error {
 	return t.checkSnapshot(ctx, hidden)
 }
 
-// noteAcquiredAfterBegin remembers the fences whose locks may have been acquired after BEGIN. The
-// transaction's snapshot may be too old to show their claims, so they may have to be looked up
-// later on a second connection.
-//
-// It compares acquisition times, because fences can be added to a context in any order.
+// noteAcquiredAfterBegin records the fences whose locks may have been acquired after BEGIN. If the
+// transaction's snapshot is too old to show their claims, hiddenClaims looks them up later.
 func (t *tx) noteAcquiredAfterBegin(ctx context.Context, optional []fencedstore.Fence) {
 	if len(optional) == 0 || t.isolation == sql.LevelReadCommitted {
 		return
 	}
 	t.store = cmp.Or(t.store, t.storeIn(ctx))
 	for _, f := range optional {
+		// Go by acquisition time, because a fence's position in ctx does not tell its age.
 		if lease := fencedstore.LeaseOf(ctx, f); !bridge.AcquiredBefore(lease, t.began) {
 			t.maybeAfterBegin = append(t.maybeAfterBegin, fencedstore.Tenure{Fence: f, Lease: lease})
 		}
@@ -102,11 +99,9 @@ func (s *session) storeIn(ctx context.Context) *SQLStore {
 	return nil
 }
 
-// hiddenClaims returns the fences that look unclaimed only because the transaction's snapshot is
-// too old. It finds them by reading the current marks on a second connection, which avoids locking
-// the rows.
-//
-// The shown slice has the marks as the snapshot sees them, in the order of t.lateOptional.
+// hiddenClaims returns the fences that were claimed in this database too recently for the
+// transaction's snapshot to show it. shown[i] is the mark that the snapshot shows for
+// t.lateOptional[i].
 func (t *tx) hiddenClaims(ctx context.Context, shown []mark) ([]fencedstore.Fence, error) {
 	var missing []fencedstore.Fence
 	for _, tenure := range t.maybeAfterBegin {
@@ -161,13 +156,13 @@ func (t *tx) readMarksOnSecondConn(ctx context.Context, fences []fencedstore.Fen
 	return marks, nil
 }
 
-// secondConn returns another connection to the transaction's database, from the pool of t.store. It
-// uses a spare connection outside the pool if t.store is nil, or if the pool is exhausted: the
-// pool's users may all be waiting for this transaction.
+// secondConn returns another connection to the transaction's database. It prefers the pool of
+// t.store, and falls back to a spare connection outside the pool.
 func (t *tx) secondConn(ctx context.Context) (*claimpool.SQLConn, func(), error) {
 	// lane selects one of two spare connections. Claims use the other one (SingleLane), and a claim
 	// may be holding it while it waits for this very transaction.
 	const lane = claimpool.GroupLane
+	// Do not wait for an exhausted pool, whose users may all be waiting for this transaction.
 	if t.store == nil || t.store.pool.Exhausted() {
 		return claimpool.AcquireSQLSpare(ctx, t.conn.Connector(), lane)
 	}

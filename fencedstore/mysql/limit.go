@@ -8,10 +8,11 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/internal/sqlwrap"
 )
 
-// withGrace wraps tx so that Commit and Rollback return at most sqldriver.Grace after ctx ends. If
-// conn belongs to a driver wrapper such as a tracer, tx is returned unchanged, because that wrapper
-// needs its own Commit or Rollback to be called.
+// withGrace wraps tx, if possible, so that Commit and Rollback return at most sqldriver.Grace after
+// ctx ends.
 func withGrace(ctx context.Context, conn sqldriver.Conn, tx driver.Tx) driver.Tx {
+	// limitedTx bypasses tx.Commit and tx.Rollback, but a wrapping driver such as a tracer needs
+	// those calls.
 	if conn.Package() != sqldriver.MySQL {
 		return tx
 	}

@@ -30,13 +30,16 @@ func mayLeadToMySQL(store fencedstore.Claimer) bool {
 	return !isOurs || !slices.Contains(otherStores, name)
 }
 
-// claimsByHand lets an open transaction notice unexpected claims, which its snapshot may not show.
-// It counts the finished Claim calls for locks that list no MySQL store, as when a user calls Claim
-// directly. The counter is global, because any two sql.DBs may share a database.
+// claimsByHand counts the finished Claim calls that a user made directly, for a lock that lists no
+// MySQL store.
+//
+// Transactions normally save a lookup by assuming that those locks have no claim in MySQL. A
+// transaction drops that assumption if the counter has changed since BEGIN.
 var claimsByHand atomic.Uint64
 
 func countIfByHand(ctx context.Context, f fencedstore.Fence) {
 	if !mayClaimInMySQL(fencedstore.LeaseOf(ctx, f)) {
+		// The counter is global, because any two sql.DBs may share a database.
 		claimsByHand.Add(1)
 	}
 }

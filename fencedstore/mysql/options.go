@@ -27,8 +27,8 @@ type Options struct {
 	// holders before it kills their connections. Zero means DefaultEvictAfter; the minimum is a
 	// millisecond.
 	//
-	// The wait is shortened if the context's deadline would leave no time to evict. Even then, a
-	// holder is spared if it claimed its fence less than EvictAfter ago.
+	// If the context's deadline is too close for the full wait, the claim evicts early. An early
+	// eviction only hits holders that claimed their fence at least EvictAfter ago.
 	EvictAfter time.Duration
 	// DisableEviction stops claims from killing the connections of older holders.
 	DisableEviction bool

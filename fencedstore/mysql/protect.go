@@ -64,16 +64,22 @@ func Protect(ctx context.Context, db *sql.DB, table, resource string) error {
 	return alterTriggers(ctx, db, "protect", table, script)
 }
 
-// ProtectBy is [Protect] for an InnoDB table whose rows belong to different resources. The name of
-// a row's resource is prefix followed by the row's value of column, as fmt.Sprint prints it. An
-// UPDATE needs guards for the row's resource before and after the change. A row with NULL in the
-// column cannot be written.
+// ProtectBy is like [Protect], but for a table whose rows belong to different resources. A row's
+// resource is prefix followed by the row's value of column, as fmt.Sprint prints it. For example,
+// the prefix "tenant/" and the value 42 give "tenant/42". In detail:
+//   - Text must match exactly as stored, regardless of the collation.
+//   - A BOOLEAN is 0 or 1.
+//   - A row with NULL in the column cannot be written.
+//   - An UPDATE needs guards for the row's resource before and after the change.
 //
-// The column is an integer without ZEROFILL, MariaDB's UUID, or CHAR, VARCHAR, TEXT or ENUM in any
-// character set. Another type or engine is a [fencedstore.ErrInvalidArgument]. The resource name
-// must use the stored text exactly, regardless of the collation, and 0 or 1 for a BOOLEAN. An
-// AUTO_INCREMENT column is unsuitable, because you must lock a row's resource before you insert the
-// row.
+// The table must use InnoDB, and the column must have one of these types. Otherwise ProtectBy
+// returns a [fencedstore.ErrInvalidArgument].
+//   - an integer without ZEROFILL
+//   - CHAR, VARCHAR, TEXT or ENUM, in any character set
+//   - MariaDB's UUID
+//
+// An AUTO_INCREMENT column is unsuitable, because you must lock a row's resource before you insert
+// the row.
 //
 // column is a bare name, without quotes. An unknown column fails with server error 1054. When you
 // rename the column, call ProtectBy again: until then the server refuses every write.
@@ -168,8 +174,10 @@ func runScript(ctx context.Context, conn *sql.Conn, op, table string, script tri
 }
 
 // leaveRole deactivates the session's MariaDB role if the script may depend on the role's
-// privileges. Triggers run without roles. If the account itself lacks a privilege, it is better
-// that the script fails now than that every later write fails.
+// privileges.
+//
+// MariaDB runs triggers without roles, so a trigger that needs the role would break every write to
+// the table. With the role off, the script fails before it can install that trigger.
 func leaveRole(ctx context.Context, conn *sql.Conn, script triggers.Script) error {
 	if script.DependsOnRole == "" {
 		return nil

@@ -46,9 +46,6 @@ func (c *conn) processes(ctx context.Context) ([]process, error) {
 
 // guardSessions returns, for each resource, the sessions that guard it. Pass at most maxUnion
 // resources.
-//
-// It finds the sessions by the GET_LOCK locks that guards hold. It avoids the server's list of lock
-// waits, which needs an extra privilege, and on MariaDB includes unrelated sessions.
 func (c *conn) guardSessions(ctx context.Context, processes []process, resources ...string) ([][]Session, error) {
 	tags := make([]string, len(resources))
 	for i, resource := range resources {
@@ -60,6 +57,8 @@ func (c *conn) guardSessions(ctx context.Context, processes []process, resources
 		for i, p := range chunk {
 			ids[i] = fmt.Sprintf("SELECT %d AS i, %d AS id", i, p.PID)
 		}
+		// Look for the named lock that each guard holds. The server's list of lock waits would need
+		// an extra privilege, and on MariaDB includes unrelated sessions.
 		rows, err := c.QueryAll(ctx, fmt.Sprintf("SELECT r.i, p.i FROM (%s) r, (%s) p WHERE IS_USED_LOCK(CONCAT(r.tag, p.id)) = p.id ORDER BY p.i"+allRows,
 			strings.Join(tags, " UNION ALL "), strings.Join(ids, " UNION ALL ")))
 		if err != nil {

@@ -40,13 +40,14 @@ func currentTables(ctx context.Context, q querier) (*tables, error) {
 }
 
 // tag returns an SQL expression for the name of the GET_LOCK lock that a connection holds while it
-// guards resource. The name has a hash of the database and the resource, because lock names are
-// server-wide and limited to 64 characters. Package triggers builds the same name.
+// guards resource. Package triggers must build the same name.
 func (t *tables) tag(resource, connection string) string {
 	return fmt.Sprintf("CONCAT('%s', %s)", t.tagPrefix(resource), connection)
 }
 
 func (t *tables) tagPrefix(resource string) string {
+	// Lock names are server-wide, so include the database. Hash the result to fit the limit of 64
+	// characters.
 	sum := sha256.Sum256([]byte(t.database + ":" + resource))
 	return fmt.Sprintf("fenced:%x:", sum[:16])
 }
@@ -80,9 +81,10 @@ func union(selects []string) string {
 
 // mark is the newest claim of a resource.
 type mark struct {
+	// id is the claimed fence ID. If the resource has no row, id is zero or the ID that a first
+	// claim must exceed.
 	id int64
-	// holder is the hash of Fence.Holder. It is empty if the resource has no row. In that case id
-	// is not a claimed fence: it is either zero, or the ID that a first claim must exceed.
+	// holder is the hash of Fence.Holder, or empty if the resource has no row.
 	holder string
 }
 

@@ -44,9 +44,9 @@ type tx struct {
 	mayHaveEnded bool  // the server may have ended the transaction; checkOpen finds out
 	statementErr error // the first error that may have ended the transaction, or nil
 
-	// lateRequired has the fences that were added after the transaction's first query. They have
-	// passed the guard, but we must still check that the snapshot includes their claims. An older
-	// snapshot could miss the previous holder's writes.
+	// lateRequired has the fences that were added after the transaction's first query. That query
+	// may have taken a snapshot that misses the previous holder's last writes. runDelayedChecks
+	// still has to rule that out.
 	lateRequired []fencedstore.Fence
 	// lateOptional has the fences added after BEGIN whose locks might be unrelated to this
 	// database. runDelayedChecks decides which of them to check.
@@ -67,9 +67,11 @@ func (t *tx) Admit(ctx context.Context, text sqltext.Text) error {
 	if err := checkKeepsGuard(text); err != nil {
 		return err
 	}
-	// checkOpen sends SQL, which would overwrite the results of ROW_COUNT(), SHOW WARNINGS and the
-	// like. So postpone the check if the user is asking for those results. Never postpone it after
-	// a failed statement, which may have rolled the transaction back.
+	// If the user is asking for ROW_COUNT(), SHOW WARNINGS or the like, postpone checkOpen, whose
+	// own SQL would overwrite the answer.
+	//
+	// After a failed statement, checkOpen cannot wait: the server may have rolled back, and the
+	// user's SQL would run unguarded.
 	skipProbe := t.mayHaveEnded && t.statementErr == nil && diagnostics.MatchString(text.SQL)
 	if !skipProbe {
 		if err := t.checkOpen(ctx); err != nil {
@@ -191,10 +193,11 @@ func (t *tx) limitIdle(ctx context.Context, limit time.Duration) error {
 	return t.conn.Run(ctx, fmt.Sprintf("SET @fenced_wait = @@wait_timeout, @@wait_timeout = CAST(LEAST(@@wait_timeout, %d) AS UNSIGNED)", (limit-1)/time.Second+1))
 }
 
-// restoreSession releases the guard's named locks and restores wait_timeout, since both outlive the
-// transaction. Eviction kills whichever connection holds such a lock, so a leftover lock could get
-// unrelated work killed.
+// restoreSession undoes the guard's changes that outlive the transaction: its named locks and its
+// wait_timeout.
 func (t *tx) restoreSession() {
+	// Eviction finds connections by these named locks. A leftover lock could get the connection
+	// killed during unrelated work.
 	for tags := range slices.Chunk(t.tags, 4*maxUnion) {
 		t.runOrDiscard("DO RELEASE_LOCK(" + strings.Join(tags, "), RELEASE_LOCK(") + ")")
 	}

@@ -20,17 +20,18 @@ const (
 	// check also comes after this delay, so a claim never evicts sooner, even with a smaller
 	// EvictAfter.
 	pollInterval = 50 * time.Millisecond
-	// These are the timeouts for interrupting a blocked claim with KILL QUERY. cancelGrace starts
-	// when the claim's context ends, and giveUpGrace when its maximum wait is over. If either
-	// expires, the claim closes its connection and reports an unknown outcome.
+	// cancelGrace is how long KILL QUERY gets to stop a blocked claim whose context has ended.
+	// After that, the claim closes its connection and reports an unknown outcome.
 	cancelGrace = 500 * time.Millisecond
+	// giveUpGrace is how long KILL QUERY gets to stop a blocked claim that has reached its maximum
+	// wait.
 	giveUpGrace = 2 * time.Second
 )
 
-// watch supervises a claim's statement while it waits for a row lock. From a second connection, it
-// evicts the older holder when EvictAt has passed, and cancels the statement with KILL QUERY when
-// the claim gives up. The server's lock timeout is no substitute: it counts whole seconds, and
-// MySQL cannot set it per statement.
+// watch supervises a claim's statement while it waits for a row lock. It uses a second connection
+// to:
+//   - evict the older holder, once EvictAt has passed
+//   - cancel the statement with KILL QUERY, when the claim gives up
 type watch struct {
 	*claim
 	connID int64 // ID of the connection that runs the statement
@@ -54,12 +55,10 @@ func (w *watch) exec(ctx context.Context, conn *conn, statement string) (changed
 }
 
 // start runs poll periodically in the background until stop is called. stop re-raises any panic
-// from poll.
-//
-// The abandon callback closes the claim's connection. It is called as a last resort: if poll
-// panics, or if KILL QUERY does not stop the claim's statement in time.
+// from poll. The abandon callback must close the claim's connection.
 func (w *watch) start(ctx context.Context, abandon func()) (stop func()) {
 	pending, finish := context.WithCancel(context.WithoutCancel(ctx))
+	// As a last resort, close the connection if KILL QUERY does not stop the statement in time.
 	overdue := time.AfterFunc(max(time.Until(w.GiveUpAt), 0)+giveUpGrace, abandon)
 	stopAbandon := context.AfterFunc(ctx, func() {
 		if sleep(pending, cancelGrace) {
@@ -97,12 +96,16 @@ func sleep(ctx context.Context, d time.Duration) bool {
 	}
 }
 
-// poll evicts older holders or interrupts the blocked statement, if either is due. ctx is the
-// claim's context, and pending ends when the statement returns. After an error, the next poll
-// retries.
+// poll evicts older holders or interrupts the blocked statement, if either is due. If it fails, the
+// next poll retries.
+//
+// It takes two contexts: ctx is the claim's, and pending is canceled when the claim's statement
+// returns.
 func (w *watch) poll(ctx, pending context.Context) {
 	w.waited = true
 	now := time.Now()
+	// We enforce the deadline ourselves. The server's lock timeout counts only whole seconds, and
+	// MySQL cannot set it per statement.
 	over := ctx.Err() != nil || !now.Before(w.GiveUpAt)
 	evict := ctx.Err() == nil && w.Evicts() && !now.Before(w.EvictAt)
 	crowded := w.store.claims.waiting.Load() > 0
