@@ -12,10 +12,6 @@ import (
 // in one string.
 //
 // A statement that may end the transaction gets the [sqltext.Kind] Standalone, Begin or End.
-//
-// Statements such as SHOW and SET get MayCommit, so that the caller checks afterwards whether the
-// transaction is still open. The manuals say that they do not commit, but they run too much server
-// code to rely on that.
 func Scan(sql string, multi bool) sqltext.Text {
 	if !multi || !strings.Contains(strings.TrimRight(sql, "; \t\r\n"), ";") {
 		l := lexer{rest: sql, escapesIn: `'"`}
@@ -149,6 +145,8 @@ var kinds = map[[2]string]sqltext.Kind{
 	{"lock"}: sqltext.Begin | sqltext.Standalone, {"unlock"}: sqltext.End | sqltext.Standalone,
 	{"savepoint"}: sqltext.Savepoint, {"release", "savepoint"}: sqltext.Savepoint,
 
+	// According to the manuals, SHOW, SET and the like do not commit, but they are too complex to
+	// rely on that. MayCommit makes the caller check afterwards that the transaction is still open.
 	{"show"}: sqltext.MayCommit, {"explain"}: sqltext.MayCommit, {"describe"}: sqltext.MayCommit, {"desc"}: sqltext.MayCommit,
 	{"table"}: sqltext.MayCommit, {"values"}: sqltext.MayCommit, {"load", "data"}: sqltext.MayCommit, {"load", "xml"}: sqltext.MayCommit,
 	{"set"}: sqltext.MayCommit, {"set", "statement"}: sqltext.Standalone, {"set", "resource"}: sqltext.Standalone,
