@@ -8,9 +8,9 @@ import (
 // The functions in this file build the SQL expressions for Script.Obstacle. Each expression yields
 // an error message (the reason) if the script must not run.
 //
-// A message must not contain a comma. The script that "fenced triggers" prints aborts by assigning
-// the message to sql_mode. The server's error quotes that invalid value, but only up to the first
-// comma.
+// Keep commas out of the messages, or users of "fenced triggers" will see them cut off. That
+// command's script raises an error by assigning the message to sql_mode, which the server splits at
+// commas.
 
 // renamedTo returns an SQL check for whether the table was protected under an earlier name.
 // Protecting or unprotecting it by its new name would leave the old triggers in place.
@@ -22,9 +22,11 @@ func renamedTo(table string) string {
 		"trigger_name NOT REGEXP _utf8mb4'^"+Prefix(table)+"'")
 }
 
-// renamedFrom returns an SQL check for whether another protected table used to have this name.
-// Trigger names derive from the original table name, so protecting this table would drop the other
-// table's triggers.
+// renamedFrom returns an SQL check for whether another protected table used to have this name. The
+// check prevents this sequence:
+//  1. Table "orders" is protected, with triggers whose names derive from "orders".
+//  2. It is renamed to "archive", and keeps those triggers.
+//  3. Protecting a new "orders" replaces those triggers, which leaves "archive" unprotected.
 func renamedFrom(table string) string {
 	return reasonIf("a renamed table still has the triggers of this name: unprotect this name and then protect both tables", "triggers",
 		"event_object_schema = DATABASE()",

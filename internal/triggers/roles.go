@@ -1,8 +1,10 @@
 package triggers
 
-// dependsOnRole returns an SQL condition that is true if the account may have a needed privilege
-// only through a MariaDB role. That is not enough, because MariaDB runs a trigger without its
-// definer's roles. column is the column that the triggers read, or empty.
+// dependsOnRole returns an SQL condition that is true if the triggers may need a privilege that the
+// account has only through a role. Those triggers would fail, because MariaDB runs triggers without
+// roles.
+//
+// column is the column that the triggers read, or empty.
 func dependsOnRole(table, column string) string {
 	granted := grantedToAccount("TRIGGER", table, "")
 	if column != "" {

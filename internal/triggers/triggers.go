@@ -30,12 +30,14 @@ type Script struct {
 	// Obstacle is an SQL expression: the reason why the statements must not run, or NULL.
 	Obstacle string
 	// DependsOnRole is an SQL condition, or empty. If it is true, run SET ROLE NONE before the rest
-	// of the script. MariaDB runs triggers without roles, so a trigger that needs a role's
-	// privilege would break every write. With the role off, the script fails instead.
+	// of the script.
+	//
+	// MariaDB runs triggers without roles. Running the script the same way reveals a missing
+	// privilege now, before the triggers can break every write.
 	DependsOnRole string
-	// Probe is a query to run before the statements, or empty. It fails if the account may not read
-	// the column that the triggers read. CREATE TRIGGER would succeed in that case, but every later
-	// write would fail.
+	// Probe is a query to run before the statements, or empty. It checks that the account may read
+	// the column that the triggers use. CREATE TRIGGER does not check this, and would install
+	// triggers that break every write.
 	Probe string
 	// Statements is the DDL to run, without trailing semicolons. Trigger bodies contain semicolons,
 	// so a script for the mysql client needs another delimiter.
@@ -64,9 +66,7 @@ func Protect(table, resource string) (Script, error) {
 }
 
 // ProtectBy returns a script that adds triggers to table. The triggers require a guard for each
-// written row's resource, whose name is prefix followed by the value of column. They are AFTER
-// triggers, in order to see the column's final value. So the table's engine must be able to roll
-// back a refused write.
+// written row's resource, whose name is prefix followed by the value of column.
 func ProtectBy(table, column, prefix string) (Script, error) {
 	if err := checkName("table", table); err != nil {
 		return Script{}, err
@@ -77,6 +77,8 @@ func ProtectBy(table, column, prefix string) (Script, error) {
 	if len(prefix) > fencedstore.MaxResource {
 		return Script{}, invalid("prefix", fmt.Sprintf("has %d bytes, more than a resource", len(prefix)))
 	}
+	// Only an AFTER trigger sees the column's final value. By then the row is written, so the table
+	// must use InnoDB, which can roll back a refused write.
 	oldRow := requireGuard(table, prefix, "OLD."+identifier(column))
 	newRow := requireGuard(table, prefix, "NEW."+identifier(column))
 	return Script{
@@ -119,10 +121,12 @@ func Prefix(table string) string {
 
 const standIn = "_next"
 
-// replace returns the statements that create or replace the table's triggers. MySQL can neither
-// replace a trigger atomically nor roll DDL back, so temporary copies (stand-ins) protect the table
-// between DROP and CREATE. The copies are dropped last. If the script fails midway, they keep the
-// table protected, and List reports it as unfinished because of the extra triggers.
+// replace returns the statements that create or replace the table's triggers. A protected table
+// must stay protected even if the script fails midway, but MySQL has no atomic way to replace a
+// trigger. The statements therefore:
+//  1. Create a temporary copy of each trigger (a stand-in).
+//  2. Drop and recreate the real triggers.
+//  3. Drop the copies. Until then, List reports the table as unfinished.
 func replace(table, timing string, checks map[string]string) []string {
 	var addStandIns, swap, dropStandIns []string
 	for _, event := range events {
@@ -151,8 +155,9 @@ const guardCheck = `  IF NOT (IS_USED_LOCK(CONCAT('fenced:', COALESCE(LEFT(SHA2(
   END IF;
 `
 
-// requireGuard returns trigger code that fails unless the transaction is guarded for a resource.
-// The resource is the name argument, followed by the row's value of column if a column is given.
+// requireGuard returns trigger code that fails unless the transaction is guarded for the named
+// resource. If column is not empty, name is only a prefix, to which the trigger appends the row's
+// value of column.
 func requireGuard(table, name, column string) string {
 	resource := literal("_binary", name)
 	message := literal("_utf8mb4", printable("a write to "+table+" needs the lock "+name))
