@@ -105,10 +105,12 @@ func recordInstalled(ctx context.Context, db *sql.DB, until time.Time) error {
 }
 
 const (
-	// unrecordedSQL lists the installed versions that are missing from goose's table. It parses the
-	// source of fencedstore.version() instead of calling it, for two reasons. Another role may have
-	// planted malicious code in the function. And during a concurrent migration, a call could see a
-	// newer schema than the rest of the query does.
+	// unrecordedSQL lists the installed versions that are missing from goose's table.
+	//
+	// It gets the installed version by parsing the source of fencedstore.version(). Calling the
+	// function would be unsafe:
+	//   - Another role may have planted malicious code in it.
+	//   - During a concurrent migration, the call could see a newer schema than the rest of the query.
 	unrecordedSQL = `
 SELECT v, true FROM pg_catalog.pg_proc, generate_series(0, substring(prosrc FROM '[0-9]+')::int) v
  WHERE pronamespace = (SELECT oid FROM pg_catalog.pg_namespace WHERE nspname = 'fencedstore')
