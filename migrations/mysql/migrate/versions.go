@@ -20,9 +20,11 @@ func hasCode(err error, code uint16) bool {
 	return ok && e.Number == code
 }
 
-// versions is a goose store that reads the schema version from fenced_state. A separate goose table
-// could disagree with the schema: after an installation with plain SQL, a partial dump, or a crash
-// just after a migration.
+// versions is a goose store that reads the schema version from fenced_state, where each migration
+// records it.
+//
+// We avoid goose's own version table because it can get out of sync with the schema. An
+// installation with plain SQL, a partial dump, or a crash just after a migration would cause that.
 type versions struct{}
 
 // Tablename implements database.Store.
