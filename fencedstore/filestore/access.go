@@ -131,9 +131,10 @@ func (a access) applyMode(f *os.File, current access) error {
 }
 
 // sharedLike returns permissions that open a new directory to everyone who can write to its parent.
-// This is safe, because those users could replace the directory anyway. If the parent has the
-// sticky bit, they could not, so a is returned unchanged.
+// This is safe, because those users could replace the directory anyway.
 func (a access) sharedLike(parent access) access {
+	// In a sticky directory such as /tmp, users cannot replace each other's entries, so share
+	// nothing.
 	if parent.mode&fs.ModeSticky != 0 {
 		return a
 	}
@@ -157,8 +158,8 @@ func (a access) closedToReaders() access {
 	return a
 }
 
-// admits reports whether the directory a is at least as open as b: every user who has the
-// permission perm on b can also enter a. It returns false if it cannot tell.
+// admits reports whether all users who have the permission perm on b can enter the directory a.
+// With mayRead, for example: can every reader of the file b enter a? If in doubt, it returns false.
 func (a access) admits(b access, perm fs.FileMode) bool {
 	isClosed := func(e aclEntry) bool { return fs.FileMode(e.Perm)&maySearch == 0 }
 	switch {
@@ -173,13 +174,16 @@ func (a access) admits(b access, perm fs.FileMode) bool {
 	}
 }
 
-// writableLike returns the permissions for an unfinished file in dir. Only the owner can read the
-// file, but all writers of dir can write to it. If the owner hangs with the file open, the next
-// holder can then free the disk space by truncating the file.
+// writableLike returns the permissions for an unfinished file in dir: readable only by its owner,
+// but writable by all writers of dir.
+//
+// The next holder, which may run as another user, needs write access to truncate a hung writer's
+// file and free its disk space.
 func (a access) writableLike(dir access) access {
-	// Sharing the file means giving it dir's group for a while. Do not share it if dir has no other
-	// writers, or if we might be unable to switch the group back: chown allows only groups that we
-	// belong to.
+	// Keep the file owner-only if:
+	//   - Nobody else can write to dir.
+	//   - The file's group is neither dir's nor ours. We would have to switch the file to dir's
+	//     group, and chown might not let us switch it back.
 	if dir.mode&0o022 == 0 || (a.gid != dir.gid && a.gid != os.Getegid()) {
 		return access{uid: a.uid, gid: a.gid, mode: 0o600}
 	}

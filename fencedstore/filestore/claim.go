@@ -17,10 +17,12 @@ import (
 
 // Claim implements [fencedstore.Claimer]. It never waits for another holder.
 //
-// Claim deletes the unfinished files of older holders, and frees their space even if a hung writer
-// still has them open. On a full disk, it deletes them before recording the claim, so they may be
-// gone even if Claim fails. It cannot free the files of other resources, nor files that it may not
-// write, such as the superuser's.
+// Claim deletes the unfinished files of the resource's older holders; other resources are not
+// affected. It frees a file's disk space even if a hung writer still has the file open. This needs
+// write permission on the file, which may be lacking if the writer is the superuser.
+//
+// If the disk is too full to record the claim, Claim deletes the unfinished files first. They may
+// therefore be gone even if Claim fails.
 func (s *Store) Claim(ctx context.Context, f fencedstore.Fence) error {
 	if err := checkCall(ctx, f); err != nil {
 		return fmt.Errorf("filestore: claim: %w", err)
@@ -75,13 +77,12 @@ func (s *Store) raiseMark(ctx context.Context, r records, f fencedstore.Fence) e
 	}
 }
 
-// startTenure creates a staging directory for f, and then sets the mark to f. The directory comes
-// first, so that any later claim that sees f's mark also finds the directory and can remove it.
-//
-// old is the mark that the caller has read. If the mark has changed since, startTenure returns
-// fs.ErrNotExist.
+// startTenure creates a staging directory for f, and changes the mark from old to f. It returns
+// fs.ErrNotExist if the mark is no longer old.
 func (s *Store) startTenure(ctx context.Context, r records, old mark, f fencedstore.Fence) error {
 	next := mark{id: f.ID, holder: storekit.HolderHash(f), nonce: rand.Text()}
+	// Create the staging directory before setting the mark. A newer claim stops f's writes by
+	// deleting this directory, and could miss it if we created it later.
 	err := s.mkdirShared(r.staging(next), access.closedToReaders)
 	if err == nil {
 		s.step("prepared")

@@ -22,9 +22,9 @@ const DefaultForgetMax = 1000
 
 // ErrNumbering says that [Store.Forget] kept a mark because its fence ID is not a past timestamp.
 //
-// Once an ID is forgotten, the store refuses IDs up to that value for every resource without a
-// mark. If each resource had its own counter, that would lock out valid holders. See
-// [ForgetOptions].
+// Forget needs IDs that are comparable across resources. After forgetting ID 500, the store refuses
+// IDs up to 500 for every resource without a mark. A new resource that counts from 1 would be
+// locked out. If all resources share one counter, say so in [ForgetOptions].
 var ErrNumbering = errors.New("filestore: fence not numbered by a clock")
 
 // ForgetOptions configure [Store.Forget]. A nil *ForgetOptions and the zero value mean the
@@ -180,14 +180,14 @@ func isIdle(dir string, since time.Time) bool {
 	}) == nil
 }
 
-// removeLeftover deletes the temporary directory r if it is old enough. A directory that was still
-// being built is moved away first. Otherwise its creator could resume from a long pause and rename
-// the half-deleted directory into place.
+// removeLeftover deletes the temporary directory r if it is old enough.
 func removeLeftover(ctx context.Context, r records, before time.Time) error {
 	path := string(r)
 	info, err := os.Lstat(path)
 	if err == nil && info.ModTime().Before(before) {
 		if strings.HasPrefix(info.Name(), draftPrefix) {
+			// The draft's creator may only be paused. Move the draft away first, so that the
+			// creator cannot wake up and rename a half-deleted directory into place.
 			path = r.trash(mark{nonce: rand.Text()})
 			err = os.Rename(string(r), path)
 		}

@@ -21,17 +21,19 @@ import (
 
 const (
 	recordsName = ".fenced"
-	// listTries limits how often a mark is reread before it counts as damaged. The mark is stored
-	// as a file name, and a directory listing during a rename can show both names, or neither.
+	// listTries limits how often we list a directory in search of a valid mark, before we report
+	// damage. One listing is not enough: a claim renames the mark file, and a listing during the
+	// rename can show both names, or neither.
 	listTries = 20
 )
 
 // The name of a mark file begins with one of these format identifiers.
 const (
 	format1 = "1"
-	// formatForgotten means that Forget is deleting the resource's directory. A claim must first
-	// cancel that deletion, which fenced 0.2.0 cannot do. This format is unknown to that version,
-	// so its claims fail safely.
+	// formatForgotten means that Forget is deleting the resource's directory.
+	//
+	// fenced 0.2.0 does not know this format, and refuses to claim. That is intended: 0.2.0 cannot
+	// cancel the deletion, so its claim would be deleted too.
 	formatForgotten = "forgotten"
 )
 
@@ -114,17 +116,17 @@ func (r records) readAll() (highest mark, lower []mark, _ error) {
 }
 
 // checkClaimable returns the current mark. The error is nil if f is already claimed, or is new
-// enough to be claimed. If the resource is unclaimed or forgotten, f must exceed the floor, which
-// is the highest ID that Forget has deleted.
-//
-// The mark must be read before the floor. Forget raises the floor before it deletes a mark, so if
-// we find the mark gone, we are sure to see the raised floor.
+// enough to be claimed.
 func (r records) checkClaimable(f fencedstore.Fence) (mark, error) {
+	// Read the mark before the floor (the highest ID that Forget has deleted). If we read the floor
+	// first, Forget could raise it and delete the mark between our reads, and we would accept a
+	// stale fence.
 	m, err := r.read()
 	switch {
 	case err != nil || m.matches(f):
 		return m, err
 	case m.id == 0 || m.forgotten:
+		// Forget may have deleted a newer claim than f, so f must exceed every forgotten ID.
 		floor, err := r.floor().read()
 		if newest := max(floor.id, m.id); err == nil && f.ID <= newest {
 			err = &fencedstore.StaleError{Fence: f, Newest: newest}
@@ -149,6 +151,8 @@ func (r records) check(f fencedstore.Fence) (mark, error) {
 // swap renames the mark file from old to next. Mark names are never reused, so this is a
 // compare-and-swap: it returns fs.ErrNotExist if old is no longer the mark.
 func (r records) swap(ctx context.Context, old, next mark) error {
+	// Delete outdated mark files first. A reader that lists the directory during our rename can
+	// miss the renamed file, and would take an outdated mark for the newest.
 	if err := r.removeLower(ctx, old); err != nil {
 		return err
 	}
@@ -165,9 +169,6 @@ func (r records) swap(ctx context.Context, old, next mark) error {
 
 // removeLower deletes the outdated mark files that a restored backup can leave next to m. It
 // returns fs.ErrNotExist if m is no longer the mark.
-//
-// Call it before renaming m. A directory listing during the rename can miss m, and would then
-// mistake a lower mark for the newest.
 func (r records) removeLower(ctx context.Context, m mark) error {
 	highest, lower, err := r.readAll()
 	if err != nil {
@@ -177,8 +178,8 @@ func (r records) removeLower(ctx context.Context, m mark) error {
 		return fs.ErrNotExist
 	}
 	for _, other := range lower {
-		// A concurrent rename of m can make the listing show both its old and its new name. Stop if
-		// m is gone, so that we do not delete the new name as an outdated mark.
+		// If another process renamed m while we listed the directory, other may be m's new name.
+		// Deleting other would destroy the current mark, so check that m still exists.
 		if _, err := os.Lstat(r.markFile(m)); err != nil {
 			return err
 		}

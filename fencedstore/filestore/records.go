@@ -50,12 +50,8 @@ func (r records) staging(m mark) string {
 // compute the same path from the mark, and delete the trash directory to make Forget's move fail.
 func (r records) trash(m mark) string { return r.parent() + "/" + trashPrefix + m.nonce }
 
-// createRecords creates the directory r with a mark of ID 0, unless r exists. It fills a temporary
-// directory and renames that to r. Only one concurrent caller wins, because rename cannot replace a
-// non-empty directory.
-//
-// If a clean-up job deletes the temporary directory, createRecords returns nil without creating r,
-// and the caller retries.
+// createRecords tries to create the directory r with a mark of ID 0, unless r exists. Even after a
+// nil error, the caller must retry if r is missing.
 func (s *Store) createRecords(r records) error {
 	if err := s.createRecordsDir(); err != nil {
 		return err
@@ -64,8 +60,10 @@ func (s *Store) createRecords(r records) error {
 	defer func() { _ = os.RemoveAll(string(draft)) }()
 	err := s.createDraft(draft)
 	if err == nil {
+		// If several callers race, only one wins: rename cannot replace a non-empty directory.
 		err = os.Rename(string(draft), string(r))
 	}
+	// A clean-up job has deleted the draft. The caller will retry.
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}

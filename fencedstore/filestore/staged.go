@@ -38,9 +38,9 @@ func (s *Store) stage(t *target, staging string) (_ *stagedFile, err error) {
 			return nil, err
 		}
 	}
-	// Fast path: the file being replaced has this process's group, so we can set the same group and
-	// ACL ourselves. Otherwise create the new file in the target directory, to inherit that
-	// directory's group and default ACL.
+	// Creating the file directly in the staging directory is faster, but the file then inherits
+	// nothing from its target directory. That is fine if we replace a file of our own group,
+	// because we can copy its group and ACL.
 	if t.file != nil && f.finalAccess.gid == os.Getegid() {
 		err = f.createInStaging()
 	} else {
@@ -60,9 +60,9 @@ func (f *stagedFile) createInStaging() (err error) {
 	return err
 }
 
-// createInheriting creates f in t's deepest existing directory, and then moves f to the staging
-// directory. That way the kernel applies the umask, default ACL and setgid group as for any new
-// file there. We might not be allowed to set that group ourselves.
+// createInheriting creates f with the permissions and group that any new file at t would get. We
+// may not be allowed to set that group ourselves, so we let the kernel do it: f is created in t's
+// deepest existing directory, and then moved to the staging directory.
 func (s *Store) createInheriting(f *stagedFile, t *target) error {
 	dir, err := s.walk(t.dirs, openDir)
 	if err != nil {
@@ -128,8 +128,9 @@ func (f *stagedFile) prepare() (access, error) {
 	return inherited, errors.Join(inherited.writableLike(f.staging).applyFrom(inherited, f.file), f.file.Truncate(1))
 }
 
-// fill lets fn write the file, and then disables the writer. Otherwise a stale holder could keep
-// the writer and modify the published file: a claim cannot revoke an open descriptor.
+// fill lets fn write the file, and disables the writer when fn returns. Writes to an open file are
+// not fenced, so a holder that kept the writer could change the published file even after losing
+// its lock.
 func (f *stagedFile) fill(ctx context.Context, fn func(io.Writer) error) error {
 	w := &writer{ctx: ctx, file: f.file}
 	defer func() { _, _ = w.close() }()
@@ -143,24 +144,23 @@ func (f *stagedFile) fill(ctx context.Context, fn func(io.Writer) error) error {
 	return cmp.Or(err, storekit.ContextErr(ctx))
 }
 
-// seal gives the file its final permissions and syncs it. The path argument has the permissions of
-// each directory between the root and t.
-//
-// Some files rely on their directory to keep readers out, such as a 0644 file in a 0700 directory.
-// A shared staging directory would expose such a file, so it stays owner-only until after the
-// rename.
+// seal gives the file its final permissions and syncs it. path has the permissions of each
+// directory between the root and t.
 func (f *stagedFile) seal(t *target, path []access) (err error) {
 	if t.file != nil {
 		if f.finalAccess, err = t.access(); err != nil {
 			return err
 		}
 	}
+	// Some files rely on their directory to keep readers out, such as a 0644 file in a 0700
+	// directory. If the staging directory would let those readers in, keep the file owner-only
+	// until it is in place.
 	f.keepPrivate = slices.ContainsFunc(path, func(dir access) bool {
 		return !dir.admits(f.staging, maySearch) && !dir.admits(f.finalAccess, mayRead)
 	})
 	if f.gid != f.staging.gid && f.finalAccess.gid != f.staging.gid {
-		// The file may have been given the staging directory's group while it was written. Switch
-		// back to its original group, in case we are not allowed to set the final group below.
+		// prepare may have given the file the staging directory's group. Undo that, or the file
+		// would keep that group if the chown in apply is denied.
 		_ = f.file.Chown(-1, f.gid)
 	}
 	a := f.finalAccess

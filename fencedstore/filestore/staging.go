@@ -19,11 +19,8 @@ const (
 	removePrefix = "remove."
 )
 
-// findStaging returns f's staging directory if f is the newest claim.
-//
-// A clean-up job may have deleted the directory while it was empty. But we cannot simply recreate
-// it, because a newer claim may have deleted it to stop f's writes. Instead we claim f again with a
-// new directory, which fails if f is stale.
+// findStaging returns f's staging directory if f is the newest claim. It replaces a directory that
+// a clean-up job has deleted.
 func (s *Store) findStaging(ctx context.Context, f fencedstore.Fence) (string, error) {
 	r := s.records(f.Resource)
 	m, lower, err := r.readAll()
@@ -40,6 +37,9 @@ func (s *Store) findStaging(ctx context.Context, f fencedstore.Fence) (string, e
 	if _, err := os.Lstat(r.staging(m)); !errors.Is(err, fs.ErrNotExist) {
 		return r.staging(m), err
 	}
+	// The staging directory is gone. If a newer claim has just deleted it, a plain mkdir would let
+	// a stale holder write again. Get a new directory by repeating the claim, which fails if f is
+	// stale.
 	if err := s.startTenure(ctx, r, m, f); errors.Is(err, errUncertain) {
 		// The user's file has not been touched, so report a plain failure rather than an unknown
 		// outcome.
@@ -78,9 +78,8 @@ func revoke(ctx context.Context, staging string) error {
 	return removeDir(ctx, staging)
 }
 
-// freeSpace deletes and truncates an unfinished file. Deleting alone would free no disk space while
-// a hung holder has the file open. The file is deleted first, so that the holder cannot publish it
-// truncated.
+// freeSpace deletes an unfinished file and frees its disk space. A hung holder may still have the
+// file open, which keeps the space in use, so we also truncate the file.
 func freeSpace(staging, name string) {
 	path := staging + "/" + name
 	info, err := os.Lstat(path)
@@ -88,9 +87,8 @@ func freeSpace(staging, name string) {
 	if err != nil || !info.Mode().IsRegular() || strings.HasPrefix(name, removePrefix) {
 		return
 	}
-	// Programs built with fenced 0.2.0 use no prefixes, so an unprefixed file may also be a removed
-	// file that still has readers. Skip it if its ctime and mtime differ: a write sets both, but
-	// Remove's rename sets only ctime.
+	// fenced 0.2.0 uses no name prefixes, so recognize its removed files by their timestamps.
+	// Writing sets ctime and mtime to the same value, whereas Remove's rename updates only ctime.
 	if !strings.HasPrefix(name, writePrefix) && !inodeOf(info).changed.Equal(info.ModTime()) {
 		return
 	}
@@ -99,6 +97,7 @@ func freeSpace(staging, name string) {
 		return
 	}
 	defer closeQuietly(f)
+	// Delete before truncating, or the old holder could publish the truncated file.
 	if os.Remove(path) != nil {
 		return
 	}
@@ -108,11 +107,10 @@ func freeSpace(staging, name string) {
 }
 
 // removeDir deletes dir and its contents, so that all renames into or out of dir fail. Moving dir
-// away would not be enough to stop a rename that is already in progress.
-//
-// Writes in flight can still add files to dir, so removeDir retries. New writes fail their fence
-// check, so the retries come to an end.
+// away would not stop a rename that is already in progress.
 func removeDir(ctx context.Context, dir string) error {
+	// Retry if a write in flight adds a file to dir. This cannot go on forever, because new writes
+	// fail their fence check.
 	for ctx.Err() == nil {
 		if err := os.RemoveAll(dir); !errors.Is(err, syscall.ENOTEMPTY) {
 			return err

@@ -116,6 +116,8 @@ func (s *Store) Remove(ctx context.Context, f fencedstore.Fence, name string) (e
 		if t.file == nil {
 			return t.dir.Sync()
 		}
+		// Create an empty file as the target of the rename below. A directory cannot be renamed
+		// over a file, so we cannot remove a directory that has just taken name's place.
 		temp, err := createFile(nil, staging+"/"+removePrefix+rand.Text(), 0o600)
 		if err != nil {
 			return err
@@ -127,9 +129,6 @@ func (s *Store) Remove(ctx context.Context, f fencedstore.Fence, name string) (e
 		s.step("staged")
 		// Remove the file by moving it into the staging directory, which fails if a newer claim has
 		// deleted that directory.
-		//
-		// We rename over the empty file temp in case name has just become a directory. The rename
-		// then fails, rather than remove that directory.
 		if err := renameAt(t.dir, t.base, temp.Name()); err != nil {
 			return wrapRenameError(err)
 		}
@@ -159,9 +158,8 @@ func (s *Store) runChange(ctx context.Context, f fencedstore.Fence, op, name str
 	})
 }
 
-// retryIfDeleted runs fn, and retries it after fs.ErrNotExist, in case another program has deleted
-// a file or directory midway. A newer claim causes the same error by deleting f's staging
-// directory, so f is checked before each retry. The result is reported to the observers.
+// retryIfDeleted runs fn, and reports the result to the observers. It retries after fs.ErrNotExist,
+// because another program may have deleted a file or directory that fn was using.
 func (s *Store) retryIfDeleted(ctx context.Context, f fencedstore.Fence, op string, fn func() error) (err error) {
 	for range maxAttempts {
 		if err = fn(); errors.Is(err, errUncertain) {
@@ -171,6 +169,8 @@ func (s *Store) retryIfDeleted(ctx context.Context, f fencedstore.Fence, op stri
 		if !errors.Is(err, fs.ErrNotExist) {
 			break
 		}
+		// The missing directory may be f's staging directory, deleted by a newer claim. Retry only
+		// if f is still valid.
 		if _, refusal := s.records(f.Resource).check(f); refusal != nil {
 			err = refusal
 			break
