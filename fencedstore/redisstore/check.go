@@ -19,14 +19,17 @@ import (
 // holds the locks, use noeviction: locks have a TTL, so the volatile-* policies can evict them.
 var ErrEviction = errors.New("redisstore: maxmemory-policy must be noeviction or volatile-*")
 
-// Check returns [ErrEviction] if a primary can evict keys that have no TTL, and Redis's NOPERM if the
-// user may not run scripts. Call it at start-up. It logs the findings of [Store.CheckDurability] to
-// Options.Logger, and does not fail on them. It also logs a warning if the user's ACL denies some
-// of the store's keys.
+// Check verifies the Redis setup. Call it at start-up. It returns:
+//   - [ErrEviction] if a primary can evict keys that have no TTL
+//   - Redis's NOPERM if the user may not run scripts
 //
-// If the client hides a Cluster with several primaries, as go-redis' AutoPipeliner does, Check and
-// CheckDurability return a [fencedstore.ErrInvalidArgument]. Writes work with such a client. Make a
-// second Store on the *redis.ClusterClient for the checks, and for [Store.Forget].
+// Lesser problems are only logged to Options.Logger: the findings of [Store.CheckDurability], and
+// an ACL that denies some of the store's keys.
+//
+// Check and CheckDurability must reach every primary. They return a
+// [fencedstore.ErrInvalidArgument] if a Cluster has several primaries and the client cannot list
+// them, as with go-redis' AutoPipeliner. That client still works for writes. For the checks and
+// [Store.Forget], make a second Store on the *redis.ClusterClient.
 func (s *Store) Check(ctx context.Context) error {
 	if err := s.checkPrimaries(ctx, func(p primary) error { return checkEviction(ctx, p) }); err != nil {
 		return err

@@ -11,9 +11,9 @@ import (
 // commandSpec is what COMMAND INFO says of a command.
 type commandSpec struct {
 	arity int // the number of words (name and arguments); -n means at least n
-	// needsMemory says that the command must be refused when Redis is at maxmemory. It is false
-	// only for writes such as DEL. It is true for reads, because we save their replies in Redis in
-	// case of a retry.
+	// needsMemory says that the command must be refused when Redis is at maxmemory. Even reads need
+	// memory, because we save their replies in Redis for retries. Only writes that add no data,
+	// such as DEL, are exempt.
 	needsMemory bool
 	// keys returns the words that are keys. A script must declare them, or it could fail halfway
 	// while a hash slot migrates.

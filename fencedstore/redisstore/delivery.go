@@ -50,8 +50,11 @@ type delivery struct {
 
 var errAbandoned = errors.New("the caller has stopped waiting")
 
-// MarshalBinary is a hook that go-redis calls each time it sends the script, because we pass d as a
-// dummy last argument. It counts the attempt, or aborts it if the caller has given up.
+// MarshalBinary counts an attempt to send the script, or aborts the attempt if the caller has given
+// up.
+//
+// We pass d as a dummy script argument. go-redis encodes the arguments anew for each attempt, and
+// so calls this method every time.
 func (d *delivery) MarshalBinary() ([]byte, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

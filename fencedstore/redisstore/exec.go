@@ -25,6 +25,8 @@ func (s *Store) exec(ctx context.Context, fences txguard.Fences, b *batch) ([]an
 			}
 		}
 		if reply, err = s.sendBatch(ctx, d, l, fences, b, true); isMigrating(err) {
+			// While a hash slot migrates, Redis rejects a script that names a missing key. The key
+			// for saved replies may not exist yet, so retry without it.
 			reply, err = s.sendBatch(ctx, d, l, fences, b, false)
 		}
 		return err
@@ -53,10 +55,10 @@ func (s *Store) exec(ctx context.Context, fences txguard.Fences, b *batch) ([]an
 }
 
 // fitToSlot prepares a write for a Cluster, where a script can access only one hash slot. It
-// returns the fences that have the same hash tag as the first fence.
+// returns the fences that the script can check: those with the first fence's hash tag.
 //
-// The other fences go unchecked, so fitToSlot fails if their locks use this store. It also fails if
-// a key of b has a different tag.
+// It fails if the write needs another hash tag, either for a key of b or for a fence that must be
+// checked.
 func (s *Store) fitToSlot(ctx context.Context, fences txguard.Fences, b *batch) (txguard.Fences, error) {
 	f := fences.First()
 	if err := b.checkTag(hashTag(s.markKey(f.Resource))); err != nil {
@@ -69,9 +71,8 @@ func (s *Store) fitToSlot(ctx context.Context, fences txguard.Fences, b *batch) 
 	return sameTag, s.checkUnclaimed(ctx, f, otherTag)
 }
 
-// sendBatch calls exec.lua. withRepliesKey gives the script an extra key in which to save long
-// replies. Pass false while the hash slot migrates: that key may not exist, and during a migration
-// Redis rejects a script that names a missing key.
+// sendBatch runs b through exec.lua. If withRepliesKey is true, the script saves long replies in a
+// separate key that expires, rather than with the mark.
 func (s *Store) sendBatch(ctx context.Context, d *delivery, l lane, fences txguard.Fences, b *batch, withRepliesKey bool) (any, error) {
 	keys := make([]string, 0, len(fences.All)+len(b.keys)+1)
 	marks := make([]any, 0, len(fences.All))

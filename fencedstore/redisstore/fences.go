@@ -25,9 +25,7 @@ func (s *Store) isHere(c fencedstore.Claimer) bool {
 	return ok && (other == s || (other.prefix == s.prefix && reflect.ValueOf(s.client).Comparable() && other.client == s.client))
 }
 
-// splitByTag partitions fs by whether a fence has the same hash tag as the first one. It fails if a
-// fence has a different tag although its lock lists this store: on a Cluster, one script cannot
-// check both fences.
+// splitByTag partitions fs by whether a fence has the same hash tag as the first one.
 func (s *Store) splitByTag(fs txguard.Fences) (sameTag txguard.Fences, otherTag []fencedstore.Fence, err error) {
 	tag := hashTag(s.markKey(fs.First().Resource))
 	for i, f := range fs.All {
@@ -39,6 +37,8 @@ func (s *Store) splitByTag(fs txguard.Fences) (sameTag txguard.Fences, otherTag 
 				sameTag.Optional++
 			}
 		case required:
+			// The write must check f, but on a Cluster its script cannot reach a mark in another
+			// hash slot.
 			return sameTag, nil, cannotGuard(fs.First(), f)
 		default:
 			otherTag = append(otherTag, f)
@@ -52,9 +52,9 @@ func cannotGuard(f, other fencedstore.Fence) error {
 		"give both resources one hash tag, or pass fencedstore.WithoutFences(ctx)", other, f))
 }
 
-// checkUnclaimed verifies that a write may ignore the fences in others, which its script cannot
-// check because they have a different hash tag. A fence may be ignored only if neither it nor a
-// newer fence was claimed at this store.
+// checkUnclaimed verifies that a write with f can safely skip the fences in others, which have a
+// different hash tag. It fails if this store has a claim for one of those fences, or for a newer
+// fence of the same resource.
 func (s *Store) checkUnclaimed(ctx context.Context, f fencedstore.Fence, others []fencedstore.Fence) error {
 	if len(others) == 0 {
 		return nil

@@ -21,9 +21,9 @@ const DefaultForgetMax = 1000
 
 // ErrNumbering says that [Store.Forget] kept a mark because its fence ID is not a past timestamp.
 //
-// Once an ID is forgotten, the store refuses IDs up to that value even for other resources, if they
-// have no mark. If each resource had its own counter, that would lock out valid holders. See
-// [ForgetOptions].
+// Forget needs IDs that are comparable across resources. After forgetting ID 500, the store refuses
+// IDs up to 500 even for other resources, if they have no mark. A new resource that counts from 1
+// would be locked out. If all resources share one counter, say so in [ForgetOptions].
 var ErrNumbering = errors.New("redisstore: fence is not numbered by a clock")
 
 // ForgetOptions configure [Store.Forget]. A nil *ForgetOptions and the zero value mean the

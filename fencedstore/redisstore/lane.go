@@ -5,12 +5,11 @@ import (
 	"sync"
 )
 
-// lane is an idempotency key, which keeps a retried call from running twice. For each id, Redis
-// saves the seq and the replies of the latest call, and answers a retry with those replies.
-//
-// A later call reuses the id with the next seq. So Redis needs only as many entries as there are
-// concurrent calls.
+// lane is an idempotency key, which keeps a retried call from running twice. If Redis sees the same
+// id and seq again, it returns the replies that it saved the first time.
 type lane struct {
+	// id is reused by later calls, each with the next seq. This saves memory in Redis, which keeps
+	// only the latest call's replies for each id.
 	id  string
 	seq int64
 }

@@ -26,12 +26,12 @@ func (s *Store) repliesKey(markKey string, l lane) string {
 // firstSlotTag is a hash tag for hash slot 0. It equals slotTags()[0].
 const firstSlotTag = 3560
 
-// floorKey returns the key that holds the highest fence ID deleted by Forget. If slotted is true,
-// as on a Cluster, each hash slot has such a key, and the result is in markKey's hash slot.
-//
-// If slotted is false, the result is always the key for hash slot 0. Should the server turn out to
-// be a Cluster, a script with the wrong key fails safely with CROSSSLOT.
+// floorKey returns the key that holds the highest fence ID deleted by Forget. A single server has
+// one floor key. A Cluster (slotted) has one per hash slot, and we return the one in markKey's hash
+// slot.
 func (s *Store) floorKey(markKey string, slotted bool) string {
+	// Default to the key for hash slot 0. This is safe even on a Cluster that we have not detected
+	// yet: for a mark in any other hash slot, Redis rejects the script with CROSSSLOT.
 	tag := firstSlotTag
 	if slotted {
 		tag = int(slotTags()[slotOf(markKey)])

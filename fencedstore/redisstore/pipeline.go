@@ -15,9 +15,13 @@ import (
 // *[CommandError].
 var ErrCommand = errors.New("redisstore: command failed")
 
-// CommandError is an [ErrCommand]. Redis has no rollback: the commands before the failed one
-// have taken effect. Those after it did not run, unless Options.ContinueOnError is set: each
-// then has its own result, and the call returns the first error.
+// CommandError says which command of a pipeline failed. It matches [ErrCommand].
+//
+// The commands before the failed one have taken effect, because Redis has no rollback. By default,
+// the commands after it did not run.
+//
+// With Options.ContinueOnError, every command runs and has its own result. The call returns the
+// first error.
 type CommandError struct {
 	// Index is the zero-based position of the failed command in the pipeline.
 	Index int

@@ -45,13 +45,12 @@ var slotTags = sync.OnceValue(func() *[slotCount]int32 {
 	return &tags
 })
 
-// withSlots calls fn, and tells it whether a script's keys must share a hash slot, as on a Cluster.
-// slotted is false until the server's first CROSSSLOT error, after which fn is retried with true.
-//
-// All clients of a server must agree on slotted, because it affects the names of the keys that
-// [Store.Forget] writes. So we cannot go by the client's type: one Sentinel deployment can have
-// both Clients and ClusterClients.
+// withSlots calls fn, and tells it whether the server uses hash slots, as a Cluster does. We assume
+// not, until the server returns CROSSSLOT. fn is then retried with slotted set to true.
 func (s *Store) withSlots(fn func(slotted bool) error) error {
+	// Do not infer slotted from the client's type. Both Clients and ClusterClients can connect to
+	// one Sentinel deployment, and they would disagree on the key in which Forget saves the highest
+	// deleted ID.
 	slotted := s.slotted.Load()
 	err := fn(slotted)
 	if !slotted && redis.HasErrorPrefix(err, "CROSSSLOT") {

@@ -101,8 +101,8 @@ func isStreamID(item []any) bool {
 	return true
 }
 
-// mergeReplies combines the replies to the parts of a split command, or returns the first error. It
-// reports no partial success, because an error such as WRONGTYPE fails every part alike.
+// mergeReplies combines the replies to the parts of a split command. If a part has failed, its
+// error stands for the whole command, because an error such as WRONGTYPE hits all parts.
 func mergeReplies(name string, replies []any) any {
 	merged := replies[0]
 	for _, reply := range replies[1:] {

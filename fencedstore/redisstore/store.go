@@ -36,14 +36,17 @@ type Options struct {
 	Prefix string
 	// ContinueOnError also runs the commands after a failed one, as MULTI does.
 	ContinueOnError bool
-	// ReceiptTTL is how long Redis saves a call's replies, in case go-redis retries the call. Once
-	// the replies have expired, a retry runs no command, and fails with
-	// [fencedstore.ErrUnknownOutcome]. Zero means DefaultReceiptTTL; other values must be at least
-	// a millisecond.
+	// ReceiptTTL is how long Redis saves a call's replies, in case go-redis retries the call. Zero
+	// means DefaultReceiptTTL; other values must be at least a millisecond.
 	//
-	// The TTL does not apply if the replies fit in about 60 bytes, if an ACL denies SET, or while a
-	// Cluster moves the hash slot. Such replies are stored with the mark until the caller's next
-	// write or the next claim.
+	// A retry that arrives after the replies have expired runs no command, and fails with
+	// [fencedstore.ErrUnknownOutcome].
+	//
+	// Replies get no TTL, and stay with the mark until the caller's next write or the next claim,
+	// if:
+	//   - they fit in about 60 bytes
+	//   - an ACL denies SET
+	//   - a Cluster is moving the hash slot
 	ReceiptTTL time.Duration
 	// Logger gets the warnings of [Store.Check]. Nil means [slog.Default].
 	Logger *slog.Logger
