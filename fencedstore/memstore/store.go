@@ -149,7 +149,6 @@ func (s *Store) Keys(prefix string) []string {
 	return keys
 }
 
-// checkCall returns an error if ctx is nil or done, or if f is invalid.
 func checkCall(ctx context.Context, op string, f fencedstore.Fence) error {
 	if err := checkContext(ctx, op); err != nil {
 		return err

@@ -19,15 +19,15 @@ type Tx struct {
 	done   bool
 }
 
-// InTx runs fn as one transaction under the guard of f. When fn returns nil,
-// all its writes take effect in one step; when it returns an error or panics,
-// none does.
+// InTx runs fn as one transaction, guarded by f. If fn returns nil, all its writes take effect in
+// one step. If fn returns an error or panics, or ctx ends before the commit, nothing is written.
 //
-// The fence is checked at the start, at every read of stored data and at the end. A refused fence
-// causes the same errors as in [fencedstore.Store].Write. The transaction cannot commit once ctx
-// has ended or a newer fence was claimed. Claims do not wait for open transactions. Transactions
-// may run concurrently. If fn has read a key that another write changes before the commit, the
-// error is an [ErrConflict].
+// The fence is checked at the start, at every read of stored data and at the commit, with the same
+// errors as in [fencedstore.Store].Write. A newer claim does not wait for the transaction, but
+// keeps it from committing.
+//
+// Transactions may run concurrently. If fn has read a key that another write changes before the
+// commit, InTx returns an [ErrConflict].
 func (s *Store) InTx(ctx context.Context, f fencedstore.Fence, fn func(tx *Tx) error) error {
 	if err := checkCall(ctx, "transaction", f); err != nil {
 		return err
