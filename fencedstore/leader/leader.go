@@ -94,25 +94,27 @@ func New(resource string, stores []fencedstore.Claimer, opts *Options) (*Fencer,
 	return &Fencer{resource: resource, stores: slices.Clone(stores), timeout: cmp.Or(opts.ClaimTimeout, DefaultClaimTimeout)}, nil
 }
 
-// Do gets a fence as [Fencer.Claim] does, and calls fn with a context that carries it. ctx should
-// end with the leadership. Whenever Do returns, resign from your election, or this process stays
-// the leader while nobody does the work.
+// Do gets a fence as [Fencer.Claim] does, and calls fn with a context that carries it. Whenever Do
+// returns, resign from your election, or this process stays the leader while nobody does the work.
 //
-// Do retries a failure of confirm or of a store's claim until [Options.ClaimTimeout], with the
-// exceptions that Claim lists. It returns [ErrDeposed] if confirm returns false.
+// ctx should end with the leadership. The context of fn ends only with ctx, so fn must stop its own
+// goroutines.
 //
-// Fence IDs come from the clock, so a delayed claim by a former leader with a fast clock can make
-// the current leader stale. To recover, Do calls fn again with a new fence, up to three times, if
-// fn returns one of these errors for its fence:
+// If confirm returns false, Do returns [ErrDeposed]. If confirm or a store's claim fails, Do
+// retries until [Options.ClaimTimeout], with the exceptions that Claim lists.
+//
+// A store can refuse even the current leader's fence. For example, a former leader's claim may
+// arrive late, and have a higher ID because that leader's clock is fast. Do therefore retries fn
+// with a new fence, up to three times, if fn returns one of these errors for its fence:
 //
 //   - [fencedstore.ErrStale] or [fencedstore.ErrFenceReused]
 //   - [fencedstore.ErrNotClaimed], if one of the Fencer's stores has lost the claim
 //
-// fn must then read its data anew. Before each retry, Do confirms the leadership. If the leader was
-// deposed, the error matches both fn's error and ErrDeposed.
+// On a retry, fn must read its data anew. Do confirms the leadership before each retry. If the
+// leader was deposed, the error matches both fn's error and ErrDeposed.
 //
 // Do returns any other result of fn, including an ErrNotClaimed from a store that was not passed to
-// [New]. The context of fn ends only with ctx, so fn must stop its own goroutines.
+// [New].
 func (l *Fencer) Do(ctx context.Context, confirm ConfirmFunc, fn func(ctx context.Context, f fencedstore.Fence) error) error {
 	if fn == nil {
 		return pkg.Invalid("fn", "is nil")
@@ -147,12 +149,15 @@ func (l *Fencer) Do(ctx context.Context, confirm ConfirmFunc, fn func(ctx contex
 // Claim creates a fence and claims it at every store, which may evict older holders. It calls
 // confirm before and after, and returns [ErrDeposed] if this process is no longer the leader.
 //
-// If a store later refuses the fence, the leader must claim again or resign. [Fencer.Do] claims
-// again automatically.
+// If confirm or a store fails, Claim retries until ctx ends or [Options.ClaimTimeout] passes. The
+// returned error matches both the last failure and the context's error. These failures are not
+// retried:
+//   - [fencedstore.ErrInvalidArgument]
+//   - [fencedstore.ErrInvalidFence]
+//   - a service's remote.ErrForbidden
 //
-// A failure of confirm or of a store is retried, unless it is a [fencedstore.ErrInvalidArgument], a
-// [fencedstore.ErrInvalidFence] or a service's remote.ErrForbidden.
-// When ctx or [Options.ClaimTimeout] ends, the error matches the last failure and the context's error.
+// If a store refuses the fence after Claim has returned, the leader must claim again or resign.
+// [Fencer.Do] claims again automatically.
 func (l *Fencer) Claim(ctx context.Context, confirm ConfirmFunc) (fencedstore.Fence, error) {
 	if confirm == nil {
 		return fencedstore.Fence{}, pkg.Invalid("confirm", "is nil")
@@ -192,9 +197,9 @@ func (l *Fencer) claim(ctx context.Context, confirm ConfirmFunc, f fencedstore.F
 	return confirm.check(ctx)
 }
 
-// lostClaim reports whether one of l.stores no longer accepts f. It is called after a write has
-// failed with a NotClaimedError, which might have come from an unrelated store. reportedMark is
-// that error's Newest field.
+// lostClaim reports whether one of l.stores no longer accepts f. Do uses it to tell whether a
+// NotClaimedError came from our stores or from an unrelated one. reportedMark is that error's
+// Newest field.
 func (l *Fencer) lostClaim(ctx context.Context, confirm ConfirmFunc, f fencedstore.Fence, reportedMark int64) (lost bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, l.timeout)
 	defer cancel()
