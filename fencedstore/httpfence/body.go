@@ -6,9 +6,9 @@ import (
 	"sync/atomic"
 )
 
-// writeBody wraps the response body of a fenced write. If a handler fails after it has begun to
-// respond, [Require] aborts the response. So if the body breaks off, the write may have failed
-// despite the successful status.
+// writeBody wraps the response body of a fenced write, and reports a truncated body as an unknown
+// outcome. A status of 200 does not prove success: if the handler fails after sending the status,
+// [Require] can only cut the body short.
 type writeBody struct {
 	io.ReadCloser
 	unknown func(cause error) error

@@ -43,14 +43,15 @@ func (c *Claimer) Check(ctx context.Context) error {
 // The value is a **Transport, which RoundTrip sets to its receiver instead of sending the request.
 type transportKey struct{}
 
-// findTransport returns the client's [Transport], or nil. If middleware hides it, we pass a dummy
-// request down the chain, and the Transport identifies itself through a context value. The request
-// is already canceled, so nothing reaches the network.
+// findTransport returns the client's [Transport], or nil if it has none.
 func (c *Claimer) findTransport(ctx context.Context) *Transport {
 	found, _ := c.client.Transport.(*Transport)
 	if found != nil || c.client.Transport == nil {
 		return found
 	}
+	// Other RoundTrippers may wrap our Transport, so pass a dummy request through them. A Transport
+	// that gets this request stores itself in found. We cancel the request first, to keep it off
+	// the network.
 	ctx, cancel := context.WithCancel(context.WithValue(ctx, transportKey{}, &found))
 	cancel()
 	if req, err := c.newRequest(ctx); err == nil {

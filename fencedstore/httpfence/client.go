@@ -9,22 +9,27 @@ import (
 
 // ClientOptions configure a [Transport].
 type ClientOptions struct {
-	// RequireAck makes a successful fenced write fail unless the response acknowledges the fences.
-	// The acknowledgment is missing if the route lacks [Require], or if the service uses fenced
-	// 0.2.0. The error matches [remote.ErrNotAcknowledged] and [fencedstore.ErrUnknownOutcome], and
-	// wraps a *[StatusError].
+	// RequireAck detects a service that may be ignoring fences, by requiring it to acknowledge
+	// them. A service sends no acknowledgment if the route lacks [Require], or if it uses fenced
+	// 0.2.0.
 	//
-	// With RequireAck, a write also fails rather than follow a 307 or 308 to an origin that was not
+	// If a fenced write gets a success status but no acknowledgment, the client returns an error.
+	// The error matches [remote.ErrNotAcknowledged] and [fencedstore.ErrUnknownOutcome], and wraps
+	// a *[StatusError].
+	//
+	// With RequireAck, a write also fails if a 307 or 308 redirects it to an origin that was not
 	// passed to [NewClientWith] or [NewTransportWith].
 	RequireAck bool
 }
 
 // NewClient returns a copy of client that sends fences to the given origins through a [Transport].
-// client may be nil. The Transport takes over the client's Timeout, and restarts the timer after
-// each redirect.
+// client may be nil.
 //
-// Set Timeout on client, not on the copy. Otherwise a write that times out returns net/http's own
-// error, which does not match ErrUnknownOutcome.
+// For a timeout, set client.Timeout before calling NewClient. The Transport enforces that timeout,
+// and restarts it after each redirect.
+//
+// Do not set Timeout on the returned client. A write that timed out would get net/http's own error,
+// which does not match ErrUnknownOutcome.
 func NewClient(client *http.Client, origins ...string) (*http.Client, error) {
 	return NewClientWith(client, nil, origins...)
 }

@@ -48,9 +48,10 @@ func (a *attempts) trace() *httptrace.ClientTrace {
 	}
 }
 
-// neverSent reports whether a request that failed with err was certainly not sent. net/http rejects
-// a malformed request without calling any httptrace hook, so only the error message reveals that
-// case.
+// neverSent reports whether a request that failed with err was certainly not sent. We know that in
+// two cases:
+//   - httptrace shows that the request asked for a connection, but got none.
+//   - net/http rejected the request as malformed, which only the error message shows.
 func (a *attempts) neverSent(err error) bool {
 	return a.conns.Load() == 0 && (a.traced.Load() || strings.HasPrefix(err.Error(), "net/http: invalid "))
 }

@@ -26,21 +26,21 @@ func followsWriteRedirect(req *http.Request, matches func(*http.Response) bool) 
 
 // mayFollowAppliedWrite reports whether a server may have applied a fenced write before it
 // redirected the client to req, as with a POST that is answered with 303.
-//
-// Only a 307 or 308 without AckHeader rules that out. The server's [Require] middleware sets the
-// header before calling the handler, so its absence means that the handler never ran.
 func mayFollowAppliedWrite(req *http.Request) bool {
+	// A 307 or 308 normally means that nothing was written. But if it has AckHeader, it came from a
+	// handler behind Require, which may have written first.
 	return followsWriteRedirect(req, func(resp *http.Response) bool { return !is307Or308(resp) || resp.Header.Get(remote.AckHeader) != "" })
 }
 
-// unknownAfterRedirect returns an ErrUnknownOutcome for a redirected write whose follow-up request,
-// req, failed with err. If err is a refusal, only its message is kept, so that errors.Is does not
-// suggest that the write itself was refused.
+// unknownAfterRedirect returns the ErrUnknownOutcome for a write that was redirected to req, after
+// req has failed with err.
 func unknownAfterRedirect(req *http.Request, err error) error {
 	if errors.Is(err, fencedstore.ErrUnknownOutcome) {
 		return err
 	}
 	if reason, _ := remote.EncodeError(err); reason != "" {
+		// Keep only the refusal's message. If the error still matched ErrStale, say, the caller
+		// would conclude that nothing was written.
 		err = errors.New("it was redirected, and the next request was refused: " + err.Error())
 	}
 	f, _ := fencedstore.FromContext(req.Context())

@@ -20,9 +20,9 @@ import (
 const (
 	// maxBuffered is the most body bytes that are held back. It equals net/http's own buffer size.
 	maxBuffered = 4096
-	// minBuffered is how many trailing body bytes are held back until the handler returns, so that
-	// a client cannot decode an aborted response. One byte would not do: JSON, for example, may end
-	// in white space.
+	// minBuffered is how many bytes at the end of the body are held back until the handler returns.
+	// If we abort the response, enough must be missing that the client cannot decode it. JSON that
+	// lacks only its final newline, for example, would still parse.
 	minBuffered = 512
 
 	// implicitStatus means that the handler has not called WriteHeader. We do not call it either,
@@ -44,12 +44,10 @@ const (
 )
 
 // response wraps a ResponseWriter, so that [WriteError] works even after the handler has begun its
-// response. A short response is buffered whole, and the error replaces it. A longer response is
-// sent except for its last bytes, which an error discards, so the client sees an incomplete body.
-//
-// WriteError cannot notify this type directly, because middleware may have wrapped the writer
-// again. Instead, response watches the shared header map for remote.ErrorHeader, which WriteError
-// sets.
+// response. It holds output back until the handler returns:
+//   - A short response is held back whole, so an error can replace it.
+//   - Of a long response, only the end is held back. After an error we never send the end, so the
+//     client sees a truncated body.
 type response struct {
 	http.ResponseWriter
 	state  responseState
@@ -199,6 +197,8 @@ func (h hijackable) Hijack() (net.Conn, *bufio.ReadWriter, error) {
 	return conn, rw, err
 }
 
+// errorHeader returns the error that [WriteError] has put in the header map, if any. WriteError
+// cannot notify r directly, because middleware may have wrapped r in another writer.
 func (r *response) errorHeader() string { return r.Header().Get(remote.ErrorHeader) }
 
 func (r *response) isWatched() bool { return r.state == buffering || r.state == sent }
@@ -236,6 +236,8 @@ func (r *response) send(n int) error {
 	if r.state == buffering {
 		r.state = sent
 		if !maps.EqualFunc(r.Header(), r.header, slices.Equal) {
+			// Hide the handler's late header changes while we send the header. Restore them
+			// afterward, because they may include trailers.
 			defer maps.Copy(r.Header(), r.rewindHeader())
 		}
 		if r.status != implicitStatus {
@@ -250,9 +252,8 @@ func (r *response) send(n int) error {
 	return err
 }
 
-// rewindHeader undoes the header changes that the handler made after setting the status, because an
-// unbuffered ResponseWriter would not send them. It returns the changed header, which the caller
-// must restore afterward because it may include trailers.
+// rewindHeader resets the header map to how it was when the handler set the status, which is what a
+// plain ResponseWriter would send. It returns a copy of the map from before the reset.
 func (r *response) rewindHeader() http.Header {
 	header := r.Header()
 	later := maps.Clone(header)
@@ -264,9 +265,9 @@ func (r *response) rewindHeader() http.Header {
 // serve calls next, and ends its response.
 func (r *response) serve(next http.Handler, req *http.Request) {
 	defer func() {
-		// Send the rest of a partly sent response even if next has panicked. Otherwise middleware
-		// that recovers could end the response normally, and the client would silently miss the
-		// bytes that we held back.
+		// If next has panicked midway through the body, still send the bytes that we held back.
+		// Recovery middleware may end the response normally, and the client would not notice that
+		// they are missing.
 		if r.state == sent {
 			_ = r.sendAll()
 		}

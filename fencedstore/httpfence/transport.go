@@ -17,19 +17,20 @@ import (
 // Transport sends the fences of a request's context to the origins given to [NewTransport]. It is
 // safe for concurrent use.
 //
-// Unlike other RoundTrippers it returns some responses as errors, so that errors.Is works through
-// any client library. A refusal becomes the error that the service's store gave.
+// If the service's store refuses a fence, Transport returns that store's error instead of a
+// response. This is unusual for a RoundTripper, but lets errors.Is work through any client library.
 //
 // A request with fences is a write, unless its method is GET, HEAD or OPTIONS. A write fails with a
 // [fencedstore.ErrUnknownOutcome] if:
 //
 //   - its answer is lost, or its response body breaks off
 //   - its status is 5xx; the error then wraps a *[StatusError]
-//   - it is redirected after it may have been applied, and the next request fails
 //   - the client retries it, and the retry is refused
+//   - it is redirected, and the next request fails
 //
-// If a proxy, or anything else ahead of the service's [Require] middleware, redirects with 307 or
-// 308, nothing has been written yet. The next request's error is then returned unchanged.
+// One kind of redirect is exempt: a 307 or 308 that is sent before the write reaches [Require], for
+// example by a proxy. Nothing has been written yet, so the next request's error is returned
+// unchanged.
 //
 // Refusals and unknown outcomes also reach [fencedstore.Observe] in the caller's process.
 type Transport struct {
