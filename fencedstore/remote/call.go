@@ -37,11 +37,12 @@ func NewCall(ctx context.Context, isThere func(fencedstore.Claimer) bool) (Call,
 // of [Call.Values] as a header line. If the fences need more than [MaxParts] lines, the error is a
 // [fencedstore.ErrInvalidFence].
 //
-// isThere reports whether a Claimer is a client of the service being called; nil means always
-// false. With nested locks, it decides how the service treats an outer lock's fence:
-//   - If isThere is true for one of that lock's stores, the service must have the fence's claim, or
-//     it refuses the request.
-//   - Otherwise the service normally ignores the fence, unless that fence or a newer one was
+// With nested locks, an outer lock may have nothing to do with the service being called. To find
+// out, NewSplitCall calls isThere on that lock's stores. isThere reports whether a store is a
+// client of the service; nil means always false.
+//   - If the lock uses the service, the service refuses the request unless the lock's fence is
+//     claimed there.
+//   - Otherwise the service normally checks the fence only if that fence, or a newer one, was
 //     claimed there.
 func NewSplitCall(ctx context.Context, isThere func(fencedstore.Claimer) bool) (Call, error) {
 	if ctx == nil {
@@ -110,12 +111,14 @@ func (c Call) Unknown(cause error) error {
 	return e
 }
 
-// DecodeError converts the [ErrorHeader] of a response to an error, or to nil if header is empty.
-// If header is malformed or implausible, such as a refusal of a fence that was not sent, the error
-// is a [fencedstore.ErrUnknownOutcome].
+// DecodeError returns the error that a response's [ErrorHeader] describes, or nil if header is
+// empty.
 //
-// For a call without fences, the only possible error is [fencedstore.ErrNoFence]; any other header
-// value yields nil.
+// A malformed or implausible header, such as a refusal of a fence that was never sent, yields a
+// [fencedstore.ErrUnknownOutcome].
+//
+// If the call had no fences, DecodeError returns nil unless header describes a
+// [fencedstore.ErrNoFence].
 func (c Call) DecodeError(header string) error {
 	if header == "" {
 		return nil

@@ -58,12 +58,13 @@ func Ack(ctx context.Context) string {
 
 func ack(f fencedstore.Fence) string { return strconv.FormatInt(f.ID, 10) }
 
-// For selects the fence for resource among the fences in ctx. It returns a child of ctx on which
-// [fencedstore.FromContext] returns that fence. The other fences stay in the context. If the caller
-// sent no fence for resource, the error is a [fencedstore.ErrNoFence].
+// For selects the fence for resource among the fences in ctx. A handler calls For with the resource
+// that it is about to change. Without For, a caller could change account A with a valid fence for
+// account B.
 //
-// A handler calls For with the resource that it is about to change. Otherwise a valid fence for any
-// other resource would pass the store's check.
+// For returns a child of ctx on which [fencedstore.FromContext] returns the selected fence. The
+// other fences stay in the context. If the caller sent no fence for resource, the error is a
+// [fencedstore.ErrNoFence].
 func For(ctx context.Context, resource string) (context.Context, error) {
 	if ctx == nil {
 		return nil, errNilContext()

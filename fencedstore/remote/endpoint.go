@@ -19,10 +19,12 @@ const MaxClaimTime = 50 * time.Second
 
 // Options configure both ends of a remote claim.
 type Options struct {
-	// MaxID returns the highest fence ID that an endpoint accepts in a claim, and that a client
-	// believes when a service reports a newer fence. IDs never decrease, so one huge ID could leave
-	// a resource with no usable IDs. The default is the time 24 hours from now, in microseconds
-	// since 1970.
+	// MaxID returns the highest plausible fence ID. The default is the time 24 hours from now, in
+	// microseconds since 1970.
+	//
+	// IDs never decrease, so one huge ID could use up a resource's IDs for good. To prevent that,
+	// an endpoint rejects a claim above MaxID, and a client does not believe a service that reports
+	// a mark above MaxID.
 	MaxID func() int64
 	// Logger receives the errors of an endpoint's stores and authorizer, which are not sent to
 	// the caller. The default is slog.Default.

@@ -8,15 +8,18 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
-// OneWrite returns a child of ctx whose requests are all attempts at the same write. Once an
-// attempt has had an unknown outcome, the refusal of a later attempt is a
-// [fencedstore.ErrUnknownOutcome] too.
+// OneWrite returns a child of ctx whose requests all count as attempts at the same write. Use it
+// with a retrying client that wraps the fenced transport or interceptor, such as resty. It prevents
+// this mistake:
 //
-// Use it with a client that retries above the fenced transport or interceptor, such as resty. Such
-// a client returns only its last error, which would say that nothing was written.
+//  1. The first attempt writes, but its response is lost.
+//  2. The client retries, and the retry is refused as stale.
+//  3. The client returns only the refusal, so the caller believes that nothing was written.
 //
-// Retries below the fenced transport, as in httpfence.NewClient(retrying.StandardClient(), origin),
-// do not need OneWrite.
+// With OneWrite, step 2 returns a [fencedstore.ErrUnknownOutcome] instead of the refusal.
+//
+// OneWrite is not needed if the fenced transport wraps the retrying client, as in
+// httpfence.NewClient(retrying.StandardClient(), origin).
 func OneWrite(ctx context.Context) context.Context {
 	if ctx == nil {
 		return nil // the request will report the nil context

@@ -16,14 +16,14 @@ var processID = sync.OnceValue(rand.Text)
 // ProcessID returns the value of [ProcessHeader]: a random text that is constant in a process.
 func ProcessID() string { return processID() }
 
-// Report passes a request's refusal or unknown outcome to [fencedstore.ReportWrite], and returns
-// err.
+// Report tells observers of a request's refusal or unknown outcome, through
+// [fencedstore.ReportWrite], and returns err. process is the response's [ProcessHeader], and may be
+// empty.
 //
-// If ctx comes from [OneWrite] and an earlier attempt may have succeeded, a refusal is not
-// reported, and Report returns a [fencedstore.ErrUnknownOutcome] in its place.
-//
-// process is the response's [ProcessHeader], and may be empty. If the service runs in the caller's
-// own process, its store has already reported a refusal, so Report does not repeat it.
+// A refusal is not reported in two cases:
+//   - The service runs in this process, so its store has already reported the refusal.
+//   - ctx comes from [OneWrite], and an earlier attempt may have succeeded. Report returns a
+//     [fencedstore.ErrUnknownOutcome] instead of err.
 func Report(ctx context.Context, err error, process string) error {
 	if f, _, refused := refusals.As(err); refused && writeStateOf(ctx).mayBeApplied() {
 		// This retry was refused, but an earlier attempt may have succeeded. Observers have already
@@ -37,8 +37,8 @@ func Report(ctx context.Context, err error, process string) error {
 	return fencedstore.ReportWrite(ctx, err)
 }
 
-// ReportUnknown notifies observers through [fencedstore.ReportWrite], but only if err is a
-// [fencedstore.ErrUnknownOutcome]. It also records that outcome for [OneWrite]. It returns err.
+// ReportUnknown is like [Report], but reports err only if it is a [fencedstore.ErrUnknownOutcome].
+// It always returns err.
 func ReportUnknown(ctx context.Context, err error) error {
 	if errors.Is(err, fencedstore.ErrUnknownOutcome) {
 		writeStateOf(ctx).observe(err)
