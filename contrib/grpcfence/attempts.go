@@ -44,10 +44,10 @@ func (u *unaryCall) watch(opts []grpc.CallOption) []grpc.CallOption {
 
 // result converts the call's gRPC error to the error that the user sees. A call that was never sent
 // cannot have written, so its error is returned unchanged.
-//
-// An unsent call has no peer address. But the address is also missing if an interceptor has dropped
-// our call options. u.finished is 0 in that case, and we assume that the call was sent.
 func (u *unaryCall) result(call remote.Call, err error) error {
+	// A call without a peer address was never sent. Trust that only if our OnFinish callback ran,
+	// because an interceptor may have dropped our call options, including the one that records the
+	// address.
 	if err == nil || (u.finished.Load() > 0 && u.peer.Addr == nil) {
 		return err
 	}

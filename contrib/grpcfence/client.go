@@ -18,31 +18,35 @@ import (
 
 // ClientOptions configure [DialOptionsWith].
 type ClientOptions struct {
-	// RequireAck selects the methods whose fences the service must acknowledge, by names such as
-	// /ledger.v1.Ledger/Close. nil selects no method; claims, health checks and reflection are
-	// never selected.
+	// RequireAck detects a service that may be ignoring fences, by requiring it to acknowledge
+	// them. A service sends no acknowledgment if its [ServerOptions] leave the method out, or if it
+	// uses fenced 0.2.0.
 	//
-	// The acknowledgment is missing if the service's [ServerOptions] leave the method out, or if
-	// the service uses fenced 0.2.0. A successful call with fences then fails with an error that
-	// matches [remote.ErrNotAcknowledged] and [fencedstore.ErrUnknownOutcome]. A stream fails at
-	// its first reply.
+	// The function selects the methods to check, by names such as /ledger.v1.Ledger/Close. nil
+	// selects none. Claims, health checks and reflection are never checked.
+	//
+	// If a call with fences gets status OK but no acknowledgment, the client returns an error that
+	// matches [remote.ErrNotAcknowledged] and [fencedstore.ErrUnknownOutcome]. A stream returns
+	// this error at its first reply.
 	RequireAck func(fullMethod string) bool
 }
 
 // DialOptions returns interceptors that send the context's fences with every call on a connection.
 //
-// If the service's store refuses a fence, the call returns the store's error. A call that was sent
-// with fences returns a [fencedstore.ErrUnknownOutcome] if:
+// If the service's store refuses a fence, the call returns the store's error.
 //
-//   - Its status does not rule out a write, as with Unavailable. ResourceExhausted counts too,
-//     unless the handler itself returned it.
-//   - A retry is refused. An earlier attempt may have succeeded.
+// A call with fences returns a [fencedstore.ErrUnknownOutcome] if it fails, but the handler may
+// have written:
+//
+//   - The call was sent, and its status leaves the outcome open, as Unavailable does.
+//   - The status is ResourceExhausted, and did not come from the handler.
+//   - A retry was refused, but an earlier attempt may have succeeded.
 //
 // Refusals and unknown outcomes work with status.Code, and also reach [fencedstore.Observe] in the
 // caller's process.
 //
-// If a connection breaks, a gRPC retry policy can repeat a call that has already written. So enable
-// retries only for idempotent methods.
+// Enable a gRPC retry policy only for idempotent methods. If a connection breaks, the policy can
+// repeat a call that has already written.
 func DialOptions() []grpc.DialOption { return DialOptionsWith(nil) }
 
 // DialOptionsWith is [DialOptions] with options, which may be nil.

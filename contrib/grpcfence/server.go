@@ -15,16 +15,16 @@ import (
 // ServerOptions returns interceptors that put a call's fences into the handler's context, and send
 // the handler's fencing errors to the caller.
 //
-// A call is refused before the handler runs if its fences are missing, malformed, oversized or
-// ambiguous (such as two for one resource). Otherwise a response trailer confirms that the fences
-// arrived; see [ClientOptions.RequireAck].
-//
 // isFenced selects the methods to intercept, by names such as /ledger.v1.Ledger/Close. nil selects
 // all. [ClaimMethod], health checks and reflection are never fenced.
 //
+// The server acknowledges a call's fences in a response trailer; see [ClientOptions.RequireAck]. If
+// the fences are missing, malformed, oversized or ambiguous (such as two for one resource), it
+// refuses the call without running the handler.
+//
 // If a handler returns a [fencedstore.ErrUnknownOutcome], a trailer tells the client's retry policy
-// not to repeat the call. If the error came from a downstream gRPC call, it keeps its code, message
-// and details.
+// not to repeat the call. An unknown outcome from the handler's own call to another gRPC service is
+// forwarded with its code, message and details.
 func ServerOptions(isFenced func(fullMethod string) bool) []grpc.ServerOption {
 	s := interceptor{isFenced}
 	return []grpc.ServerOption{grpc.ChainUnaryInterceptor(s.unary), grpc.ChainStreamInterceptor(s.stream)}
