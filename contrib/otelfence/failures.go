@@ -11,23 +11,21 @@ import (
 )
 
 const (
-	// maxStall is the total time that timed-out acquires may spend waiting for a server's reply.
-	// Beyond it, the metrics blame the server, and report timeouts as errors rather than
-	// cancellations.
+	// maxStall is how long, in total, a server may leave acquires unanswered before we consider it
+	// frozen. Timeouts on a frozen server are reported as errors, not as cancellations.
 	maxStall = time.Second
-	// maxFirstStall replaces maxStall until an acquire in the resource group has succeeded. A short
-	// job may try only once, so with the longer limit it could exit without reporting a frozen
-	// server.
+	// maxFirstStall is a lower maxStall for a resource group that has had no successful acquire
+	// yet. It lets a short job, which may try only once, report a frozen server before it exits.
 	maxFirstStall = 100 * time.Millisecond
 )
 
-// stallDetector distinguishes a frozen server from a caller with a short deadline. Each group of
-// resources has a time budget. An acquire that times out subtracts how long it had waited for the
-// server, and a success resets the budget. At zero, the server counts as frozen.
+// stallDetector decides whether acquires time out because a server is frozen, or just because their
+// deadlines are short. For each resource group, it adds up how long timed-out acquires have waited
+// for a reply since the last success. If the total reaches maxStall, we blame the server.
 type stallDetector struct {
 	mu sync.Mutex
-	// remaining is each resource group's time budget for unanswered requests. At zero, the server
-	// counts as frozen.
+	// remaining is how much more time each group may spend waiting for replies before we blame the
+	// server.
 	remaining map[string]time.Duration
 }
 

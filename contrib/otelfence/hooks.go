@@ -129,9 +129,10 @@ func (t *Telemetry) onAcquired(ctx context.Context, f fencedstore.Fence, a fence
 	}
 }
 
-// recordWait records the duration and the span of a finished wait. The span is created only now,
-// and backdated. If we started it when the wait began, some spans would never get a result: a
-// failed multi-lock acquire calls the AcquireFailed hook for only one of its locks.
+// recordWait records the duration of a finished wait, and creates a backdated span for it.
+//
+// We cannot start the span when the wait begins. If an acquire of three locks fails, the
+// AcquireFailed hook runs for only one, so the other two spans would never get a result.
 func (t *Telemetry) recordWait(ctx context.Context, f fencedstore.Fence, took time.Duration, outcome string, err error) {
 	attrs := append(errorType(err), outcomeKey.String(outcome))
 	if t.waitOf(ctx).Election {

@@ -52,14 +52,15 @@ func (t *Telemetry) beginHold(ctx context.Context, k *lockState, f fencedstore.F
 	}
 	k.span = t.startLockSpan(ctx, holdSpan, 0, f)
 	k.acquired = time.Now()
+	// Keep a lock with MaxHold out of the hold.age gauge for now. The user may just let it expire,
+	// which must not fire an alert.
 	if !k.wait.Expiring {
 		k.untrack = t.holds.begin(phaseKey{t.groupOf(f.Resource), k.wait.Election}, k.acquired)
 	}
 }
 
-// beginWork adds the lock to the hold.age gauge when the user starts work under it. Most locks were
-// already added when they were acquired. Locks with MaxHold were not, because the user may just let
-// them expire, which must not fire an alert.
+// beginWork adds the lock to the hold.age gauge when the user starts work under it. This matters
+// only for locks with MaxHold, because beginHold has already added all others.
 func (t *Telemetry) beginWork(k *lockState) {
 	if k == nil {
 		return

@@ -9,15 +9,17 @@ import (
 const exportGracePeriod = time.Second
 
 // WaitForScrape blocks until the latest events, such as a refused write, have been scraped. Call it
-// before the process exits, so that those events are not lost. It returns one second after the
-// scrape, which gives the exporter time to send them. If there were no events, or they were scraped
-// over a second ago, it returns at once.
+// before the process exits, so that those events are not lost. Remember that log.Fatal and os.Exit
+// skip deferred calls. WaitForScrape also works after Close.
 //
-// Keep serving the metrics meanwhile, and give ctx a timeout above the scrape interval. If ctx ends
-// first, WaitForScrape returns ctx.Err. It also works after Close.
+// Keep serving the metrics during the wait, and give ctx a timeout above the scrape interval.
+// WaitForScrape returns:
+//   - one second after the scrape, which gives the exporter time to send the events
+//   - at once, if there were no events, or they were scraped over a second ago
+//   - with ctx.Err, if ctx ends first
 //
-// log.Fatal and os.Exit skip deferred calls, so call WaitForScrape before them. Any request for the
-// metrics ends the wait, so a second Prometheus server may miss the events.
+// Any request for the metrics counts as the scrape. With two Prometheus servers, one may therefore
+// miss the events.
 func (t *Telemetry) WaitForScrape(ctx context.Context) error {
 	next, collected := t.lastEvents.collection()
 	if next != nil {

@@ -94,11 +94,9 @@ func spanAttributes(f fencedstore.Fence, more ...attribute.KeyValue) trace.SpanS
 // find the caller's span after the fenced.hold span has ended.
 type outerKey struct{}
 
-// onWorking returns parent with fenced.hold as its current span, so that the user's spans nest
-// under the lock's span. If the user has started another span since the acquire, parent is returned
-// unchanged.
-//
-// ctx comes from the acquire, and carries the lock's state.
+// onWorking makes the user's spans nest under the lock's fenced.hold span. It returns the context
+// for the user's work, derived from parent. ctx is the acquire's context, which carries the lock's
+// state.
 func (t *Telemetry) onWorking(ctx, parent context.Context) context.Context {
 	k := t.lockOf(ctx)
 	t.beginWork(k)
@@ -106,6 +104,7 @@ func (t *Telemetry) onWorking(ctx, parent context.Context) context.Context {
 	current := trace.SpanContextFromContext(parent)
 	caller := trace.SpanContextFromContext(ctx)
 	switch {
+	// If the user has started another span since the acquire, keep that span current.
 	case hold == nil, current.IsValid() && !current.Equal(caller):
 		return parent
 	// Do not nest a leader's work under the fenced.hold span. The whole term would become one
@@ -129,8 +128,8 @@ func (t *Telemetry) onWorked(ctx context.Context, _ fencedstore.Fence, err error
 }
 
 // addEvent adds an event to the current span or, if that has ended, to the span of the lock's
-// caller. A stale write usually needs this fallback, because losing the lock has ended the
-// fenced.hold span.
+// caller. For example, losing a lock ends its fenced.hold span, so a write that is refused
+// afterward appears on the caller's span.
 func addEvent(ctx context.Context, name string, attrs trace.EventOption) {
 	for ok := true; ok; ctx, ok = ctx.Value(outerKey{}).(context.Context) {
 		if span := trace.SpanFromContext(ctx); span.IsRecording() {

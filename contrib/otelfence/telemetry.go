@@ -28,9 +28,11 @@ type Options struct {
 	// TracerProvider and MeterProvider default to the global ones.
 	TracerProvider trace.TracerProvider
 	MeterProvider  metric.MeterProvider
-	// Groups are prefixes of resource names, such as "billing/". Metrics get the attribute
-	// fenced.group, with the longest prefix that matches or "other". By default, metrics say
-	// nothing about resource names. A final "*" is ignored in matching.
+	// Groups break the metrics down by prefixes of resource names, such as "billing/". By default,
+	// metrics say nothing about resource names.
+	//
+	// Each metric gets the attribute fenced.group, whose value is the longest matching prefix, or
+	// "other". A final "*" in a prefix is ignored in matching.
 	//
 	// Keep all resources of a DoAny call in one group. Services that share a lock must put it in
 	// the same group, because the alert FencedHolderStuck matches a holder with its waiters by
