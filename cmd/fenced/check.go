@@ -152,11 +152,11 @@ func (r *report) checkSetUp(ctx context.Context, pool *pgxpool.Pool) {
 	}
 }
 
-// missingStandbys selects the setting synchronous_standby_names if too few of the standbys that it
-// names are streaming. The setting is a list of names, or has a form like ANY 2 (a, "b").
+// missingStandbys checks whether enough synchronous standbys are streaming. If too few are, it
+// returns one row with the value of synchronous_standby_names, such as ANY 2 (a, "b").
 //
-// A role without pg_monitor sees each standby's state as NULL. The query counts such a standby as
-// streaming.
+// A standby whose state is NULL counts as streaming, because Postgres hides the state from roles
+// without pg_monitor.
 const missingStandbys = `
 select setting
   from current_setting('synchronous_standby_names') setting,

@@ -31,8 +31,8 @@ func main() {
 	os.Exit(reportError(cmd, err))
 }
 
-// checkLeadingFlags returns an error for an unknown flag before the subcommand. cobra's own error
-// misleads: it takes the subcommand for the flag's value, and reports the next word as an unknown
+// checkLeadingFlags returns a clear error for an unknown flag before the subcommand. In "fenced
+// --json status x", cobra takes "status" for the flag's value, and would report "x" as an unknown
 // command.
 func checkLeadingFlags(root *cobra.Command, args []string) error {
 	root.InitDefaultHelpFlag()

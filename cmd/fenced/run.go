@@ -158,11 +158,13 @@ func (f *runFlags) config(s *servers, name string) runner.Config {
 	return c
 }
 
-// helpFlag is a --help flag that ignores a -h meant for the user's command. In this example the
-// user has left out the "--" separator, so cobra's default flag would print the help and exit with
-// 0:
+// helpFlag is a --help flag that ignores a -h meant for the user's command. Suppose that a user
+// forgets the "--" separator:
 //
 //	fenced run NAME pg_dump -h db
+//
+// With cobra's default flag, fenced would print its help and exit with 0, although the job never
+// ran.
 type helpFlag struct {
 	flags *pflag.FlagSet
 	given bool
@@ -175,13 +177,13 @@ func (h *helpFlag) Set(text string) (err error) {
 }
 
 // String returns "true" if cobra should print the help. cobra calls it after parsing all arguments.
-// If a command follows NAME without a "--" in between, -h probably belongs to that command, so
-// String returns "false".
 func (h *helpFlag) String() string {
 	beforeDashes := h.flags.ArgsLenAtDash()
 	if beforeDashes < 0 {
 		beforeDashes = h.flags.NArg()
 	}
+	// Only NAME belongs before the "--". More words are probably the user's command, to which the
+	// -h belongs.
 	return strconv.FormatBool(h.given && beforeDashes <= 1)
 }
 

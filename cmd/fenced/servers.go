@@ -90,9 +90,7 @@ func (s *servers) connect(ctx context.Context) error {
 	return s.connectRedis(ctx)
 }
 
-// connectAndRead connects to the servers and calls read. If the database's marks cannot be read, it
-// calls read anyway, with s.db set to nil, so that the operator still sees the locks in Redis. It
-// then returns an error that makes the command exit with 1.
+// connectAndRead connects to the servers and calls read. read must cope with a nil s.db.
 func (s *servers) connectAndRead(ctx context.Context, read func() error) error {
 	if err := s.connectRedis(ctx); err != nil {
 		return err
@@ -108,6 +106,7 @@ func (s *servers) connectAndRead(ctx context.Context, read func() error) error {
 	if err == nil {
 		return read()
 	}
+	// The database is unusable. Still show the locks in Redis, but exit with 1.
 	warnf("marks are not shown: %s", describe(err))
 	s.db = nil
 	return &exitcode.Error{Code: exitcode.Failure, Err: read()}

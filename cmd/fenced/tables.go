@@ -79,9 +79,11 @@ type protection struct {
 	columnUnusable bool // the column is gone, or has a type that the triggers refuse
 }
 
-// protectionsQuery reads the fence triggers to reconstruct each table's protection settings. It
-// skips tables with a protected parent. The resource is the trigger's first argument. The column is
-// encoded in the trigger function's name (see fencedstore.by_column in migration 2).
+// protectionsQuery finds the arguments with which each table was protected, skipping tables with a
+// protected parent. It recovers them from the table's fence trigger:
+//   - The lock's name or prefix is the trigger's first argument.
+//   - The column of protect_by is encoded in the trigger function's name (see fencedstore.by_column
+//     in migration 2).
 const protectionsQuery = `
 with fence as (select t.*, proname from pg_trigger t join pg_proc p on p.oid = tgfoid
                 where pronamespace = to_regnamespace('fencedstore') and tgname in ('a_fence', 'a_fence_update'))

@@ -110,15 +110,14 @@ func newTriggers(s *servers) *cobra.Command {
 	return cmd
 }
 
-// sessionStatements returns the script's statements, preceded by its session settings and
-// precondition check. The last statement restores the settings, because a migration tool may share
-// its connection with the application.
-//
-// Outside a stored program, MySQL cannot raise an error conditionally. So the check assigns its
-// failure message to sql_mode, and the server rejects the value with an error that quotes it.
+// sessionStatements returns all the SQL that runs script in one session: a check of its
+// preconditions, the session settings that it needs, and its own statements.
 func sessionStatements(table string, script triggers.Script) []string {
 	statements := []string{
 		"SET @fenced_charset = @@character_set_client, @fenced_lock_wait = @@lock_wait_timeout",
+		// Fail if a precondition is not met. MySQL has no IF statement outside stored programs, so
+		// we assign the failure message to sql_mode. The server rejects that value with an error
+		// that quotes it.
 		"SET sql_mode = COALESCE(" + script.Obstacle + ",\n" + triggers.StraysObstacle(table) + ", @@sql_mode)",
 		"SET " + triggers.Settings,
 	}
@@ -126,6 +125,7 @@ func sessionStatements(table string, script triggers.Script) []string {
 		statements = append(statements, script.Probe)
 	}
 	statements = append(statements, script.Statements...)
+	// Restore the settings, because a migration tool may share its connection with the application.
 	return append(statements, "SET character_set_client = @fenced_charset, lock_wait_timeout = @fenced_lock_wait")
 }
 

@@ -32,14 +32,15 @@ func wrap(head string, words []string, width int) []string {
 	return lines
 }
 
-// wrapForTerminal escapes text and wraps it to width, but never breaks a shell command, so that
-// users can copy it. A line that does not fit is indented less. If it still does not fit, the
-// terminal soft-wraps it, which adds no newline to the copied text.
+// wrapForTerminal escapes text and wraps it to width. It keeps each shell command on one line, so
+// that users can copy it.
 func wrapForTerminal(head, text string, width int) []string {
 	lines := wrap(head, splitKeepingCommands(escape(text), width), width)
 	for i, line := range lines {
 		excess := utf8.RuneCountInString(line) - width
 		indent := len(line) - len(strings.TrimLeft(line, " "))
+		// Make room for a long command by indenting it less. If the line is still too long, the
+		// terminal soft-wraps it, which does not affect copying.
 		if excess > 0 {
 			lines[i] = line[min(excess, indent):]
 		}
