@@ -73,11 +73,11 @@ type Result struct {
 	Code int
 	// EndedBy is NotEnded if the job was left to finish.
 	EndedBy Cause
-	// AskedToEnd is the signal that asked the job to end (SIGTERM, SIGINT or SIGQUIT), or 0. Many
-	// programs exit with 0 after such a signal, so Code alone does not prove success.
-	//
-	// SIGHUP counts only if the command had already exited, because a running command may treat it
-	// as a request to reload.
+	// AskedToEnd is the signal that asked the job to end, or 0. Check it as well as Code, because
+	// many programs exit with 0 when asked to end. The signal is one of:
+	//   - SIGTERM, SIGINT or SIGQUIT
+	//   - SIGHUP, if only background processes were left (to a running command, SIGHUP may mean
+	//     "reload")
 	AskedToEnd syscall.Signal
 	// Interrupted says that Ctrl-C or SIGINT ended the job: call [Interrupt] instead of exiting.
 	Interrupted bool

@@ -30,9 +30,8 @@ func Run(c Command, control Control) (Result, error) {
 		return Result{}, fmt.Errorf("%w: %w", ErrSupervisor, err)
 	}
 	defer func() { _ = conn.Close() }()
-	// Printing from the background or to a closed pipe must not suspend or kill this process.
-	// Ignore those signals only after the supervisor has started, so that the job does not inherit
-	// the setting.
+	// Do not let printing suspend us (SIGTTOU, in the background) or kill us (SIGPIPE). This must
+	// come after startSupervisor, because child processes inherit ignored signals.
 	signal.Ignore(syscall.SIGTTOU, syscall.SIGPIPE)
 	// Give the job the terminal only if it is our stdin and stdout. In a pipeline or a script's
 	// background step, other processes may need it.
@@ -46,7 +45,9 @@ func Run(c Command, control Control) (Result, error) {
 	defer h.tty.takeFrom(h.job)
 	switch {
 	case last.Done != nil:
-		last.Done.AskedToEnd = cmp.Or(last.Done.AskedToEnd, endSignal()) // the job may have ended before we could forward the signal
+		// The supervisor does not know of a signal that reached us too late to be forwarded. Add
+		// that signal to the result, because it may be why the job ended.
+		last.Done.AskedToEnd = cmp.Or(last.Done.AskedToEnd, endSignal())
 		return h.complete(*last.Done), nil
 	case last.StartFailed != 0:
 		if foreground {
@@ -193,9 +194,8 @@ func (h *holder) killJob() (found bool) {
 	}
 }
 
-// relaySuspension handles a command that job control has stopped. If the command only needs the
-// terminal and we are in the foreground, we give it the terminal. Otherwise we stop too, so that
-// the shell notices, and resume the command after fg or bg.
+// relaySuspension makes the shell's job control work for the command, which sig has just stopped.
+// The shell sees only this process, so we stop too, and resume the command after fg or bg.
 func (h *holder) relaySuspension(sig syscall.Signal) {
 	if h.tty == noTerminal {
 		return
@@ -205,6 +205,8 @@ func (h *holder) relaySuspension(sig syscall.Signal) {
 	if !needsTerminal && !gotCtrlZ {
 		return
 	}
+	// We need not stop if the command is waiting for the terminal and we have it. We just hand the
+	// terminal over below.
 	if !needsTerminal || !h.tty.isOurs() {
 		h.tty.takeFrom(h.job)
 		ownGroup().signal(syscall.SIGTSTP)
@@ -224,10 +226,9 @@ func (h *holder) suspend() {
 	if h.ctrlZ != nil {
 		_ = syscall.Kill(os.Getpid(), syscall.SIGTTIN)
 	}
-	// Sleep so that the stop signal can take effect, because another thread may receive it.
-	//
-	// Do not wait for SIGCONT instead. Without a controlling shell, the kernel discards the stop
-	// signal, and no SIGCONT would ever come.
+	// The stop signal may go to another thread, so sleep to let it take effect. Waiting for SIGCONT
+	// instead could hang forever: without a controlling shell, the kernel discards the stop signal,
+	// and nobody sends SIGCONT.
 	time.Sleep(200 * time.Millisecond)
 	select {
 	case <-h.ctrlZ:

@@ -81,9 +81,8 @@ func (m *livenessPipe) isOpen() bool {
 	return n != 0
 }
 
-// leftovers names the job's processes that still run after the command has exited, or returns "".
-// It ignores daemons such as gpg-agent, unless we are terminating them too. A daemon is a process
-// that has left our Unix session and closed the inherited [livenessPipe].
+// leftovers names the processes that we must still wait for after the command has exited. It
+// returns "" if there are none.
 func (s *supervisor) leftovers(hasChildren bool) string {
 	if !canListProcesses() {
 		remains := s.job.signal(0)
@@ -102,6 +101,8 @@ func (s *supervisor) leftovers(hasChildren bool) string {
 	// until we reap it.
 	left := descendants()
 	endsDaemons := s.ending() && !s.spareDaemons
+	// Do not wait for daemons such as gpg-agent, unless we are terminating them. We recognize a
+	// daemon because it leaves our Unix session and closes the pipe that it inherited.
 	if !endsDaemons && !s.pipe.isOpen() {
 		return left.inSession().String()
 	}

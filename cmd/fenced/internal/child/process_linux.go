@@ -36,12 +36,8 @@ func adoptOrphans() {
 	_, _, _ = syscall.RawSyscall(syscall.SYS_PRCTL, setChildSubreaper, 1, 0)
 }
 
-// flushSignals waits up to a second until the Go runtime has handled all pending signals numbered
-// up to SIGTERM.
-//
-// It sends the otherwise unused SIGVTALRM to the process and to each thread, and waits for each
-// delivery. That acts as a barrier: the kernel delivers lower-numbered signals first, and a thread
-// runs one handler at a time.
+// flushSignals waits until the Go runtime has handled any pending SIGTERM or lower-numbered signal,
+// such as SIGINT. It gives up after a second.
 func flushSignals() {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
@@ -56,7 +52,11 @@ func flushSignals() {
 			}
 		}
 	}
+	// Send ourselves the otherwise unused SIGVTALRM as a marker. The kernel delivers lower-numbered
+	// signals first, so once the marker arrives, those are no longer pending.
 	await(syscall.Kill(os.Getpid(), syscall.SIGVTALRM))
+	// Another thread may still be inside a signal handler. A thread runs one handler at a time, so
+	// send each thread a marker too.
 	threads, _ := os.ReadDir("/proc/self/task")
 	for _, thread := range threads {
 		id, _ := strconv.Atoi(thread.Name())

@@ -45,11 +45,12 @@ func asksToEnd(sig syscall.Signal) bool {
 	return slices.Contains([]syscall.Signal{syscall.SIGHUP, syscall.SIGINT, syscall.SIGQUIT, syscall.SIGTERM, syscall.SIGKILL}, sig)
 }
 
-// Interrupt kills this process with SIGINT, so that a calling shell script or loop stops too. As
-// PID 1, which cannot kill itself, it just returns.
+// Interrupt kills this process with SIGINT, so that a calling shell script or loop stops too.
 //
-// The shell stops only if it also received SIGINT. If the Ctrl-C reached only the job
+// The calling shell must also receive SIGINT itself. If the shell has missed the Ctrl-C
 // ([Result].OnlyJobGotCtrlC), set wholeGroup to signal our whole process group.
+//
+// Interrupt is a no-op in PID 1, which cannot kill itself.
 func Interrupt(wholeGroup bool) {
 	if os.Getpid() == 1 {
 		return

@@ -74,7 +74,9 @@ func (s *supervisor) run(start startRequest, lease time.Duration) {
 		s.send(event{StartFailed: errno})
 		return
 	}
-	inJobsGroup := ownGroup() == s.job // if so, a script's "kill 0" signals this process too
+	// If we share the job's process group, a script's "kill 0" signals us too. We must not take
+	// that signal for a system shutdown.
+	inJobsGroup := ownGroup() == s.job
 	s.send(event{Started: s.job})
 	for s.step() {
 		select {
@@ -88,12 +90,9 @@ func (s *supervisor) run(start startRequest, lease time.Duration) {
 			s.handle(r)
 		}
 	}
-	// A job that a system shutdown cuts short must not count as a success. The job may exit with 0
-	// before the main fenced process gets the shutdown signal. So also report a signal that this
-	// supervisor process received.
-	//
-	// Skip this if we shared the job's process group, where the signal may have come from a
-	// script's "kill 0".
+	// Report a termination signal that the supervisor itself received. A system shutdown signals
+	// each process separately, so the job may exit with 0 before the main fenced process gets its
+	// signal. The interrupted job would otherwise count as a success.
 	if !inJobsGroup {
 		s.result.AskedToEnd = cmp.Or(s.result.AskedToEnd, endSignal())
 	}
