@@ -34,16 +34,14 @@ var (
 const noSentinel = "redis: all sentinels"
 
 // Text returns the message of err for an operator. It refers to an invalid argument by its flag,
-// such as --redis.
-//
-// pgx lists an error for each connection attempt. If Postgres itself rejected one attempt, Text
-// drops distracting errors such as a failed TLS negotiation, and keeps only Postgres and network
-// errors.
+// such as --redis, and shortens pgx's connection errors.
 func Text(err error) string {
 	text := err.Error()
 	if bad, ok := errors.AsType[*fencedstore.ArgumentError](err); ok {
 		text = strings.Replace(text, bad.Error(), withFlagName(*bad).Error(), 1)
 	}
+	// pgx lists an error for each connection attempt. If one error came from Postgres itself, drop
+	// those that only distract from it, such as a failed TLS negotiation.
 	if connect, ok := errors.AsType[*pgconn.ConnectError](err); ok && isPgError(connect) {
 		for _, attempt := range causes(connect.Unwrap()) {
 			if _, isNetwork := errors.AsType[net.Error](attempt); !isNetwork && !isPgError(attempt) {
