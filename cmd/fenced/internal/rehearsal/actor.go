@@ -183,14 +183,15 @@ func (r *rehearsal) fallbackHostsTimeout() time.Duration {
 	return time.Duration(len(config.Fallbacks)) * config.ConnectTimeout
 }
 
-// reconnect drops the pool's connections after a failover, because they may lead to the former
-// primary. It opens a new connection right away, because connecting can take longer than a later
-// probe's timeout.
+// reconnect replaces the pool's connections after a failover, because they may lead to the former
+// primary.
 func (s *store) reconnect(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout+s.r.fallbackHostsTimeout())
 	defer cancel()
 	s.pool.Reset()
-	_ = s.ping(ctx) // only a warm-up; the next query reports any failure
+	// Connect now, because the next query's timeout may be too short for connecting. That query
+	// reports any failure.
+	_ = s.ping(ctx)
 }
 
 // identify pings Postgres, and returns the server's start time and address. These identify the

@@ -97,9 +97,10 @@ func (c *canary) report(name string, outcome Outcome, text string) {
 	c.w.report(Event{Name: name, Outcome: outcome, Subject: c.shard.subject, Text: c.shard.subject + ": " + text})
 }
 
-// verify makes a guarded write with f, and reports an event if the store has lost f's claim or
-// somebody has raised the mark. Pass our newest successfully claimed fence of the resource: an
-// older fence would always be refused.
+// verify tests whether the store still has f's claim, by making a guarded write. It reports an
+// event if the claim is lost, or if somebody has raised the mark.
+//
+// f must be the last fence that we have successfully claimed for its resource.
 func (w *watch) verify(ctx context.Context, f fencedstore.Fence) error {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
@@ -126,9 +127,10 @@ const (
 	probeTTL = 10 * time.Minute
 )
 
-// redisProbe detects Redis outages by frequently renewing a dedicated lock. The lock under test
-// (the canary) cannot serve this purpose: extra renewals would let it survive longer outages than a
-// real service's lock.
+// redisProbe detects Redis outages by frequently renewing a lock of its own.
+//
+// It must not renew the lock whose survival we test. With extra renewals, that lock could survive
+// an outage that a real service's lock would not.
 type redisProbe struct {
 	locker *fencedlock.Locker
 	name   string
@@ -159,11 +161,9 @@ func (p *redisProbe) probe(ctx context.Context) error {
 
 const jobEvery = 200 * time.Millisecond
 
-// jobLoop runs small guarded jobs, one at a time, to detect claims that a failover has lost.
-//
-// A failover loses only the newest claims. So each job claims a resource, and then checks that the
-// previous job's claim still exists. Consecutive jobs use different resources. Otherwise the new
-// claim would overwrite the mark that the job is about to check.
+// jobLoop runs small guarded jobs, one at a time, to detect claims that a failover has lost. Only
+// recent claims are at risk, so each job makes a fresh claim, and the next job checks that the
+// claim still exists.
 type jobLoop struct {
 	w        *watch
 	names    []string
@@ -197,6 +197,8 @@ func (j *jobLoop) runOne(ctx context.Context, acquire acquireFunc) error {
 		return err
 	}
 	j.previous = lock.Fence()
+	// Give the next job a different resource, or its claim would overwrite the one that it must
+	// check.
 	j.nextName++
 	if err = j.w.verify(ctx, lock.Fence()); err == nil {
 		j.done++

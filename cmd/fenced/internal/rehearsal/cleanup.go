@@ -81,9 +81,8 @@ func (r *rehearsal) keysOf(name string) (keys []string) {
 	return keys
 }
 
-// deleteKeys deletes the keys on all servers, and returns how many existed. It succeeds once the
-// given number of servers has confirmed, and waits only briefly for the rest. The keys of each
-// group must share a hash slot.
+// deleteKeys deletes the keys on all servers, and returns how many existed. enough is how many
+// servers must confirm for the call to succeed. The keys of each group must share a hash slot.
 func (r *rehearsal) deleteKeys(ctx context.Context, enough int, groups ...[]string) (deleted int64, err error) {
 	ctx, cancel := context.WithTimeout(ctx, cleanUpTimeout)
 	defer cancel()
@@ -119,6 +118,7 @@ func (r *rehearsal) deleteKeys(ctx context.Context, enough int, groups ...[]stri
 		}
 		confirmed++
 		if confirmed == enough {
+			// Wait only briefly for the remaining servers.
 			time.AfterFunc(retryPause, cancel)
 		}
 	}

@@ -160,9 +160,9 @@ func isLockedOut(err error) bool {
 	return refused || atReplica || errors.Is(err, explain.ErrSentinel) || errors.Is(err, explain.ErrUnknownMaster)
 }
 
-// mainSuffix is the empty name suffix of the rehearsal's main resource. Prefer that resource to a
-// new one. Each claimed resource adds a row to Postgres, and a service's role cannot delete such
-// rows before schema version 9.
+// mainSuffix makes scratchName return the rehearsal's main resource. Reuse that resource where
+// possible, to leave few rows behind in Postgres: before schema version 9, a service's role cannot
+// delete marks.
 const mainSuffix = ""
 
 // scratchName returns the name of a temporary resource, and registers it for deletion at the end.

@@ -85,8 +85,10 @@ func (s *scene) hungTransaction(ctx context.Context) (Event, error) {
 const poolSizeRemedy = "let the pooler open more server connections than there are holders"
 
 // wantSecondConnection checks that the successor can reach Postgres while the first holder keeps a
-// transaction open. That transaction may occupy a pooler's last connection and block production
-// traffic, so timeout should be short.
+// transaction open.
+//
+// Keep timeout short. If the open transaction has taken a pooler's last connection, production
+// traffic is blocked for as long as we wait.
 func (s *scene) wantSecondConnection(ctx context.Context, timeout time.Duration) error {
 	attempt, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
@@ -244,10 +246,9 @@ func (s *scene) lostReply(ctx context.Context) (Event, error) {
 }
 
 // wantUnknownCommit checks that a commit whose reply is lost returns ErrUnknownOutcome.
-//
-// It uses a new pool, to be sure that the injected fault hits the commit. In the old pool, the
-// fault could hit pgx's cancel request for the claim that the caller has just interrupted.
 func (s *scene) wantUnknownCommit(ctx context.Context, f fencedstore.Fence) error {
+	// Use a new pool, so that the commit is the only request that the fault can hit. The old pool
+	// has just lost a reply, and pgx may still send a cancel request for that query.
 	var faults link
 	store, err := s.newStore(ctx, &faults)
 	defer store.close()

@@ -87,12 +87,13 @@ func (r *rehearsal) sharesSessions(ctx context.Context, conn *pgx.Conn) bool {
 	return false
 }
 
-// forwardsStatementName detects a pooler without support for prepared statements. Such a pooler
-// forwards a statement's name to the server unchanged, while other poolers rename the statement.
-// The test runs in a transaction, to stay on one server session.
+// forwardsStatementName detects a pooler without support for prepared statements. A pooler that
+// supports them renames each statement. So we prepare a statement, and report whether the server
+// knows it by our name.
 func forwardsStatementName(ctx context.Context, conn *pgx.Conn, name string) (forwarded bool) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), claimTimeout)
 	defer cancel()
+	// Use a transaction, so that the pooler keeps us on one server session.
 	_ = pgx.BeginFunc(ctx, conn, func(tx pgx.Tx) error {
 		if _, err := tx.Exec(ctx, "select set_config('idle_in_transaction_session_timeout', $1, true)", idleTimeout.String()); err != nil {
 			return err
