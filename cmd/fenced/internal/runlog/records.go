@@ -80,8 +80,9 @@ func decode(kind, value string) (run Run, err error) {
 		run.Done = true
 		run.ExitCode = new(0)
 		run.KillAfterMS = 0
-	// Version 0.3.0 did not record whether a --once run used Postgres, so assume that it did. If it
-	// did not, the run also wrote a "once/KEY" record, and readers prefer that record to this one.
+	// Version 0.3.0 did not record whether a --once run used Postgres, so we guess that it did. A
+	// wrong guess is harmless: a run without Postgres also wrote a "once/KEY" record, which takes
+	// precedence.
 	case exitedWell:
 		run.Done = true
 		run.InPostgres = run.Once != ""
@@ -150,8 +151,8 @@ func (rs Records) byOnceKey(holderFence int64) map[string][]Run {
 func pickResult(runs []Run) Run {
 	newest := slices.MaxFunc(runs, compare)
 	for _, run := range slices.Backward(slices.SortedFunc(slices.Values(runs), compare)) {
-		// --once skips a job while Postgres has its success on record. So if the job ran again
-		// later, Postgres must have lost or deleted that success, and we ignore it too.
+		// Ignore a success that Postgres has since lost or deleted. A later run is proof of that,
+		// because --once would have skipped the job if Postgres still had the success.
 		overruled := run.InPostgres && run.Fence < newest.Fence
 		if !run.Done || overruled {
 			continue
@@ -185,9 +186,9 @@ type Job struct {
 // counts as killed if its fence ID is below holderFence, the current holder's. Otherwise it counts
 // as still running.
 func (rs Records) summarize(name string, holderFence int64) Job {
-	// JSON encoding corrupts a --once key that is not valid UTF-8, so one run could be listed under
-	// two keys. Drop the corrupted copies. The run's "tried/KEY" or "once/KEY" record has the exact
-	// key.
+	// Avoid listing a run twice if its --once key is not valid UTF-8. The run's "tried/KEY" or
+	// "once/KEY" record has the exact key, but in its other records, JSON encoding has corrupted
+	// the key. Drop those records.
 	maps.DeleteFunc(rs, func(kind string, run Run) bool {
 		return !strings.Contains(kind, "/") && strings.ContainsRune(run.Once, utf8.RuneError)
 	})

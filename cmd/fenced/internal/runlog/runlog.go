@@ -145,8 +145,9 @@ func (l Log) Result(ctx context.Context, key string) (*Run, error) {
 	records, err := l.readOnceKey(ctx, key)
 	maps.DeleteFunc(records, func(kind string, run Run) bool {
 		isCopy := kind == kindEnded || kind == kindFailed
-		// The "ended" and "failed" records are only copies, so drop them. The exception is a record
-		// from version 0.3.0, which has no Host: it may be the run's only record.
+		// Ignore the "ended" and "failed" records, which duplicate a run's "once/KEY" or
+		// "tried/KEY" record. Keep those from version 0.3.0 (no Host), which may have written no
+		// other record.
 		return isCopy && run.Host != ""
 	})
 	runs := records.byOnceKey(0)[key]
@@ -182,21 +183,21 @@ func (l Log) Last(ctx context.Context, holderFence int64) (*Run, error) {
 	return latest(candidates), nil
 }
 
-// Job summarizes the records that Scan returned. holderFence is the holder's fence ID, read after
-// Scan, or 0 if the lock was free.
-//
-// A run that finished just after Scan appears to have been killed: it has no recorded end, yet no
-// longer holds the lock. Job rereads such runs, and updates the caller's map. One reread is enough,
-// because a run records its end before it releases the lock.
+// Job summarizes the records that Scan returned, and may refresh some of them in scanned.
+// holderFence is the holder's fence ID, read after Scan, or 0 if the lock was free.
 func (l Log) Job(ctx context.Context, scanned Records, holderFence int64) (Job, error) {
-	// A run that began after the scan has a fence ID of at least next. If we see such a run below,
-	// we must treat it as still running, and not as killed.
+	// The reads below may find a run that began after Scan, which must not be reported as killed.
+	// summarize treats unfinished runs from holderFence upward as running, so cap holderFence just
+	// above the scanned fence IDs.
 	next := int64(1)
 	for run := range maps.Values(scanned) {
 		next = max(next, run.Fence+1)
 	}
 	holderFence = min(cmp.Or(holderFence, next), next)
 	for _, run := range scanned.summarize(l.name, holderFence).Failures {
+		// A run with no recorded end and no lock looks killed, but it may just have finished after
+		// Scan. Runs record their end before they release the lock, so one more read settles the
+		// question.
 		if run.EndedAt.IsZero() {
 			newer, err := l.readOnceKey(ctx, run.Once)
 			if err != nil {
