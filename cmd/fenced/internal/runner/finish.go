@@ -46,17 +46,15 @@ func (r *runner) finish(ctx context.Context, result child.Result, stopCause *exi
 	lost, isLost := errors.AsType[*fencedlock.LostError](err)
 	switch {
 	case err == nil || o.lostErr != nil || o.EndedBy == child.LeaseEnding: // released, or we already knew of the loss
-	// The release found the lock already lost. That may have happened while the job ran, so change
-	// the exit code.
-	//
-	// RenewFailed means that the lease ran out, which is harmless once the job has ended. The
-	// previous case handles a lease that ran out during the job.
+	// The release found the lock already lost, possibly while the job ran, so change the exit code.
 	case isLost && lost.Reason != fencedlock.RenewFailed:
 		o.lostErr = r.explainLoss(err)
 		exit = o.exit()
 		if recorded {
 			r.recordEnd(ctx, exit)
 		}
+	// Other errors deserve only a warning. That includes RenewFailed, which here means that the
+	// lease ran out after the job had ended.
 	default:
 		r.Warnf("after the command had ended: %s", r.Describe(err))
 	}
@@ -91,13 +89,12 @@ func (r *runner) release(ctx context.Context, o outcome, exit *exitcode.Error) e
 	return err
 }
 
-// endTenure makes the database refuse our fence after a failed job. Otherwise a statement of a
-// killed client could keep running, and commit after the lock is free. endTenure calls
-// ForceRelease, which claims a newer fence before freeing the lock.
+// endTenure makes the database refuse our fence after a failed job. Without that, the UPDATE of a
+// killed psql could keep running on the server, and commit after the lock is free.
 //
-// It returns false if the lock was already lost. It returns true after any other error, because
-// ForceRelease may still have taken effect.
+// It reports whether it may have freed the lock.
 func (r *runner) endTenure(ctx context.Context) (forced bool) {
+	// Unlike a normal release, ForceRelease claims a newer fence before it frees the lock.
 	err := r.Locker.ForceRelease(ctx, r.Name, r.lock.Fence().ID)
 	mismatch, isLost := errors.AsType[*fencedlock.FenceMismatchError](err)
 	switch {
@@ -112,6 +109,8 @@ func (r *runner) endTenure(ctx context.Context) (forced bool) {
 	if err != nil {
 		r.Warnf("the database may accept the job's writes until the next run: %s", r.Describe(err))
 	}
+	// Unless the lock was already lost, ForceRelease may have taken effect even if it returned an
+	// error.
 	return !isLost
 }
 
@@ -128,16 +127,15 @@ func ClaimIfFree(ctx context.Context, locker *fencedlock.Locker, name string) er
 	return lock.Release(ctx)
 }
 
-// confirmFence checks that the database still accepts the fence after the job. The exit code cannot
-// show this: a client such as psql can exit with 0 after a refused write.
-//
-// If the job succeeded under --once and --postgres, the same transaction also records that success.
+// confirmFence checks that the database still accepts the fence after the job. We cannot rely on
+// the job's exit code, because a client such as psql can exit with 0 after a refused write.
 func (r *runner) confirmFence(ctx context.Context, succeeded bool) (accepted bool, refused error) {
 	var err error
 	switch {
 	case r.Verify == nil:
 		return false, nil
 	case succeeded && r.record.InPostgres:
+		// Record the --once key as done. That is a guarded write, so it also checks the fence.
 		r.retryUntil(time.Now().Add(recordTimeout), func() bool {
 			err = r.addKeyToPostgres(ctx)
 			return err == nil || refusals.Is(err)
@@ -174,8 +172,11 @@ func (vanishedError) Error() string {
 
 func (e vanishedError) Unwrap() error { return e.error }
 
-// explainLoss wraps err in a vanishedError if the lock "expired" although its lease has time left.
-// It reads the clock, so call it as soon as the loss is known. err may be nil.
+// explainLoss corrects a misleading error. If Redis loses a lock, as in a restart, the library
+// calls the lock expired. If the lease in fact has time left, explainLoss returns a vanishedError
+// instead.
+//
+// Call it as soon as the loss is known, because it reads the clock. err may be nil.
 func (r *runner) explainLoss(err error) error {
 	lost, ok := errors.AsType[*fencedlock.LostError](err)
 	if end := r.leaseEnd.Load(); ok && lost.Reason == fencedlock.Expired && end != nil && time.Now().Before(*end) {

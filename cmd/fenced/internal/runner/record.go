@@ -48,13 +48,13 @@ func (r *runner) retryUntil(deadline time.Time, try func() bool) {
 	}
 }
 
-// recordEnd writes the run's result to Redis, and reports whether that worked. Retries normally
-// stop when the lease ends. They continue for a successful --once run, because an unrecorded
-// success could make the job run twice.
+// recordEnd writes the run's result to Redis, with retries, and reports whether that worked.
 func (r *runner) recordEnd(ctx context.Context, exit *exitcode.Error) bool {
 	timeout := min(r.lock.Remaining(), recordTimeout)
 	problem := "the end of this run is not recorded"
 	if r.record.Done && r.Once != "" {
+		// Keep retrying even after the lease has ended, because an unrecorded success could make
+		// the job run twice.
 		timeout = recordTimeout
 		problem = "the command has succeeded, but only Postgres has recorded that"
 		if !r.record.InPostgres {
@@ -82,9 +82,11 @@ func (r *runner) withExit(run runlog.Run, exit *exitcode.Error) runlog.Run {
 	return run
 }
 
-// recordEarlyFailure records a run that failed before its start was recorded, so that "fenced
-// status" does not keep showing an older success. It does not acquire the lock, because a broken
-// host must not block healthy hosts.
+// recordEarlyFailure records a run that failed during setup, so that "fenced status" does not keep
+// showing an older success.
+//
+// It writes the record without acquiring the lock. This host cannot run the job, and must not hold
+// up hosts that can.
 func (r *runner) recordEarlyFailure(ctx context.Context, err error) {
 	exit, ok := errors.AsType[*exitcode.Error](err)
 	if !ok {
@@ -123,8 +125,7 @@ func (r *runner) skipIfDone(ctx context.Context) error {
 	return &exitcode.Error{}
 }
 
-// isDone reports whether a run with our --once key has succeeded. With --postgres, Redis may be
-// out of date, because the job or addKeyToPostgres records a success in Postgres first.
+// isDone reports whether a run with our --once key has succeeded.
 func (r *runner) isDone(ctx context.Context) (bool, error) {
 	inPostgres, err := r.postgresHasKey(ctx)
 	if err != nil {
@@ -133,6 +134,8 @@ func (r *runner) isDone(ctx context.Context) (bool, error) {
 	record, err := r.Runs.Result(ctx, r.Once)
 	switch {
 	case inPostgres:
+		// A success is recorded in Postgres first, and may not have reached Redis. Bring Redis up
+		// to date.
 		if record != nil && !record.Done {
 			_ = r.Runs.MarkDone(ctx, *record, r.Remember) // best effort: the next run tries again
 		}
@@ -151,9 +154,10 @@ func (r *runner) isDone(ctx context.Context) (bool, error) {
 // while another job has inserted the key but not committed.
 const peekTimeout = time.Second
 
-// postgresHasKey reports whether Postgres has recorded the --once key as a success. Unless we hold
-// the lock, false may only mean that the lookup timed out, or that another run has not finished
-// yet.
+// postgresHasKey reports whether Postgres has recorded the --once key as a success.
+//
+// A false result is reliable only while we hold the lock. Before that, another run may still be in
+// progress, and a lookup that times out also returns false.
 func (r *runner) postgresHasKey(ctx context.Context) (bool, error) {
 	if r.Postgres == nil {
 		return false, nil
