@@ -140,10 +140,8 @@ func (a *MySQLAddress) set(key, value string) error {
 
 const tlsAdvice = "write ssl-mode=DISABLED, PREFERRED, REQUIRED, VERIFY_CA or VERIFY_IDENTITY, and name PEM files with ssl-ca, ssl-cert and ssl-key"
 
-// complete validates the TLS settings, and infers an unset mode from the certificate files.
-//
-// It also removes tls=NAME from params. NAME refers to a TLS configuration that the user's
-// application registers with the driver, and that does not exist in this process.
+// complete validates the TLS settings, and infers an unset mode from the certificate files. It
+// removes tls=NAME from params.
 func (t *MySQLTLS) complete(params url.Values) error {
 	if t.Key == "" && t.CA == "" { // Prisma uses sslcert, without a key, to name the CA's file
 		t.CA = t.Cert
@@ -152,6 +150,8 @@ func (t *MySQLTLS) complete(params url.Values) error {
 	if (t.Cert == "") != (t.Key == "") {
 		return errors.New("ssl-cert and ssl-key need each other")
 	}
+	// tls=NAME selects a configuration that the user's application registers with the driver. This
+	// process does not have that configuration, so the other TLS settings must replace it.
 	if params.Has("tls") {
 		if t.CA == "" && t.Mode < TLSRequired {
 			return errors.New("tls names a configuration that only your program has: " + tlsAdvice)

@@ -48,11 +48,7 @@ func (r *Redactor) findPasswords(text string) {
 }
 
 // addPassword arranges for password to be masked wherever it appears between the given delimiters,
-// as in ":secret@".
-//
-// The password is also masked without delimiters, unless it could be an ordinary word or occurs
-// twice in address. Readers could guess such a password from the gaps: "***://host" gives away the
-// password "postgres".
+// as in ":secret@". A distinctive password is masked everywhere else too.
 func (r *Redactor) addPassword(address, before, password, after string) {
 	decoded, err := url.PathUnescape(password)
 	if err != nil {
@@ -63,6 +59,8 @@ func (r *Redactor) addPassword(address, before, password, after string) {
 	isWord := len(decoded) < shortest || (len(decoded) <= longestWord && onlyLetters)
 	for _, form := range []string{password, decoded, escape(password)} {
 		r.addReplacement(before+form+after, before+mask+after)
+		// Masking a common word everywhere would reveal it: "***://host" shows that the password is
+		// "postgres". The same goes for a password that appears elsewhere in the address.
 		if !isWord && strings.Count(address, password) == 1 {
 			r.addReplacement(form, mask)
 		}

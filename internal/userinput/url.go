@@ -24,9 +24,10 @@ var (
 	// authorityEnd finds where the user:password@host part of a URL ends: at a slash, or at the
 	// start of the query.
 	//
-	// As in libpq, a password may contain ? or #. So a ? counts only if a known setting such as
-	// user= follows. For example, "me:a?b@host" has the password "a?b", but "host?user=me@corp" has
-	// no password.
+	// A ? can start the query or, as in libpq, be part of a password. We take it for the query only
+	// if a known setting follows:
+	//   - "host?user=me@corp" has a query and no password.
+	//   - "me:a?b@host" has the password "a?b".
 	authorityEnd  = regexp.MustCompile(`/|\?(?:[\w.]+=[^&@/]*&)*(?:user|username|password|application_name|client_name|options|dbname|host|ssl\w*)=`)
 	ports         = regexp.MustCompile(`^(?:\[[^\]]*\]|[^:,]*)(?::\d*)?(?:,(?:\[[^\]]*\]|[^:,]*)(?::\d*)?)*$|^[0-9a-fA-F]*:[0-9a-fA-F:]*:\d+$`)
 	queryPassword = regexp.MustCompile(`(?i)([?&]\w*password=)[^&]*`)
@@ -138,9 +139,8 @@ func (u serverURL) masked() string {
 	if u.password != "" {
 		u.password = mask
 	}
-	// What looks like a query may be the rest of a password: in user:1/a?b=c@host, the password
-	// could be "1/a?b=c". So drop the query parameters up to and including the last one with an @,
-	// which is %40 by now.
+	// An @ in the query (escaped as %40) may really be the end of a password: in user:1/a?b=c@host,
+	// the password could be "1/a?b=c". To be safe, keep only the parameters after the last @.
 	if at := strings.LastIndex(u.query, "%40"); at >= 0 {
 		_, rest := cutAt(u.query[at:], "&")
 		u.query = strings.Replace(rest, "&", "?", 1)

@@ -48,13 +48,15 @@ func unquote(text string) string {
 // quotedAddress matches the prefix of pgx's parse errors, which quotes the address.
 var quotedAddress = regexp.MustCompile("(?s)^cannot parse `.*`: ")
 
-// parseRedacted parses text, and keeps passwords out of the error. Parsers quote their input, so
-// after a failure it parses masked, a copy of text without passwords, and returns that error.
+// parseRedacted parses text, and keeps passwords out of the error. masked is a copy of text with
+// its passwords hidden.
 func parseRedacted[T any](text, masked string, parse func(string) (T, error)) (none T, _ error) {
 	parsed, err := parse(text)
 	if err == nil {
 		return parsed, nil
 	}
+	// The parser's error may quote the password. Reproduce the failure with masked, to get an error
+	// that is safe to show.
 	if _, err = parse(masked); err == nil {
 		return none, errors.New("the address is not valid before its last @; that part is not shown, because it may be a password")
 	}
