@@ -144,7 +144,7 @@ func (l *Locker) discard(ctx context.Context, t Ticket, ttl time.Duration, d *de
 		return a.abort(ctx, failed, err)
 	}
 	a.finished = true
-	// If d is nil, this releases the locks. Otherwise they stay reserved for a retry of d's job.
+	// This releases the locks, unless d's job can still be retried with its own ticket.
 	return d.returnLocks(ctx, a.lockSet())
 }
 

@@ -182,8 +182,9 @@ func (l *Locker) withStore(opts *AcquireOptions, store fencedstore.Claimer) *Acq
 // txClaim claims the fences of a DoTx at the transaction's store, if possible without waiting for a
 // disk flush.
 //
-// Skipping the flush is safe because only this one transaction can write under the claim. If a
-// database crash loses the claim, it aborts the transaction too.
+// An ordinary claim needs the flush, because its holder may keep writing after a database crash.
+// Here, only one transaction can write under the claim. A crash that loses the claim aborts that
+// transaction too.
 type txClaim struct {
 	store  fencedstore.Claimer
 	driver interface{ CanClaim() bool }

@@ -149,8 +149,9 @@ func (l *Locker) onLoss(lost *lease.Lease, reason lease.Reason) {
 //     locks.
 //  4. Close the Redis client, which the Locker leaves open.
 //
-// Close returns within a few seconds. It may spend a second freeing locks that canceled calls have
-// taken. An [ErrUnavailable] says that some locks could not be released, and will expire.
+// Close returns within a few seconds. That includes about a second if it must free locks that
+// canceled calls may have taken. An [ErrUnavailable] says that some locks could not be released,
+// and will expire.
 //
 // Repeated calls of Close wait for the first to finish, and return nil.
 func (l *Locker) Close() error {

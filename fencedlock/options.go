@@ -135,8 +135,8 @@ type Options struct {
 	//  2. A second later, the lock is released in the background.
 	//  3. Acquire fails once the store returns.
 	//
-	// [Locker.DoTicket] always waits the full ClaimTimeout before step 2, because the release
-	// invalidates its ticket.
+	// If [Locker.DoTicket] got the lock from its ticket, step 2 waits for the full ClaimTimeout
+	// even if the caller cancels. The release would invalidate the ticket.
 	ClaimTimeout time.Duration
 	// Unfair makes waiters poll at random times, so they get the lock in any order. The benefit is
 	// that a dead waiter delays nobody. By default, waiters queue, and are served in the order of

@@ -161,7 +161,8 @@ func (e *QuorumError) Error() string {
 }
 
 // Unwrap returns the nodes' temporary errors. Permanent errors, such as [ErrConfig], are only in
-// Nodes. They would tell the caller to give up, although a retry may succeed on the other nodes.
+// Nodes. Matching a permanent error would make the caller give up, although a retry may succeed on
+// the other nodes.
 func (e *QuorumError) Unwrap() []error {
 	var errs []error
 	for _, n := range e.Nodes {

@@ -26,7 +26,7 @@ func (a *acquisition) watchClaim(ctx context.Context) (stop func()) {
 	cancel := func() {}
 	if a.delivery != nil && !a.delivery.ticketExpiry.IsZero() {
 		// For DoTicket, releasing the locks would destroy the ticket that a retry of the job needs.
-		// So give the claim its full ClaimTimeout, even if the caller cancels.
+		// So keep the locks for the full ClaimTimeout, even if the caller cancels.
 		ctx, cancel = context.WithTimeoutCause(context.Background(), a.locker.opts.ClaimTimeout, lockerr.ErrLateClaim)
 	}
 	// The channel is unbuffered, so that the function returned below blocks until a running
