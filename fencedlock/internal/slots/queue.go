@@ -174,8 +174,9 @@ type Slot[L any] struct {
 	index int
 }
 
-// MaxWait returns how long this process may stay in Redis' queue before it must move to the back,
-// or 0 for no limit.
+// MaxWait returns how long this process may stay in Redis' queue before it must move to the back.
+// The result is at least the longest MaxWait of the waiting calls. It is 0 (no limit) if any call
+// has none.
 //
 // The move keeps a busy process from starving a quiet one. A quiet process leaves the queue
 // whenever its only call times out. A busy process always has another call waiting, so it would

@@ -56,8 +56,8 @@ type search[L any] struct {
 // Search tries to acquire one of names, which must be sorted, and reports whether it succeeded.
 // Finding all slots held is not an error.
 //
-// Set waits if the caller will queue when it gets no slot. The queue can wait out an outage, so
-// Search need not report one as an error.
+// Set waits if the caller will queue when it gets no slot. Search may then also return false and no
+// error during an outage, which the caller waits out in the queue.
 func (s *Slots[L]) Search(ctx context.Context, seeker Seeker, names []string, waits bool) (bool, States, error) {
 	f := &search[L]{Slots: s, seeker: seeker, names: names, waits: waits, states: make(States, len(names))}
 	f.resetCandidates()
