@@ -170,8 +170,8 @@ func (l *Lease) ReleaseRequest() backend.ReleaseRequest {
 	defer l.scheduler.mu.Unlock()
 	now := l.scheduler.now()
 	req := backend.ReleaseRequest{LockRef: l.ref, TTL: l.terms.TTL, Proposal: now.Proposal()}
-	// Apply KeepFor only if we ended a held lease ourselves. After any other loss, another holder
-	// may have had the lock.
+	// Ignore KeepFor if the application never got the lock, or if another holder may have had the
+	// lock since.
 	givenUp := l.state == Lost && (l.end.reason == HeldTooLong || l.end.reason == Closed)
 	if l.state == Released || givenUp {
 		req.KeepFor = l.keepRemaining(now)
