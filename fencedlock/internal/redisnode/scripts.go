@@ -31,9 +31,9 @@ var (
 	renewScript = loadScript("renew")
 	// releaseScript grants the lock to the first live waiter, or deletes the lock if nobody waits.
 	releaseScript = loadScript("release")
-	// keepScript makes a released lock expire after KeepFor, instead of deleting it. To stop
-	// delayed renewals, it also appends a space to the lock's value, which a renewal must match
-	// exactly.
+	// keepScript makes a released lock expire when its KeepFor ends, instead of deleting it. To
+	// stop delayed renewals, it also appends a space to the lock's value, which a renewal must
+	// match exactly.
 	keepScript = loadScript("keep")
 	// forceScript replaces a lock's holder, and saves the old value in Keys.Forced.
 	forceScript = loadScript("force")
@@ -50,8 +50,9 @@ var (
 	// mendScript copies a held lock to a quorum node that has none. It never lowers the node's
 	// fence counter.
 	mendScript = loadScript("mend")
-	// passScript passes a lock from one holder to another, with a higher fence. It fails if the
-	// lock has expired, because a hand-over promises that nobody else held the lock in between.
+	// passScript passes a lock from one holder to another, with a higher fence. It fails if the old
+	// holder has lost the lock, because a hand-over promises that nobody else held the lock in
+	// between.
 	passScript = loadScript("pass")
 	// legacyScript is an idempotent SET NX PX on the key of another lock library.
 	legacyScript = loadScript("legacy")
