@@ -21,9 +21,10 @@ func (r *round) dropSpentTickets(ctx context.Context) (dropped bool) {
 		return false
 	}
 	keys := r.proposal.Keys
-	// Find out which hand-overs have finished. Each node stores the newest fence that it has handed
-	// over in keys.Passed. Inspect reports the highest counter of all nodes, so have it read
-	// keys.Passed as the counter.
+	// keys.Passed holds the newest fence that a node has handed over. Tickets up to that fence are
+	// used up.
+	//
+	// Inspect reports the highest counter of all nodes, so have it read keys.Passed as the counter.
 	keys.Counter = keys.Passed()
 	snapshot := q.Inspect(ctx, []backend.Keys{keys})[0].Reply
 	var wg sync.WaitGroup
