@@ -125,8 +125,8 @@ func LockIn(s backend.Snapshot) (lock backend.LockInfo, ok bool) {
 // MayHaveWinner reports whether another receiver may have beaten us to a ticket. lock is the state
 // of the ticket's first resource, which receivers race for.
 //
-// If we overlook a winner, we release locks that it has yet to take, and it fails too. A wrong
-// answer never lets two receivers succeed.
+// On false, the caller releases the ticket's other locks at once. A wrong answer can make the
+// winner fail too, but never lets two receivers succeed.
 func MayHaveWinner(lock backend.Result[backend.Snapshot]) bool {
 	undecided := func(n backend.NodeSnapshot) bool { return n.Err != nil || Holds(n.Reply.LockInfo) }
 	return lock.Err != nil || lock.Reply.Held || slices.ContainsFunc(lock.Reply.Nodes, undecided)
