@@ -218,8 +218,9 @@ func (t *Tracker) join(ctx context.Context) error {
 
 // hasSecretCopy reports whether f already guards the transaction under a different Holder.
 //
-// That happens in DoTx, which swaps the Holder for a secret so that only its own transaction can
-// write. ctx still carries the original f, which must not be mistaken for a new fence.
+// That happens in DoTx, which gives all its fences one secret Holder, so that only its own
+// transaction can write. ctx still carries the original f, which must not be mistaken for a new
+// fence.
 func (t *Tracker) hasSecretCopy(ctx context.Context, f fencedstore.Fence) bool {
 	if !t.Active() || !bridge.IsForOneTx(fencedstore.LeaseOf(ctx, f)) {
 		return false

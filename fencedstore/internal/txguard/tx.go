@@ -40,7 +40,8 @@ const (
 	// AtTopLevel means that queries have run, and the [Tracker] has seen no savepoint.
 	//
 	// SQL that bypasses the Tracker can still set a savepoint, and rolling back to it would
-	// silently drop the guard. [Tx.Guard] must therefore fail if it finds a savepoint.
+	// silently drop the guard. On Postgres, [Tx.Guard] therefore fails inside a savepoint. The
+	// MySQL guard does not detect savepoints.
 	AtTopLevel
 	// InSavepoint means that a savepoint was set. The [Tracker] repeats the guard after each
 	// ROLLBACK TO.
