@@ -15,7 +15,7 @@ import (
 	"github.com/fenced-go/fenced/internal/refusals"
 )
 
-// Ready checks that a request with f is worth sending.
+// Ready returns an error if f is invalid or ctx has ended.
 func Ready(ctx context.Context, f fencedstore.Fence) error {
 	if err := f.Validate(); err != nil {
 		return err
