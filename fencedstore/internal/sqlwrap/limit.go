@@ -14,7 +14,7 @@ import (
 //
 // The timeout applies to:
 //   - calls with a fence, and the library's own calls
-//   - the rest of a transaction, once it has run one of those calls
+//   - the rest of a transaction, once one of those calls begins it or runs in it
 
 func needsLimit(ctx context.Context) bool {
 	return fencedstore.RevisionOf(ctx) != fencedstore.Revision{} || unguarded.Marked(ctx)

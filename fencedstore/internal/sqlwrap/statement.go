@@ -85,8 +85,8 @@ func (c *guardedConn) query(ctx context.Context, st statement, send func(context
 func (c *guardedConn) stream(rows *sqldriver.Rows) driver.Rows {
 	if c.inLimitedTx() && !rows.HasColumns() {
 		// Close the result now, by reading to its end. Callers may forget to close a result without
-		// columns, such as an UPDATE's. If the result stayed open, MySQL's driver would drop the
-		// connection at the next statement.
+		// columns, such as an UPDATE's. If the result stayed open, MySQL's driver would keep
+		// watching this call's context, and drop the connection at the next statement.
 		_, _ = rows.ReadAhead(1) // rows.Next or rows.Close will report any error
 		return rows
 	}
