@@ -110,8 +110,8 @@ func forget(ctx context.Context, db admin.Client, age time.Duration, opts *Forge
 // Raise blocks claims and new transactions while it runs. It first waits up to a minute for open
 // guarded transactions. It then rewrites the marks, which takes minutes for millions of them.
 //
-// To shorten the rewrite, call [Store.Forget] before Raise. Calling it right afterwards does not
-// help, because Raise resets the age of the marks that it raises.
+// To shorten the rewrite, call [Store.Forget] before Raise. Afterwards, the raised marks count as
+// newly claimed, and are too young to forget.
 //
 // The role needs EXECUTE on fencedstore.raise. After an unknown outcome, call Raise again.
 func (s *Store) Raise(ctx context.Context, id int64) (int64, error) {

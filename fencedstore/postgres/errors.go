@@ -98,8 +98,8 @@ var ErrLockTableFull = pgerr.ErrLockTableFull
 // sent together with other statements.
 var ErrSavepoint = pgerr.ErrSavepoint
 
-// ErrNotReplicated says that a commit was canceled while it waited for a synchronous standby. The
-// primary has committed, but a failover may lose the transaction.
+// ErrNotReplicated says that a commit's wait for a synchronous standby was canceled. The primary
+// has committed, but a failover may lose the transaction.
 //
 // The error comes wrapped in an ErrUnknownOutcome. Detecting it requires [WatchReplication].
 var ErrNotReplicated = pgerr.ErrNotReplicated

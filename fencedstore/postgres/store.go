@@ -79,7 +79,7 @@ type Options struct {
 	// EvictAfter is how long a Locker's claim waits for the transactions of older holders before
 	// terminating their sessions. Zero means DefaultEvictAfter; the minimum is a millisecond.
 	//
-	// If the context's deadline is near, the claim shortens its wait. But it never evicts a holder
+	// If the context's deadline is near, the claim evicts early. An early eviction spares a holder
 	// that claimed the resource less than EvictAfter ago.
 	EvictAfter time.Duration
 	// DisableEviction stops claims from ending the sessions of older holders. Claims then only
