@@ -93,8 +93,9 @@ func (g *Guarder) Opening(fs txguard.Fences) []pgsql.Statement {
 	idle := g.Idle(fs.Lease)
 	statements := g.withDefaultAccess(pgsql.Guard(fs, idle))
 	if g.PlainQuery {
-		// Override the session's idle timeout, which could cut off a slow reader. The server counts
-		// as idle once it has sent the last row, even if the client is still reading.
+		// Override the session's idle timeout, which could cut off a slow reader. The session
+		// counts as idle once the server has sent the last row, even if the client is still
+		// reading.
 		statements[0] = pgsql.ThenSetIdle(statements[0], idle)
 	}
 	if g.ReadOnly {
