@@ -52,7 +52,7 @@ func (t *pendingClaim) nextLockTimeout(lastConn bool) time.Duration {
 	if t.Evicts() && t.evictErr == nil {
 		wait = pgsql.Shorten(wait, time.Until(t.EvictAt))
 		// Give the pool's last connection back soon, so that other claims do not starve. Timing out
-		// loses our place in the server's lock queue, which only a claim that can evict can afford.
+		// loses our place in the server's lock queue. That is acceptable only because we can evict.
 		if lastConn {
 			wait = min(wait, busyPause)
 		}
