@@ -125,7 +125,8 @@ func (r *results) wrapError(err error, sent bool) error {
 		return pgerr.WrapStatement(r.ctx, r.op, r.fence, err, sent)
 	}
 	// The reply to a batch of SELECTs was lost. A SELECT can call a function that writes, so the
-	// outcome is unknown. Most do not, so bypass WrapStatement's metrics to avoid false alarms.
+	// outcome is unknown. Most SELECTs only read, so bypass WrapStatement's metrics to avoid false
+	// alarms.
 	return &fencedstore.UnknownOutcomeError{Op: r.op, Fence: r.fence, Err: storekit.WithCause(r.ctx, err)}
 }
 
