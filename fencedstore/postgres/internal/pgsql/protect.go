@@ -43,7 +43,7 @@ func FenceRows(table string, wait time.Duration) Statement {
 //   - whether inserts are exempt: there is no unconditional INSERT trigger (tgtype & 4)
 //
 // A disabled trigger is not always a gap. Protect and ProtectBy themselves disable the row trigger
-// a_fence_row in partitions that have statement triggers. The CTE spares_rows finds these
+// a_fence_row in some partitions that have statement triggers. The CTE spares_rows finds these
 // partitions, so that they are not reported as disabled. Rows that move between them are still
 // covered:
 //   - Under Protect, all partitions belong to the same resource.
