@@ -122,8 +122,8 @@ func (o *outageTracker) totals() (count int, longest time.Duration, down bool) {
 
 // enoughTTL returns a TTL with which a lock survives an outage of the given length.
 //
-// At worst, the outage begins just before a renewal, when only two thirds of the TTL are left. A 20
-// s outage therefore needs a 30 s TTL, a factor of 1.5.
+// At worst, the outage begins just before a renewal, when only two thirds of the TTL are left. The
+// TTL must therefore be 1.5 times the outage.
 func enoughTTL(outage time.Duration) time.Duration {
 	// Use a factor of 1.6, to also cover the lease's safety margin and the retry delay.
 	return (outage * 8 / 5).Truncate(time.Second) + time.Second
