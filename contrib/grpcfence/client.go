@@ -35,8 +35,8 @@ type ClientOptions struct {
 //
 // If the service's store refuses a fence, the call returns the store's error.
 //
-// A call with fences returns a [fencedstore.ErrUnknownOutcome] if it fails, but the handler may
-// have written:
+// A call with fences can fail even though the handler has written. The error is therefore a
+// [fencedstore.ErrUnknownOutcome] in these cases:
 //
 //   - The call was sent, and its status leaves the outcome open, as Unavailable does.
 //   - The status is ResourceExhausted, and did not come from the handler.
