@@ -78,7 +78,7 @@ func (s *Store) raiseMark(ctx context.Context, r records, f fencedstore.Fence) e
 }
 
 // startTenure creates a staging directory for f, and changes the mark from old to f. It returns
-// fs.ErrNotExist if the mark is no longer old.
+// fs.ErrNotExist if the mark has changed since the caller read it.
 func (s *Store) startTenure(ctx context.Context, r records, old mark, f fencedstore.Fence) error {
 	next := mark{id: f.ID, holder: storekit.HolderHash(f), nonce: rand.Text()}
 	// Create the staging directory before setting the mark. A newer claim stops f's writes by

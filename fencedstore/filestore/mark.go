@@ -178,8 +178,8 @@ func (r records) removeLower(ctx context.Context, m mark) error {
 		return fs.ErrNotExist
 	}
 	for _, other := range lower {
-		// If another process renamed m while we listed the directory, other may be m's new name.
-		// Deleting other would destroy the current mark, so check that m still exists.
+		// If another process renamed m while we listed the directory, this entry may be m's new
+		// name. Check that m still exists, so that we do not delete the current mark.
 		if _, err := os.Lstat(r.markFile(m)); err != nil {
 			return err
 		}

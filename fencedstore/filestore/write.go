@@ -116,8 +116,8 @@ func (s *Store) Remove(ctx context.Context, f fencedstore.Fence, name string) (e
 		if t.file == nil {
 			return t.dir.Sync()
 		}
-		// Create an empty file as the target of the rename below. A directory cannot be renamed
-		// over a file, so we cannot remove a directory that has just taken name's place.
+		// Create an empty file as the target of the rename below. If name has just become a
+		// directory, renaming it over a file fails, which keeps us from removing that directory.
 		temp, err := createFile(nil, staging+"/"+removePrefix+rand.Text(), 0o600)
 		if err != nil {
 			return err
