@@ -16,7 +16,8 @@ import (
 //  2. The client retries, and the retry is refused as stale.
 //  3. The client returns only the refusal, so the caller believes that nothing was written.
 //
-// With OneWrite, step 2 returns a [fencedstore.ErrUnknownOutcome] instead of the refusal.
+// With OneWrite, once an attempt has had an unknown outcome, every later refusal becomes a
+// [fencedstore.ErrUnknownOutcome].
 //
 // OneWrite is not needed if the fenced transport wraps the retrying client, as in
 // httpfence.NewClient(retrying.StandardClient(), origin).
