@@ -47,7 +47,7 @@ type Found struct {
 	// later copied. The field is empty in these cases:
 	//   - The value is a presigned upload.
 	//   - Release 0.2.0 or older wrote the value (with some exceptions).
-	//   - An earlier Repair recovered the value, and the original key was too long to include in Key.
+	//   - An earlier Repair recovered the value, and could not include the original key in Key.
 	Was string
 }
 
