@@ -19,9 +19,9 @@ const (
 	// slowSize is the body size of the write that checkHalfSent stalls halfway. A small body could
 	// sit in buffers without reaching the store.
 	slowSize = 256 << 10
-	// minHold is the base timeout for which checkHalfSent stalls one write while a second write
-	// runs. Without a timeout the test would deadlock on MinIO, where the second write waits for
-	// the first.
+	// minHold is how long a stalled write waits for a second write to finish, before adjusting for
+	// latency and AttemptTimeout. Without a timeout the test would deadlock on MinIO, where the
+	// second write waits for the first.
 	minHold = 500 * time.Millisecond
 )
 

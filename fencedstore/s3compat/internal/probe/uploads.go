@@ -30,7 +30,7 @@ func Uploads(ctx context.Context, b *bucket.Bucket, layout register.Layout) (con
 	// must survive.
 	//
 	// Send the current ETag to test the worst case, in which If-Match passes. A real stale holder's
-	// If-Match passes if its successor has rewritten the object with unchanged bytes.
+	// If-Match can pass if its successor has rewritten the object with unchanged bytes.
 	older.Over = p.etag
 	err = b.Retry(ctx, func() error {
 		answer := b.Complete(ctx, p.key, older)
