@@ -119,8 +119,8 @@ func (r *Register) mayHaveLapsed(modified time.Time) bool {
 }
 
 // walkLog visits the overflow pages of the garbage list that were added after register version
-// since, newest first. If a page is missing or corrupt, walkLog stops and returns that page as
-// lost.
+// since, newest first. It skips pages that GC has already processed. If a page is missing or
+// corrupt, walkLog stops and returns that page as lost.
 func (v View) walkLog(ctx context.Context, since int64, visit func(LogRef, []Dropped)) (lost *LogRef, err error) {
 	for ref := v.reg.Log; ref != nil && ref.Seq > max(since, v.reg.Collected); {
 		pages, err := v.pages.Load(ctx, []Ref{ref.Ref})

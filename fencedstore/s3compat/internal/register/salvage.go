@@ -85,8 +85,8 @@ func (d *Draft) Salvage(ctx context.Context) (lost []KeyRange, err error) {
 }
 
 // Keyless returns the objects that no key refers to, oldest first, for a repair to examine. It
-// returns nil if the resource is intact. The caller must either recover each returned object with
-// Put, or hand it to GC with Release.
+// returns nil if the resource is intact. Otherwise it empties the garbage list, so the caller must
+// either recover each returned object with Put, or hand it to GC with Release.
 //
 // Call Keyless after Salvage, with the names of all objects. Set damaged if you have already found
 // damage.
