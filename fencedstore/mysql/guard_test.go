@@ -265,6 +265,32 @@ func TestGuardReturnsAfterARollbackToASavepoint(t *testing.T) {
 	s.wantBalances("100 100 100")
 }
 
+func TestGuardReturnsAfterARollbackToAHiddenSavepoint(t *testing.T) {
+	t.Parallel()
+	for _, statement := range []string{"CALL saves()", "/*!50000 SAVEPOINT a */"} {
+		s := newService(t)
+		s.admin("CREATE PROCEDURE saves() SAVEPOINT a")
+		ctx := s.hold("r", 1)
+		payAndUndo := func() *sql.Tx {
+			tx := s.begin(t.Context(), sql.LevelDefault)
+			check(t, exec(t.Context(), tx, statement))
+			check(t, payByReading(ctx, tx))
+			check(t, exec(ctx, tx, "ROLLBACK TO a"))
+			return tx
+		}
+
+		healthy := payAndUndo()
+		check(t, pay(ctx, healthy, 2))
+		check(t, healthy.Commit())
+
+		stale := payAndUndo()
+		s.hold("r", 2)
+		err := pay(ctx, stale, 3)
+		wantClass(t, statement, errors.Join(err, stale.Commit()), fencedstore.ErrStale)
+		s.wantBalances("100 99 100")
+	}
+}
+
 func TestUseDoesNotMoveTheMarks(t *testing.T) {
 	t.Parallel()
 	s, tenant := newService(t), newService(t)

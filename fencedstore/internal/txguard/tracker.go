@@ -31,7 +31,7 @@ type Tracker struct {
 	pastPrologue bool        // a statement may have touched data, so the transaction can no longer be restarted
 	prologue     []Statement // the SET, LOCK TABLE and similar statements to replay after a restart
 	guardRan     bool        // a guard query has run since the latest BEGIN, so it may be too late for SET TRANSACTION
-	hasSavepoint bool        // a statement has set a savepoint
+	hasSavepoint bool        // a statement may have set a savepoint
 	hasLateLocks bool        // a lock was added after BEGIN, so Close must unregister it from lateLocks
 }
 
@@ -103,7 +103,8 @@ func (t *Tracker) Before(ctx context.Context, text sqltext.Text, args ...any) er
 	case !t.pastPrologue:
 		t.prologue = append(t.prologue, Statement{text.Prologue.SQL, args})
 	}
-	if text.Has(sqltext.Savepoint) {
+	// A Standalone statement, such as MySQL's CALL, can set a savepoint that its text does not show.
+	if text.Has(sqltext.Savepoint | sqltext.Standalone) {
 		t.hasSavepoint = true
 	}
 	if !text.Has(sqltext.RollbackTo) {

@@ -43,8 +43,8 @@ const (
 	// silently drop the guard. On Postgres, [Tx.Guard] therefore fails inside a savepoint. The
 	// MySQL guard does not detect savepoints.
 	AtTopLevel
-	// InSavepoint means that a savepoint was set. The [Tracker] repeats the guard after each
-	// ROLLBACK TO.
+	// InSavepoint means that a savepoint may have been set. The [Tracker] repeats the guard after
+	// each ROLLBACK TO.
 	InSavepoint
 )
 
