@@ -87,8 +87,10 @@ var (
 	setReadWrite = pgsql.Statement{SQL: "set transaction read write"}
 )
 
-// Opening returns the guard's statements, to be sent right after BEGIN. For a read-only
-// transaction, send a plain BEGIN and set g.ReadOnly.
+// Opening returns the guard's statements, which the caller sends right after BEGIN.
+//
+// The caller must not send BEGIN READ ONLY, because the guard may have to lock a row. If g.ReadOnly
+// is set, the last statement makes the transaction read-only.
 func (g *Guarder) Opening(fs txguard.Fences) []pgsql.Statement {
 	idle := g.Idle(fs.Lease)
 	statements := g.withDefaultAccess(pgsql.Guard(fs, idle))
