@@ -156,8 +156,8 @@ func (q *Queue) Take(ctx context.Context, n int, lease time.Duration) ([]Job, er
 	return result, nil
 }
 
-// ErrJobDone says that [Queue.Postpone] was called for an attempt that has already finished its
-// job.
+// ErrJobDone is returned by [Queue.Postpone] if [Queue.Finish] has already committed for the same
+// [Job] value.
 var ErrJobDone = pgerr.ErrJobDone
 
 // Finish runs fn in a transaction and records in the same transaction that the job is done. It
@@ -190,8 +190,8 @@ func (q *Queue) Finish(ctx context.Context, j Job, fn func(tx pgx.Tx) error) err
 // Postpone makes j's lease end d from now. After that, the job can be taken again. Use a long d to
 // keep working on the job, or a short d to give it back. d must not be negative.
 //
-// j must be the job's latest attempt. Errors are those of [Queue.Finish], and [ErrJobDone] if j has
-// finished the job.
+// j must be the job's latest attempt. Postpone returns [ErrJobDone] if [Queue.Finish] has already
+// committed for j. Its other errors are those of Finish.
 func (q *Queue) Postpone(ctx context.Context, j Job, d time.Duration) error {
 	return q.queue.Postpone(ctx, jobs.Job(j), d)
 }
