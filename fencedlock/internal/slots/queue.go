@@ -174,13 +174,11 @@ type Slot[L any] struct {
 	index int
 }
 
-// MaxWait returns how long this process may stay in Redis' queue before it must move to the back.
-// The result is at least the longest MaxWait of the waiting calls. It is 0 (no limit) if any call
-// has none.
+// MaxWait returns how long this process may stay in Redis' queue before it must move to the back,
+// or 0 for no limit. The limit is never shorter than the timeout of any waiting call.
 //
-// The move keeps a busy process from starving a quiet one. A quiet process leaves the queue
-// whenever its only call times out. A busy process always has another call waiting, so it would
-// never lose its position.
+// Without a limit, a process that always has some call waiting would never lose its position. It
+// could starve a process with only one call, which loses its position at each timeout.
 func (s Slot[L]) MaxWait() time.Duration {
 	longest := time.Duration(len(s.queue.Names)) * requeueInterval
 	s.queue.mu.Lock()
