@@ -254,8 +254,9 @@ func (d *delivery) Release(ctx context.Context) error {
 			_, _ = d.acquisition.renew(ctx, d.acquisition.members)
 		}
 		return d.returnLocks(ctx, d.LockSet)
-	// The callback's HandOver failed, which left the resources locked for a retry of this job. But
-	// the callback ignored the error and returned nil, so no retry will come. Unlock the resources.
+	// A failed HandOver in the callback left the resources locked under d.ticket, for a retry of
+	// the job. The callback returned nil anyway, so no retry will come. Discard the ticket to
+	// unlock them.
 	case d.returned.Load():
 		if err := d.acquisition.locker.Discard(ctx, d.ticket); !errors.Is(err, ErrTicketGone) {
 			return err

@@ -146,7 +146,9 @@ func (l *Locker) handOver(ctx context.Context, validFor time.Duration, send func
 		return t, nil
 	}
 	end := began.Add(h.validFor)
-	expiry.Reset(time.Until(end)) // the lock in Redis now lasts until the ticket expires
+	// The hand-over replaced our lease with the ticket's lifetime. Cancel the lock's contexts when
+	// the ticket expires instead.
+	expiry.Reset(time.Until(end))
 	ctx, cancel := context.WithDeadline(ctx, end)
 	defer cancel()
 	return t, h.deliver(ctx, t, send)

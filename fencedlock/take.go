@@ -12,9 +12,9 @@ import (
 )
 
 const (
-	// AcquireMany normally releases all its locks before it waits for a busy resource, which could
-	// starve it. After waitsBeforeKeeping such waits, it keeps the locks whose names sort before
-	// the busy resource.
+	// waitsBeforeKeeping is how many times AcquireMany releases all its locks to wait for a busy
+	// resource. To avoid starvation, later waits keep the locks whose names sort before the busy
+	// resource. Locking in sorted order cannot deadlock.
 	waitsBeforeKeeping = 3
 	// initialKeepTime is the initial limit on how long AcquireMany keeps the locks that it already
 	// has, while it waits for a busy resource.
@@ -251,9 +251,10 @@ func (l *Locker) requestAtServer(ctx context.Context, batch []*member) {
 	for i, m := range batch {
 		m.attempts++
 		m.req.Proposal = sent.Proposal()
-		// A hand-over must never retry with a lower fence, even if the clock goes back. Suppose
-		// that a request for fence 10 is delayed, and a retry is granted fence 9. The delayed
-		// request would then change the lock's fence to 10 without our knowledge.
+		// A hand-over must never retry with a lower fence, even if the clock goes back. Otherwise:
+		//  1. Our request for fence 10 is delayed in the network.
+		//  2. The clock goes back, and our retry is granted fence 9.
+		//  3. The first request arrives and sets the lock's fence to 10, while we still use 9.
 		if m.req.From != nil {
 			m.req.MinFence = max(m.req.MinFence, m.req.Proposal)
 		}
