@@ -15,7 +15,7 @@ import (
 type link struct {
 	mu      sync.Mutex
 	resumed chan struct{} // nil unless paused
-	marker  []byte        // a request that contains these bytes loses its reply
+	marker  []byte        // we drop the reply to a request that contains these bytes
 	// hit is the set of servers that already got a request with marker, so that we drop only one
 	// reply per server. While hit is nil, marker is ignored.
 	hit         map[string]bool
