@@ -22,7 +22,7 @@ import (
 type results struct {
 	ctx        context.Context
 	op         string
-	fence      fencedstore.Fence // the first fence of the guard
+	fence      fencedstore.Fence // the fence to name in errors
 	conn       *pgxconn.Conn     // set if the batch runs in autocommit
 	explicitTx *transaction      // set in place of conn if the batch runs between BEGIN and COMMIT
 	inner      pgx.BatchResults
