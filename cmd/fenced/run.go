@@ -176,7 +176,8 @@ func (h *helpFlag) Set(text string) (err error) {
 	return err
 }
 
-// String returns "true" if cobra should print the help. cobra calls it after parsing all arguments.
+// String returns the flag's value. cobra reads the value after parsing all arguments, and prints
+// the help if it is "true".
 func (h *helpFlag) String() string {
 	beforeDashes := h.flags.ArgsLenAtDash()
 	if beforeDashes < 0 {
