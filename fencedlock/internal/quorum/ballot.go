@@ -213,8 +213,8 @@ func (v *vote) clear() (replyLost bool) {
 	return replyLost
 }
 
-// voidUpTo marks the owner's locks with a fence of at most id as unwanted. It returns the deletions
-// that the caller must send, by node index.
+// voidUpTo gives up the lock on each node that granted it with a fence of at most id. It returns
+// the requests that delete the lock from those nodes, by node index. The caller must send them.
 func (b *ballot) voidUpTo(id int64) (undos map[int]undo) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
