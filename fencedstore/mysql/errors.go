@@ -53,7 +53,7 @@ var (
 
 // BusyError has the details of a claim that failed with [ErrBusy].
 type BusyError struct {
-	// Fence is the fence whose claim failed.
+	// Fence belongs to the new holder, which tried to claim the resource.
 	Fence fencedstore.Fence
 	// PIDs are the connections that were in the way, by their IDs in SHOW PROCESSLIST. Those of
 	// other accounts are visible only with the PROCESS privilege.

@@ -33,8 +33,9 @@ func mayLeadToMySQL(store fencedstore.Claimer) bool {
 // claimsByHand counts the finished Claim calls that a user made directly, for a lock that lists no
 // MySQL store.
 //
-// Transactions normally save a lookup by assuming that those locks have no claim in MySQL. A
-// transaction drops that assumption if the counter has changed since BEGIN.
+// A lock without a MySQL store normally has no claim in MySQL, so a transaction skips the extra
+// lookup for claims newer than its snapshot. If this counter has changed since BEGIN, a claim may
+// exist after all, and the transaction does the lookup.
 var claimsByHand atomic.Uint64
 
 func countIfByHand(ctx context.Context, f fencedstore.Fence) {

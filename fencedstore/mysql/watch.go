@@ -132,8 +132,11 @@ func (w *watch) poll(ctx, pending context.Context) {
 	if evict && blocked && w.evict(ctx, conn) {
 		return
 	}
-	// If other claims are waiting for a connection (crowded), interrupt this blocked claim to free
-	// its connection. This claim then retries from the back of the queue.
+	// Interrupt the claim's statement in three cases:
+	//   - The claim has timed out or was canceled.
+	//   - The claim has hit a fatal error.
+	//   - The claim is blocked while other claims wait for a connection. It gives up its own
+	//     connection, and retries from the back of the queue.
 	if over || w.fatal != nil || (crowded && blocked) {
 		w.withdraw(ctx, conn, processes)
 	}
