@@ -16,7 +16,8 @@ type writeBody struct {
 	err     error
 }
 
-// Read wraps any error other than io.EOF in an UnknownOutcomeError.
+// Read returns an UnknownOutcomeError if the body is cut short, because the handler may have failed
+// either before or after it applied the write.
 func (b *writeBody) Read(p []byte) (int, error) {
 	if b.err != nil {
 		return 0, b.err
