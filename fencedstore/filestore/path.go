@@ -96,7 +96,7 @@ func (s *Store) createDir(parent *os.File, name string) (*os.File, error) {
 
 // target is a resolved file name. The file and its parent directories need not exist.
 type target struct {
-	dirs []string // the path's leading directories, as far as they exist
+	dirs []string // the path's directories that exist on disk, outermost first
 	base string
 	dir  *os.File    // the parent directory; nil if missing
 	file *os.File    // nil if it does not exist; opened by openPath

@@ -159,8 +159,9 @@ func (f *stagedFile) seal(t *target, path []access) (err error) {
 		return !dir.admits(f.staging, maySearch) && !dir.admits(f.finalAccess, mayRead)
 	})
 	if f.gid != f.staging.gid && f.finalAccess.gid != f.staging.gid {
-		// prepare may have given the file the staging directory's group. Undo that, or the file
-		// would keep that group if the chown in apply is denied.
+		// The file may still have the staging directory's group, which prepare sets. Restore the
+		// original group as a fallback, in case a.apply below is not permitted to set the final
+		// group.
 		_ = f.file.Chown(-1, f.gid)
 	}
 	a := f.finalAccess
