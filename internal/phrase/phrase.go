@@ -5,7 +5,7 @@ package phrase
 const (
 	// NotClaimedCauses ends the text of a NotClaimedError.
 	NotClaimedCauses = "the store is missing from the lock's Options.Stores or AcquireOptions.Stores, or has lost data in a restore or failover"
-	// Empty is the Reason of the error for an empty resource.
+	// Empty is the InvalidFenceError.Reason for an empty resource name.
 	Empty = "is empty"
 	// MigrateUpOr is part of the advice "run migrate.Up or `fenced migrate up`". cmd/fenced strips
 	// it from error messages, because an operator cannot call a Go function.
