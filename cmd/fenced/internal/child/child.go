@@ -71,7 +71,7 @@ type Result struct {
 	// Code is the command's exit status, or 128+N if signal N killed the command. Code is also
 	// 128+N if the command had already exited, and signal N made us end its background processes.
 	Code int
-	// EndedBy is NotEnded if the job was left to finish.
+	// EndedBy is why we cut the job short, or NotEnded if we did not.
 	EndedBy Cause
 	// AskedToEnd is the signal that asked the job to end, or 0. Check it as well as Code, because
 	// many programs exit with 0 when asked to end. The signal is one of:

@@ -109,8 +109,9 @@ func (s *supervisor) leftovers(hasChildren bool) string {
 	return cmp.Or(left.String(), "its background processes") // /proc may hide other users' processes
 }
 
-// signal sends sig to the job's processes, once each. Daemons in other Unix sessions can get only
-// SIGTERM, SIGCONT and SIGKILL, which we need to end a job.
+// signal sends sig to the job's processes, once each. It skips daemons in other Unix sessions,
+// except for the signals that we use to end a job: SIGTERM, SIGCONT and SIGKILL. With
+// s.spareDaemons, it always skips them.
 func (s *supervisor) signal(sig syscall.Signal) {
 	if sig == syscall.SIGKILL {
 		_ = syscall.Setpgid(0, 0)
