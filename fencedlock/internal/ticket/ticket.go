@@ -17,7 +17,7 @@ import (
 )
 
 const (
-	// TextPrefix is the prefix of every encoded ticket.
+	// TextPrefix identifies a string as a ticket, and gives the version of its format.
 	TextPrefix = "fenced-ticket-1."
 	// LabelPrefix begins the label of a lock that was handed over and awaits its receiver.
 	LabelPrefix = "ticket of "
