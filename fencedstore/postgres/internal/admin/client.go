@@ -34,7 +34,7 @@ type conn interface {
 
 type row interface{ Scan(dest ...any) error }
 
-// queryRow scans st, which returns exactly one row.
+// queryRow runs st and scans the result into dest. st must return exactly one row.
 func queryRow(ctx context.Context, q querier, st pgsql.Statement, dest ...any) error {
 	return q.query(ctx, st, func(r row) error { return r.Scan(dest...) })
 }
