@@ -46,8 +46,8 @@ type Source func(statement context.Context) Fences
 
 // Database decides which of a context's fences must guard a call to one database.
 //
-// A lock warns if its fence is never used, so each method that returns [Fences] must report them to
-// [bridge.ReportGuard].
+// Each method that returns [Fences] must record them as used, with [bridge.ReportGuard]. Otherwise
+// their locks would wrongly warn of an unused fence.
 type Database struct {
 	Package storekit.Package
 	// IsHere reports whether a store is known to use this database. A nil IsHere means false for
@@ -65,14 +65,12 @@ func (db Database) claimedHere(t fencedstore.Tenure) bool {
 }
 
 // Fences returns the fences in ctx, without validating them, and classifies each as required or
-// optional. A required fence must have been claimed in this database. An optional fence is checked
-// only if it was claimed here.
+// optional. The two differ if a fence was never claimed in this database: the guard fails on a
+// required fence, but skips an optional one.
 //
-// Locks can be nested. For each lock, the first matching rule decides:
-//   - Required, if the lock lists this database as a store. This detects a lost claim.
-//   - Optional, if the lock is not the innermost.
-//   - Optional, if the lock lists only other stores, and an outer lock lists this database.
-//   - Required otherwise.
+// A fence is required if its lock lists this database as a store, so that a lost claim is detected.
+// The innermost lock's fences are also required, unless that lock lists only other stores and an
+// outer lock lists this database. All other fences are optional.
 func (db Database) Fences(ctx context.Context) Fences {
 	revision := fencedstore.RevisionOf(ctx)
 	inner, outer := fencedstore.Tenures(ctx)
