@@ -16,14 +16,15 @@ var processID = sync.OnceValue(rand.Text)
 // ProcessID returns the value of [ProcessHeader]: a random text that is constant in a process.
 func ProcessID() string { return processID() }
 
-// Report tells observers of a request's refusal or unknown outcome, through
-// [fencedstore.ReportWrite], and returns err. process is the response's [ProcessHeader], and may be
-// empty.
+// Report tells observers, through [fencedstore.ReportWrite], if err says that a request was refused
+// or has an unknown outcome. It normally returns err.
 //
-// A refusal is not reported in two cases:
-//   - The service runs in this process, so its store has already reported the refusal.
-//   - ctx comes from [OneWrite], and an earlier attempt may have succeeded. Report returns a
-//     [fencedstore.ErrUnknownOutcome] instead of err.
+// process is the response's [ProcessHeader], and may be empty. If it names this process, Report
+// skips a refusal, because the service's store has already reported it.
+//
+// If ctx comes from [OneWrite], a retry may be refused after an earlier attempt had an unknown
+// outcome. The write may have been applied, so Report returns a [fencedstore.ErrUnknownOutcome]
+// instead of err, and reports nothing.
 func Report(ctx context.Context, err error, process string) error {
 	if f, _, refused := refusals.As(err); refused && writeStateOf(ctx).mayBeApplied() {
 		// This retry was refused, but an earlier attempt may have succeeded. Observers have already
