@@ -186,9 +186,9 @@ func (l Log) Last(ctx context.Context, holderFence int64) (*Run, error) {
 // Job summarizes the records that Scan returned, and may refresh some of them in scanned.
 // holderFence is the holder's fence ID, read after Scan, or 0 if the lock was free.
 func (l Log) Job(ctx context.Context, scanned Records, holderFence int64) (Job, error) {
-	// The reads below may find a run that began after Scan, which must not be reported as killed.
-	// summarize treats unfinished runs from holderFence upward as running, so cap holderFence just
-	// above the scanned fence IDs.
+	// summarize reports an unfinished run as killed if its fence is below holderFence. That must
+	// not happen to a run that began after Scan, which the reads below may find. A new run's fence
+	// is above every scanned fence, so cap holderFence at the highest scanned fence plus one.
 	next := int64(1)
 	for run := range maps.Values(scanned) {
 		next = max(next, run.Fence+1)
