@@ -38,7 +38,9 @@ func (b *Bucket) Put(ctx context.Context, o Object, p Payload) (string, error) {
 	return etag, err
 }
 
-// Overwrite writes an object that may exist. It does not retry.
+// Overwrite creates or replaces an object. If the store needs a condition on every write, Overwrite
+// first tries to create the object, and falls back to replacing it with If-Match. The caller must
+// retry transient errors.
 func (b *Bucket) Overwrite(ctx context.Context, o Object, body []byte) error {
 	p := NewPayload(body)
 	_, err := b.put(ctx, o, p, "")
