@@ -84,12 +84,14 @@ func (d *Draft) Salvage(ctx context.Context) (lost []KeyRange, err error) {
 	return lost, err
 }
 
-// Keyless returns the objects that no key refers to, oldest first, for a repair to examine. It
-// returns nil if the resource is intact. Otherwise it empties the garbage list, so the caller must
-// either recover each returned object with Put, or hand it to GC with Release.
+// Keyless starts the recovery of values whose keys were lost. It returns the objects that no key
+// refers to, oldest first. Call it after Salvage, with the names of all objects.
 //
-// Call Keyless after Salvage, with the names of all objects. Set damaged if you have already found
-// damage.
+// Keyless also empties the garbage list, which the repair rebuilds: the caller must either recover
+// each returned object with Put, or list it as garbage with Release.
+//
+// If Keyless sees no sign of damage, it changes nothing and returns nil. Set damaged to skip that
+// check.
 func (d *Draft) Keyless(ctx context.Context, names []string, damaged bool) ([]string, error) {
 	s, err := d.NewSweep(ctx, time.Time{})
 	if err != nil {
