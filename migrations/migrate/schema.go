@@ -117,11 +117,14 @@ SELECT v, true FROM pg_catalog.pg_proc, generate_series(0, substring(prosrc FROM
    AND proname = 'version' AND pronargs = 0 AND pg_catalog.pg_get_userbyid(proowner) = current_user
    AND NOT EXISTS (SELECT FROM ` + migrations.TableName + ` WHERE version_id = v AND is_applied)
  ORDER BY v`
-	// recordInstalledSQL needs READ COMMITTED to see the versions that the previous holder of the
-	// migration lock has recorded. Its two statements are sent together, and so share a transaction.
+	// recordInstalledSQL needs READ COMMITTED to see the versions that another process has just
+	// recorded. Its COMMIT starts a new transaction, whose isolation level can still be set.
+	//
+	// It must stay a single statement, because some driver wrappers prepare every SQL string.
 	recordInstalledSQL = `
-SET TRANSACTION ISOLATION LEVEL READ COMMITTED;
 DO $$ BEGIN
+  COMMIT;
+  SET TRANSACTION ISOLATION LEVEL READ COMMITTED;
   IF NOT pg_try_advisory_xact_lock(%d) THEN
     RAISE EXCEPTION 'another process migrates' USING ERRCODE = '%s';
   END IF;

@@ -2,9 +2,14 @@ package migrate_test
 
 import (
 	"context"
+	"database/sql"
+	"database/sql/driver"
 	"errors"
 	"fmt"
 	"testing"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/stdlib"
 
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/postgres"
@@ -44,5 +49,32 @@ func migrateWrapped(ctx context.Context, t *testing.T, strict bool) {
 	}
 	if _, err := db.ExecContext(t.Context(), "SELECT 1"); errors.Is(err, fencedstore.ErrNoFence) != strict {
 		t.Errorf("a later call without a fence: got %v", err)
+	}
+}
+
+// preparingConnector hides the optional methods of its connections, as some driver wrappers do.
+// database/sql then prepares every SQL string, so each string must be a single statement.
+type preparingConnector struct{ driver.Connector }
+
+func (c preparingConnector) Connect(ctx context.Context) (driver.Conn, error) {
+	conn, err := c.Connector.Connect(ctx)
+	return struct{ driver.Conn }{conn}, err
+}
+
+func TestInstalledVersionsAreRecordedWithPreparedStatements(t *testing.T) {
+	t.Parallel()
+	address := testenv.Database(t)
+	mustUp(t, address)
+	config, err := pgx.ParseConfig(address)
+	if err != nil {
+		t.Fatal(err)
+	}
+	db := sql.OpenDB(preparingConnector{stdlib.GetConnector(*config)})
+	t.Cleanup(func() { _ = db.Close() })
+	if _, err := db.ExecContext(t.Context(), "DELETE FROM fencedstore.goose_version"); err != nil {
+		t.Fatal(err)
+	}
+	if steps, err := migrate.Up(t.Context(), db); err != nil || len(steps) != 0 {
+		t.Errorf("got %v and %v, want no step and no error", steps, err)
 	}
 }
