@@ -41,6 +41,7 @@ import (
 
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
+	"github.com/fenced-go/fenced/internal/bridge"
 	"github.com/fenced-go/fenced/internal/refusals"
 )
 
@@ -124,7 +125,7 @@ func (l *Fencer) Do(ctx context.Context, confirm ConfirmFunc, fn func(ctx contex
 		return err
 	}
 	for try := 1; ; try++ {
-		result := fn(fencedstore.NewContext(ctx, f), f)
+		result := fn(l.newContext(ctx, f), f)
 		refused, newest, _ := refusals.As(result)
 		if refused != f || try == maxTries {
 			return result
@@ -146,6 +147,13 @@ func (l *Fencer) Do(ctx context.Context, confirm ConfirmFunc, fn func(ctx contex
 	}
 }
 
+// newContext adds f, which was just claimed, to ctx. The fence gets no lease, because only the
+// elector knows how long the leadership lasts.
+func (l *Fencer) newContext(ctx context.Context, f fencedstore.Fence) context.Context {
+	ctx = bridge.WithOrigin(ctx, f, bridge.Origin{Stores: l.stores, ClaimedAt: bridge.Now()})
+	return fencedstore.NewContext(ctx, f)
+}
+
 // Claim creates a fence and claims it at every store, which may evict older holders. It calls
 // confirm before and after, and returns [ErrDeposed] if this process is no longer the leader.
 //
@@ -158,6 +166,10 @@ func (l *Fencer) Do(ctx context.Context, confirm ConfirmFunc, fn func(ctx contex
 //
 // If a store refuses the fence after Claim has returned, the leader must claim again or resign.
 // [Fencer.Do] claims again automatically.
+//
+// If the leader takes further locks, use Do, whose context knows the Fencer's stores. A context
+// from [fencedstore.NewContext] does not. Under an inner lock, a store that has lost the leader's
+// claim in a restore would then skip the leader's fence.
 func (l *Fencer) Claim(ctx context.Context, confirm ConfirmFunc) (fencedstore.Fence, error) {
 	if confirm == nil {
 		return fencedstore.Fence{}, pkg.Invalid("confirm", "is nil")

@@ -11,6 +11,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/internal/claimpool"
 	"github.com/fenced-go/fenced/fencedstore/internal/takeover"
+	"github.com/fenced-go/fenced/fencedstore/internal/txguard"
 	"github.com/fenced-go/fenced/internal/refusals"
 )
 
@@ -43,7 +44,7 @@ func (s *SQLStore) Claim(ctx context.Context, f fencedstore.Fence) error {
 		c.GiveUpAt = limit
 	}
 	err := c.run(ctx)
-	countIfByHand(ctx, f)
+	txguard.NoteClaim(ctx, pkg, f)
 	switch {
 	case err == nil || refusals.Is(err) || errors.Is(err, fencedstore.ErrUnknownOutcome):
 		return err

@@ -20,7 +20,6 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/internal/takeover"
 	"github.com/fenced-go/fenced/fencedstore/internal/txguard"
 	"github.com/fenced-go/fenced/fencedstore/mysql/internal/sqlscan"
-	"github.com/fenced-go/fenced/internal/bridge"
 	"github.com/fenced-go/fenced/internal/unguarded"
 )
 
@@ -241,7 +240,7 @@ func (s *session) Begin(ctx context.Context, fs txguard.Fences, opts sqlwrap.TxO
 }
 
 func (s *session) newTx(ctx context.Context, opts sqlwrap.TxOptions) *tx {
-	return &tx{session: s, ctx: ctx, began: bridge.Now(), claimsByHand: claimsByHand.Load(), isolation: sql.IsolationLevel(opts.Isolation)}
+	return &tx{session: s, ctx: ctx, isolation: sql.IsolationLevel(opts.Isolation)}
 }
 
 func (s *session) beginGuarded(ctx context.Context, fs txguard.Fences, opts sqlwrap.TxOptions) (*tx, error) {

@@ -136,7 +136,7 @@
 // snapshot shows an earlier claim of the same resource.
 //
 // It is still safe to claim such a lock yourself with [SQLStore.Claim], which turns the lookup back
-// on for all open transactions in your process. But if another process claims for you, the snapshot
+// on for that fence in your process. But if another process claims for you, the snapshot
 // check can miss the claim when the resource is new, or was deleted by [SQLStore.Forget]. To close
 // that gap, add that process's Claimer to the lock's Options.Stores.
 //

@@ -30,7 +30,7 @@ func (t *tx) Guard(ctx context.Context, fs txguard.Fences, at txguard.Position) 
 	t.lateOptional = append(t.lateOptional, optional...)
 	if at != txguard.AtStart {
 		t.lateRequired = append(t.lateRequired, required...)
-		t.noteAcquiredAfterBegin(ctx, optional)
+		t.noteAcquiredAfterBegin(ctx, fs.Recent)
 	}
 	return t.wrapLateError(ctx, fs.First(), t.startGuard(ctx, required, fs.Lease))
 }
@@ -69,27 +69,20 @@ func (t *tx) completeGuards(ctx context.Context) error {
 
 // noteAcquiredAfterBegin records the fences whose locks may have been acquired after BEGIN. If the
 // transaction's snapshot is too old to show their claims, hiddenClaims looks them up later.
-func (t *tx) noteAcquiredAfterBegin(ctx context.Context, optional []fencedstore.Fence) {
-	if len(optional) == 0 || t.isolation == sql.LevelReadCommitted {
+func (t *tx) noteAcquiredAfterBegin(ctx context.Context, recent []txguard.Lock) {
+	if len(recent) == 0 || t.isolation == sql.LevelReadCommitted {
 		return
 	}
 	t.store = cmp.Or(t.store, t.storeIn(ctx))
-	for _, f := range optional {
-		// Go by acquisition time, because a fence's position in ctx does not tell its age.
-		if lease := fencedstore.LeaseOf(ctx, f); !bridge.AcquiredBefore(lease, t.began) {
-			t.maybeAfterBegin = append(t.maybeAfterBegin, fencedstore.Tenure{Fence: f, Lease: lease})
-		}
-	}
+	t.maybeAfterBegin = append(t.maybeAfterBegin, recent...)
 }
 
 // storeIn searches the locks in ctx for a store that uses the same connector as s. It returns nil
 // if there is none.
 func (s *session) storeIn(ctx context.Context) *SQLStore {
 	for _, tenure := range slices.Concat(fencedstore.Tenures(ctx)) {
-		if tenure.Lease == nil {
-			continue
-		}
-		for _, claimer := range tenure.Lease.Stores() {
+		origin, _ := bridge.OriginOf(ctx, tenure)
+		for _, claimer := range origin.Stores {
 			store, ok := claimer.(*SQLStore)
 			if ok && store.handle.Connector() == s.conn.Connector() {
 				return store
@@ -104,11 +97,11 @@ func (s *session) storeIn(ctx context.Context) *SQLStore {
 // t.lateOptional[i].
 func (t *tx) hiddenClaims(ctx context.Context, shown []mark) ([]fencedstore.Fence, error) {
 	var missing []fencedstore.Fence
-	for _, tenure := range t.maybeAfterBegin {
-		old := shown[slices.Index(t.lateOptional, tenure.Fence)]
+	for _, lock := range t.maybeAfterBegin {
+		old := shown[slices.Index(t.lateOptional, lock.Fence)]
 		wasClaimedHere := old.holder != ""
-		if old.id < tenure.Fence.ID && (wasClaimedHere || t.mayHaveNewMark(tenure.Lease)) {
-			missing = append(missing, tenure.Fence)
+		if old.id < lock.Fence.ID && (wasClaimedHere || lock.MayBeHere()) {
+			missing = append(missing, lock.Fence)
 		}
 	}
 	if len(missing) == 0 {
@@ -121,12 +114,6 @@ func (t *tx) hiddenClaims(ctx context.Context, shown []mark) ([]fencedstore.Fenc
 		marks, err = t.readMarks(ctx, missing, true)
 	}
 	return filterApplicable(missing, marks), err
-}
-
-// mayHaveNewMark reports whether the lease's fence may have been claimed in this database since
-// BEGIN. It is true for a nil lease, because the lock's stores are then unknown.
-func (t *tx) mayHaveNewMark(lease fencedstore.Lease) bool {
-	return lease == nil || mayClaimInMySQL(lease) || claimsByHand.Load() != t.claimsByHand
 }
 
 // secondConnTimeout limits how long an open transaction waits for readMarksOnSecondConn.

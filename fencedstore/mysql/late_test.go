@@ -23,48 +23,23 @@ func payByReading(ctx context.Context, tx *sql.Tx) error {
 	return exec(ctx, tx, "UPDATE account SET balance = ? WHERE id = 1", balance-1)
 }
 
-func TestLateLockGuardsAlikeThroughEveryStoreOfTheDatabase(t *testing.T) {
+// test/nesting has the cases with a new name.
+func TestLateLockOfAKnownNameIsRefusedThroughEveryStoreOfTheDatabase(t *testing.T) {
 	t.Parallel()
 	s := newService(t)
 	onBareHandle := *s
 	onBareHandle.store = must(mysql.NewSQL(s.bare(""), nil))(t)
-	lockers := map[string]*service{"the same store": s, "a second handle": s.with(mysql.Options{}), "a bare handle": &onBareHandle}
-	// MariaDB 11 would itself refuse a write to account 1, which has changed since the snapshot.
-	payBlindly := func(ctx context.Context, tx *sql.Tx) error { return pay(ctx, tx, 2) }
-	for name, c := range map[string]struct {
-		level                    sql.IsolationLevel
-		claimedBefore, overtaken bool
-		work                     func(context.Context, *sql.Tx) error
-		want                     error
-	}{
-		"a new name":     {work: payByReading, want: fencedstore.ErrInvalidArgument},
-		"an old name":    {claimedBefore: true, work: payByReading, want: fencedstore.ErrInvalidArgument},
-		"no second read": {work: payBlindly, want: fencedstore.ErrInvalidArgument},
-		"overtaken":      {overtaken: true, work: payBlindly, want: fencedstore.ErrStale},
-		"read committed": {level: sql.LevelReadCommitted, work: payByReading},
-	} {
-		for through, locker := range lockers {
-			resource := name + " through " + through
-			s.admin("UPDATE account SET balance = 100")
-			if c.claimedBefore {
-				locker.hold(resource, 1)
-			}
-			outer := s.hold("outer", 1)
-			tx := s.begin(outer, c.level)
-			check(t, exec(outer, tx, readBalance))
-			check(t, pay(locker.hold(resource, 2), s.db, 1))
-			locker.hold(resource, 3)
-			if c.overtaken {
-				locker.hold(resource, 4)
-			}
-			err := c.work(locker.leased(outer, fence(resource, 3)), tx)
-			wantClass(t, resource, errors.Join(err, tx.Commit()), c.want)
-			if c.want == nil {
-				s.wantBalances("98 100 100")
-			} else {
-				s.wantBalances("99 100 100")
-			}
-		}
+	for resource, locker := range map[string]*service{"the same store": s, "a second handle": s.with(mysql.Options{}), "a bare handle": &onBareHandle} {
+		s.admin("UPDATE account SET balance = 100")
+		locker.hold(resource, 1)
+		outer := s.hold("outer", 1)
+		tx := s.begin(outer, sql.LevelDefault)
+		check(t, exec(outer, tx, readBalance))
+		check(t, pay(locker.hold(resource, 2), s.db, 1))
+		locker.hold(resource, 3)
+		err := payByReading(locker.leased(outer, fence(resource, 3)), tx)
+		wantClass(t, resource, errors.Join(err, tx.Commit()), fencedstore.ErrInvalidArgument)
+		s.wantBalances("99 100 100")
 	}
 }
 

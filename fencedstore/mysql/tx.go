@@ -18,7 +18,6 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/internal/sqltext"
 	"github.com/fenced-go/fenced/fencedstore/internal/txguard"
 	"github.com/fenced-go/fenced/fencedstore/mysql/internal/sqlscan"
-	"github.com/fenced-go/fenced/internal/bridge"
 )
 
 // tx implements [sqlwrap.Tx]. It refuses further statements once the server has ended the
@@ -33,9 +32,7 @@ type tx struct {
 	ctx   context.Context // the context passed to Begin
 	inner driver.Tx
 
-	began        bridge.Moment
-	claimsByHand uint64 // the global counter's value at BEGIN, to detect claims made since
-	isolation    sql.IsolationLevel
+	isolation sql.IsolationLevel
 
 	tags      []string      // the named locks to release, one entry per GET_LOCK call
 	idleLimit time.Duration // the idle timeout that we set through wait_timeout, or 0 if none
@@ -53,7 +50,7 @@ type tx struct {
 	lateOptional []fencedstore.Fence
 	// maybeAfterBegin has the still unchecked fences whose locks may have been acquired after
 	// BEGIN. The snapshot may be too old to show their claims.
-	maybeAfterBegin []fencedstore.Tenure
+	maybeAfterBegin []txguard.Lock
 	// store provides a second connection, to read claims that are newer than the snapshot. It is
 	// nil unless one of the caller's locks has an SQLStore on this transaction's sql.DB.
 	store *SQLStore

@@ -97,15 +97,6 @@ func (s *Store) isHere(c fencedstore.Claimer) bool {
 	return other == s || (pooled && s.db == DB(pool))
 }
 
-// isPostgres reports whether c is a store of this package, or embeds one.
-func isPostgres(c fencedstore.Claimer) bool {
-	_, ok := c.(interface{ claimsInPostgres() })
-	return ok
-}
-
-func (*Store) claimsInPostgres()    {}
-func (*SQLStore) claimsInPostgres() {}
-
 // Exec implements DBTX.
 func (r *Repo) Exec(ctx context.Context, sql string, args ...any) (pgconn.CommandTag, error) {
 	return r.repo.Exec(ctx, sql, args...)

@@ -21,7 +21,9 @@ import (
 // The fence's Resource is the caller's name for the row, and is not sent.
 //
 // Under nested locks, ctx may carry both the row's fence and the fences of other locks. Each of
-// those locks then guards the call too, if it lists this Store in its Stores.
+// those locks then guards the call too, if it was claimed in this database. That takes the right to
+// call fencedstore.guard. Without that right, the call fails with [ErrRights] if a Locker's lock
+// lists this very Store, and otherwise checks only the row's fence.
 //
 // A returned bool says whether the row was changed. The errors are:
 //

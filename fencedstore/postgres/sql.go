@@ -206,7 +206,7 @@ func newConnector(inner driver.Connector, dsn *string, opts *ConnectorOptions) (
 	idle := idleTimeout(opts.IdleTimeout, storesEvict)
 	return sqlwrap.NewConnector(inner, sqlwrap.Config{
 		Package: pkg, ErrSavepoint: ErrSavepoint, HandleOf: handleOf,
-		NewDialect: func() sqlwrap.Dialect { return dialect.New(idle) },
+		NewDialect: func() sqlwrap.Dialect { return dialect.New(idle, claim.LookUpSQL) },
 		Strict:     opts.Strict, DSN: dsn, BareDriver: opts.BareDriver,
 		BareDriverFor: "github.com/uptrace/bun/driver/pgdriver", // pgdriver.NewListener asserts the driver's type
 	}), nil

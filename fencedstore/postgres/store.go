@@ -225,12 +225,13 @@ func New(db DB, opts *Options) (*Store, error) {
 	}
 	s := &Store{db: db, opts: o}
 	s.pgxTxStore = onetx.NewBase(pgxDriver{store: s})
-	s.database = &txguard.Database{Package: pkg, IsHere: s.isHere, MayBeHere: isPostgres, ErrSavepoint: ErrSavepoint}
+	s.database = &txguard.Database{Package: pkg, IsHere: s.isHere, ErrSavepoint: ErrSavepoint}
 	s.claimer = claim.NewPgx(s.claimDB(), o.ClaimDB == nil, o.claimConfig())
 	s.runner = &pgxtx.Runner{
 		DB:            db,
 		Database:      s.database,
 		Idle:          idleTimeout(o.IdleTimeout, func(fencedstore.Lease) bool { return s.claimer.Evicts() }),
+		LookUp:        claim.LookUpPgx,
 		NeverPrepares: sync.OnceValue(func() bool { return pgxconn.NeverPrepares(db) }),
 	}
 	return s, nil

@@ -59,10 +59,17 @@ import (
 // fence, the result depends on the lock:
 //
 //   - If the lock's Stores include a store on the call's pool or *sql.DB, the call returns
-//     ErrNotClaimed. If no lock lists such a store, this rule applies to the innermost lock or set
-//     of locks.
+//     ErrNotClaimed. The Do of a leader.Fencer counts as a lock.
+//   - A [Repo] and a handle from [OpenSQL] also return ErrNotClaimed for the innermost lock or set,
+//     unless an outer lock lists such a store. If only a leader.Fencer does, the innermost lock must
+//     be unrelated to Postgres. An innermost fence without a lease, such as a leader's or a
+//     request's, always needs its claim.
 //   - For any other lock, the fence is skipped, even if the database has lost or forgotten its
 //     claim. Checking such locks costs one more statement.
+//
+// A lock is unrelated to Postgres if it has no stores, or only stores from the packages filestore,
+// memstore, mysql, redisstore and s3compat, and this process has not passed its fence to
+// [Store.Claim]. Any other type of store may lead to this database.
 //
 // # Locks inside a transaction
 //
@@ -70,8 +77,8 @@ import (
 // context. The guard lasts until the transaction ends, even if the lock is released sooner.
 //
 // A statement's context may bring other locks too. InTx ignores those that were acquired before the
-// transaction, are already released, or have no Postgres store. A [Repo], a handle from [OpenSQL]
-// and DoTx add guards for those locks too.
+// transaction, are already released, or are unrelated to Postgres. It also ignores a fence without a
+// lock, such as a request's. A [Repo], a handle from [OpenSQL] and DoTx add guards for all of these.
 //
 // These rules apply to a lock that is taken inside a transaction:
 //
@@ -80,8 +87,8 @@ import (
 //   - Each guard stays in the server's lock table until the transaction ends. With default
 //     settings, a batch that locks one account after another gets an [ErrLockTableFull] after a few
 //     thousand accounts. Commit in smaller batches.
-//   - After SET LOCAL ROLE, the new role needs the privileges to run the guard. That holds for any
-//     inner lock with a Postgres store, even one of another database.
+//   - After SET LOCAL ROLE, the new role needs the privileges to run the guard. For a lock that does
+//     not list this store, those of the role that has logged in are enough.
 //   - Inside a savepoint, the guard is repeated after a rollback to an earlier savepoint, and at
 //     the commit. Send ROLLBACK TO by itself, or it fails with [ErrSavepoint].
 //   - If the same resource is locked again before the transaction ends, the transaction blocks that
@@ -89,7 +96,14 @@ import (
 //     DoMany instead. Another caller in the same process can get that error too, if it locks the
 //     resource while the transaction is open.
 //   - At repeatable read and serializable, the guard fails with ErrInvalidArgument if the lock was
-//     taken after the snapshot, because the transaction cannot see what the last holder wrote.
+//     taken after the snapshot, because the transaction cannot see what the last holder wrote. If
+//     only a Prepare of database/sql took the snapshot, or the fence has no lease, the error may be
+//     ErrNotClaimed or SQLSTATE 40001 instead.
+//   - At those levels, a lock of another database works. But unless the lock is unrelated to
+//     Postgres, a second connection must confirm that this database has no claim for it. If that
+//     fails or takes 5 s, the error is an ErrInvalidArgument. The connection comes from the
+//     *pgxpool.Pool if one is free, and otherwise is a spare one, even with Options.ClaimDB. A Store
+//     on any other DB connects each time, without the hooks of a pool.
 //
 // An inner lock may protect no data of the transaction, such as a slot that limits the calls to an
 // API. Under such a lock, give the statements a context from [fencedstore.WithoutFences]. The lock

@@ -12,6 +12,7 @@ import (
 
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
+	"github.com/fenced-go/fenced/internal/bridge"
 	"github.com/fenced-go/fenced/internal/refusals"
 )
 
@@ -59,7 +60,7 @@ func NewSplitCall(ctx context.Context, isThere func(fencedstore.Claimer) bool) (
 			return Call{}, err
 		}
 		item := t.Fence.String()
-		if i < len(outer) && (t.Lease == nil || isThere == nil || !slices.ContainsFunc(t.Lease.Stores(), isThere)) {
+		if i < len(outer) && !listsService(ctx, t, isThere) {
 			item += outerFlag
 		}
 		items = append(items, item)
@@ -70,6 +71,12 @@ func NewSplitCall(ctx context.Context, isThere func(fencedstore.Claimer) bool) (
 		return Call{}, err
 	}
 	return c, nil
+}
+
+// listsService reports whether one of the stores of t is a client of the service.
+func listsService(ctx context.Context, t fencedstore.Tenure, isThere func(fencedstore.Claimer) bool) bool {
+	origin, _ := bridge.OriginOf(ctx, t)
+	return isThere != nil && slices.ContainsFunc(origin.Stores, isThere)
 }
 
 // NewClaim prepares a request to an [Endpoint]. opts may be nil.

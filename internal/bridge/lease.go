@@ -17,12 +17,6 @@ type Lease interface {
 	IsForOneTx() bool
 }
 
-// AcquiredBefore reports whether lease is known to be older than m. lease may be nil.
-func AcquiredBefore(lease fencedstore.Lease, m Moment) bool {
-	l, ok := lease.(Lease)
-	return ok && l.AcquiredAt() < m
-}
-
 // IsForOneTx reports whether the lease's lock was acquired by fencedlock.DoTx. lease may be nil.
 func IsForOneTx(lease fencedstore.Lease) bool {
 	l, ok := lease.(Lease)

@@ -116,41 +116,6 @@ func TestOvertakenLockInsideInTxRollsItBack(t *testing.T) {
 	s.wantBalance(t, "100")
 }
 
-// InTx cannot know whether these stores claim in its database, so it asks the database.
-func TestLockWithAnotherPostgresStoreGuardsInTxIfItClaimsThere(t *testing.T) {
-	t.Parallel()
-	s := newSite(t)
-	c := s.open(t, pgxQuick, config{})
-	for what, other := range map[string]struct {
-		store fencedstore.Claimer
-		want  error
-	}{
-		"embedded":         {struct{ *postgres.Store }{c.pgxStore}, fencedstore.ErrStale},
-		"a second pool":    {s.open(t, pgxQuick, config{}).store, fencedstore.ErrStale},
-		"database/sql":     {s.open(t, sqlQuick, config{}).store, fencedstore.ErrStale},
-		"another database": {newSite(t).open(t, pgxQuick, config{}).store, nil},
-	} {
-		for _, level := range []pgx.TxIsoLevel{pgx.ReadCommitted, pgx.RepeatableRead} {
-			if other.want != nil && level != pgx.ReadCommitted {
-				continue
-			}
-			err := c.locker.Do(t.Context(), "order", nil, func(ctx context.Context, f fencedstore.Fence) error {
-				return c.pgxStore.InTxOptions(ctx, f, pgx.TxOptions{IsoLevel: level}, func(tx pgx.Tx) error {
-					ctx, lock := c.hold(ctx, t, t.Name()+what+string(level), &fencedlock.AcquireOptions{Stores: []fencedstore.Claimer{other.store}})
-					if other.want != nil {
-						c.overtake(t, lock)
-					}
-					return pgxHandle{tx, tx}.exec(ctx, deposit)
-				})
-			})
-			if !errors.Is(err, other.want) {
-				t.Errorf("%s, %s: got %v, want %v", what, level, err, other.want)
-			}
-		}
-	}
-	s.wantBalance(t, "102")
-}
-
 // Each of these locks would be refused if it guarded the transaction.
 func TestInTxIgnoresOtherLocksOfAStatementsContext(t *testing.T) {
 	t.Parallel()

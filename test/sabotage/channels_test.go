@@ -50,9 +50,9 @@ var channels = []sabotage{
 	},
 	{
 		name:   "MySQL knows our other stores by their packages",
-		file:   "fencedstore/mysql/mayclaim.go",
-		text:   "!isOurs || !slices.Contains(otherStores, name)",
-		by:     "!isOurs || !slices.Contains(otherStores, name) || true",
+		file:   "fencedstore/internal/txguard/lock.go",
+		text:   "!slices.Contains(storePackages, name)",
+		by:     "!slices.Contains(storePackages, name) || true",
 		caught: []catch{{mysqlPkg, "TestLateLockWithoutAMySQLStoreCostsNoSecondRead"}},
 	},
 	{
@@ -91,11 +91,10 @@ var channels = []sabotage{
 		caught: []catch{{lockPkg, "TestHandOverInsideDo"}},
 	},
 	{
-		name:   "InTx recognizes other Postgres stores",
-		file:   "fencedstore/postgres/repo.go",
-		text:   "claimsInPostgres() })\n\treturn ok",
-		by:     "claimsInPostgres() })\n\treturn ok && false",
-		caught: []catch{{doTxPkg, "TestLockWithAnotherPostgresStoreGuardsInTxIfItClaimsThere"}},
+		name:   "a leader's context has its stores",
+		file:   "fencedstore/leader/leader.go",
+		text:   "Stores: l.stores, ",
+		caught: []catch{{nestingPkg, "TestLeaderIsRefusedUnderAnInnerLockAfterARestore"}},
 	},
 	{
 		name:   "a wrapper recognizes stores that evict",

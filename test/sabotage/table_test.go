@@ -26,11 +26,12 @@ const (
 	commandPkg  = "./cmd/fenced"
 	driversPkg  = "./test/drivers"
 	doTxPkg     = "./test/dotx"
+	nestingPkg  = "./test/nesting"
 	silencePkg  = "./test/silence"
 	everySQL    = "migrations/*.sql" // a later migration may define a function anew
 )
 
-var sabotages = slices.Concat(protections, channels)
+var sabotages = slices.Concat(protections, channels, skips)
 
 // protections are the pieces that the promise stands on.
 var protections = []sabotage{
@@ -482,8 +483,8 @@ var protections = []sabotage{
 	{
 		name:   "the fences of outer locks guard too",
 		file:   "fencedstore/internal/txguard/fences.go",
-		text:   "append(inner, outer...) {\n\t\trequiredAsInner",
-		by:     "inner {\n\t\trequiredAsInner",
+		text:   "append(inner, outer...) {\n\t\tlock :=",
+		by:     "inner {\n\t\tlock :=",
 		caught: []catch{{driversPkg, "TestLostOuterLockRefusesTheInnerWrite"}},
 	},
 	{
@@ -503,8 +504,8 @@ var protections = []sabotage{
 	{
 		name:   "a lock that is taken inside InTx guards it",
 		file:   "fencedstore/internal/txguard/fences.go",
-		text:   "case earlier, t.Lease == nil,",
-		by:     "case true, earlier, t.Lease == nil,",
+		text:   "case earlier, withoutLock,",
+		by:     "case true, earlier, withoutLock,",
 		caught: []catch{{doTxPkg, "TestLockTakenInsideInTxLosesNoUpdate"}},
 	},
 	{
@@ -641,8 +642,8 @@ var protections = []sabotage{
 	},
 	{
 		name:   "a late MySQL guard looks for a claim by hand",
-		file:   "fencedstore/mysql/late.go",
-		text:   " || claimsByHand.Load() != t.claimsByHand",
+		file:   "fencedstore/internal/txguard/lock.go",
+		text:   "s.claims[c] || ",
 		caught: []catch{{"./fencedstore/mysql", "TestOldSnapshotIsRefusedAfterAClaimByHand"}},
 	},
 	{

@@ -9,6 +9,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/internal/sqltext"
 	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 	"github.com/fenced-go/fenced/fencedstore/internal/txguard"
+	"github.com/fenced-go/fenced/internal/bridge"
 	"github.com/fenced-go/fenced/internal/unguarded"
 )
 
@@ -183,6 +184,7 @@ func (c *guardedConn) begin(ctx context.Context, fs txguard.Fences, opts TxOptio
 			c.Discard()
 		}
 	}()
+	began := bridge.Now()
 	inner, err := c.session.Begin(withOuterWrapper(ctx), fs, opts)
 	returned = true
 	if err != nil {
@@ -192,7 +194,7 @@ func (c *guardedConn) begin(ctx context.Context, fs txguard.Fences, opts TxOptio
 	if !hasOuterWrapper(ctx) {
 		follow = c.connector.db.Fences
 	}
-	tracker := txguard.NewTracker(inner, fs, &c.connector.db, follow)
+	tracker := txguard.NewTracker(inner, began, fs, &c.connector.db, follow)
 	c.tx = &guardedTx{conn: c, inner: inner, ctx: ctx, tracker: tracker, opts: opts}
 	return nil
 }

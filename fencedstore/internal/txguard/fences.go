@@ -1,7 +1,10 @@
 // Package txguard decides which fences guard a transaction, and when to check them. It is
 // independent of the database and the client.
 //
-// It uses these terms:
+// A store skips a fence only if it knows that the fence was not claimed there: see [Lock.MayBeHere].
+// docs/internals/design.md has the exceptions.
+//
+// The package uses these terms:
 //   - A required fence must have been claimed in the database.
 //   - An optional fence is checked only if it was claimed there.
 //   - The prologue is a transaction's leading statements that touch no data, such as SET or LOCK
@@ -24,8 +27,11 @@ type Fences struct {
 	// Optional is the number of optional fences, at the end of All. An optional fence is checked
 	// only if it was claimed in this database.
 	Optional int
-	// Lease is the lease of All[0], or nil. For fences added after BEGIN, it may belong to another
-	// of the caller's locks. Stores use it, for example, to choose the transaction's idle timeout.
+	// Recent has the optional fences that join an open transaction, and may have been claimed after
+	// BEGIN. The transaction's snapshot can hide their claims.
+	Recent []Lock
+	// Lease is the lease of one of the caller's locks, usually that of All[0], or nil. Stores use it,
+	// for example, to choose the transaction's idle timeout.
 	Lease fencedstore.Lease
 
 	revision fencedstore.Revision // identifies the context's fences, so that a Tracker can skip an unchanged context
@@ -53,15 +59,8 @@ type Database struct {
 	// IsHere reports whether a store is known to use this database. A nil IsHere means false for
 	// every store.
 	IsHere func(fencedstore.Claimer) bool
-	// MayBeHere reports whether a store might use this database, for example because both are
-	// Postgres. It may be nil unless [Database.TakenInside] is called.
-	MayBeHere func(fencedstore.Claimer) bool
 	// ErrSavepoint is the error to return if a rollback to a savepoint would drop a guard.
 	ErrSavepoint error
-}
-
-func (db Database) claimedHere(t fencedstore.Tenure) bool {
-	return t.Lease != nil && db.IsHere != nil && slices.ContainsFunc(t.Lease.Stores(), db.IsHere)
 }
 
 // Fences returns the fences in ctx, without validating them, and classifies each as required or
@@ -69,29 +68,64 @@ func (db Database) claimedHere(t fencedstore.Tenure) bool {
 // required fence, but skips an optional one.
 //
 // A fence is required if its lock lists this database as a store, so that a lost claim is detected.
-// The innermost lock's fences are also required, unless that lock lists only other stores and an
-// outer lock lists this database. All other fences are optional.
+// The innermost lock's fences are also required, unless an outer lock stands in for that lock. All
+// other fences are optional.
 func (db Database) Fences(ctx context.Context) Fences {
-	revision := fencedstore.RevisionOf(ctx)
+	fs := Fences{revision: fencedstore.RevisionOf(ctx)}
 	inner, outer := fencedstore.Tenures(ctx)
-	outerApplies := slices.ContainsFunc(outer, db.claimedHere)
-	fs := Fences{revision: revision}
+	around := db.enclosing(ctx, outer)
+	fs.Lease = around.lease
 	var optional []fencedstore.Fence
 	for i, t := range append(inner, outer...) {
-		requiredAsInner := i < len(inner) && (t.Lease == nil || !outerApplies)
-		if requiredAsInner || db.claimedHere(t) {
-			if fs.None() {
-				fs.Lease = t.Lease
-			}
-			fs.All = append(fs.All, t.Fence)
-		} else {
+		lock := db.lock(ctx, t)
+		isInner := i < len(inner)
+		requiredAsInner := isInner && !around.standsInFor(lock)
+		if !requiredAsInner && !lock.isHere() {
 			optional = append(optional, t.Fence)
+			continue
 		}
+		if isInner && fs.None() {
+			fs.Lease = t.Lease
+		}
+		fs.All = append(fs.All, t.Fence)
 	}
+	return fs.finish(optional)
+}
+
+// finish appends the optional fences to the required ones, and records all of them as used.
+func (fs Fences) finish(optional []fencedstore.Fence) Fences {
 	fs.All = append(fs.All, optional...)
 	fs.Optional = len(optional)
 	bridge.ReportGuard(fs.All...)
 	return fs
+}
+
+// enclosingLocks describes the outer locks that list the database as a store.
+type enclosingLocks struct {
+	exist bool
+	lease fencedstore.Lease // of the outermost such lock; nil if there are only leaders, which have none
+}
+
+func (db Database) enclosing(ctx context.Context, outer []fencedstore.Tenure) (e enclosingLocks) {
+	for _, t := range outer {
+		if e.lease == nil && db.lock(ctx, t).isHere() {
+			e = enclosingLocks{exist: true, lease: t.Lease}
+		}
+	}
+	return e
+}
+
+// standsInFor reports whether a call may go on although the innermost lock was not claimed here.
+func (e enclosingLocks) standsInFor(inner Lock) bool {
+	switch {
+	case !e.exist || inner.Lease == nil:
+		return false
+	case e.lease == nil:
+		// Programs with a leader.Fencer rely on a required inner fence, even if its store has
+		// another handle: a lost claim is noticed, and MySQL guards before the first write.
+		return !inner.MayBeHere()
+	}
+	return true
 }
 
 // TakenInside returns a [Source] that picks up only locks that are acquired after BEGIN and might
@@ -105,23 +139,23 @@ func (db Database) TakenInside(ctx context.Context) Source {
 		fs := Fences{revision: fencedstore.RevisionOf(statement)}
 		var optional []fencedstore.Fence
 		for _, t := range slices.Concat(fencedstore.Tenures(statement)) {
-			// Skip locks from before BEGIN. The caller of InTx has already chosen among those, by
-			// passing fences as arguments.
-			earlier := bridge.AcquiredBefore(t.Lease, began) || fencedstore.LeaseOf(ctx, t.Fence) != nil
+			lock := db.lock(statement, t)
+			// The caller of InTx has already chosen among the locks from before BEGIN, and among
+			// fences without a lock, by passing fences as arguments.
+			earlier := lock.origin.Before(began) || fencedstore.LeaseOf(ctx, t.Fence) != nil
+			withoutLock := t.Lease == nil && !lock.hasOrigin
+			released := t.Lease != nil && t.Lease.Released()
 			switch {
-			case earlier, t.Lease == nil, t.Lease.Released():
-			case db.claimedHere(t):
+			case earlier, withoutLock, released:
+			case lock.isHere():
 				fs.All = append(fs.All, t.Fence)
 				fs.Lease = t.Lease
-			case slices.ContainsFunc(t.Lease.Stores(), db.MayBeHere):
+			case lock.MayBeHere():
 				optional = append(optional, t.Fence)
 				fs.Lease = t.Lease
 			}
 		}
-		fs.All = append(fs.All, optional...)
-		fs.Optional = len(optional)
-		bridge.ReportGuard(fs.All...)
-		return fs
+		return fs.finish(optional)
 	}
 }
 
@@ -129,45 +163,64 @@ func (db Database) TakenInside(ctx context.Context) Source {
 // fences must have been claimed in this database. If ctx carries one of them, the other locks in
 // ctx, such as an enclosing lock, guard the call too.
 func (db Database) Given(ctx context.Context, given ...fencedstore.Fence) Fences {
-	fs := Fences{All: given, Lease: fencedstore.LeaseOf(ctx, given[0]), revision: fencedstore.RevisionOf(ctx)}
-	required, optional := db.Others(ctx, given...)
-	if len(required)+len(optional) > 0 {
-		fs.All = slices.Concat(given, required, optional)
-		fs.Optional = len(optional)
+	fs := Fences{All: slices.Clip(given), Lease: fencedstore.LeaseOf(ctx, given[0]), revision: fencedstore.RevisionOf(ctx)}
+	var optional []fencedstore.Fence
+	for _, t := range others(ctx, given) {
+		if db.lock(ctx, t).isHere() {
+			fs.All = append(fs.All, t.Fence)
+		} else {
+			optional = append(optional, t.Fence)
+		}
 	}
-	bridge.ReportGuard(fs.All...)
-	return fs
+	return fs.finish(optional)
 }
 
-// Others returns the fences of the other locks in ctx, besides the given ones. A fence is required
-// if its lock is known to use this database, and otherwise optional.
-func (db Database) Others(ctx context.Context, given ...fencedstore.Fence) (required, optional []fencedstore.Fence) {
+// Beside is like [Database.Given] for a call that checks f by itself, and so often needs no guard.
+// It leaves out f, and the fences that are known not to be claimed here. Lease is nil unless a
+// required fence has one.
+func (db Database) Beside(ctx context.Context, f fencedstore.Fence) Fences {
+	bridge.ReportGuard(f)
+	var fs Fences
+	var optional []fencedstore.Fence
+	for _, t := range others(ctx, []fencedstore.Fence{f}) {
+		switch lock := db.lock(ctx, t); {
+		case lock.isHere():
+			fs.All = append(fs.All, t.Fence)
+			if fs.Lease == nil {
+				fs.Lease = t.Lease
+			}
+		case lock.MayBeHere():
+			optional = append(optional, t.Fence)
+		}
+	}
+	return fs.finish(optional)
+}
+
+// others returns the locks in ctx that are about other resources than the given fences.
+func others(ctx context.Context, given []fencedstore.Fence) []fencedstore.Tenure {
 	inner, outer := fencedstore.Tenures(ctx)
 	if len(inner)+len(outer) < 2 {
-		return nil, nil
+		return nil
 	}
 	byResource := make(map[string]fencedstore.Fence, len(given))
 	for _, f := range given {
 		byResource[f.Resource] = f
 	}
+	var rest []fencedstore.Tenure
 	carried := false
 	for _, t := range append(inner, outer...) {
 		switch f, isGiven := byResource[t.Fence.Resource]; {
-		case isGiven:
-			if f == t.Fence {
-				carried = true
-			}
-		case db.claimedHere(t):
-			required = append(required, t.Fence)
-		default:
-			optional = append(optional, t.Fence)
+		case !isGiven:
+			rest = append(rest, t)
+		case f == t.Fence:
+			carried = true
 		}
 	}
 	// If ctx carries none of the given fences, assume that its locks are unrelated to this call.
 	if !carried {
-		return nil, nil
+		return nil
 	}
-	return required, optional
+	return rest
 }
 
 // LeaseOver reports whether the lease of ctx is known to be over, so that a successor may have

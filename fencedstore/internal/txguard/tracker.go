@@ -19,6 +19,7 @@ import (
 type Tracker struct {
 	tx     Tx
 	db     *Database
+	began  bridge.Moment
 	source Source // finds new fences in each statement's context; if nil, those contexts are ignored
 
 	guards    []guardState
@@ -38,6 +39,7 @@ type Tracker struct {
 type guardState struct {
 	fence       fencedstore.Fence
 	lease       fencedstore.Lease // set only for a fence that was added after BEGIN
+	recent      *Lock             // set until the first guard if the fence may have been claimed after BEGIN
 	status      status
 	required    bool
 	inSavepoint bool
@@ -52,9 +54,10 @@ const (
 )
 
 // NewTracker returns a Tracker for tx. The caller must already have guarded tx with the initial
-// fences, and must call [Tracker.Close] when tx ends. source may be nil.
-func NewTracker(tx Tx, initial Fences, db *Database, source Source) *Tracker {
-	t := &Tracker{tx: tx, db: db, source: source, guardRan: !initial.None(), lease: initial.Lease, revision: initial.revision, guards: make([]guardState, len(initial.All))}
+// fences, and must call [Tracker.Close] when tx ends. source may be nil. began is a moment before
+// BEGIN was sent.
+func NewTracker(tx Tx, began bridge.Moment, initial Fences, db *Database, source Source) *Tracker {
+	t := &Tracker{tx: tx, db: db, began: began, source: source, guardRan: !initial.None(), lease: initial.Lease, revision: initial.revision, guards: make([]guardState, len(initial.All))}
 	for i, f := range initial.All {
 		t.guards[i] = guardState{fence: f, status: held, required: i < initial.Required()}
 	}
@@ -205,7 +208,7 @@ func (t *Tracker) join(ctx context.Context) error {
 			return err
 		}
 		if g == nil {
-			g = t.add(f, fencedstore.LeaseOf(ctx, f))
+			g = t.add(ctx, f)
 		}
 		g.status = pending
 		g.required = required
@@ -246,12 +249,17 @@ func (t *Tracker) find(f fencedstore.Fence) *guardState {
 	return nil
 }
 
-func (t *Tracker) add(f fencedstore.Fence, lease fencedstore.Lease) *guardState {
+func (t *Tracker) add(ctx context.Context, f fencedstore.Fence) *guardState {
+	lock := t.db.lock(ctx, fencedstore.Tenure{Fence: f, Lease: fencedstore.LeaseOf(ctx, f)})
+	g := guardState{fence: f, lease: lock.Lease}
+	if !lock.origin.Before(t.began) {
+		g.recent = &lock
+	}
 	t.index[f] = len(t.guards)
-	t.guards = append(t.guards, guardState{fence: f, lease: lease})
-	if lease != nil {
+	t.guards = append(t.guards, g)
+	if lock.Lease != nil {
 		t.hasLateLocks = true
-		lateLocks.add(t, fencedstore.Tenure{Fence: f, Lease: lease})
+		lateLocks.add(t, lock.Tenure)
 	}
 	return &t.guards[len(t.guards)-1]
 }
@@ -303,6 +311,7 @@ func (t *Tracker) guardPending(ctx context.Context) error {
 		if g.status == pending {
 			t.guards[i].status = held
 			t.guards[i].inSavepoint = at == InSavepoint
+			t.guards[i].recent = nil
 		}
 	}
 	t.pending = false
@@ -321,6 +330,7 @@ func (t *Tracker) position() Position {
 
 func (t *Tracker) pendingFences() Fences {
 	var required, optional []fencedstore.Fence
+	var recent []Lock
 	for _, g := range t.guards {
 		switch {
 		case g.status != pending:
@@ -328,9 +338,12 @@ func (t *Tracker) pendingFences() Fences {
 			required = append(required, g.fence)
 		default:
 			optional = append(optional, g.fence)
+			if g.recent != nil {
+				recent = append(recent, *g.recent)
+			}
 		}
 	}
-	return Fences{All: append(required, optional...), Optional: len(optional), Lease: t.lease}
+	return Fences{All: append(required, optional...), Optional: len(optional), Recent: recent, Lease: t.lease}
 }
 
 // Close must be called when the transaction ends. It may be called again.

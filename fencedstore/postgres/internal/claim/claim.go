@@ -1,5 +1,5 @@
 // Package claim raises the marks of resources. It batches concurrent claims, and evicts older
-// holders that are in the way.
+// holders that are in the way. It also looks up the claims that a transaction's snapshot hides.
 //
 // Terms:
 //   - busy: blocked by an older holder's open transaction.
@@ -22,6 +22,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/internal/group"
 	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 	"github.com/fenced-go/fenced/fencedstore/internal/takeover"
+	"github.com/fenced-go/fenced/fencedstore/internal/txguard"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgerr"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgsql"
 )
@@ -67,6 +68,7 @@ func (c *Claimer) Claim(ctx context.Context, f fencedstore.Fence) error {
 	}
 	t := pendingClaim{Plan: c.config.Plan(ctx, f), fence: f, config: &c.config}
 	err := c.claim(ctx, &t)
+	txguard.NoteClaim(ctx, pgerr.Package, f)
 	if err == nil && t.Evicts() {
 		c.checkEviction(ctx)
 	}
@@ -187,8 +189,8 @@ type pool interface {
 type conn interface {
 	// query runs st, commits, and returns st's single value. It uses a READ COMMITTED transaction
 	// if explicit is true, and autocommit otherwise. If the session is read-only, it retries on
-	// another connection.
-	query(ctx context.Context, st pgsql.Statement, explicit bool) (string, error)
+	// another connection. setup runs before st, and needs an explicit transaction.
+	query(ctx context.Context, st pgsql.Statement, explicit bool, setup ...pgsql.Statement) (string, error)
 	// sent reports whether a failed query may have reached the server.
 	sent() bool
 }

@@ -108,10 +108,17 @@ func acquirePgx(ctx context.Context, db pgxconn.DB) (conn, func(), error) {
 
 func (c pgxConn) sent() bool { return c.Sent() }
 
-func (c pgxConn) query(ctx context.Context, st pgsql.Statement, explicit bool) (value string, err error) {
+func (c pgxConn) query(ctx context.Context, st pgsql.Statement, explicit bool, setup ...pgsql.Statement) (value string, err error) {
 	query := func(db pgxconn.Sender) error { return pgxconn.QueryRow(ctx, db, st, &value) }
 	if explicit {
-		_, err = c.InOwnTx(ctx, pgxconn.DefaultAccess, func(tx pgx.Tx) error { return query(tx) })
+		_, err = c.InOwnTx(ctx, pgxconn.DefaultAccess, func(tx pgx.Tx) error {
+			for _, step := range setup {
+				if _, err := tx.Exec(ctx, step.SQL, step.Args...); err != nil {
+					return err
+				}
+			}
+			return query(tx)
+		})
 	} else {
 		err = c.Autocommit(ctx, func() error { return query(c) })
 	}

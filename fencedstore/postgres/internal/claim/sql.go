@@ -36,10 +36,11 @@ func (p sqlPool) acquire(ctx context.Context, lane claimpool.Lane) (conn, func()
 	return sqlConn{SQLConn: c}, release, err
 }
 
-// underlyingPool returns the pgx pool from which the sql.DB takes its connections, or nil. It uses
+func (p sqlPool) underlyingPool() *pgxpool.Pool { return poolBelow(p.handle.Connector()) }
+
+// poolBelow returns the pgx pool from which wrapper takes its connections, or nil. It uses
 // reflection, because stdlib.GetPoolConnector keeps the pool in an unexported field.
-func (p sqlPool) underlyingPool() *pgxpool.Pool {
-	wrapper := p.handle.Connector()
+func poolBelow(wrapper *sqlwrap.Connector) *pgxpool.Pool {
 	if wrapper == nil {
 		return nil
 	}
@@ -96,12 +97,12 @@ func (sqlConn) sent() bool { return true }
 // pgx pool.
 func (c sqlConn) maxSessions() int { return max(c.PoolConns(), c.pgxPoolSize) }
 
-func (c sqlConn) query(ctx context.Context, st pgsql.Statement, explicit bool) (string, error) {
+func (c sqlConn) query(ctx context.Context, st pgsql.Statement, explicit bool, setup ...pgsql.Statement) (string, error) {
 	ctx = c.Unguarded(ctx)
 	for others := c.maxSessions(); ; others-- {
 		var value string
 		err := pgerr.Retry(func() (err error) {
-			value, err = c.queryOnce(ctx, st, explicit)
+			value, err = c.queryOnce(ctx, st, explicit, setup)
 			return err
 		})
 		if err != nil && !pgerr.NotCommitted(err, true) {
@@ -152,13 +153,13 @@ func (c sqlConn) discard(ctx context.Context) {
 // queryOnce runs st without retries. It calls the driver directly to avoid a hang: if the
 // application's tracer panics inside one of database/sql's query methods, Close and Rollback block
 // forever.
-func (c sqlConn) queryOnce(ctx context.Context, st pgsql.Statement, explicit bool) (value string, err error) {
+func (c sqlConn) queryOnce(ctx context.Context, st pgsql.Statement, explicit bool, setup []pgsql.Statement) (value string, err error) {
 	stop := c.Limit(ctx)
 	defer stop()
 	_ = c.withPgxConn(func(conn *pgx.Conn) error { pgxconn.ResetReplicated(conn); return nil })
 	err = c.WithDriver(func(conn sqldriver.Conn) (err error) {
 		if explicit {
-			value, err = queryInTx(ctx, conn, st)
+			value, err = queryInTx(ctx, conn, st, setup)
 		} else {
 			value, err = conn.QueryText(ctx, st.SQL, st.Args...)
 		}
@@ -170,13 +171,18 @@ func (c sqlConn) queryOnce(ctx context.Context, st pgsql.Statement, explicit boo
 	return value, err
 }
 
-func queryInTx(ctx context.Context, conn sqldriver.Conn, st pgsql.Statement) (value string, err error) {
+func queryInTx(ctx context.Context, conn sqldriver.Conn, st pgsql.Statement, setup []pgsql.Statement) (value string, err error) {
 	tx, err := conn.BeginTx(ctx, driver.TxOptions{Isolation: driver.IsolationLevel(sql.LevelReadCommitted)})
 	if err != nil {
 		return "", err
 	}
 	opening := pgsql.ThenDefaultAccess(pgsql.LimitIdle(pgsql.Timeout(ctx, pgsql.OwnIdle)))
 	err = conn.Run(ctx, opening.SQL, opening.Args...)
+	for _, step := range setup {
+		if err == nil {
+			err = conn.Run(ctx, step.SQL, step.Args...)
+		}
+	}
 	if err == nil {
 		value, err = conn.QueryText(ctx, st.SQL, st.Args...)
 	}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"sync/atomic"
 
+	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/internal/sqldriver"
 	"github.com/fenced-go/fenced/fencedstore/internal/sqltext"
 	"github.com/fenced-go/fenced/fencedstore/internal/sqlwrap"
@@ -18,11 +19,17 @@ import (
 // driver.Connector has its own instance.
 type Postgres struct {
 	idle     pgguard.IdleFunc
+	lookUp   LookUpFunc
 	canBatch atomic.Bool
 }
 
+// LookUpFunc is a [pgguard.LookUpFunc] for the transactions of any connector.
+type LookUpFunc func(context.Context, *sqlwrap.Connector, []fencedstore.Fence) ([]bool, error)
+
 // New returns the dialect of a connector whose transactions have the given idle timeout.
-func New(idle pgguard.IdleFunc) *Postgres { return &Postgres{idle: idle} }
+func New(idle pgguard.IdleFunc, lookUp LookUpFunc) *Postgres {
+	return &Postgres{idle: idle, lookUp: lookUp}
+}
 
 // CanClaim reports whether h can send a claim in the same round trip as BEGIN. That works only if
 // our connector wraps pgx's driver with nothing in between. It returns false until h has opened a

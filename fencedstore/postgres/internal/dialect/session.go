@@ -93,6 +93,7 @@ func (s *session) Begin(ctx context.Context, fs txguard.Fences, opts sqlwrap.TxO
 	t := &tx{session: s, ctx: ctx, implicitText: opts.Text}
 	t.Guarder = pgguard.Guarder{
 		Client:          s.conn,
+		LookUp:          s.lookUp,
 		Idle:            s.dialect.idle,
 		ReadOnly:        opts.ReadOnly,
 		PlainQuery:      sqlscan.IsPlainQuery(opts.Text),
@@ -120,6 +121,10 @@ func (s *session) Begin(ctx context.Context, fs txguard.Fences, opts sqlwrap.TxO
 	t.lease = fs.Lease
 	t.lastSent = time.Now()
 	return t, nil
+}
+
+func (s *session) lookUp(ctx context.Context, fences []fencedstore.Fence) ([]bool, error) {
+	return s.dialect.lookUp(ctx, s.conn.Connector(), fences)
 }
 
 // wrapBeginError converts the driver's error from a failed BEGIN or guard into the error for the

@@ -65,6 +65,7 @@ func GuardOpen(ctx context.Context, run RunFunc, fs txguard.Fences, idle time.Du
 // Guarder guards one transaction. It implements [txguard.Tx].
 type Guarder struct {
 	Client Client
+	LookUp LookUpFunc
 	Idle   IdleFunc
 	// ReadOnly says that the caller asked for a read-only transaction. The guard may have to lock a
 	// row, which READ ONLY forbids, so the mode is set after the guard.
@@ -79,7 +80,7 @@ type Guarder struct {
 
 	access    sqltext.Access // bit set of the access modes that the caller's SQL has set, even if since rolled back
 	restart   *restart       // the state of the latest Restart, or nil
-	isolation string         // the cached isolation level; empty until guardLate reads it
+	isolation string         // the cached isolation level; empty until readIsolation
 }
 
 var (
@@ -124,12 +125,7 @@ func (g *Guarder) withDefaultAccess(guard []pgsql.Statement) []pgsql.Statement {
 
 // Guard implements [txguard.Tx].
 func (g *Guarder) Guard(ctx context.Context, fs txguard.Fences, at txguard.Position) error {
-	var err error
-	if at == txguard.AtStart {
-		err = g.guardAtStart(ctx, fs)
-	} else {
-		err = g.guardLate(ctx, fs, at)
-	}
+	fs, err := g.guard(ctx, fs, at)
 	switch {
 	case pgerr.HasCode(err, pgerr.CodeFailedTransaction):
 		return txguard.ErrTxFailed
@@ -141,6 +137,23 @@ func (g *Guarder) Guard(ctx context.Context, fs txguard.Fences, at txguard.Posit
 		return pgerr.Wrap(ctx, "guard", fs.First(), AsGuardError(fs, err))
 	}
 	return wrapError(ctx, fs, err)
+}
+
+// guard returns the fences that it has sent, to which the server's error refers.
+func (g *Guarder) guard(ctx context.Context, fs txguard.Fences, at txguard.Position) (txguard.Fences, error) {
+	found, err := g.lookUpRecent(ctx, fs.Recent)
+	if err != nil {
+		return fs, err
+	}
+	fs = found.settle(fs)
+	switch {
+	case fs.None():
+	case at == txguard.AtStart:
+		err = g.guardAtStart(ctx, fs)
+	default:
+		err = g.guardLate(ctx, fs, at)
+	}
+	return fs, g.explainSnapshot(err, fs, at, found)
 }
 
 func (g *Guarder) guardAtStart(ctx context.Context, fs txguard.Fences) error {
@@ -179,13 +192,11 @@ func (g *Guarder) guardAtStart(ctx context.Context, fs txguard.Fences) error {
 	return g.run(ctx, statements...)
 }
 
-func (g *Guarder) guardLate(ctx context.Context, fs txguard.Fences, at txguard.Position) (err error) {
-	// The error handling below needs the isolation level. Read it now, because a failed guard
-	// aborts the transaction.
-	if g.isolation == "" {
-		if g.isolation, err = g.Client.QueryText(ctx, showIsolation); err != nil {
-			return err
-		}
+func (g *Guarder) guardLate(ctx context.Context, fs txguard.Fences, at txguard.Position) error {
+	// explainSnapshot needs the isolation level. Read it now, because a failed guard aborts the
+	// transaction.
+	if err := g.readIsolation(ctx); err != nil {
+		return err
 	}
 	guard := pgsql.GuardOutsideSavepoints
 	if at == txguard.InSavepoint {
@@ -195,26 +206,13 @@ func (g *Guarder) guardLate(ctx context.Context, fs txguard.Fences, at txguard.P
 	if err != nil {
 		return err
 	}
-	err = g.run(ctx, statements...)
-	// A serialization failure means that somebody claimed the resource after our snapshot. While
-	// the caller's lease is valid, nobody else holds the lock, so the claim must be the caller's
-	// own.
-	ownClaim := pgerr.HasCode(err, pgerr.CodeSerialization) && fs.Lease != nil && fs.Lease.Remaining() > 0
-	if keepsSnapshot(g.isolation) && (ownClaim || pgerr.HasCode(err, pgerr.CodeNotClaimed)) {
-		return pgerr.Package.Invalid("transaction", fmt.Sprintf("is %s, and its snapshot is older than the claim of %v, so it cannot see what"+
-			" the last holder wrote: take the lock before beginning the transaction", g.isolation, fs.First()))
-	}
-	return err
+	return g.run(ctx, statements...)
 }
 
 const (
 	showIsolation = "show transaction_isolation"
 	showReadOnly  = "show transaction_read_only"
 )
-
-func keepsSnapshot(isolation string) bool {
-	return isolation == "repeatable read" || isolation == "serializable"
-}
 
 func (g *Guarder) run(ctx context.Context, statements ...pgsql.Statement) error {
 	return RunFunc(g.Client.Run).All(ctx, statements...)
@@ -241,12 +239,16 @@ func IsCallerPrepareError(err error) bool {
 // AsGuardError converts an error from guarding fs. If the server refused one of the fences, the
 // result names that fence.
 func AsGuardError(fs txguard.Fences, err error) error {
+	return pgerr.AsFenceError(refusedFence(fs, err), pgerr.AsSetupError(err))
+}
+
+// refusedFence returns the fence that the server names in err, or else the first one.
+func refusedFence(fs txguard.Fences, err error) fencedstore.Fence {
 	resource := pgerr.Constraint(err)
-	err = pgerr.AsSetupError(err)
 	for _, f := range fs.All {
 		if pgsql.EncodeResource(f.Resource) == resource {
-			return pgerr.AsFenceError(f, err)
+			return f
 		}
 	}
-	return pgerr.AsFenceError(fs.First(), err)
+	return fs.First()
 }

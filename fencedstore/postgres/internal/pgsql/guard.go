@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/internal/txguard"
 )
 
@@ -19,15 +20,40 @@ func Guard(fs txguard.Fences, idle time.Duration) []Statement {
 	if len(fs.All) == 1 && fs.Optional == 0 {
 		return []Statement{{guardSQL, fenceArgs(fs.First(), idle)}}
 	}
-	args := append(arrayArgs(fs.All), milliseconds(idle))
 	if fs.Optional == 0 {
-		return []Statement{{guardManySQL, args}}
+		return []Statement{{guardManySQL, append(arrayArgs(fs.All), milliseconds(idle))}}
 	}
-	block := guardOptionalSQL
+	block := guardBlock(fs)
+	if fs.Required() == 0 {
+		// These locks may have nothing to do with the database, so they must not fail a transaction
+		// that has used SET ROLE. Retry as the role that has logged in.
+		block = fmt.Sprintf(orAsLoginRoleSQL, block)
+	}
+	return runBlock(block, fs, idle)
+}
+
+// GuardIfPermitted is like [Guard], but checks nothing if the role lacks the right to guard.
+func GuardIfPermitted(fs txguard.Fences) []Statement {
+	return runBlock(fmt.Sprintf(ifPermittedSQL, guardBlock(fs)), fs, 0)
+}
+
+// LookUp returns the statements of a transaction that asks, for each fence, whether it or a newer
+// fence is claimed. query returns a JSON array of booleans. The role needs only the right to guard.
+func LookUp(fences []fencedstore.Fence) (setup []Statement, query Statement) {
+	return runBlock(lookUpSQL, txguard.Fences{All: fences}, 0), statement("select current_setting('fencedstore.claimed')")
+}
+
+func guardBlock(fs txguard.Fences) string {
 	if len(fs.All) > maxSmallSet {
-		block = guardOptionalLargeSQL
+		return guardOptionalLargeSQL
 	}
-	return []Statement{{guardOptionalArgsSQL, append(args, int64(fs.Required()))}, {SQL: block}}
+	return guardOptionalSQL
+}
+
+// runBlock returns the statements that run a block of PL/pgSQL on fs.
+func runBlock(block string, fs txguard.Fences, idle time.Duration) []Statement {
+	args := append(arrayArgs(fs.All), milliseconds(idle), int64(fs.Required()))
+	return []Statement{{guardOptionalArgsSQL, args}, {SQL: "do $$ " + block + " $$"}}
 }
 
 // GuardOutsideSavepoints returns the statements of [Guard], changed to fail inside a savepoint. It
@@ -74,19 +100,21 @@ const (
 	guardOptionalArgsSQL = "select set_config('fencedstore.resources', $1::text, true), set_config('fencedstore.ids', $2::text, true)," +
 		" set_config('fencedstore.holders', $3::text, true) is null, set_config('fencedstore.left_ms', $4::int8::text, true)," +
 		" set_config('fencedstore.required', $5::int8::text, true)"
+	// unclaimedSQL is true if a guard has failed because the mark is missing or below the fence.
+	unclaimedSQL = "(sqlstate = 'ZF003' or sqlerrm like '%below the floor')"
 	// guardOptionalSQL guards with a list of required fences, followed by optional ones. It skips
 	// an optional fence that was not claimed in this database.
 	//
 	// It locks resources in the same order as guard_many. It is a DO block, so that it needs no
 	// migration or grant.
-	guardOptionalSQL = `do $$ declare f record; begin
+	guardOptionalSQL = `declare f record; begin
   for f in select * from unnest(current_setting('fencedstore.resources')::text[], current_setting('fencedstore.ids')::int8[],
                                 current_setting('fencedstore.holders')::bytea[]) with ordinality a(resource, id, holder, n)
             order by hashtext(resource collate "C") loop
     begin
       perform fencedstore.guard(f.resource, f.id, f.holder, nullif(current_setting('fencedstore.left_ms'), '')::int8);
     exception when sqlstate 'ZF001' or sqlstate 'ZF002' or sqlstate 'ZF003' then
-      if f.n <= current_setting('fencedstore.required')::int8 or not (sqlstate = 'ZF003' or sqlerrm like '%below the floor') then
+      if f.n <= current_setting('fencedstore.required')::int8 or not ` + unclaimedSQL + ` then
         declare mark text; begin
           get stacked diagnostics mark = pg_exception_detail;
           raise using errcode = sqlstate, message = sqlerrm, detail = mark, constraint = f.resource;
@@ -94,14 +122,14 @@ const (
       end if;
     end;
   end loop;
-end $$`
+end`
 
 	// guardOptionalLargeSQL replaces guardOptionalSQL for long lists of fences. Guarding those one
 	// by one would hold too many locks and take quadratic time. It works in two steps:
 	//  1. Try the guard of each optional fence, to learn whether it was claimed in this database.
 	//     A dummy error (ZF999) rolls each try back, which frees its locks.
-	//  2. Drop the optional fences that were not claimed, and pass the rest to guard_many.
-	guardOptionalLargeSQL = `do $$ declare
+	//  2. Drop the optional fences that were not claimed, and pass the rest, if any, to guard_many.
+	guardOptionalLargeSQL = `declare
   resources text[] := current_setting('fencedstore.resources');
   ids int8[] := current_setting('fencedstore.ids');
   holders bytea[] := current_setting('fencedstore.holders');
@@ -115,7 +143,7 @@ begin
       perform fencedstore.guard(f.resource, f.id, f.holder);
       raise sqlstate 'ZF999';
     exception when sqlstate 'ZF001' or sqlstate 'ZF002' or sqlstate 'ZF003' then
-      if not (sqlstate = 'ZF003' or sqlerrm like '%below the floor') then
+      if not ` + unclaimedSQL + ` then
         get stacked diagnostics mark = pg_exception_detail;
         raise using errcode = sqlstate, message = sqlerrm, detail = mark, constraint = f.resource;
       end if;
@@ -125,6 +153,31 @@ begin
     end;
   end loop;
   perform fencedstore.guard_many(array_agg(resource), array_agg(id), array_agg(holder), nullif(current_setting('fencedstore.left_ms'), '')::int8)
-     from unnest(resources, ids, holders, applies) a(resource, id, holder, wanted) where wanted;
-end $$`
+     from unnest(resources, ids, holders, applies) a(resource, id, holder, wanted) where wanted having count(*) > 0;
+end`
+
+	// lookUpSQL guards each fence with a wrong secret. So every guard fails, keeps no lock, and
+	// tells by its error how the mark compares with the fence.
+	lookUpSQL = `declare claimed bool[]; f record; begin
+  for f in select * from unnest(current_setting('fencedstore.resources')::text[], current_setting('fencedstore.ids')::int8[])
+                         with ordinality a(resource, id, n) loop
+    claimed[f.n] := true;
+    begin
+      perform fencedstore.guard(f.resource, f.id, ''::bytea);
+    exception when sqlstate 'ZF001' or sqlstate 'ZF002' or sqlstate 'ZF003' then
+      claimed[f.n] := not ` + unclaimedSQL + `;
+    end;
+  end loop;
+  perform set_config('fencedstore.claimed', to_json(claimed)::text, true);
+end`
+
+	// ifPermittedSQL and orAsLoginRoleSQL are formats that enclose a block.
+	ifPermittedSQL   = "begin %s; exception when insufficient_privilege then null; end"
+	orAsLoginRoleSQL = `declare caller text := current_setting('role'); begin
+  %[1]s;
+exception when insufficient_privilege then
+  perform set_config('role', 'none', true);
+  %[1]s;
+  perform set_config('role', caller, true);
+end`
 )

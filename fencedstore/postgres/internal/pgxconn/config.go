@@ -27,6 +27,15 @@ func OpenSpare(pool *pgxpool.Pool) (*pgxpool.Pool, error) {
 	return pgxpool.NewWithConfig(context.Background(), config)
 }
 
+// ConnectLike opens a connection with the settings of conn.
+func ConnectLike(ctx context.Context, conn *pgx.Conn) (*pgx.Conn, error) {
+	config := conn.Config() // a copy
+	if opts := config.Connect2Options; opts != nil {
+		return pgx.Connect2(ctx, config.ConnString(), *opts)
+	}
+	return pgx.ConnectConfig(ctx, config)
+}
+
 // NeverPrepares reports whether db is a pool whose exec mode uses no prepared statements, even in
 // batches. Cache the result: the call may parse the connection string, which reads files such as
 // TLS certificates.

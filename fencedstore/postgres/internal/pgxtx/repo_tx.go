@@ -10,6 +10,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgguard"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgxconn"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/sqlscan"
+	"github.com/fenced-go/fenced/internal/bridge"
 )
 
 // BeginTx begins a transaction that is guarded by the fences of ctx, and by any further fences in
@@ -44,12 +45,13 @@ func (r *Repo) begin(ctx context.Context, fs txguard.Fences, opts txOptions) (*t
 	if err != nil {
 		return nil, err
 	}
+	began := bridge.Now()
 	tx, err := conn.BeginTx(ctx, opts.TxOptions)
 	if err != nil {
 		conn.Release()
 		return nil, err
 	}
-	return r.Runner.track(conn, tx, fs, g, follow), nil
+	return r.Runner.track(conn, tx, began, fs, g, follow), nil
 }
 
 // start begins a transaction, calls send, and leaves the transaction open: send must arrange for

@@ -18,6 +18,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgguard"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgsql"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgxconn"
+	"github.com/fenced-go/fenced/internal/bridge"
 	"github.com/fenced-go/fenced/internal/onetx"
 )
 
@@ -26,6 +27,8 @@ type Runner struct {
 	DB       pgxconn.DB
 	Database *txguard.Database
 	Idle     pgguard.IdleFunc
+	// LookUp is a [pgguard.LookUpFunc] for any transaction on DB.
+	LookUp func(context.Context, pgxconn.DB, pgx.Tx, []fencedstore.Fence) ([]bool, error)
 	// NeverPrepares returns the cached result of [pgxconn.NeverPrepares] for DB.
 	NeverPrepares func() bool
 
@@ -72,11 +75,12 @@ func (r *Runner) ClaimAndBegin(ctx context.Context, conn *pgxconn.Conn, claim pg
 	g := r.guarder(ctx)
 	b := pgxconn.ClaimThenBegin(claim, deferReadOnly(g, opts))
 	pgxconn.Queue(b, g.Opening(fs)...)
+	began := bridge.Now()
 	tx, err := pgxconn.BeginAfterClaim(ctx, conn, conn.Pgx(), b)
 	if err != nil {
 		return nil
 	}
-	return r.track(conn, tx, fs, g, r.Database.Fences).run
+	return r.track(conn, tx, began, fs, g, r.Database.Fences).run
 }
 
 // guarder returns a Guarder whose transaction does not stay idle beyond the deadline of ctx.
@@ -141,6 +145,7 @@ func (r *Runner) begin(ctx context.Context, fs txguard.Fences, opts pgx.TxOption
 			conn.Release()
 		}
 	}()
+	began := bridge.Now()
 	var tx pgx.Tx
 	err = conn.Retry(ctx, func() error {
 		b := &pgx.Batch{}
@@ -155,14 +160,17 @@ func (r *Runner) begin(ctx context.Context, fs txguard.Fences, opts pgx.TxOption
 	if err != nil {
 		return nil, pgerr.WrapBegin(ctx, fs.First(), pgguard.AsGuardError(fs, err))
 	}
-	return r.track(conn, tx, fs, g, follow), nil
+	return r.track(conn, tx, began, fs, g, follow), nil
 }
 
 // track sets up the state for tx, which has just begun. If a later statement's context brings new
 // fences, they will guard tx too. Ending tx releases conn.
-func (r *Runner) track(conn *pgxconn.Conn, tx pgx.Tx, fs txguard.Fences, g *pgguard.Guarder, follow txguard.Source) *transaction {
+func (r *Runner) track(conn *pgxconn.Conn, tx pgx.Tx, began bridge.Moment, fs txguard.Fences, g *pgguard.Guarder, follow txguard.Source) *transaction {
 	g.Client = pgguard.PgxClient{Tx: tx}
-	tracker := txguard.NewTracker(g, fs, r.Database, follow)
+	g.LookUp = func(ctx context.Context, fences []fencedstore.Fence) ([]bool, error) {
+		return r.LookUp(ctx, r.DB, tx, fences)
+	}
+	tracker := txguard.NewTracker(g, began, fs, r.Database, follow)
 	return &transaction{conn: conn, tx: tx, ownsConn: true, tracker: tracker, wrapCommit: func(ctx context.Context, err error, sent bool) error {
 		return pgerr.WrapCommit(ctx, cmp.Or(r.op, "commit"), tracker.First(), err, sent)
 	}}

@@ -115,24 +115,17 @@ func (t *Table) run(ctx context.Context, op string, f fencedstore.Fence, st pgsq
 		return result{}, pgerr.Wrap(ctx, op, f, err)
 	}
 	defer conn.Release()
-	// Also guard the write with the other locks in ctx that list this store in their Stores. Ignore
-	// locks that do not list it: an application that uses only RowTable may have no permission to
-	// call fencedstore.guard.
-	others, _ := t.database.Others(ctx, f)
-	fs := txguard.Fences{All: others}
-	bridge.ReportGuard(f)
-	bridge.ReportGuard(others...)
+	fs := t.database.Beside(ctx, f)
+	guard := guardOthers(fs)
 	var r result
 	var guardErr, scanErr error
 	err = conn.Autocommit(ctx, func() error {
 		b := &pgx.Batch{}
-		if !fs.None() {
-			pgxconn.Queue(b, pgsql.Guard(fs, 0)...)
-		}
+		pgxconn.Queue(b, guard...)
 		pgxconn.Queue(b, st)
 		br := conn.SendBatch(ctx, b)
-		if !fs.None() {
-			_, guardErr = br.Exec()
+		for range guard {
+			_, guardErr = br.Exec() // after an error, each later result repeats it
 		}
 		scanErr = br.QueryRow().Scan(&r.rows, &r.deleted, &r.changed)
 		return br.Close()
@@ -148,6 +141,20 @@ func (t *Table) run(ctx context.Context, op string, f fencedstore.Fence, st pgsq
 		return result{}, fencedstore.ErrNotFound
 	}
 	return r, nil
+}
+
+// guardOthers returns the statements that check the other locks of a call.
+//
+// An application that uses only RowTable may lack the right to guard. It needs that right only if a
+// lock with a lease lists this very store.
+func guardOthers(fs txguard.Fences) []pgsql.Statement {
+	switch {
+	case fs.None():
+		return nil
+	case fs.Lease == nil:
+		return pgsql.GuardIfPermitted(fs)
+	}
+	return pgsql.Guard(fs, 0)
 }
 
 // row validates key and set, and returns the pgsql.Row that builds the call's statement.

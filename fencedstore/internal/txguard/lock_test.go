@@ -1,0 +1,27 @@
+package txguard
+
+import (
+	"testing"
+
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/internal/bridge"
+)
+
+func TestClearedClaimsCastDoubtOnlyOnOlderLocks(t *testing.T) {
+	t.Parallel()
+	claim := func(id int64) claimByHand { return claimByHand{"postgres", fencedstore.Fence{ID: id}} }
+	s := claimSet{claims: map[claimByHand]bool{}}
+	older := bridge.Now()
+	for id := range int64(maxClaimsByHand + 1) {
+		s.add(claim(id))
+	}
+	if got := len(s.claims); got > maxClaimsByHand {
+		t.Errorf("got %d claims, want at most %d", got, maxClaimsByHand)
+	}
+	if !s.mayHave(claim(0), older) {
+		t.Error("a cleared claim counts as never made, want it in doubt")
+	}
+	if s.mayHave(claim(-1), bridge.Now()) {
+		t.Error("a new lock without a claim is in doubt, want it known")
+	}
+}

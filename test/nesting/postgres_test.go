@@ -1,0 +1,177 @@
+package nesting_test
+
+import (
+	"context"
+	"database/sql"
+	"fmt"
+	"net/url"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+	"github.com/jackc/pgx/v5/stdlib"
+
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/memstore"
+	"github.com/fenced-go/fenced/fencedstore/postgres"
+)
+
+// inEachTx runs fn in each kind of transaction, under a lock that lists the site's store.
+func (s *site) inEachTx(t *testing.T, level sql.IsolationLevel, want error, fn func(ctx context.Context, tx openTx, id int64) error) {
+	t.Helper()
+	for _, tr := range s.transactions {
+		s.want(t, tr.at(level).name, want, func(id int64) error {
+			return s.lock(t.Context(), s.store, func(ctx context.Context, f fencedstore.Fence) error {
+				return tr.run(ctx, f, level, func(ctx context.Context, tx openTx) error { return fn(ctx, tx, id) })
+			})
+		})
+	}
+}
+
+func (s *site) writeUnder(store fencedstore.Claimer) func(context.Context, openTx, int64) error {
+	return func(ctx context.Context, tx openTx, id int64) error {
+		return s.lock(ctx, store, func(ctx context.Context, _ fencedstore.Fence) error { return tx.exec(ctx, insert(id)) })
+	}
+}
+
+// newRole returns a role that may write entries, and a URL with which it logs in.
+func (s *site) newRole(t *testing.T, attributes string) (role, login string) {
+	t.Helper()
+	role = fmt.Sprintf("role_%d_%d", time.Now().UnixNano(), lastID.Add(1))
+	s.exec(t, fmt.Sprintf("CREATE ROLE %[1]s LOGIN PASSWORD 'secret' %[2]s; GRANT ALL ON entry TO %[1]s", role, attributes))
+	t.Cleanup(func() { s.exec(t, fmt.Sprintf("DROP OWNED BY %[1]s; DROP ROLE %[1]s", role)) })
+	u := must(url.Parse(s.url))(t)
+	u.User = url.UserPassword(role, "secret")
+	return role, u.String()
+}
+
+func TestClaimIsLookedUpAlthoughThePoolIsFull(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, "pgxpool")
+	poolOfOne := func() *pgxpool.Pool { return openPool(t, s.url+"&pool_max_conns=1") }
+	useConn := func(conn *pgx.Conn, err error) {
+		check(t, err)
+		t.Cleanup(func() { _ = conn.Close(context.WithoutCancel(t.Context())) })
+		s.usePgx(t, conn)
+	}
+	useDriver := func(name string) {
+		s.useSQL(t, must(postgres.OpenSQL(name, s.url, &postgres.ConnectorOptions{Strict: true}))(t))
+		s.db.SetMaxOpenConns(1)
+	}
+	for name, use := range map[string]func(){
+		"a pool":         func() { s.usePgx(t, poolOfOne()) },
+		"a wrapped pool": func() { s.usePgx(t, struct{ *pgxpool.Pool }{poolOfOne()}) },
+		"Connect":        func() { useConn(pgx.Connect(t.Context(), s.url)) },
+		"Connect2":       func() { useConn(pgx.Connect2(t.Context(), s.url, pgx.ConnectOptions2{})) },
+		"pgx":            func() { useDriver("pgx") },
+		"pq":             func() { useDriver("postgres") },
+		"pgdriver":       func() { useDriver("pg") },
+		"GetPoolConnector": func() {
+			s.useSQL(t, sql.OpenDB(must(postgres.NewConnector(stdlib.GetPoolConnector(poolOfOne()), nil))(t)))
+		},
+	} {
+		use()
+		t.Log(name)
+		s.inEachTx(t, sql.LevelRepeatableRead, nil, s.writeUnder(s.otherDatabase))
+		s.inEachTx(t, sql.LevelRepeatableRead, fencedstore.ErrInvalidArgument, s.writeUnder(s.otherPool))
+	}
+}
+
+// It is not parallel, because thousands of claims by hand make every lock doubtful for a moment.
+func TestOnlyADoubtfulLockNeedsASecondConnection(t *testing.T) {
+	s := newSite(t, "pgxpool")
+	role, login := s.newRole(t, "CONNECTION LIMIT 1")
+	s.exec(t, fmt.Sprintf("GRANT USAGE ON SCHEMA fencedstore TO %[1]s; GRANT EXECUTE ON ALL FUNCTIONS IN SCHEMA fencedstore TO %[1]s", role))
+	s.usePgx(t, openPool(t, login))
+
+	s.inEachTx(t, sql.LevelReadCommitted, nil, s.writeUnder(s.otherDatabase))
+	s.inEachTx(t, sql.LevelRepeatableRead, nil, s.writeUnder(memstore.New()))
+	s.inEachTx(t, sql.LevelRepeatableRead, nil, s.writeUnder(nil))
+	check(t, s.lock(t.Context(), s.otherDatabase, func(older context.Context, _ fencedstore.Fence) error {
+		tenures, _ := fencedstore.Tenures(older)
+		s.inEachTx(t, sql.LevelRepeatableRead, nil, func(ctx context.Context, tx openTx, id int64) error {
+			return tx.exec(fencedstore.WithTenures(ctx, tenures...), insert(id))
+		})
+		return nil
+	}))
+
+	must(s.raise(t.Context(), 0))(t) // the floor must not make the other database's fence look stale
+	for _, store := range []fencedstore.Claimer{s.otherDatabase, s.otherPool} {
+		s.inEachTx(t, sql.LevelRepeatableRead, fencedstore.ErrInvalidArgument, func(ctx context.Context, tx openTx, id int64) error {
+			err := s.writeUnder(store)(ctx, tx, id)
+			if !strings.Contains(fmt.Sprint(err), "53300") {
+				t.Errorf("got %v, want it to name the connection limit", err)
+			}
+			return err
+		})
+	}
+}
+
+func TestLargeSetOfAnotherDatabaseJoinsATransaction(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, "pgxpool")
+	names := make([]string, 40)
+	for i := range names {
+		names[i] = newName()
+	}
+	for _, level := range levels {
+		s.inEachTx(t, level, nil, func(ctx context.Context, tx openTx, id int64) error {
+			return s.locker.DoMany(ctx, names, listing(s.otherDatabase), func(ctx context.Context, _ []fencedstore.Fence) error {
+				return tx.exec(ctx, insert(id))
+			})
+		})
+	}
+}
+
+func TestLocksBeforeTheSnapshotMayBeOfTwoDatabases(t *testing.T) {
+	forEach(t, postgresClients, func(t *testing.T, s *site) {
+		t.Helper()
+		s.want(t, "the write", nil, func(id int64) error {
+			return s.transactions[0].run(t.Context(), fencedstore.Fence{}, sql.LevelRepeatableRead, func(ctx context.Context, tx openTx) error {
+				return s.lock(ctx, s.store, func(ctx context.Context, _ fencedstore.Fence) error {
+					return s.lock(ctx, s.otherPool, func(ctx context.Context, _ fencedstore.Fence) error {
+						return s.writeUnder(s.otherDatabase)(ctx, tx, id)
+					})
+				})
+			})
+		})
+	})
+}
+
+func TestLockWithAnUnknownStoreNeedsNoRightAfterSetRole(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, "pgxpool")
+	role, _ := s.newRole(t, "")
+	for store, want := range map[fencedstore.Claimer]error{memstore.New(): nil, s.store: fencedstore.ErrStale} {
+		s.inEachTx(t, sql.LevelReadCommitted, want, func(ctx context.Context, tx openTx, id int64) error {
+			check(t, tx.exec(ctx, "SET LOCAL ROLE "+role))
+			return s.lock(ctx, struct{ fencedstore.Claimer }{store}, func(ctx context.Context, f fencedstore.Fence) error {
+				overtake(t, store, f)
+				return tx.exec(ctx, fmt.Sprintf("INSERT INTO entry (id) SELECT %d WHERE current_user = '%s'", id, role))
+			})
+		})
+	}
+}
+
+func TestRowModeNeedsNoRightToGuard(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, "pgxpool")
+	role, login := s.newRole(t, "")
+	s.exec(t, fmt.Sprintf("GRANT USAGE ON SCHEMA fencedstore TO %[1]s; GRANT EXECUTE ON FUNCTION fencedstore.row_guard TO %[1]s", role))
+	store := must(postgres.New(openPool(t, login), &postgres.Options{ClaimDB: openPool(t, s.url)}))(t)
+	for _, source := range sources {
+		for _, outer := range []fencedstore.Claimer{store, struct{ *postgres.Store }{store}, s.otherDatabase} {
+			var want error
+			if outer == store && source.hasLease && source.listsStore {
+				want = postgres.ErrRights
+			}
+			s.want(t, fmt.Sprintf("%s with a %T", source.name, outer), want, func(id int64) error {
+				return source.hold(s, t.Context(), outer, func(ctx context.Context, _ fencedstore.Fence) error {
+					return s.lock(ctx, nil, func(ctx context.Context, f fencedstore.Fence) error { return upsert(t, store).write(ctx, f, id) })
+				})
+			})
+		}
+	}
+}

@@ -1,0 +1,59 @@
+package sabotage_test
+
+// skips are the pieces that keep a store from skipping a fence without proof.
+var skips = []sabotage{
+	{
+		name:   "a store of an unknown type may lead here",
+		file:   "fencedstore/internal/txguard/lock.go",
+		text:   "return !isOurs || name == string(pkg) || !slices.Contains(storePackages, name)",
+		by:     "return isOurs && name == string(pkg)",
+		caught: []catch{{nestingPkg, "TestEveryLockGuardsEveryWrite/pgxpool/a_Locker"}},
+	},
+	{
+		name:   "a store on another pool may lead here",
+		file:   "fencedstore/internal/txguard/lock.go",
+		text:   "name == string(pkg) || ",
+		caught: []catch{{nestingPkg, "TestEveryLockGuardsEveryWrite/mysql/a_Locker"}},
+	},
+	{
+		name:   "a fence without its stores may be claimed here",
+		file:   "fencedstore/internal/txguard/lock.go",
+		text:   "!l.hasOrigin || ",
+		caught: []catch{{nestingPkg, "TestEveryLockGuardsEveryWrite/pgxpool/an_HTTP_caller"}},
+	},
+	{
+		name:   "Postgres notes a claim by hand",
+		file:   "fencedstore/postgres/internal/claim/claim.go",
+		text:   "txguard.NoteClaim(ctx, pgerr.Package, f)",
+		by:     "_ = txguard.NoteClaim",
+		caught: []catch{{nestingPkg, "TestEveryLockGuardsEveryWrite/pgxpool/a_claim_by_hand"}},
+	},
+	{
+		name:   "a claim that the snapshot hides is looked up",
+		file:   "fencedstore/postgres/internal/pgguard/snapshot.go",
+		text:   "err != nil || claimed[i]",
+		by:     "err != nil || (false && claimed[i])",
+		caught: []catch{{nestingPkg, "TestEveryLockGuardsEveryWrite/pgx/a_Locker"}},
+	},
+	{
+		name:   "a failed lookup proves nothing",
+		file:   "fencedstore/postgres/internal/pgguard/snapshot.go",
+		text:   "err != nil || claimed[i]",
+		by:     "err == nil && claimed[i]",
+		caught: []catch{{nestingPkg, "TestOnlyADoubtfulLockNeedsASecondConnection"}},
+	},
+	{
+		name:   "row mode checks the fence of a leader",
+		file:   "fencedstore/postgres/internal/rowmode/table.go",
+		text:   "return pgsql.GuardIfPermitted(fs)",
+		by:     "return nil",
+		caught: []catch{{nestingPkg, "TestEveryLockGuardsEveryWrite/pgxpool/a_leader"}},
+	},
+	{
+		name:   "a leader excuses only an unrelated inner lock",
+		file:   "fencedstore/internal/txguard/fences.go",
+		text:   "return !inner.MayBeHere()",
+		by:     "return true",
+		caught: []catch{{nestingPkg, "TestLostMarkOfALeadersInnerLockIsNoticed"}},
+	},
+}
