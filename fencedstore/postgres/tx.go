@@ -90,7 +90,9 @@ import (
 //   - After SET LOCAL ROLE, the new role needs the privileges to run the guard. For a lock that does
 //     not list this store, those of the role that has logged in are enough.
 //   - Inside a savepoint, the guard is repeated after a rollback to an earlier savepoint, and at
-//     the commit. Send ROLLBACK TO by itself, or it fails with [ErrSavepoint].
+//     the commit. Send ROLLBACK TO by itself, or it fails with [ErrSavepoint]. A released lock's
+//     guard is not repeated after the rollback, unless the transaction has used tx.Conn, a prepared
+//     name or a query rewriter.
 //   - If the same resource is locked again before the transaction ends, the transaction blocks that
 //     claim, which fails with an ErrInvalidArgument after Options.EvictAfter. Hold all locks with
 //     DoMany instead. Another caller in the same process can get that error too, if it locks the

@@ -56,4 +56,16 @@ var skips = []sabotage{
 		by:     "return true",
 		caught: []catch{{nestingPkg, "TestLostMarkOfALeadersInnerLockIsNoticed"}},
 	},
+	{
+		name:   "no guard is retired after unseen SQL",
+		file:   "fencedstore/internal/txguard/tracker.go",
+		text:   " || t.unseenSQL",
+		caught: []catch{{nestingPkg, "TestReleasedLockStillGuardsARepoAfterUnseenSQL"}},
+	},
+	{
+		name:   "a COMMIT counts before its rows are closed",
+		file:   "fencedstore/internal/sqlwrap/statement.go",
+		text:   "c.tx.endedBySQL = true",
+		caught: []catch{{nestingPkg, "TestFenceIsRefusedAfterACommitWhoseRowsAreOpen"}},
+	},
 }

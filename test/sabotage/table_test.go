@@ -648,9 +648,9 @@ var protections = []sabotage{
 	},
 	{
 		name:   "a lock that is older than its transaction blocks no claim",
-		file:   "internal/bridge/lease.go",
-		text:   "ok && l.AcquiredAt() < m",
-		by:     "ok && l.AcquiredAt() < m && false",
+		file:   "internal/bridge/origin.go",
+		text:   "o.ClaimedAt < m",
+		by:     "false",
 		caught: []catch{{"./fencedstore/mysql", "TestLockOlderThanItsTransactionCostsNoSecondRead"}},
 	},
 	{

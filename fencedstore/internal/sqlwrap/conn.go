@@ -55,6 +55,7 @@ func (c *guardedConn) Unwrap() driver.Conn {
 	c.checkout.used = true
 	if c.tx != nil {
 		c.tx.tracker.DisableRestart()
+		c.tx.tracker.NoteUnseenSQL()
 	}
 	return c.Driver()
 }

@@ -165,6 +165,7 @@ func (c *guardedConn) beginStatement(ctx context.Context, st statement) (*guarde
 	}
 	c.checkout.used = true
 	if tx == nil || !tx.tracker.Active() {
+		c.beginUnguarded(st.text)
 		return nil, nil
 	}
 	return tx, nil
@@ -208,24 +209,28 @@ func (c *guardedConn) beginImplicit(ctx context.Context, st statement) error {
 // sqltext.End because of COMMIT AND CHAIN, and sqltext.Standalone because of MySQL's CALL.
 const mayLeaveOpen = sqltext.Begin | sqltext.End | sqltext.Standalone
 
-// endUnguarded records whether an unguarded statement may have begun or ended a transaction. It
+// beginUnguarded records that an unguarded statement may begin or end a transaction. That cannot
+// wait for the statement's end, because the next call may come while its rows are still open.
+func (c *guardedConn) beginUnguarded(text sqltext.Text) {
+	if text.Has(mayLeaveOpen) {
+		c.mayHaveStrayTx = true
+	}
+	if c.tx != nil && text.Has(sqltext.End) {
+		c.tx.endedBySQL = true
+	}
+}
+
+// endUnguarded records whether a failed unguarded statement may have left a transaction open. It
 // converts the statement's err into the error for the caller.
 func (c *guardedConn) endUnguarded(text sqltext.Text, err error) error {
 	if errors.Is(err, driver.ErrSkip) { // nothing was sent
 		return err
 	}
-	if text.Has(mayLeaveOpen) {
-		c.mayHaveStrayTx = true
-		if err != nil {
-			c.strayTxAbandoned = true
-		}
+	if err != nil && text.Has(mayLeaveOpen) {
+		c.strayTxAbandoned = true
 	}
 	switch {
-	case !text.Has(sqltext.Begin | sqltext.End):
-	case c.tx != nil:
-		if text.Has(sqltext.End) {
-			c.tx.endedBySQL = true
-		}
+	case c.tx != nil || !text.Has(sqltext.Begin|sqltext.End):
 	case err != nil: // a transaction may be open, and after an error the caller might not end it
 		c.Discard()
 	default:

@@ -33,6 +33,7 @@ type Tracker struct {
 	prologue     []Statement // the SET, LOCK TABLE and similar statements to replay after a restart
 	guardRan     bool        // a guard query has run since the latest BEGIN, so it may be too late for SET TRANSACTION
 	hasSavepoint bool        // a statement may have set a savepoint
+	unseenSQL    bool        // the caller may have sent a ROLLBACK TO that the Tracker could not see
 	hasLateLocks bool        // a lock was added after BEGIN, so Close must unregister it from lateLocks
 }
 
@@ -78,6 +79,9 @@ func (t *Tracker) First() fencedstore.Fence { return t.guards[0].fence }
 // DisableRestart records that the caller may run statements that bypass the Tracker. From then on the
 // Tracker never restarts the transaction, because a restart would undo their writes.
 func (t *Tracker) DisableRestart() { t.pastPrologue = true }
+
+// NoteUnseenSQL records that the caller may send SQL whose text the Tracker does not get.
+func (t *Tracker) NoteUnseenSQL() { t.unseenSQL = true }
 
 // Before must be called before each SQL string is sent, with the string's arguments. It runs the
 // guard for any new fence in ctx, and tracks savepoints.
@@ -177,8 +181,11 @@ func (t *Tracker) dropSavepointGuards() {
 // retireReleased keeps the guards of released locks from being resent after a ROLLBACK TO. The
 // rollback that dropped a guard also undid the writes made under it, so there is nothing left to
 // protect.
+//
+// After unseen SQL, that is not certain. An unseen rollback may have dropped the guard earlier, and
+// the writes since then may still stand.
 func (t *Tracker) retireReleased() {
-	if !t.pending {
+	if !t.pending || t.unseenSQL {
 		return
 	}
 	for i, g := range t.guards {

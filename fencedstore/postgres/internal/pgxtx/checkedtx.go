@@ -110,7 +110,7 @@ func (c *checkedTx) Prepare(ctx context.Context, name, sql string) (*pgconn.Stat
 
 // Conn implements pgx.Tx.
 func (c *checkedTx) Conn() *pgx.Conn {
-	c.state.uncheckedSQL = true
+	c.state.noteUncheckedSQL()
 	c.noteRawAccess()
 	return c.Tx.Conn()
 }

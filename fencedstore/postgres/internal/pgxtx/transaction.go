@@ -98,9 +98,16 @@ func (t *transaction) status() byte { return t.tx.Conn().PgConn().TxStatus() }
 func (t *transaction) describe(sql string, args []any) sqltext.Text {
 	text := sqlscan.Classify(sql)
 	if hidesText(sql, args) && len(text.Commands) == 0 {
-		t.uncheckedSQL = true
+		t.noteUncheckedSQL()
 	}
 	return text
+}
+
+func (t *transaction) noteUncheckedSQL() {
+	t.uncheckedSQL = true
+	if t.tracker != nil {
+		t.tracker.NoteUnseenSQL()
+	}
 }
 
 // admit returns nil if a statement may be sent. It first guards the transaction with any new fences

@@ -1,0 +1,117 @@
+package nesting_test
+
+import (
+	"context"
+	"database/sql"
+	"database/sql/driver"
+	"errors"
+	"testing"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/postgres"
+)
+
+// The tests here end a guard with SQL whose effect the wrapper sees late, or never.
+
+func TestFenceIsRefusedAfterACommitWhoseRowsAreOpen(t *testing.T) {
+	forEach(t, []string{"pgx", "postgres", "pg", "mysql"}, func(t *testing.T, s *site) {
+		t.Helper()
+		s.want(t, "the write", fencedstore.ErrInvalidArgument, func(id int64) error {
+			return inSQLTx(context.WithoutCancel(t.Context()), s.db, sql.LevelDefault, func(ctx context.Context, tx *sql.Tx) error {
+				rows, err := tx.QueryContext(ctx, "commit")
+				check(t, errors.Join(err, rows.Err()))
+				defer func() { _ = rows.Close() }()
+				return s.lock(ctx, s.store, func(ctx context.Context, f fencedstore.Fence) error {
+					_, _ = tx.ExecContext(ctx, read)
+					overtake(t, s.otherPool, f)
+					return errorOf(tx.ExecContext(ctx, insert(id)))
+				})
+			})
+		})
+	})
+}
+
+func TestFenceIsRefusedAfterABeginWhoseRowsAreOpen(t *testing.T) {
+	forEach(t, []string{"pgx", "postgres", "pg", "mysql"}, func(t *testing.T, s *site) {
+		t.Helper()
+		ctx := context.WithoutCancel(t.Context())
+		conn := closeLater(t, must(s.db.Conn(ctx))(t))
+		rows, err := conn.QueryContext(ctx, "begin")
+		check(t, errors.Join(err, rows.Err()))
+		defer func() { _ = rows.Close() }()
+		s.want(t, "the write", fencedstore.ErrInvalidArgument, func(id int64) error {
+			return s.lock(ctx, s.store, func(ctx context.Context, _ fencedstore.Fence) error {
+				return errorOf(conn.ExecContext(ctx, insert(id)))
+			})
+		})
+	})
+}
+
+// writeAfterUnseenRollback leaves a write in the transaction whose guard is gone, and whose lock
+// has a new holder.
+func (s *site) writeAfterUnseenRollback(t *testing.T, id int64, unseen func(query string) error) body {
+	t.Helper()
+	return func(ctx context.Context, tx openTx) error {
+		check(t, tx.exec(ctx, "SAVEPOINT a"))
+		var fence fencedstore.Fence
+		check(t, s.lock(ctx, s.store, func(ctx context.Context, f fencedstore.Fence) error {
+			fence = f
+			check(t, tx.exec(ctx, insert(id)))
+			check(t, unseen("ROLLBACK TO a"))
+			check(t, tx.exec(ctx, insert(id)))
+			check(t, tx.exec(ctx, "SAVEPOINT b"))
+			return tx.exec(ctx, "ROLLBACK TO b")
+		}))
+		overtake(t, s.store, fence)
+		return nil
+	}
+}
+
+type rewriteAs string
+
+func (r rewriteAs) RewriteQuery(context.Context, *pgx.Conn, string, []any) (string, []any, error) {
+	return string(r), nil, nil
+}
+
+func TestReleasedLockStillGuardsARepoAfterUnseenSQL(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, "pgxpool")
+	ctx := t.Context()
+	repo := s.pgx.RepoWith(&postgres.RepoOptions{AllowUnfenced: true})
+	for name, send := range map[string]func(tx pgx.Tx, query string) error{
+		"Conn":       func(tx pgx.Tx, query string) error { return errorOf(tx.Conn().Exec(ctx, query)) },
+		"a rewriter": func(tx pgx.Tx, query string) error { return errorOf(tx.Exec(ctx, read, rewriteAs(query))) },
+		"a prepared name": func(tx pgx.Tx, query string) error {
+			must(tx.Prepare(ctx, "undo", query))(t)
+			return errorOf(tx.Exec(ctx, "undo"))
+		},
+	} {
+		s.want(t, name, fencedstore.ErrStale, func(id int64) error {
+			return pgx.BeginFunc(ctx, repo, func(tx pgx.Tx) error {
+				return s.writeAfterUnseenRollback(t, id, func(query string) error { return send(tx, query) }).onPgx(ctx, tx)
+			})
+		})
+	}
+}
+
+func TestReleasedLockStillGuardsAHandleAfterUnseenSQL(t *testing.T) {
+	forEach(t, []string{"pgx", "postgres", "pg", "mysql"}, func(t *testing.T, s *site) {
+		t.Helper()
+		ctx := t.Context()
+		conn := closeLater(t, must(s.db.Conn(ctx))(t))
+		unseen := func(query string) error {
+			return conn.Raw(func(raw any) error {
+				wrapper, _ := raw.(interface{ Unwrap() driver.Conn })
+				below, _ := wrapper.Unwrap().(driver.ExecerContext)
+				return errorOf(below.ExecContext(ctx, query, nil))
+			})
+		}
+		s.want(t, "the commit", fencedstore.ErrStale, func(id int64) error {
+			tx := must(conn.BeginTx(ctx, nil))(t)
+			check(t, s.writeAfterUnseenRollback(t, id, unseen).onSQL(ctx, tx))
+			return tx.Commit()
+		})
+	})
+}
