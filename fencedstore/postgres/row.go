@@ -25,6 +25,9 @@ import (
 // call fencedstore.guard. Without that right, the call fails with [ErrRights] if a Locker's lock
 // lists this very Store, and otherwise checks only the row's fence.
 //
+// Under a large DoMany, each call therefore checks every lock that may use Postgres. If each lock
+// covers only its own row, give the locks no Stores, or pass [fencedstore.WithoutFences].
+//
 // A returned bool says whether the row was changed. The errors are:
 //
 //   - a *[fencedstore.StaleError] if the row has a newer fence

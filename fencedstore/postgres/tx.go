@@ -21,9 +21,8 @@ import (
 //
 // fn must send what belongs to the transaction through tx: anything else is not guarded.
 //
-// A lock that fn takes guards tx too, if its Stores have a Store or SQLStore of this database, or a
-// type that embeds one. Send the statements with that lock's context; see "Locks inside a
-// transaction" below.
+// A lock that fn takes guards tx too, if one of its Stores claims in this database. Send the
+// statements with that lock's context; see "Locks inside a transaction" below.
 //
 // Savepoints (tx.Begin) are fine. If fn calls tx.Commit, InTx returns the result of that commit. If
 // fn calls tx.Rollback, InTx returns fn's error or pgx.ErrTxClosed. COMMIT, ROLLBACK and similar
@@ -61,9 +60,9 @@ import (
 //   - If the lock's Stores include a store on the call's pool or *sql.DB, the call returns
 //     ErrNotClaimed. The Do of a leader.Fencer counts as a lock.
 //   - A [Repo] and a handle from [OpenSQL] also return ErrNotClaimed for the innermost lock or set,
-//     unless an outer lock lists such a store. If only a leader.Fencer does, the innermost lock must
-//     be unrelated to Postgres. An innermost fence without a lease, such as a leader's or a
-//     request's, always needs its claim.
+//     with two exceptions. Inside a Locker's lock that lists such a store, any lock may lack its
+//     claim. Inside a leader.Fencer that lists one, a lock that is unrelated to Postgres may.
+//     Neither exception applies to a fence without a lease, such as a leader's or a request's.
 //   - For any other lock, the fence is skipped, even if the database has lost or forgotten its
 //     claim. Checking such locks costs one more statement.
 //
@@ -91,8 +90,8 @@ import (
 //     not list this store, those of the role that has logged in are enough.
 //   - Inside a savepoint, the guard is repeated after a rollback to an earlier savepoint, and at
 //     the commit. Send ROLLBACK TO by itself, or it fails with [ErrSavepoint]. A released lock's
-//     guard is not repeated after the rollback, unless the transaction has used tx.Conn, a prepared
-//     name or a query rewriter.
+//     guard is not repeated after the rollback. But once the transaction has used tx.Conn, a prepared
+//     name or a query rewriter, that holds only for the Rollback of a nested pgx.Tx.
 //   - If the same resource is locked again before the transaction ends, the transaction blocks that
 //     claim, which fails with an ErrInvalidArgument after Options.EvictAfter. Hold all locks with
 //     DoMany instead. Another caller in the same process can get that error too, if it locks the

@@ -175,3 +175,16 @@ func TestRowModeNeedsNoRightToGuard(t *testing.T) {
 		}
 	}
 }
+
+func TestLookupReplacesADeadConnection(t *testing.T) {
+	forEach(t, postgresClients, func(t *testing.T, s *site) {
+		t.Helper()
+		s.admin.SetMaxOpenConns(1)
+		s.transactions = s.transactions[:1]
+		s.inEachTx(t, sql.LevelRepeatableRead, nil, func(ctx context.Context, tx openTx, id int64) error {
+			check(t, s.writeUnder(s.otherDatabase)(ctx, tx, -id))
+			s.exec(t, "SELECT pg_terminate_backend(pid, 20000) FROM pg_stat_activity WHERE datname = current_database() AND state = 'idle'")
+			return s.writeUnder(s.otherDatabase)(ctx, tx, id)
+		})
+	})
+}

@@ -115,3 +115,24 @@ func TestReleasedLockStillGuardsAHandleAfterUnseenSQL(t *testing.T) {
 		})
 	})
 }
+
+// Whatever unseen SQL did, the rollback of the nested transaction has undone all writes of the lock.
+func TestLockOfARolledBackNestedTransactionIsLetGoAfterUnseenSQL(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, "pgxpool")
+	ctx := t.Context()
+	s.want(t, "the batch", nil, func(id int64) error {
+		return pgx.BeginFunc(ctx, s.pgx.RepoWith(&postgres.RepoOptions{AllowUnfenced: true}), func(tx pgx.Tx) error {
+			_ = tx.Conn().TypeMap()
+			item := must(tx.Begin(ctx))(t)
+			var fence fencedstore.Fence
+			check(t, s.lock(ctx, s.store, func(ctx context.Context, f fencedstore.Fence) error {
+				fence = f
+				return errorOf(item.Exec(ctx, insert(id)))
+			}))
+			check(t, item.Rollback(ctx))
+			overtake(t, s.store, fence)
+			return errorOf(tx.Exec(ctx, insert(id)))
+		})
+	})
+}

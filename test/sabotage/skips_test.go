@@ -52,14 +52,15 @@ var skips = []sabotage{
 	{
 		name:   "a leader excuses only an unrelated inner lock",
 		file:   "fencedstore/internal/txguard/fences.go",
-		text:   "return !inner.MayBeHere()",
+		text:   "return inner.seemsElsewhere()",
 		by:     "return true",
 		caught: []catch{{nestingPkg, "TestLostMarkOfALeadersInnerLockIsNoticed"}},
 	},
 	{
 		name:   "no guard is retired after unseen SQL",
 		file:   "fencedstore/internal/txguard/tracker.go",
-		text:   " || t.unseenSQL",
+		text:   "t.unseenSQL && !g.undone",
+		by:     "false",
 		caught: []catch{{nestingPkg, "TestReleasedLockStillGuardsARepoAfterUnseenSQL"}},
 	},
 	{

@@ -123,7 +123,7 @@ func (e enclosingLocks) standsInFor(inner Lock) bool {
 	case e.lease == nil:
 		// Programs with a leader.Fencer rely on a required inner fence, even if its store has
 		// another handle: a lost claim is noticed, and MySQL guards before the first write.
-		return !inner.MayBeHere()
+		return inner.seemsElsewhere()
 	}
 	return true
 }

@@ -32,11 +32,17 @@ func (l Lock) isHere() bool {
 
 // MayBeHere is false only if the fence is known not to have been claimed in the database. Otherwise
 // a store must ask the database before it skips the fence.
-func (l Lock) MayBeHere() bool {
+func (l Lock) MayBeHere() bool { return l.mayBeHere(l.origin.ClaimedAt) }
+
+// seemsElsewhere is the opposite of MayBeHere, except that it does not suspect a claim by hand that
+// the process has forgotten. It is no reason to skip a fence unread.
+func (l Lock) seemsElsewhere() bool { return !l.mayBeHere(bridge.Now()) }
+
+func (l Lock) mayBeHere(since bridge.Moment) bool {
 	if !l.hasOrigin || mayLeadTo(l.db.Package, l.origin.Stores) {
 		return true
 	}
-	return claimsByHand.mayHave(claimByHand{l.db.Package, l.Fence}, l.origin.ClaimedAt)
+	return claimsByHand.mayHave(claimByHand{l.db.Package, l.Fence}, since)
 }
 
 // storePackages lists our packages whose stores keep their marks themselves. They are matched by
@@ -95,9 +101,9 @@ func (s *claimSet) add(c claimByHand) {
 	s.claims[c] = true
 }
 
-// mayHave reports whether c is in the set, or may have been cleared since its lock was acquired.
-func (s *claimSet) mayHave(c claimByHand, acquiredAt bridge.Moment) bool {
+// mayHave reports whether c is in the set, or may have been cleared since the given moment.
+func (s *claimSet) mayHave(c claimByHand, since bridge.Moment) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.claims[c] || acquiredAt < s.clearedAt
+	return s.claims[c] || since < s.clearedAt
 }

@@ -2,6 +2,7 @@ package txguard
 
 import (
 	"testing"
+	"time"
 
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/internal/bridge"
@@ -23,5 +24,19 @@ func TestClearedClaimsCastDoubtOnlyOnOlderLocks(t *testing.T) {
 	}
 	if s.mayHave(claim(-1), bridge.Now()) {
 		t.Error("a new lock without a claim is in doubt, want it known")
+	}
+}
+
+func TestLeaderExcusesAnInnerLockHoweverManyClaimsFollow(t *testing.T) {
+	t.Parallel()
+	f := fencedstore.Fence{Resource: "inner", ID: 1, Holder: "h"}
+	ctx := fencedstore.NewLeaseContext(t.Context(), f, func() time.Duration { return time.Hour })
+	ctx = bridge.WithOrigin(ctx, f, bridge.Origin{ClaimedAt: bridge.Now()})
+	inner := Database{Package: "postgres"}.lock(ctx, fencedstore.Tenure{Fence: f, Lease: fencedstore.LeaseOf(ctx, f)})
+	for id := range int64(maxClaimsByHand + 1) {
+		NoteClaim(t.Context(), "postgres", fencedstore.Fence{ID: id})
+	}
+	if leader := (enclosingLocks{exist: true}); !leader.standsInFor(inner) {
+		t.Error("the lock without stores is required, want it optional")
 	}
 }

@@ -44,6 +44,7 @@ type guardState struct {
 	status      status
 	required    bool
 	inSavepoint bool
+	undone      bool // a rollback has undone everything since the fence joined
 }
 
 type status int8
@@ -82,6 +83,16 @@ func (t *Tracker) DisableRestart() { t.pastPrologue = true }
 
 // NoteUnseenSQL records that the caller may send SQL whose text the Tracker does not get.
 func (t *Tracker) NoteUnseenSQL() { t.unseenSQL = true }
+
+// Len returns the number of fences that have joined the transaction.
+func (t *Tracker) Len() int { return len(t.guards) }
+
+// NoteUndone records a successful rollback to a savepoint that was set when Len returned n.
+func (t *Tracker) NoteUndone(n int) {
+	for i := n; i < len(t.guards); i++ {
+		t.guards[i].undone = true
+	}
+}
 
 // Before must be called before each SQL string is sent, with the string's arguments. It runs the
 // guard for any new fence in ctx, and tracks savepoints.
@@ -185,10 +196,13 @@ func (t *Tracker) dropSavepointGuards() {
 // After unseen SQL, that is not certain. An unseen rollback may have dropped the guard earlier, and
 // the writes since then may still stand.
 func (t *Tracker) retireReleased() {
-	if !t.pending || t.unseenSQL {
+	if !t.pending {
 		return
 	}
 	for i, g := range t.guards {
+		if t.unseenSQL && !g.undone {
+			continue
+		}
 		if g.status == pending && g.inSavepoint && g.lease != nil && g.lease.Released() {
 			t.guards[i].status = retired
 			t.revision = fencedstore.Revision{}
@@ -319,6 +333,7 @@ func (t *Tracker) guardPending(ctx context.Context) error {
 			t.guards[i].status = held
 			t.guards[i].inSavepoint = at == InSavepoint
 			t.guards[i].recent = nil
+			t.guards[i].undone = false
 		}
 	}
 	t.pending = false

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/jackc/pgx/v5/pgconn"
+
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/internal/txguard"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgerr"
@@ -49,12 +51,25 @@ func (g *Guarder) lookUpRecent(ctx context.Context, recent []txguard.Lock) (look
 	}
 	ctx, cancel := context.WithTimeout(fencedstore.WithoutFences(ctx), lookupTimeout)
 	defer cancel()
-	claimed, err := g.LookUp(ctx, fences)
+	claimed, err := g.lookUpWithRetry(ctx, fences)
 	l := lookup{applies: make(map[fencedstore.Fence]bool, len(fences)), err: err}
 	for i, f := range fences {
 		l.applies[f] = err != nil || claimed[i]
 	}
 	return l, nil
+}
+
+// maxLookups allows for a pool whose idle connections have all died.
+const maxLookups = 32
+
+func (g *Guarder) lookUpWithRetry(ctx context.Context, fences []fencedstore.Fence) ([]bool, error) {
+	for attempt := 1; ; attempt++ {
+		claimed, err := g.LookUp(ctx, fences)
+		lostConnection := err != nil && (!pgerr.NotCommitted(err, true) || pgconn.SafeToRetry(err))
+		if !lostConnection || ctx.Err() != nil || attempt == maxLookups {
+			return claimed, err
+		}
+	}
 }
 
 // settle returns fs with each fence of the lookup either required or left out.

@@ -35,7 +35,11 @@ func (c *checkedTx) Begin(ctx context.Context) (pgx.Tx, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &nestedTx{checkedTx{nested, c.state}, name}, nil
+	n := &nestedTx{checkedTx: checkedTx{nested, c.state}, name: name}
+	if t := c.state.tracker; t != nil {
+		n.olderFences = t.Len()
+	}
+	return n, nil
 }
 
 // Exec implements pgx.Tx.
@@ -131,7 +135,8 @@ func (c *checkedTx) noteRawAccess() {
 // nestedTx is a savepoint.
 type nestedTx struct {
 	checkedTx
-	name string
+	name        string
+	olderFences int // how many fences had joined before the savepoint
 }
 
 // Rollback implements pgx.Tx.
@@ -139,6 +144,9 @@ func (n *nestedTx) Rollback(ctx context.Context) error {
 	err := n.Tx.Rollback(ctx)
 	if t := n.state; t.tracker != nil && !errors.Is(err, pgx.ErrTxClosed) {
 		_ = t.tracker.Before(ctx, sqlscan.Scan("rollback to "+n.name)) // only records the rollback, and cannot fail
+		if err == nil {
+			t.tracker.NoteUndone(n.olderFences)
+		}
 	}
 	return err
 }
