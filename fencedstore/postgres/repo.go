@@ -49,6 +49,7 @@ type RepoOptions struct {
 // The guard shares a batch with the statement, so most calls take one round trip. These take three:
 //
 //   - CopyFrom, CALL, DO, ANALYZE and an SQL string with several statements
+//   - a batch that begins with SET TRANSACTION or LOCK TABLE, which takes a few more
 //   - a call with option arguments of pgx, such as a QueryExecMode
 //   - Exec without arguments or with the caller's own query rewriter, unless the pool has the mode
 //     exec or simple_protocol
@@ -65,6 +66,10 @@ type RepoOptions struct {
 //   - In the simple protocol, such a batch cannot call a prepared statement by name.
 //   - If the context ends during a batch, the error is an ErrUnknownOutcome.
 //   - If a callback of a batch fails and the batch was committed, the error is a *[CallbackError].
+//   - SET TRANSACTION can fail with SQLSTATE 25001 if it is prepared, or comes after a Prepare or
+//     tx.Conn. It works in more batches than on the pool.
+//   - If a transaction uses tx.Conn or a prepared name, RESET ALL looks like a COMMIT. The
+//     transaction is rolled back with an ErrUnknownOutcome.
 //   - Rollback on a lost connection returns nil.
 //   - A Repo refuses even a stale holder's cleanup, such as a deferred RESET. If the Store's DB is
 //     a single connection, that connection stays open and keeps whatever the holder has SET. So

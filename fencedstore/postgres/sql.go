@@ -88,6 +88,9 @@ func OpenSQL(driverName, dataSourceName string, opts *ConnectorOptions) (*sql.DB
 //     rolls the statement back. An error among the rows may come from Query instead of Rows.Err.
 //   - After SET ROLE, the new role needs the privileges to run the guard in two cases: if it is set
 //     for the whole session, or if a lock is taken later inside the transaction.
+//   - SET TRANSACTION can fail with SQLSTATE 25001 after a savepoint.
+//   - Except at read committed, a fence cannot join a read-only transaction after a query or a
+//     savepoint. That is an ErrInvalidArgument.
 //   - A transaction obeys default_transaction_read_only, although lib/pq begins it with READ WRITE.
 //   - A transaction that is idle for long may be ended: see [Options].IdleTimeout.
 //

@@ -144,7 +144,8 @@ func (s *Store) InTxOptions(ctx context.Context, f fencedstore.Fence, opts pgx.T
 }
 
 // SendBatch runs b under the guard of f: guard and batch are one transaction
-// and one round trip. It commits all of b or nothing.
+// and one round trip. It commits all of b or nothing. A batch that begins with SET TRANSACTION or
+// LOCK TABLE takes more round trips, because those must precede the guard.
 //
 // Callbacks on the queued queries read the results, as in pgx. Results can arrive before the
 // commit, so rely only on the returned error:

@@ -58,7 +58,7 @@ func (fn body) onSQL(ctx context.Context, tx *sql.Tx) error {
 	return fn(ctx, openTx{
 		exec: func(ctx context.Context, query string) error { return errorOf(tx.ExecContext(ctx, query)) },
 		prepare: func(ctx context.Context, query string) error {
-			return errorOf(tx.PrepareContext(ctx, query)) //nolint:sqlclosecheck // the transaction closes it
+			return errorOf(tx.PrepareContext(ctx, query))
 		},
 	})
 }

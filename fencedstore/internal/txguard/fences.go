@@ -133,9 +133,6 @@ func (e enclosingLocks) standsInFor(inner Lock) bool {
 func (db Database) TakenInside(ctx context.Context) Source {
 	began := bridge.Now()
 	return func(statement context.Context) Fences {
-		if statement.Err() != nil { // a canceled statement is never sent, so it needs no guard
-			return Fences{}
-		}
 		fs := Fences{revision: fencedstore.RevisionOf(statement)}
 		var optional []fencedstore.Fence
 		for _, t := range slices.Concat(fencedstore.Tenures(statement)) {

@@ -1,6 +1,7 @@
 package txguard
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -118,7 +119,7 @@ func (t *Tracker) Before(ctx context.Context, text sqltext.Text, args ...any) er
 		if text.Statements > 0 {
 			t.pastPrologue = true
 		}
-	case !t.pastPrologue:
+	case !t.pastPrologue && ctx.Err() == nil: // a restart must not replay what the driver has refused to send
 		t.prologue = append(t.prologue, Statement{text.Prologue.SQL, args})
 	}
 	// A Standalone statement, such as MySQL's CALL, can set a savepoint that its text does not show.
@@ -142,6 +143,11 @@ func (t *Tracker) prepare(ctx context.Context, next sqltext.Prologue) error {
 	if err := t.join(ctx); err != nil {
 		return err
 	}
+	if t.pending || t.mayRestartFor(next) {
+		if err := t.checkContext(ctx, t.First()); err != nil {
+			return err
+		}
+	}
 	if err := t.restartFor(ctx, next); err != nil {
 		return err
 	}
@@ -149,6 +155,15 @@ func (t *Tracker) prepare(ctx context.Context, next sqltext.Prologue) error {
 		return nil
 	}
 	return t.guardPending(ctx)
+}
+
+// checkContext refuses a statement whose context has ended before its guard could be sent. As with
+// the bare driver, the transaction goes on.
+func (t *Tracker) checkContext(ctx context.Context, f fencedstore.Fence) error {
+	if err := t.db.Package.CheckCall(ctx, "guard", f); err != nil {
+		return &StatementError{err}
+	}
+	return nil
 }
 
 // Covers reports whether a statement with ctx needs no further guard.
@@ -225,7 +240,7 @@ func (t *Tracker) join(ctx context.Context) error {
 		if g != nil && g.status != retired && (g.required || !required) {
 			continue
 		}
-		if err := t.db.Package.CheckCall(ctx, "guard", f); err != nil {
+		if err := cmp.Or(f.Validate(), t.checkContext(ctx, f)); err != nil {
 			return err
 		}
 		if g == nil {
@@ -285,10 +300,15 @@ func (t *Tracker) add(ctx context.Context, f fencedstore.Fence) *guardState {
 	return &t.guards[len(t.guards)-1]
 }
 
+func (t *Tracker) mayRestartFor(next sqltext.Prologue) bool {
+	guardIsInTheWay := t.guardRan || !next.Whole
+	return t.Active() && !t.pastPrologue && next.MayNeedToRunFirst() && guardIsInTheWay
+}
+
 // restartFor restarts the transaction if the upcoming SQL string begins with a statement that must
 // precede the guards, such as SET TRANSACTION.
 func (t *Tracker) restartFor(ctx context.Context, next sqltext.Prologue) error {
-	if t.pastPrologue || !next.MayNeedToRunFirst() || !t.Active() || (next.Whole && !t.guardRan) {
+	if !t.mayRestartFor(next) {
 		return nil
 	}
 	if restarted, err := t.tx.Restart(ctx, next, t.prologue, t.hasSavepoint); !restarted || err != nil {

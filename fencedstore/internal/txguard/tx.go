@@ -17,7 +17,8 @@ var (
 )
 
 // StatementError wraps an error from the application's own SQL, as opposed to a guard.
-// [Tracker.Before] returns it if a statement that it ran early, such as LOCK TABLE, has failed.
+// [Tracker.Before] returns it if a statement that it ran early, such as LOCK TABLE, has failed, or if
+// the statement's context has ended.
 //
 // The caller should return Err instead of running the SQL again. It need not roll back.
 type StatementError struct{ Err error }

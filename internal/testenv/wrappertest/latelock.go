@@ -102,3 +102,16 @@ func (w Client) wantLockAfterSnapshotRefused(resource string, level sql.Isolatio
 	}
 	_ = tx.commit()
 }
+
+func lateFenceOfAReadOnlySnapshotIsAnInvalidArgument(w Client) {
+	held, _ := w.lock(w.deadline(), "r", 1)
+	for _, level := range []sql.IsolationLevel{sql.LevelReadUncommitted, sql.LevelRepeatableRead, sql.LevelSerializable} {
+		opts := sql.TxOptions{Isolation: level, ReadOnly: true}
+		readTwice := func(tx Handle) error {
+			check(w.T, tx.Scan(w.deadline(), ReadBalance, new(int64)))
+			return tx.Scan(held, ReadBalance, new(int64))
+		}
+		w.Want(level.String(), w.inTxOptions(w.deadline(), opts, readTwice), fencedstore.ErrInvalidArgument)
+		w.Want("the remedy", w.inTxOptions(held, opts, readTwice), nil)
+	}
+}

@@ -60,6 +60,7 @@ var cases = map[string]func(Client){
 	"LateFenceGuardsInsideASavepoint":                     lateFenceGuardsInsideASavepoint,
 	"ReadOnlyInAnySpellingIsNoFailover":                   readOnlyInAnySpellingIsNoFailover,
 	"LateFenceKeepsTheChosenAccessMode":                   lateFenceKeepsTheChosenAccessMode,
+	"LateFenceOfAReadOnlySnapshotIsAnInvalidArgument":     lateFenceOfAReadOnlySnapshotIsAnInvalidArgument,
 	"LockTakenAfterTheSnapshotIsAnInvalidArgument":        lockTakenAfterTheSnapshotIsAnInvalidArgument,
 	"LoopOverAWriteMayUpdateItsRows":                      loopOverAWriteMayUpdateItsRows,
 	"LostCommitIsUnknownAndNeverRetried":                  lostCommitIsUnknownAndNeverRetried,

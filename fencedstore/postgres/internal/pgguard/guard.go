@@ -153,7 +153,26 @@ func (g *Guarder) guard(ctx context.Context, fs txguard.Fences, at txguard.Posit
 	default:
 		err = g.guardLate(ctx, fs, at)
 	}
+	if g.cannotLockRow(err, at) {
+		return fs, &fencedstore.ArgumentError{
+			Package: string(pgerr.Package), Name: "transaction", Err: err,
+			Reason: fmt.Sprintf("is read-only and %s, so %v cannot join it after a query or a savepoint:"+
+				" begin the transaction with the lock's context, or use read committed", g.isolation, fs.First()),
+		}
+	}
 	return fs, g.explainSnapshot(err, fs, at, found)
+}
+
+// cannotLockRow reports whether a guard has failed because the caller's READ ONLY can no longer be
+// lifted. Except at READ COMMITTED, the guard must lock a row.
+func (g *Guarder) cannotLockRow(err error, at txguard.Position) bool {
+	if !g.CallerSetReadOnly() || g.isolation == "" || g.isolation == readCommitted {
+		return false
+	}
+	if at == txguard.AtStart {
+		return pgerr.HasCode(err, pgerr.CodeActiveTransaction) // of setReadWrite, after a Prepare
+	}
+	return pgerr.HasCode(err, pgerr.CodeReadOnly)
 }
 
 func (g *Guarder) guardAtStart(ctx context.Context, fs txguard.Fences) error {
@@ -174,13 +193,12 @@ func (g *Guarder) guardAtStart(ctx context.Context, fs txguard.Fences) error {
 		return err
 	}
 	if readOnly {
-		isolation, err := g.Client.QueryText(ctx, showIsolation)
-		if err != nil {
+		if err := g.readIsolation(ctx); err != nil {
 			return err
 		}
 		// At READ COMMITTED, the guard works in a read-only transaction. Do not switch to READ
 		// WRITE, which would fail if the caller has already prepared a query.
-		if isolation == "read committed" {
+		if g.isolation == readCommitted {
 			return g.run(ctx, statements...)
 		}
 		// At higher isolation levels, the guard locks a row, which needs READ WRITE.
@@ -210,6 +228,7 @@ func (g *Guarder) guardLate(ctx context.Context, fs txguard.Fences, at txguard.P
 }
 
 const (
+	readCommitted = "read committed"
 	showIsolation = "show transaction_isolation"
 	showReadOnly  = "show transaction_read_only"
 )

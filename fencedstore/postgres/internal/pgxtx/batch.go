@@ -29,6 +29,9 @@ func (r *Runner) SendBatch(ctx context.Context, fs txguard.Fences, b *pgx.Batch)
 	if err := cmp.Or(pgerr.Package.CheckCall(ctx, "batch", fs.All...), err, refuseMayCommit(mayCommit)); err != nil {
 		return err
 	}
+	if mustPrecedeGuard(b.QueuedQueries) {
+		return (&Repo{Runner: r}).batchInTx(ctx, fs, b).Close()
+	}
 	return r.send(ctx, "batch", fs, b.QueuedQueries).Close()
 }
 

@@ -75,16 +75,7 @@ func (c *checkedTx) QueryRow(ctx context.Context, sql string, args ...any) pgx.R
 
 // SendBatch implements pgx.Tx.
 func (c *checkedTx) SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResults {
-	texts := make([]sqltext.Text, len(b.QueuedQueries))
-	for i, q := range b.QueuedQueries {
-		texts[i] = c.state.describe(q.SQL, q.Arguments)
-		if len(q.Arguments) > 0 {
-			// Mark the query as not replayable. If SET TRANSACTION or LOCK TABLE makes us restart
-			// the transaction, we replay the batch as one SQL string, which cannot carry arguments.
-			texts[i].Prologue = sqltext.Prologue{}
-		}
-	}
-	if err := c.state.admit(ctx, sqltext.Join(texts)); err != nil {
+	if err := c.state.admit(ctx, c.state.describeBatch(b)); err != nil {
 		return pgx.FailedBatchResults(b, err)
 	}
 	return unfencedDB{c.Tx}.SendBatch(ctx, b)
@@ -164,7 +155,7 @@ func (r *rootTx) Commit(ctx context.Context) error {
 	// their contexts. As a substitute, check the fences in Commit's context.
 	if r.state.rawAccess {
 		if err := r.state.admit(ctx, ordinaryStatement); err != nil {
-			return err
+			return r.state.abortOn(ctx, err)
 		}
 	}
 	return r.state.commit(ctx)

@@ -106,9 +106,17 @@ func (r *Repo) beginBatch(ctx context.Context, fs txguard.Fences, b *pgx.Batch) 
 	err := r.start(ctx, fs, opts, func(t *transaction) {
 		rest := &pgx.Batch{}
 		// r.start has already sent the batch's BEGIN. The caller still expects one result per
-		// queued query, so send a dummy query in its place.
-		rest.Queue("select 1")
+		// queued query, so send a dummy in its place. A SELECT would take the snapshot.
+		rest.Queue("set local fencedstore.begun = on")
 		rest.QueuedQueries = append(rest.QueuedQueries, b.QueuedQueries[1:]...)
+		// pgx prepares a batch's queries before it runs any, which takes the snapshot too. Under a
+		// fence, the tracker therefore runs a leading LOCK TABLE or SET TRANSACTION in advance.
+		if first := t.describeBatch(rest).Prologue; fs.None() && first.MayNeedToRunFirst() {
+			if _, err := t.tx.Exec(ctx, first.SQL); err != nil {
+				result = txResults{pgx.FailedBatchResults(rest, err), t.handle()}
+				return
+			}
+		}
 		tx := t.handle()
 		result = txResults{tx.SendBatch(ctx, rest), tx}
 	})

@@ -7,6 +7,8 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"regexp"
+	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -95,8 +97,15 @@ func deferReadOnly(g *pgguard.Guarder, opts pgx.TxOptions) pgx.TxOptions {
 	if g.ReadOnly {
 		opts.AccessMode = ""
 	}
+	if readOnlyBegin.MatchString(opts.BeginQuery) {
+		g.ReadOnly = true
+		opts.BeginQuery = strings.Replace(opts.BeginQuery, " read only", "", 1)
+	}
 	return opts
 }
+
+// readOnlyBegin matches the text that Batch.BeginTx queues. A batch does not reveal its options.
+var readOnlyBegin = regexp.MustCompile(`^begin[a-z ]* read only[a-z ]*$`)
 
 // Run calls fn, if not nil, and then commits or rolls back tx as [Runner.InTx] does. The caller
 // must have begun tx on conn and tagged it with pgsql.MarkTx, so that Run can detect a stray COMMIT
