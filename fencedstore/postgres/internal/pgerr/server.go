@@ -5,6 +5,7 @@ import (
 	"context"
 	"database/sql"
 	"errors"
+	"reflect"
 	"slices"
 	"strings"
 
@@ -73,8 +74,8 @@ func SQLState(err error) (code, detail string) {
 	return field(err, 'C'), field(err, 'D')
 }
 
-// field returns one field of a lib/pq or pgdriver error, or "". letter is the field's code in the
-// wire protocol, such as 'H' for the hint.
+// field returns one field of a lib/pq, pgdriver or pgx v4 error, or "". letter is the field's code
+// in the wire protocol, such as 'H' for the hint.
 func field(err error, letter byte) string {
 	if other, ok := errors.AsType[libpqError](err); ok {
 		return other.Get(letter)
@@ -82,7 +83,30 @@ func field(err error, letter byte) string {
 	if other, ok := errors.AsType[pgdriverError](err); ok {
 		return other.Field(letter)
 	}
+	if other, ok := errors.AsType[sqlStateError](err); ok {
+		return exportedField(other, pgxV4Fields[letter])
+	}
 	return ""
+}
+
+// pgxV4Fields names the exported fields of pgx v4's PgError, which has no methods to read them.
+var pgxV4Fields = map[byte]string{'D': "Detail", 'H': "Hint", 'n': "ConstraintName", 'S': "Severity"}
+
+// exportedField returns the named string field of err's struct, or "" if there is none.
+func exportedField(err error, name string) string {
+	value := reflect.Indirect(reflect.ValueOf(err))
+	if value.Kind() != reflect.Struct {
+		return ""
+	}
+	found, ok := value.Type().FieldByName(name)
+	if !ok || found.Type.Kind() != reflect.String {
+		return ""
+	}
+	text, err := value.FieldByIndexErr(found.Index)
+	if err != nil { // the field belongs to an embedded pointer that is nil
+		return ""
+	}
+	return text.String()
 }
 
 func hint(err error) string {
@@ -228,6 +252,6 @@ func endedSession(err error) bool {
 		// An idle-in-transaction timeout can only strike before COMMIT.
 		return code != CodeIdleTimeout
 	}
-	// lib/pq reports only the translated severity, so fall back to the SQLSTATE.
+	// lib/pq and pgx v4 report only the translated severity, so fall back to the SQLSTATE.
 	return slices.ContainsFunc(fatalCodePrefixes, func(class string) bool { return strings.HasPrefix(code, class) })
 }
