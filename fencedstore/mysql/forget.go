@@ -4,11 +4,13 @@ import (
 	"cmp"
 	"context"
 	"database/sql"
+	"database/sql/driver"
 	"fmt"
 	"slices"
 	"time"
 
 	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/internal/sqldriver"
 	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 )
 
@@ -131,21 +133,28 @@ func (c *conn) deleteMarks(ctx context.Context, old []oldMark) (int64, error) {
 	if _, err := c.exec(ctx, "SET @@wait_timeout = 10"); err != nil {
 		return 0, err
 	}
-	tx, err := c.BeginTx(c.Unguarded(ctx), &sql.TxOptions{Isolation: sql.LevelRepeatableRead})
+	// Use the driver's transaction. A sql.Conn that finds its connection broken would wait forever
+	// for its open sql.Tx.
+	ctx = c.Unguarded(ctx)
+	var deleted int64
+	err := c.WithDriver(func(conn sqldriver.Conn) error {
+		tx, err := conn.BeginTx(ctx, driver.TxOptions{Isolation: driver.IsolationLevel(sql.LevelRepeatableRead)})
+		if err != nil {
+			return err
+		}
+		tx = withGrace(ctx, conn, tx)
+		for chunk := range slices.Chunk(old, maxUnion) {
+			n, err := c.deleteUnlocked(ctx, conn, chunk)
+			if err := cmp.Or(err, ctx.Err()); err != nil {
+				_ = tx.Rollback()
+				return asSetupError(err)
+			}
+			deleted += n
+		}
+		return asWriteError(ctx, "forget", fencedstore.Fence{}, tx.Commit())
+	})
 	if err != nil {
 		return 0, err
-	}
-	defer func() { _ = tx.Rollback() }()
-	var deleted int64
-	for chunk := range slices.Chunk(old, maxUnion) {
-		n, err := c.deleteUnlocked(ctx, chunk)
-		if err != nil {
-			return 0, asSetupError(err)
-		}
-		deleted += n
-	}
-	if err := tx.Commit(); err != nil {
-		return 0, asWriteError(ctx, "forget", fencedstore.Fence{}, err)
 	}
 	return deleted, nil
 }
@@ -153,14 +162,14 @@ func (c *conn) deleteMarks(ctx context.Context, old []oldMark) (int64, error) {
 // deleteUnlocked deletes each of the given marks, unless its row is locked or now has another fence
 // ID. It selects each row separately, because WHERE resource IN (...) could block on guards of
 // other rows.
-func (c *conn) deleteUnlocked(ctx context.Context, old []oldMark) (int64, error) {
+func (t *tables) deleteUnlocked(ctx context.Context, conn sqldriver.Conn, old []oldMark) (int64, error) {
 	selects := make([]string, len(old))
 	for i, m := range old {
-		selects[i] = fmt.Sprintf("(SELECT HEX(resource) FROM %s WHERE resource = X'%s' AND fence_id = %d FOR UPDATE SKIP LOCKED)", c.marks, m.resource, m.id)
+		selects[i] = fmt.Sprintf("(SELECT HEX(resource) FROM %s WHERE resource = X'%s' AND fence_id = %d FOR UPDATE SKIP LOCKED)", t.marks, m.resource, m.id)
 	}
-	rows, err := c.QueryAll(ctx, union(selects))
+	rows, err := conn.QueryAll(ctx, union(selects))
 	for i := 0; err == nil && i < len(rows); i++ {
-		_, err = c.exec(ctx, fmt.Sprintf("DELETE FROM %s WHERE resource = X'%s'", c.marks, rows[i][0]))
+		err = conn.Run(ctx, fmt.Sprintf("DELETE FROM %s WHERE resource = X'%s'", t.marks, rows[i][0]))
 	}
 	return int64(len(rows)), err
 }

@@ -11,6 +11,7 @@ import (
 	mysqldriver "github.com/go-sql-driver/mysql"
 
 	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/internal/sqldriver"
 	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 	"github.com/fenced-go/fenced/internal/triggers"
 	"github.com/fenced-go/fenced/internal/unguarded"
@@ -118,7 +119,12 @@ func alterTriggers(ctx context.Context, db *sql.DB, op, table string, script tri
 	conn, err := db.Conn(ctx)
 	if err == nil {
 		defer discard(conn)
-		err = runScript(ctx, conn, op, table, script)
+		// If a tracer panics in a query, Raw ends the session. After such a panic in
+		// conn.QueryContext, closing conn would block forever.
+		err = conn.Raw(func(raw any) error {
+			inner, _ := raw.(driver.Conn) // Raw always passes a driver.Conn
+			return runScript(ctx, sqldriver.Conn{Conn: inner}, op, table, script)
+		})
 	}
 	if hasCode(err, codeTableDenied, codeColumnDenied, codeNeedsPrivilege, codeBinlogNeedsSuper) {
 		const remedy = "grant the privilege to the account itself and not to a role, or have an administrator run the statements of `fenced triggers`"
@@ -135,25 +141,25 @@ func discard(conn *sql.Conn) {
 	_ = conn.Raw(func(any) error { return driver.ErrBadConn })
 }
 
-func runScript(ctx context.Context, conn *sql.Conn, op, table string, script triggers.Script) error {
-	if _, err := conn.ExecContext(ctx, "SET "+triggers.Settings); err != nil {
+func runScript(ctx context.Context, conn sqldriver.Conn, op, table string, script triggers.Script) error {
+	if err := conn.Run(ctx, "SET "+triggers.Settings); err != nil {
 		return err
 	}
 	if err := acquireScriptLock(ctx, conn, table); err != nil {
 		return err
 	}
-	var obstacle sql.NullString
-	if err := conn.QueryRowContext(ctx, "SELECT "+script.Obstacle+" LIMIT 1").Scan(&obstacle); err != nil {
+	obstacle, err := conn.QueryText(ctx, "SELECT "+script.Obstacle+" LIMIT 1")
+	if err != nil {
 		return err
 	}
-	if obstacle.Valid {
-		return pkg.Invalid("table", "is refused: "+obstacle.String)
+	if obstacle != "" {
+		return pkg.Invalid("table", "is refused: "+obstacle)
 	}
 	if err := leaveRole(ctx, conn, script); err != nil {
 		return err
 	}
 	if script.Probe != "" {
-		if _, err := conn.ExecContext(ctx, script.Probe); err != nil {
+		if err := conn.Run(ctx, script.Probe); err != nil {
 			return err
 		}
 	}
@@ -162,7 +168,7 @@ func runScript(ctx context.Context, conn *sql.Conn, op, table string, script tri
 		return err
 	}
 	for _, statement := range slices.Concat(script.Statements, drops) {
-		_, err := conn.ExecContext(ctx, statement)
+		err := conn.Run(ctx, statement)
 		if mayHaveCommitted(err) {
 			return &fencedstore.UnknownOutcomeError{Op: op, Err: err}
 		}
@@ -178,48 +184,44 @@ func runScript(ctx context.Context, conn *sql.Conn, op, table string, script tri
 //
 // MariaDB runs triggers without roles, so a trigger that needs the role would break every write to
 // the table. With the role off, the script fails before it can install that trigger.
-func leaveRole(ctx context.Context, conn *sql.Conn, script triggers.Script) error {
+func leaveRole(ctx context.Context, conn sqldriver.Conn, script triggers.Script) error {
 	if script.DependsOnRole == "" {
 		return nil
 	}
-	var dependsOnRole bool
-	if err := conn.QueryRowContext(ctx, "SELECT "+script.DependsOnRole+" LIMIT 1").Scan(&dependsOnRole); err != nil {
+	dependsOnRole, err := conn.QueryText(ctx, "SELECT "+script.DependsOnRole+" LIMIT 1")
+	if err != nil {
 		return err
 	}
-	if !dependsOnRole {
+	if dependsOnRole == "0" {
 		return nil
 	}
-	_, err := conn.ExecContext(ctx, "SET ROLE NONE")
-	return err
+	return conn.Run(ctx, "SET ROLE NONE")
 }
 
 // strayDrops finds our triggers on the table that have been renamed, and returns a DROP TRIGGER
 // statement for each. Online schema change tools such as gh-ost rename triggers when they copy a
 // table.
-func strayDrops(ctx context.Context, conn *sql.Conn, table string) (statements []string, err error) {
-	rows, err := conn.QueryContext(ctx, triggers.Strays(table)+allRows)
+func strayDrops(ctx context.Context, conn sqldriver.Conn, table string) (statements []string, err error) {
+	rows, err := conn.QueryAll(ctx, triggers.Strays(table)+allRows)
 	if err != nil {
 		return nil, err
 	}
-	defer func() { _ = rows.Close() }()
-	for rows.Next() {
-		var name string
-		if err := rows.Scan(&name); err != nil {
-			return nil, err
-		}
-		statements = append(statements, triggers.Drop(name))
+	for _, row := range rows {
+		statements = append(statements, triggers.Drop(row[0]))
 	}
-	return statements, rows.Err()
+	return statements, nil
 }
 
 // acquireScriptLock waits for a named lock that serializes changes to the table's triggers.
 // Concurrent scripts could drop each other's triggers.
-func acquireScriptLock(ctx context.Context, conn *sql.Conn, table string) error {
+func acquireScriptLock(ctx context.Context, conn sqldriver.Conn, table string) error {
 	query := "SELECT GET_LOCK(CONCAT('" + triggers.Prefix(table) + "', LEFT(SHA2(COALESCE(DATABASE(), '-'), 256), 32)), 1) <=> 1 LIMIT 1"
 	for granted := false; !granted; {
-		if err := conn.QueryRowContext(ctx, query).Scan(&granted); err != nil {
+		answer, err := conn.QueryText(ctx, query)
+		if err != nil {
 			return err
 		}
+		granted = answer == "1"
 	}
 	return nil
 }

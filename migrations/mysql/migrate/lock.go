@@ -30,12 +30,12 @@ func (locker) SessionLock(ctx context.Context, conn *sql.Conn) error {
 	ctx, cancel := context.WithTimeout(ctx, LockTimeout)
 	defer cancel()
 	for {
-		var locked sql.NullBool
-		if err := conn.QueryRowContext(ctx, "SELECT GET_LOCK("+lockName+", 0)").Scan(&locked); err != nil {
+		locked, err := queryInt(ctx, conn, "SELECT GET_LOCK("+lockName+", 0)")
+		if err != nil {
 			discard(conn) // the server may have granted the lock despite the error
 			return fmt.Errorf("take the migration lock: %w", err)
 		}
-		if locked.Bool {
+		if locked == 1 {
 			return nil
 		}
 		select {
@@ -50,10 +50,16 @@ func (locker) SessionLock(ctx context.Context, conn *sql.Conn) error {
 func (locker) SessionUnlock(ctx context.Context, conn *sql.Conn) error {
 	ctx, cancel := context.WithTimeout(ctx, unlockTimeout)
 	defer cancel()
+	released := false
+	defer func() { // discard on an error, and if a tracer panics
+		if !released {
+			discard(conn)
+		}
+	}()
 	if _, err := conn.ExecContext(ctx, "DO RELEASE_LOCK("+lockName+")"); err != nil {
-		discard(conn)
 		return fmt.Errorf("release the migration lock: %w", err)
 	}
+	released = true
 	return nil
 }
 

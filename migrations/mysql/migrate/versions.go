@@ -60,8 +60,8 @@ func (v versions) GetMigration(ctx context.Context, db database.DBTxConn, versio
 // GetLatestVersion implements database.Store. It returns 0 if a table or a row is missing, so that
 // all migrations run again.
 func (versions) GetLatestVersion(ctx context.Context, db database.DBTxConn) (version int64, err error) {
-	err = db.QueryRowContext(ctx, `SELECT IF(COUNT(*) = 3, MAX(IF(name = 'version', n, 0)), 0) FROM fenced_state
-		WHERE name IN ('floor', 'repeats', 'version') AND NOT EXISTS (SELECT 1 FROM fenced_marks WHERE resource = '')`).Scan(&version)
+	version, err = queryInt(ctx, db, `SELECT IF(COUNT(*) = 3, MAX(IF(name = 'version', n, 0)), 0) FROM fenced_state
+		WHERE name IN ('floor', 'repeats', 'version') AND NOT EXISTS (SELECT 1 FROM fenced_marks WHERE resource = '')`)
 	if err != nil && !hasCode(err, codeNoTable) {
 		return 0, err
 	}
