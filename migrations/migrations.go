@@ -5,6 +5,9 @@ import "embed"
 // FS holds the migrations as goose reads them: NNNNN_name.sql at its root,
 // each with an Up and a Down part.
 //
+// A comment in migration 2 is not ASCII, so a database in an encoding such as LATIN1 may refuse
+// that file. For such a database, use package migrations/migrate.
+//
 //go:embed *.sql
 var FS embed.FS
 

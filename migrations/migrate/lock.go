@@ -76,7 +76,8 @@ func withLock(name string, data []byte) ([]byte, error) {
 		return nil, err
 	}
 	const up = "-- +goose Up\n"
-	text := string(data)
+	// A comment in migration 2 has an ellipsis, which databases in encodings such as LATIN1 refuse.
+	text := strings.ReplaceAll(string(data), "…", "...")
 	if !strings.Contains(text, up) || strings.Contains(text, "NO TRANSACTION") {
 		return nil, errors.New("it has no Up part, or one without a transaction to lock in")
 	}

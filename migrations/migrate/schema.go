@@ -118,13 +118,17 @@ SELECT v, true FROM pg_catalog.pg_proc, generate_series(0, substring(prosrc FROM
    AND NOT EXISTS (SELECT FROM ` + migrations.TableName + ` WHERE version_id = v AND is_applied)
  ORDER BY v`
 	// recordInstalledSQL needs READ COMMITTED to see the versions that another process has just
-	// recorded. Its COMMIT starts a new transaction, whose isolation level can still be set.
+	// recorded. Its COMMIT starts a new transaction, whose isolation level can still be set. It
+	// commits only when necessary, because COMMIT fails on a handle that wraps all statements in one
+	// transaction, as go-txdb does.
 	//
 	// It must stay a single statement, because some driver wrappers prepare every SQL string.
 	recordInstalledSQL = `
 DO $$ BEGIN
-  COMMIT;
-  SET TRANSACTION ISOLATION LEVEL READ COMMITTED;
+  IF current_setting('transaction_isolation') IN ('repeatable read', 'serializable') THEN
+    COMMIT;
+    SET TRANSACTION ISOLATION LEVEL READ COMMITTED;
+  END IF;
   IF NOT pg_try_advisory_xact_lock(%d) THEN
     RAISE EXCEPTION 'another process migrates' USING ERRCODE = '%s';
   END IF;

@@ -78,3 +78,32 @@ func TestInstalledVersionsAreRecordedWithPreparedStatements(t *testing.T) {
 		t.Errorf("got %v and %v, want no step and no error", steps, err)
 	}
 }
+
+// Test drivers such as go-txdb run all of a handle's statements in one transaction.
+func TestInstalledVersionsAreRecordedInsideATransaction(t *testing.T) {
+	t.Parallel()
+	address := testenv.Database(t)
+	mustUp(t, address)
+	config, err := pgx.ParseConfig(address)
+	if err != nil {
+		t.Fatal(err)
+	}
+	// The connector also hides ResetSession, in which pgx would discard the open transaction.
+	db := sql.OpenDB(preparingConnector{stdlib.GetConnector(*config)})
+	t.Cleanup(func() { _ = db.Close() })
+	db.SetMaxOpenConns(1)
+	const recorded = "SELECT count(*) FROM fencedstore.goose_version"
+	want := count(t, db, recorded)
+	mustExec(t, db, "DELETE FROM fencedstore.goose_version")
+	mustExec(t, db, "BEGIN")
+	if steps, err := migrate.Up(t.Context(), db); err != nil || len(steps) != 0 {
+		t.Fatalf("got %v and %v, want no step and no error", steps, err)
+	}
+	if got := count(t, db, recorded); got != want {
+		t.Errorf("got %d recorded versions, want %d", got, want)
+	}
+	mustExec(t, db, "ROLLBACK")
+	if got := count(t, db, recorded); got != 0 {
+		t.Errorf("got %d recorded versions after the rollback, want none", got)
+	}
+}
