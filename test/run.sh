@@ -368,9 +368,8 @@ suite_ceph() {
 
 # Random seeds for the wrappers, and for the fault suite on the newest go-redis and on the oldest.
 suite_seeds() {
-	FENCED_TEST_SEED=$RANDOM go_test . -run /RandomSequences ./fencedstore/postgres
-	FENCED_TEST_SEED=$RANDOM go_test test -run /RandomSequences ./drivers
-	FENCED_TEST_SEED=$RANDOM go_test . -run ParityOfOperationsAndRandom ./fencedstore/mysql
+	FENCED_TEST_SEED=$RANDOM$RANDOM FENCED_TEST_PROGRAMS=3000 go_test test -run TestPrograms ./programs
+	FENCED_TEST_SEED=$RANDOM$RANDOM go_test test -run TestOperations ./programs
 	need_engine
 	go_test test ./faults
 	cp test/go.mod test/go.sum "$tmp"

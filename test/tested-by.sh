@@ -10,12 +10,13 @@ users_of() {
 	*_test.go) ;;
 	fencedstore/internal/storekit/*) echo fencedstore/*/ ;;
 	fencedstore/internal/group/*) echo fencedstore/{postgres,mysql,s3compat} ;;
-	fencedstore/internal/txguard/*) echo fencedstore/{internal/sqlwrap,postgres,mysql,redisstore} test/{drivers,dotx,costs,silence,nesting} ;;
-	fencedstore/leader/* | fencedstore/mysql/late.go) echo test/nesting ;;
-	fencedstore/internal/*) echo fencedstore/{internal/sqlwrap,postgres,mysql} test/{drivers,dotx,costs,silence,nesting} ;;
+	fencedstore/internal/txguard/*) echo fencedstore/{internal/sqlwrap,postgres,mysql,redisstore} test/{drivers,dotx,costs,silence,nesting,programs} ;;
+	fencedstore/leader/*) echo test/nesting ;;
+	fencedstore/mysql/late.go | fencedstore/mysql/tx.go) echo test/{nesting,programs} ;;
+	fencedstore/internal/*) echo fencedstore/{internal/sqlwrap,postgres,mysql} test/{drivers,dotx,costs,silence,nesting,programs} ;;
 	fencedstore/mysql/limit.go) echo test/silence ;;
-	fencedstore/postgres/internal/pgguard/* | fencedstore/postgres/internal/pgxconn/*) echo test/{drivers,dotx,costs,nesting} ;;
-	fencedstore/postgres/internal/*) echo test/{dotx,costs,nesting} ;;
+	fencedstore/postgres/internal/pgguard/* | fencedstore/postgres/internal/pgxconn/*) echo test/{drivers,dotx,costs,nesting,programs} ;;
+	fencedstore/postgres/internal/*) echo test/{dotx,costs,nesting,programs} ;;
 	fencedstore/remote/*) echo fencedstore/httpfence contrib/grpcfence ;;
 	fencedlock/internal/redisnode/scripts/*) echo fencedlock/internal/redisnode ;;
 	fencedlock/locker.go | fencedlock/internal/legacy/*) echo test/rollout ;;

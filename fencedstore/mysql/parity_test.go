@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"io"
 	"math"
-	"math/rand/v2"
 	"slices"
 	"strings"
 	"testing"
@@ -19,50 +18,17 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/mysql"
 	"github.com/fenced-go/fenced/internal/testenv"
+	"github.com/fenced-go/fenced/internal/testenv/mysqlparity"
 	. "github.com/fenced-go/fenced/internal/testenv/parity"
 )
 
 // This file has what MySQL adds to the comparison of wrapped and bare handles in package parity.
 
-const paritySchema = `
-CREATE TABLE item (id BIGINT PRIMARY KEY, qty INT CHECK (qty >= 0), note TEXT, mood ENUM('sad', 'glad')) CHARSET utf8mb4;
-CREATE TABLE tag (id INT AUTO_INCREMENT PRIMARY KEY, name VARCHAR(8) NOT NULL UNIQUE, n INT NOT NULL DEFAULT 0);
-CREATE TABLE typed (id INT AUTO_INCREMENT PRIMARY KEY, flag BOOL, i BIGINT, u BIGINT UNSIGNED, f FLOAT, d DOUBLE, money DECIMAL(20,4),
-  s VARCHAR(20), txt TEXT, bin BLOB, day DATE, moment DATETIME(6), span TIME, yr YEAR, doc JSON, choice ENUM('x','y'), bits BIT(8)) CHARSET utf8mb4;
-CREATE PROCEDURE list_tags() SELECT name FROM tag ORDER BY id;`
+var newComparison = mysqlparity.NewComparison
 
-var parityMySQL = Database{
-	Runs:          1,
-	Reset:         "BEGIN; " + Items + "; DELETE FROM typed; DELETE FROM tag; INSERT INTO tag VALUES (1, 'a', 1), (2, 'b', 2), (3, 'c', 3); COMMIT",
-	Dump:          "SELECT * FROM item ORDER BY id; SELECT * FROM tag ORDER BY id; SELECT * FROM typed ORDER BY id",
-	QuestionMarks: true,
-	Sentinels:     append([]error{mysql.ErrRolledBack}, errorClasses...),
-	ErrorDetail:   error.Error,
-	Differences:   parityDifferences,
-}
-
-func newComparison(t *testing.T, server *testenv.MySQL, params string) *Comparison {
-	t.Helper()
-	newSide := func() (*Side, *service) {
-		s := newServiceOn(t, server).withParams(params)
-		s.admin(paritySchema)
-		return &Side{Session: NewSQLSession(s.db), Ctx: t.Context(), Admin: s.bare("multiStatements=true&autocommit=1"), Name: s.name}, s
-	}
-	bare, s := newSide()
-	bare.Session = NewSQLSession(s.bare(params))
-	fenced, s := newSide()
-	fenced.Ctx = s.hold("r", 1)
-	unfenced, _ := newSide()
-	return &Comparison{Database: parityMySQL, Bare: bare, Fenced: fenced, Unfenced: unfenced}
-}
-
-func TestParityOfOperationsAndRandomSequences(t *testing.T) {
+func TestParityOfOperations(t *testing.T) {
 	t.Parallel()
-	// These options change the driver's path.
-	for _, params := range []string{
-		"", "interpolateParams=true", "parseTime=true&clientFoundRows=true&columnsWithAlias=true",
-		"multiStatements=true", "multiStatements=true&interpolateParams=true&parseTime=true",
-	} {
+	for _, params := range mysqlparity.Params {
 		t.Run(cmp.Or(params, "defaults"), func(t *testing.T) {
 			t.Parallel()
 			if params != "" {
@@ -75,7 +41,6 @@ func TestParityOfOperationsAndRandomSequences(t *testing.T) {
 				const large = "SELECT REPEAT(CONCAT(a.name, b.name), 1 << 20) FROM tag a, tag b" // 18 MiB
 				c.Run(t, Once("results too large to buffer", Query(large), Peek(large), parityAdd))
 			}
-			c.RunRandom(t, Random{Sequences: 8, Operations: Operations, Statement: parityRandomStatement})
 		})
 	}
 }
@@ -105,6 +70,7 @@ func TestParityHasIntendedDifferences(t *testing.T) {
 	t.Parallel()
 	server := testenv.SharedMySQL(t)
 	c := newComparison(t, server, "multiStatements=true")
+	c.Differences = slices.Concat(c.Differences, parityDifferences)
 	if !server.IsMariaDB(t) {
 		c.Differences = append(slices.Clip(c.Differences), parityDifference("on MySQL, SHOW ERRORS and SHOW WARNINGS are empty after a failed statement",
 			`[]byte "Error"`, "rows: 0,", Begin, Duplicate, Query("SHOW ERRORS"), Rollback))
@@ -217,23 +183,6 @@ func parityInterrupted(st Step) Step {
 	})
 }
 
-func parityRandomStatement(r *rand.Rand) Step {
-	name, n := string(rune('a'+r.IntN(8))), r.IntN(4)
-	statements := []Step{
-		Exec("INSERT INTO tag (name, n) VALUES (?, ?)", name, n),
-		Exec("INSERT INTO tag (name, n) VALUES (?, ?) ON DUPLICATE KEY UPDATE n = n + 1", name, uint64(n)),
-		Exec("REPLACE INTO tag (name) VALUES ('" + name + "')"),
-		Exec("UPDATE tag SET n = ? WHERE name <= ?", n, name),
-		Exec("UPDATE tag SET n = NULL WHERE name = ?", name),
-		Exec("DELETE FROM tag WHERE name = ?", name),
-		Query("SELECT * FROM tag WHERE n >= ? ORDER BY id", n),
-		Query("SELECT name, n / 3 FROM tag ORDER BY id FOR UPDATE"),
-		Query("SELECT missing FROM tag"),
-		Query("SELECT ?, ?", name),
-	}
-	return statements[r.IntN(len(statements))]
-}
-
 func parityDifference(reason, bare, fenced string, example ...Step) Difference {
 	return Difference{Reason: reason, Example: example, Bare: bare, Fenced: fenced}
 }
@@ -256,11 +205,6 @@ var parityDifferences = []Difference{
 	parityDifference("transaction control as text is refused", parityPassed, parityRefused, Exec("BEGIN; COMMIT")),
 	parityDifference("SET TRANSACTION is refused", parityPassed, "sql.TxOptions", Exec("SET TRANSACTION READ WRITE")),
 	parityDifference("setting autocommit is refused", parityPassed, parityRefused, Exec("SET autocommit = 1")),
-	{
-		Reason:   "a savepoint outside a transaction is refused",
-		Explains: func(m Mismatch) bool { return !m.InTx && m.Refuses(`^(SAVEPOINT|ROLLBACK TO|RELEASE SAVEPOINT) a$`) },
-		Example:  []Step{Exec("SAVEPOINT a")}, Bare: parityPassed, Fenced: parityRefused,
-	},
 	parityDifference("on a sql.Conn, the error of a context that has ended is wrapped",
 		"Exec: *errors.errorString", "begin with fence 1", Pin, AddOne.Canceled(), Unpin),
 	parityDifference("an unknown first word is refused, and is no syntax error", "Error 1064", parityRefused, Exec("SELEC 1")),

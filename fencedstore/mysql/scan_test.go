@@ -10,6 +10,7 @@ import (
 
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/internal/testenv"
+	"github.com/fenced-go/fenced/internal/testenv/mysqlparity"
 	"github.com/fenced-go/fenced/internal/testenv/parity"
 )
 
@@ -20,7 +21,7 @@ func TestParityOfScans(t *testing.T) {
 	for _, params := range []string{"", "parseTime=true", "interpolateParams=true", "interpolateParams=true&parseTime=true"} {
 		t.Run(cmp.Or(params, "defaults"), func(t *testing.T) {
 			s := newServiceOn(t, testenv.SharedMySQL(t)).withParams(params)
-			s.admin(paritySchema)
+			s.admin(mysqlparity.Schema)
 			s.admin("INSERT INTO typed (" + columns + `) VALUES
 				(true, 7, 7, 0.1, 0.1, 1.5, '7', '0190a0ee-bc99-7c0b-8ef8-bb6d6bb9bd38', '0123456789abcdef', '2026-03-29', '2026-03-29 02:30:00.000001', '12:30:01', 2026, '["a"]', 'x', 5),
 				(false, -9007199254740993, 18446744073709551615, 1e20, 1e20, -2, 'é', '', '', '1000-01-01', '9999-12-31', '-838:59:59', 0, 'null', 'y', 0);

@@ -68,8 +68,9 @@ type RepoOptions struct {
 //   - If a callback of a batch fails and the batch was committed, the error is a *[CallbackError].
 //   - SET TRANSACTION can fail with SQLSTATE 25001 if it is prepared, or comes after a Prepare or
 //     tx.Conn. It works in more batches than on the pool.
-//   - If a transaction uses tx.Conn or a prepared name, RESET ALL looks like a COMMIT. The
-//     transaction is rolled back with an ErrUnknownOutcome.
+//   - If a transaction uses tx.Conn or a prepared name, RESET ALL looks like a COMMIT. So can a
+//     ROLLBACK TO that is sent in those ways. The result is a rollback and an ErrUnknownOutcome. After
+//     a READ ONLY that is sent in those ways, a new fence can fail with SQLSTATE 25006.
 //   - Rollback on a lost connection returns nil.
 //   - A Repo refuses even a stale holder's cleanup, such as a deferred RESET. If the Store's DB is
 //     a single connection, that connection stays open and keeps whatever the holder has SET. So

@@ -88,7 +88,10 @@ func OpenSQL(driverName, dataSourceName string, opts *ConnectorOptions) (*sql.DB
 //     rolls the statement back. An error among the rows may come from Query instead of Rows.Err.
 //   - After SET ROLE, the new role needs the privileges to run the guard in two cases: if it is set
 //     for the whole session, or if a lock is taken later inside the transaction.
-//   - SET TRANSACTION can fail with SQLSTATE 25001 after a savepoint.
+//   - SET TRANSACTION can fail with SQLSTATE 25001 after a savepoint. If one SQL string has it before
+//     a query, the string's leading SET, SHOW and LOCK statements run twice. So it can also fail if
+//     the string sets one mode to two values. After a Prepare, it may work where the driver fails.
+//   - After RESET ALL, a protected table refuses the transaction's writes.
 //   - Except at read committed, a fence cannot join a read-only transaction after a query or a
 //     savepoint. That is an ErrInvalidArgument.
 //   - A transaction obeys default_transaction_read_only, although lib/pq begins it with READ WRITE.

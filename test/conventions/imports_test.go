@@ -202,6 +202,7 @@ var layers = []layer{
 	{pkg: pgParts + "unsafedesigns", only: []string{}, why: "it has only tests"},
 	{pkg: pgParts + "pgtest", deny: []string{goRedis, aws, module + "/fencedlock"}, testing: true, why: "the store's tests use no lock"},
 	{pkg: "internal/testenv/parity", only: []string{module + "/fencedstore"}, testing: true, why: "it serves every database, and links no store and no driver"},
+	{pkg: "internal/testenv/mysqlparity", deny: []string{goRedis, pgxModule, aws}, testing: true, why: "it serves MySQL only"},
 	{pkg: "internal/testenv/wrappertest", deny: []string{goRedis, aws, module + "/fencedlock"}, testing: true, why: "the store's tests use no lock"},
 	{pkg: "fencedstore/internal/group", only: []string{}, why: "it schedules calls of any kind"},
 	{pkg: "cmd/fenced", deny: []string{aws, miniredis, module + "/internal/testenv"}, why: "it talks to Redis, Postgres and MySQL only"},

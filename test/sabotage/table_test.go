@@ -27,11 +27,12 @@ const (
 	driversPkg  = "./test/drivers"
 	doTxPkg     = "./test/dotx"
 	nestingPkg  = "./test/nesting"
+	programsPkg = "./test/programs"
 	silencePkg  = "./test/silence"
 	everySQL    = "migrations/*.sql" // a later migration may define a function anew
 )
 
-var sabotages = slices.Concat(protections, channels, skips)
+var sabotages = slices.Concat(protections, channels, skips, promises)
 
 // protections are the pieces that the promise stands on.
 var protections = []sabotage{

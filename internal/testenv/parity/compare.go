@@ -106,10 +106,30 @@ func (c *Comparison) disconnect() {
 	}
 }
 
-// compare runs steps on all sides, and then reads the committed data. It reports the first
-// difference that is not deliberate, and returns false if the sides have diverged. Their
-// connections are then closed.
+// FirstDifference runs steps on fresh rows, and describes the first difference that is not
+// deliberate. It returns "" if there is none.
+func (c *Comparison) FirstDifference(t *testing.T, steps []Step) string {
+	t.Helper()
+	defer c.disconnect()
+	c.observe(t, Elsewhere(c.Reset))
+	difference, _ := c.findDifference(t, steps)
+	return difference
+}
+
+// compare fails the test for a difference that is not deliberate, and returns false if the sides
+// have diverged.
 func (c *Comparison) compare(t *testing.T, when string, steps []Step) bool {
+	t.Helper()
+	difference, diverged := c.findDifference(t, steps)
+	if difference != "" {
+		t.Errorf("%s, %s", when, difference)
+	}
+	return !diverged
+}
+
+// findDifference runs steps on all sides, and then reads the committed data. If the sides diverge,
+// it closes their connections.
+func (c *Comparison) findDifference(t *testing.T, steps []Step) (difference string, diverged bool) {
 	t.Helper()
 	steps = append(slices.Clip(steps), Elsewhere(c.Dump))
 	for i, st := range steps {
@@ -124,15 +144,15 @@ func (c *Comparison) compare(t *testing.T, when string, steps []Step) bool {
 			known := slices.IndexFunc(c.Differences, func(d Difference) bool { return d.Explains != nil && d.Explains(m) })
 			isDeliberate := known >= 0 && side == c.Fenced && !st.IsElsewhere
 			if !isDeliberate {
-				t.Errorf("%s, fenced %v, %s\n   bare: %v\nwrapped: %v", when, side == c.Fenced, history(steps[:i+1]), b, w)
+				difference = fmt.Sprintf("fenced %v, %s\n   bare: %v\nwrapped: %v", side == c.Fenced, history(steps[:i+1]), b, w)
 			}
 			if !isDeliberate || c.Differences[known].Diverges {
 				c.disconnect()
-				return false
+				return difference, true
 			}
 		}
 	}
-	return true
+	return "", false
 }
 
 // history names the last of steps, and a few before it.

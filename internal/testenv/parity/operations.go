@@ -37,7 +37,7 @@ func Script(name string, steps ...Step) Operation {
 func EveryWay(name string, statements ...Step) Operation {
 	var steps []Step
 	for _, s := range statements {
-		steps = append(steps, s.ways()...)
+		steps = append(steps, s.Ways()...)
 	}
 	return Script(name, slices.Concat(steps, []Step{Begin, AddOne}, steps, []Step{Commit})...)
 }

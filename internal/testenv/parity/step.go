@@ -120,8 +120,8 @@ func (s Step) Canceled() Step { s.IsCanceled = true; return s }
 // Timed gives the step a deadline that its statement outlasts.
 func (s Step) Timed() Step { s.Timeout = 300 * time.Millisecond; return s }
 
-// ways returns the statement as Exec and as Query, each also prepared.
-func (s Step) ways() []Step {
+// Ways returns the statement as Exec and as Query, each also prepared.
+func (s Step) Ways() []Step {
 	exec, query := s, s
 	exec.Kind, query.Kind = ExecStep, QueryStep
 	return []Step{exec, query, exec.PreparedTwice(), query.PreparedTwice()}

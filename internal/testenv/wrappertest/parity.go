@@ -70,42 +70,32 @@ func newComparison(t *testing.T, d Driver, urls [2]string, params string) *parit
 	return &parity.Comparison{Database: parityPostgres, Driver: d.Name, Bare: bare, Fenced: fenced}
 }
 
-// forComparisons runs test for the driver, and in each execution mode if that is pgx. The
+// ForComparisons runs test for the driver, and in each execution mode if that is pgx. The
 // further modes are brief.
-func forComparisons(w Client, test func(t *testing.T, c *parity.Comparison, brief bool)) {
-	urls := [2]string{parityDatabases.Database(w.T), parityDatabases.Database(w.T)}
-	if w.Driver != Pgx && w.Driver != Pgx2 && !w.Driver.isRepo() {
-		test(w.T, newComparison(w.T, w.Driver, urls, ""), false)
+func ForComparisons(t *testing.T, d Driver, test func(t *testing.T, c *parity.Comparison, brief bool)) {
+	t.Helper()
+	urls := [2]string{parityDatabases.Database(t), parityDatabases.Database(t)}
+	if d != Pgx && d != Pgx2 && !d.isRepo() {
+		test(t, newComparison(t, d, urls, ""), false)
 		return
 	}
 	for i, mode := range execModes {
-		w.T.Run(mode, func(t *testing.T) {
+		t.Run(mode, func(t *testing.T) {
 			if i > 0 && mode != "simple_protocol" {
 				testenv.SkipUnlessFull(t)
 			}
 			if i > 0 {
 				testenv.SkipIfShort(t)
 			}
-			test(t, newComparison(t, w.Driver, urls, "&default_query_exec_mode="+mode), i > 0)
+			test(t, newComparison(t, d, urls, "&default_query_exec_mode="+mode), i > 0)
 		})
 	}
 }
 
 func wrappedHandleDoesWhatTheBareOneDoes(w Client) {
 	testenv.SkipIfShort(w.T)
-	forComparisons(w, func(t *testing.T, c *parity.Comparison, brief bool) {
+	ForComparisons(w.T, w.Driver, func(t *testing.T, c *parity.Comparison, brief bool) {
 		t.Helper()
-		c.Run(t, slices.DeleteFunc(operationsOf(w.Driver), func(op parity.Operation) bool { return brief && op.IsAlone })...)
-	})
-}
-
-func randomSequencesDoWhatTheyDoOnTheBareHandle(w Client) {
-	forComparisons(w, func(t *testing.T, c *parity.Comparison, brief bool) {
-		t.Helper()
-		random := parity.Random{Sequences: 30, Operations: operationsOf(w.Driver)}
-		if brief {
-			random.Sequences = 8
-		}
-		c.RunRandom(t, random)
+		c.Run(t, slices.DeleteFunc(OperationsOf(w.Driver), func(op parity.Operation) bool { return brief && op.IsAlone })...)
 	})
 }

@@ -19,7 +19,8 @@ var (
 	readItems, addOne, duplicate     = parity.ReadItems, parity.AddOne, parity.Duplicate
 )
 
-func operationsOf(d Driver) []parity.Operation {
+// OperationsOf returns all operations on which d is compared with its bare driver.
+func OperationsOf(d Driver) []parity.Operation {
 	ofClient := []parity.Operation{
 		alone("Raw", parity.Pin, parity.RawExec(addOne.SQL), parity.Unpin),
 		once("session survives bad arguments", parity.Pin, exec("CREATE TEMP TABLE scratch (a int)"), exec("INSERT INTO scratch VALUES ($1)", int64(1)<<40),

@@ -66,7 +66,6 @@ var cases = map[string]func(Client){
 	"LostCommitIsUnknownAndNeverRetried":                  lostCommitIsUnknownAndNeverRetried,
 	"OnlyTheCallerOverridesAReadOnlyDefault":              onlyTheCallerOverridesAReadOnlyDefault,
 	"PausedTransactionOfAWrapperEndsAfterIdleTimeout":     pausedTransactionOfAWrapperEndsAfterIdleTimeout,
-	"RandomSequencesDoWhatTheyDoOnTheBareHandle":          randomSequencesDoWhatTheyDoOnTheBareHandle,
 	"ReadOnlyDoesNotOverrideAReadOnlyDefault":             readOnlyDoesNotOverrideAReadOnlyDefault,
 	"ReadOnlySessionRefusesWrites":                        readOnlySessionRefusesWrites,
 	"ReadOnlySessionsAreKept":                             readOnlySessionsAreKept,

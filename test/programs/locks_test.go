@@ -1,0 +1,165 @@
+package programs_test
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/internal/bridge"
+)
+
+// heldLock stands in for a lock of a Locker, and is its own lease. Its context does not end with it,
+// like that of a holder that is paused.
+type heldLock struct {
+	fencedstore.Tenure
+	kind           lockKind
+	stores         []fencedstore.Claimer
+	acquiredAt     bridge.Moment
+	released, over atomic.Bool
+	// previousRow is what the previous holder wrote just before this lock was claimed, if anything.
+	previousRow string
+}
+
+func (l *heldLock) Released() bool                { return l.released.Load() }
+func (l *heldLock) Stores() []fencedstore.Claimer { return l.stores }
+func (l *heldLock) AcquiredAt() bridge.Moment     { return l.acquiredAt }
+func (*heldLock) IsForOneTx() bool                { return false }
+
+func (l *heldLock) Remaining() time.Duration {
+	if l.over.Load() || l.Released() {
+		return 0
+	}
+	return time.Hour
+}
+
+func (r *run) resource(name rune) string {
+	if r.newNames || name == 'T' {
+		return fmt.Sprintf("lock/%s/%c/%d", r.name, name, r.base)
+	}
+	return fmt.Sprintf("lock/%s/%c", r.name, name)
+}
+
+// newLock lets the previous holder write its row.
+func (r *run) newLock(name rune) *heldLock {
+	l := &heldLock{}
+	r.held[name] = l
+	offset := idsPerRun - int64(name)
+	if _, err := r.admin.ExecContext(background, "insert into entry values ("+r.placeholder+")", r.base+offset); err == nil {
+		l.previousRow = rowName(offset) // on MySQL, the program's gap locks can prevent it
+	}
+	return l
+}
+
+// take returns a lock, and takes it if this is its first use.
+func (r *run) take(name rune) *heldLock {
+	if l := r.held[name]; l != nil {
+		return l
+	}
+	l := r.newLock(name)
+	l.kind = r.kinds[name-'A']
+	l.Fence = fencedstore.Fence{Resource: r.resource(name), ID: r.base, Holder: fencedstore.NewHolder()}
+	l.Lease = l
+	switch l.kind {
+	case sameHandle:
+		l.stores = []fencedstore.Claimer{r.store}
+	case otherHandle, unrelated:
+		l.stores = []fencedstore.Claimer{r.otherStore}
+	case noLease:
+		l.Lease = nil
+	case byHand:
+	}
+	if r.handle == r.wrapped && l.kind != unrelated {
+		// The handle under test may have lost its connections, so the claim takes the other pool.
+		ctx, cancel := context.WithTimeout(fencedstore.WithTenures(background, l.Tenure), patience)
+		defer cancel()
+		for r.otherStore.Claim(ctx, l.Fence) != nil { // a session of the last program may still be ending
+			must(0, ctx.Err())
+		}
+	}
+	l.acquiredAt = bridge.Now()
+	if r.tx != nil {
+		r.tx.takenInside += string(name)
+	}
+	return l
+}
+
+// context returns a context with the locks of a step. Steps with the same locks share their context,
+// as the calls in one function do.
+func (r *run) context(names string) context.Context {
+	switch last := len(names) - 1; {
+	case r.contexts[names] != nil:
+	case names == "A+B":
+		r.contexts[names] = fencedstore.WithTenures(r.contexts[""], r.take('A').Tenure, r.take('B').Tenure)
+	default:
+		r.contexts[names] = fencedstore.WithTenures(r.context(names[:last]), r.take(rune(names[last])).Tenure)
+	}
+	return r.contexts[names]
+}
+
+// guarding returns those locks of a step's context that the manual promises to check.
+func (r *run) guarding(s step) (names string) {
+	for i, name := range strings.ReplaceAll(s.locks, "+", "") {
+		l := r.take(name)
+		hasInnerLock := s.variant == doTx || (i == 0 && len(s.locks) == 2 && !r.take(rune(s.locks[1])).Released())
+		outlived := l.Released() && hasInnerLock
+		isInTx := r.tx != nil && r.tx.begin.variant == inTx
+		ignoredByInTx := isInTx && (!strings.ContainsRune(r.tx.takenInside, name) || l.Released() || l.kind == noLease)
+		if !outlived && !ignoredByInTx {
+			names += string(name)
+		}
+	}
+	return names
+}
+
+// successor is the next holder of one of the program's locks.
+type successor struct {
+	step
+	done chan struct{} // closed when it has claimed
+	saw  []string      // the committed rows just after the claim
+}
+
+func (s *successor) hasClaimed() bool {
+	select {
+	case <-s.done:
+		return true
+	default:
+		return false
+	}
+}
+
+func (r *run) startTakeover(st step) {
+	victim := r.take(rune(st.locks[0]))
+	s := &successor{step: st, done: make(chan struct{})}
+	r.successor = s
+	f := fencedstore.Fence{Resource: victim.Fence.Resource, ID: victim.Fence.ID + 1, Holder: fencedstore.NewHolder()}
+	ctx, cancel := context.WithTimeout(background, patience)
+	// A claim never evicts a lock that its own process has released.
+	evicts := st.variant != plain && !victim.Released()
+	if evicts {
+		victim.over.Store(st.variant == evictingLate)
+		ctx = fencedstore.NewLeaseContext(ctx, f, func() time.Duration { return time.Hour })
+	}
+	go func() {
+		defer cancel()
+		for ctx.Err() == nil {
+			if r.otherStore.Claim(ctx, f) == nil {
+				s.saw = r.committed()
+				close(s.done)
+				return
+			}
+		}
+	}()
+	if evicts {
+		<-s.done
+	}
+}
+
+// awaitSuccessor waits until the successor has claimed, or the server says that a guard blocks it.
+func (r *run) awaitSuccessor() {
+	for r.successor != nil && !r.successor.hasClaimed() && len(r.ask(r.waitingClaims)) == 0 {
+		<-time.After(2 * time.Millisecond)
+	}
+}

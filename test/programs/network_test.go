@@ -1,0 +1,82 @@
+package programs_test
+
+import (
+	"context"
+	"net"
+	"sync/atomic"
+	"syscall"
+	"time"
+)
+
+// fault strikes one request of a step. It counts requests and not time, so load does not move it.
+type fault struct {
+	kind    faultKind
+	request int // from 1
+}
+
+type faultKind string
+
+const (
+	loseRequest faultKind = "lose-request" // the connection is reset before the server gets the request
+	loseReply   faultKind = "lose-reply"   // it is reset when the server has answered
+	cancelCall  faultKind = "cancel-call"  // the context ends when the request is sent
+)
+
+// network dials the connections of the handles under test.
+type network struct{ armed atomic.Pointer[armedFault] }
+
+type armedFault struct {
+	fault
+	cancel   func()
+	requests atomic.Int32
+}
+
+func (n *network) DialContext(ctx context.Context, _, addr string) (net.Conn, error) {
+	conn, err := new(net.Dialer).DialContext(ctx, "tcp", addr)
+	if tcp, ok := conn.(*net.TCPConn); ok {
+		return &faultyConn{TCPConn: tcp, network: n}, nil
+	}
+	return nil, err
+}
+
+// Dial and DialTimeout complete pq.Dialer.
+func (n *network) Dial(kind, addr string) (net.Conn, error) {
+	return n.DialContext(background, kind, addr)
+}
+
+func (n *network) DialTimeout(kind, addr string, _ time.Duration) (net.Conn, error) {
+	return n.Dial(kind, addr)
+}
+
+type faultyConn struct {
+	*net.TCPConn
+	network    *network
+	losesReply atomic.Bool
+}
+
+func (c *faultyConn) Write(b []byte) (int, error) {
+	if f := c.network.armed.Load(); f != nil && int(f.requests.Add(1)) == f.request {
+		switch f.kind {
+		case loseRequest:
+			return 0, c.reset("write")
+		case loseReply:
+			c.losesReply.Store(true)
+		case cancelCall:
+			defer f.cancel()
+		}
+	}
+	return c.TCPConn.Write(b)
+}
+
+func (c *faultyConn) Read(b []byte) (int, error) {
+	n, err := c.TCPConn.Read(b)
+	if c.losesReply.Load() {
+		return 0, c.reset("read")
+	}
+	return n, err
+}
+
+func (c *faultyConn) reset(op string) error {
+	_ = c.Close()
+	return &net.OpError{Op: op, Net: "tcp", Err: syscall.ECONNRESET}
+}
