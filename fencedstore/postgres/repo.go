@@ -66,11 +66,12 @@ type RepoOptions struct {
 //   - In the simple protocol, such a batch cannot call a prepared statement by name.
 //   - If the context ends during a batch, the error is an ErrUnknownOutcome.
 //   - If a callback of a batch fails and the batch was committed, the error is a *[CallbackError].
-//   - SET TRANSACTION can fail with SQLSTATE 25001 if it is prepared, or comes after a Prepare or
-//     tx.Conn. It works in more batches than on the pool.
-//   - If a transaction uses tx.Conn or a prepared name, RESET ALL looks like a COMMIT. So can a
-//     ROLLBACK TO that is sent in those ways. The result is a rollback and an ErrUnknownOutcome. After
-//     a READ ONLY that is sent in those ways, a new fence can fail with SQLSTATE 25006.
+//   - SET TRANSACTION can fail with SQLSTATE 25001 after a Prepare, tx.Conn, or a call whose context
+//     had ended. It works in more batches than on the pool.
+//   - The Repo cannot see SQL on tx.Conn, or behind a name that was prepared outside the transaction.
+//     An unseen SET TRANSACTION can fail with 25001, or make a later fence fail with 25006. An unseen
+//     ROLLBACK TO can look like a COMMIT, which causes a rollback and an ErrUnknownOutcome. So can
+//     RESET ALL, beside unseen SQL or once the lease is over.
 //   - Rollback on a lost connection returns nil.
 //   - A Repo refuses even a stale holder's cleanup, such as a deferred RESET. If the Store's DB is
 //     a single connection, that connection stays open and keeps whatever the holder has SET. So

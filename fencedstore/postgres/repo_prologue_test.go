@@ -105,3 +105,17 @@ func TestEndedContextWithANewFenceFailsOnlyItsCall(t *testing.T) {
 		t.Errorf("Rollback: got %v, want the failed Commit to have ended the transaction", err)
 	}
 }
+
+func TestCommitThatWasPreparedBeforeTheFenceIsRefused(t *testing.T) {
+	t.Parallel()
+	s, pool := pgtest.SetUp(t)
+	held := fencedstore.NewContext(t.Context(), pgtest.Claim(t, s, "r", 1))
+	err := pgx.BeginFunc(t.Context(), s.RepoWith(&postgres.RepoOptions{AllowUnfenced: true}), func(tx pgx.Tx) error {
+		pgtest.Must(t, pgtest.ErrorOf(tx.Prepare(t.Context(), "next", "commit and chain")))
+		pgtest.Must(t, pgtest.ErrorOf(tx.Exec(held, addKey)))
+		return pgtest.ErrorOf(tx.Exec(held, "next"))
+	})
+	if got := pgtest.Value(t, pool, "k"); !errors.Is(err, fencedstore.ErrInvalidArgument) || got != "" {
+		t.Errorf("got %v and the value %q, want ErrInvalidArgument and no write", err, got)
+	}
+}

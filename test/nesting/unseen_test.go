@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/postgres"
@@ -79,14 +80,18 @@ func TestReleasedLockStillGuardsARepoAfterUnseenSQL(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, "pgxpool")
 	ctx := t.Context()
+	config := must(pgxpool.ParseConfig(s.url))(t)
+	config.AfterConnect = func(ctx context.Context, conn *pgx.Conn) error {
+		return errorOf(conn.Prepare(ctx, "undo", "ROLLBACK TO a"))
+	}
+	pool := must(pgxpool.NewWithConfig(ctx, config))(t)
+	t.Cleanup(pool.Close)
+	s.usePgx(t, pool)
 	repo := s.pgx.RepoWith(&postgres.RepoOptions{AllowUnfenced: true})
 	for name, send := range map[string]func(tx pgx.Tx, query string) error{
-		"Conn":       func(tx pgx.Tx, query string) error { return errorOf(tx.Conn().Exec(ctx, query)) },
-		"a rewriter": func(tx pgx.Tx, query string) error { return errorOf(tx.Exec(ctx, read, rewriteAs(query))) },
-		"a prepared name": func(tx pgx.Tx, query string) error {
-			must(tx.Prepare(ctx, "undo", query))(t)
-			return errorOf(tx.Exec(ctx, "undo"))
-		},
+		"Conn":            func(tx pgx.Tx, query string) error { return errorOf(tx.Conn().Exec(ctx, query)) },
+		"a rewriter":      func(tx pgx.Tx, query string) error { return errorOf(tx.Exec(ctx, read, rewriteAs(query))) },
+		"a prepared name": func(tx pgx.Tx, _ string) error { return errorOf(tx.Exec(ctx, "undo")) },
 	} {
 		s.want(t, name, fencedstore.ErrStale, func(id int64) error {
 			return pgx.BeginFunc(ctx, repo, func(tx pgx.Tx) error {

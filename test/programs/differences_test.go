@@ -27,6 +27,8 @@ func (r *run) isIncomparable(w, b *event) bool {
 	case w.life == endedBefore && w.tx.depth == 0 && !r.isRepo(): // the driver may drop a pinned connection
 	case class(w.err) == "42P05" || class(b.err) == "42P05": // a failed batch has confused pgx's statement cache
 	case w.variant == inBatch && w.has(setsMode) && len(w.sql) > 1 && (class(b.err) == "25001" || w.fences == ""): // it depends on that cache
+	case w.hadRows != b.hadRows && class(w.err) == "25P02": // the cache decides whether Query or its rows fail
+	case w.fences != "" && len(w.sql) > 1 && w.has(saves) && class(w.err) == "42601": // leading statements have run in advance
 	case isLone && r.isRepo() && w.variant == leftOpen && w.has(commitsLate):
 	case isLone && r.isMySQL() && len(w.sql) > 1 && w.err != nil: // statements in one text fail together
 	default:
@@ -65,7 +67,7 @@ func (r *run) isDocumented(w, b *event) bool {
 	case (invalid || notClaimed || got == "40001") && w.tx.takenInside != "" && r.keepsSnapshot(w): // the snapshot is older than the lock
 	case w.err == nil && b.err == nil && w.tx.takenInside != "" && r.keepsSnapshot(w): // the guard has taken the snapshot
 	case invalid && isReadOnly && !r.isMySQL() && (r.keepsSnapshot(w) || level == sql.LevelReadUncommitted): // a late guard cannot lock its row
-	case got == "25001" && w.has(setsMode) && (r.hides(w) || w.tx.hasHidden || w.tx.sent&saves != 0): // the transaction cannot be restarted
+	case got == "25001" && w.has(setsMode) && (w.variant == onConn || w.tx.failed || w.tx.hasHidden || w.tx.sent&saves != 0): // the transaction cannot be restarted
 	case (w.err == nil || got == "25001") && setsModeLater: // leading settings run before the guard, and again after it
 	case w.has(setsMode) && class(b.err) == "25001": // a restart drops the snapshot of a Prepare
 	case got == "25006" && w.tx.hidden&readOnly != 0: // the wrapper did not see READ ONLY
@@ -73,7 +75,7 @@ func (r *run) isDocumented(w, b *event) bool {
 
 	case w.op == commit && w.err != nil && w.tx.failed && b.err != nil: // a failed transaction has another error
 	case w.err != nil && w.tx.failed && r.name == "pgdriver": // it closes the connection if our statement finds the transaction failed
-	case errors.Is(w.err, fencedstore.ErrUnknownOutcome) && hidesGuardsEnd && w.tx.hasHidden: // that looks like a hidden COMMIT
+	case errors.Is(w.err, fencedstore.ErrUnknownOutcome) && hidesGuardsEnd && (w.tx.hasHidden || r.hasReleased()): // that looks like a hidden COMMIT
 	case w.life == endedBefore && w.err != nil && b.err != nil && !invalid: // the context's error is wrapped
 	default:
 		return false
@@ -85,12 +87,16 @@ func (r *run) hasUnrelatedInnerLock(e *event) bool {
 	return r.kinds[1] == unrelated && strings.HasSuffix(e.locks, "B")
 }
 
+func (r *run) hasReleased() bool {
+	return slices.ContainsFunc(r.steps, func(s step) bool { return s.op == release })
+}
+
 func (r *run) keepsSnapshot(e *event) bool {
 	level := e.tx.begin.opts.Isolation
 	if r.isMySQL() {
 		return level == sql.LevelDefault || level == sql.LevelRepeatableRead
 	}
-	return level >= sql.LevelRepeatableRead || e.tx.sent&raisesLevel != 0
+	return level >= sql.LevelRepeatableRead || e.tx.sent&raisesLevel != 0 || e.has(raisesLevel)
 }
 
 const clientError = "an error of the client"

@@ -89,14 +89,19 @@ func (r *run) take(name rune) *heldLock {
 // context returns a context with the locks of a step. Steps with the same locks share their context,
 // as the calls in one function do.
 func (r *run) context(names string) context.Context {
-	switch last := len(names) - 1; {
-	case r.contexts[names] != nil:
-	case names == "A+B":
-		r.contexts[names] = fencedstore.WithTenures(r.contexts[""], r.take('A').Tenure, r.take('B').Tenure)
-	default:
-		r.contexts[names] = fencedstore.WithTenures(r.context(names[:last]), r.take(rune(names[last])).Tenure)
+	if ctx, ok := r.contexts[names]; ok {
+		return ctx
 	}
-	return r.contexts[names]
+	last := len(names) - 1
+	outer := names[:last]
+	var inner []fencedstore.Tenure
+	if names == "A+B" {
+		outer = ""
+		inner = append(inner, r.take('A').Tenure)
+	}
+	ctx := fencedstore.WithTenures(r.context(outer), append(inner, r.take(rune(names[last])).Tenure)...)
+	r.contexts[names] = ctx //nolint:fatcontext // each name is set once
+	return ctx
 }
 
 // guarding returns those locks of a step's context that the manual promises to check.

@@ -283,7 +283,7 @@ func (r *run) noteInTx(e *event) {
 	tx.failed = tx.failed || e.err != nil
 	for _, st := range e.sql {
 		tx.sent |= st.traits
-		if r.hides(e) {
+		if e.variant == onConn {
 			tx.hidden |= st.traits
 			tx.hasHidden = true
 		}
@@ -296,11 +296,6 @@ func (r *run) noteInTx(e *event) {
 			tx.joined += string(name)
 		}
 	}
-}
-
-// hides reports whether the wrapper cannot see the step's SQL when it runs.
-func (r *run) hides(e *event) bool {
-	return r.isRepo() && (e.variant == onConn || e.variant == prepared || e.variant == preparedEarly)
 }
 
 func (r *run) end(ctx context.Context, e *event) {

@@ -100,7 +100,14 @@ func (c *checkedTx) Prepare(ctx context.Context, name, sql string) (*pgconn.Stat
 	if err := c.state.admit(ctx, text); err != nil {
 		return nil, err
 	}
-	return c.Tx.Prepare(ctx, name, sql)
+	description, err := c.Tx.Prepare(ctx, name, sql)
+	if err == nil && name != "" {
+		if c.state.prepared == nil {
+			c.state.prepared = map[string]string{}
+		}
+		c.state.prepared[name] = sql
+	}
+	return description, err
 }
 
 // Conn implements pgx.Tx.

@@ -38,6 +38,8 @@ type transaction struct {
 	isJob       bool
 	singleQuery sqltext.Text // set if the transaction was begun only to guard this query
 
+	prepared map[string]string // the SQL of each name that this transaction has prepared
+
 	savepoints    int   // counts the nested transactions
 	uncheckedSQL  bool  // SQL that we could not inspect may have included a COMMIT
 	rawAccess     bool  // the caller has used Conn or LargeObjects, whose calls bypass checkedTx
@@ -94,8 +96,11 @@ func (t *transaction) unguarded() bool { return !t.isJob && !t.tracker.Active() 
 func (t *transaction) status() byte { return t.tx.Conn().PgConn().TxStatus() }
 
 // describe classifies sql. It sets t.uncheckedSQL if the real statement is hidden from us, for
-// example if sql is the name of a prepared statement.
+// example if sql is the name of a statement that was prepared outside the transaction.
 func (t *transaction) describe(sql string, args []any) sqltext.Text {
+	if named, ok := t.prepared[sql]; ok {
+		sql = named
+	}
 	text := sqlscan.Classify(sql)
 	if hidesText(sql, args) && len(text.Commands) == 0 {
 		t.noteUncheckedSQL()
