@@ -49,7 +49,6 @@ type RepoOptions struct {
 // The guard shares a batch with the statement, so most calls take one round trip. These take three:
 //
 //   - CopyFrom, CALL, DO, ANALYZE and an SQL string with several statements
-//   - a batch that begins with SET TRANSACTION or LOCK TABLE, which takes a few more
 //   - a call with option arguments of pgx, such as a QueryExecMode
 //   - Exec without arguments or with the caller's own query rewriter, unless the pool has the mode
 //     exec or simple_protocol
@@ -67,7 +66,8 @@ type RepoOptions struct {
 //   - If the context ends during a batch, the error is an ErrUnknownOutcome.
 //   - If a callback of a batch fails and the batch was committed, the error is a *[CallbackError].
 //   - SET TRANSACTION can fail with SQLSTATE 25001 after a Prepare, tx.Conn, or a call whose context
-//     had ended. It works in more batches than on the pool.
+//     had ended. It works in more batches than on the pool. A batch outside a transaction can set
+//     one isolation level and the access mode, but neither DEFERRABLE nor SNAPSHOT.
 //   - The Repo cannot see SQL on tx.Conn, or behind a name that was prepared outside the transaction.
 //     An unseen SET TRANSACTION can fail with 25001, or make a later fence fail with 25006. An unseen
 //     ROLLBACK TO can look like a COMMIT, which causes a rollback and an ErrUnknownOutcome. So can
@@ -121,7 +121,8 @@ func (r *Repo) QueryRow(ctx context.Context, sql string, args ...any) pgx.Row {
 
 // SendBatch implements DBTX. If you have called b.BeginTx, SendBatch first begins a transaction as
 // [Repo.BeginTx] does, which costs one more round trip. It ignores the CommitQuery in the options
-// that you gave to b.BeginTx.
+// that you gave to b.BeginTx. The first result has the tag SET, and also reports the error of a leading
+// LOCK TABLE or SET TRANSACTION.
 func (r *Repo) SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResults {
 	return r.repo.SendBatch(ctx, b)
 }

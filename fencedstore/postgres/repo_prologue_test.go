@@ -119,3 +119,36 @@ func TestCommitThatWasPreparedBeforeTheFenceIsRefused(t *testing.T) {
 		t.Errorf("got %v and the value %q, want ErrInvalidArgument and no write", err, got)
 	}
 }
+
+func TestLoneBatchWithAModeCommitsBeforeItIsClosed(t *testing.T) {
+	t.Parallel()
+	s, pool := pgtest.SetUp(t)
+	held := fencedstore.NewContext(t.Context(), pgtest.Claim(t, s, "r", 1))
+	results := s.RepoWith(nil).SendBatch(held, pgtest.BatchOf("SET TRANSACTION ISOLATION LEVEL REPEATABLE READ", addKey))
+	defer func() { pgtest.Must(t, results.Close()) }()
+	testenv.Eventually(t, 20*time.Second, "the batch commits", func() bool { return pgtest.Value(t, pool, "k") == "v" })
+}
+
+func TestBatchThatBeginsAcceptsWhatThePoolDoes(t *testing.T) {
+	t.Parallel()
+	s, pool := pgtest.SetUp(t)
+	repo := s.RepoWith(&postgres.RepoOptions{AllowUnfenced: true})
+	held := fencedstore.NewContext(t.Context(), pgtest.Claim(t, s, "r", 1))
+	for _, queries := range [][]string{
+		{"lock table kv", "savepoint a", addKey, "rollback to a"},
+		{"lock table kv", "set local search_path = other", "select 1"},
+		{"set transaction read write", "set transaction read only", "select 2"},
+		{"set transaction isolation level serializable read only deferrable", "select 3"},
+	} {
+		send := func(ctx context.Context, db postgres.DB) error {
+			b := &pgx.Batch{}
+			b.BeginTx(pgx.TxOptions{IsoLevel: pgx.RepeatableRead})
+			b.QueuedQueries = append(b.QueuedQueries, pgtest.BatchOf(queries...).QueuedQueries...)
+			results := db.SendBatch(ctx, b)
+			return errors.Join(results.Close(), results.Tx().Commit(ctx))
+		}
+		if err := errors.Join(send(t.Context(), repo), send(held, repo), send(held, pool)); err != nil {
+			t.Errorf("%q: got %v, want no error", queries, err)
+		}
+	}
+}

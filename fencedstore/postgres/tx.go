@@ -91,7 +91,7 @@ import (
 //   - Inside a savepoint, the guard is repeated after a rollback to an earlier savepoint, and at
 //     the commit. Send ROLLBACK TO by itself, or it fails with [ErrSavepoint]. A released lock's
 //     guard is not repeated after the rollback. But once the transaction has used tx.Conn, a prepared
-//     name or a query rewriter, that holds only for the Rollback of a nested pgx.Tx.
+//     name or a query rewriter, that holds only if a nested pgx.Tx is rolled back after the release.
 //   - If the same resource is locked again before the transaction ends, the transaction blocks that
 //     claim, which fails with an ErrInvalidArgument after Options.EvictAfter. Hold all locks with
 //     DoMany instead. Another caller in the same process can get that error too, if it locks the
@@ -144,8 +144,7 @@ func (s *Store) InTxOptions(ctx context.Context, f fencedstore.Fence, opts pgx.T
 }
 
 // SendBatch runs b under the guard of f: guard and batch are one transaction
-// and one round trip. It commits all of b or nothing. A batch that begins with SET TRANSACTION or
-// LOCK TABLE takes more round trips, because those must precede the guard.
+// and one round trip. It commits all of b or nothing.
 //
 // Callbacks on the queued queries read the results, as in pgx. Results can arrive before the
 // commit, so rely only on the returned error:

@@ -141,3 +141,19 @@ func TestLockOfARolledBackNestedTransactionIsLetGoAfterUnseenSQL(t *testing.T) {
 		})
 	})
 }
+
+func TestLockThatOutlastsItsNestedTransactionStillGuardsUnseenSQL(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, "pgxpool")
+	s.want(t, "the commit", fencedstore.ErrStale, func(id int64) error {
+		return pgx.BeginFunc(t.Context(), s.pgx.RepoWith(&postgres.RepoOptions{AllowUnfenced: true}), func(tx pgx.Tx) error {
+			item := must(tx.Begin(t.Context()))(t)
+			return s.lock(t.Context(), s.store, func(ctx context.Context, f fencedstore.Fence) error {
+				must(item.Exec(ctx, insert(id)))(t)
+				check(t, item.Rollback(ctx))
+				overtake(t, s.store, f)
+				return errorOf(tx.Conn().Exec(ctx, insert(id)))
+			})
+		})
+	})
+}

@@ -26,7 +26,7 @@ func (r *run) isIncomparable(w, b *event) bool {
 	case (b.busy || w.busy) && r.isRepo() && isCall: // the same
 	case w.life == endedBefore && w.tx.depth == 0 && !r.isRepo(): // the driver may drop a pinned connection
 	case class(w.err) == "42P05" || class(b.err) == "42P05": // a failed batch has confused pgx's statement cache
-	case w.variant == inBatch && w.has(setsMode) && len(w.sql) > 1 && (class(b.err) == "25001" || w.fences == ""): // it depends on that cache
+	case w.variant == inBatch && w.tx.depth > 0 && w.has(setsMode) && len(w.sql) > 1 && (class(b.err) == "25001" || w.fences == ""): // it depends on that cache
 	case w.hadRows != b.hadRows && class(w.err) == "25P02": // the cache decides whether Query or its rows fail
 	case w.fences != "" && len(w.sql) > 1 && w.has(saves) && class(w.err) == "42601": // leading statements have run in advance
 	case isLone && r.isRepo() && w.variant == leftOpen && w.has(commitsLate):
@@ -48,7 +48,7 @@ func (r *run) isDocumented(w, b *event) bool {
 	isReadOnly := w.tx.begin.opts.ReadOnly || (w.tx.depth > 0 && w.has(readOnly)) || w.tx.sent&readOnly != 0
 	level := w.tx.begin.opts.Isolation
 	hidesGuardsEnd := w.tx.sent&resets != 0 || w.tx.hidden&undoes != 0
-	setsModeLater := len(w.sql) > 2 && w.sql[1].is(setsMode)
+	setsModeLater := len(w.sql) > 1 && step{sql: w.sql[1:]}.has(setsMode)
 	noFence := errors.Is(w.err, fencedstore.ErrNoFence) || got == "ZF004"
 	switch {
 	case noFence && w.has(protected) && !strings.Contains(w.fences, "A"): // the table demands the fence
@@ -63,7 +63,7 @@ func (r *run) isDocumented(w, b *event) bool {
 	case w.err != nil && w.tx.sent&endsTx != 0: // SQL or the server has ended the transaction
 	case savepoint && len(w.sql) > 1 && w.has(undoes): // ROLLBACK TO must be sent by itself
 	case savepoint && w.tx.hidden&saves != 0: // the wrapper did not see the savepoint
-	case (invalid || notClaimed) && r.hasUnrelatedInnerLock(w): // the innermost lock needs its claim
+	case (invalid || notClaimed) && slices.ContainsFunc(r.events, r.hasUnrelatedInnerLock): // the innermost lock needs its claim
 	case (invalid || notClaimed || got == "40001") && w.tx.takenInside != "" && r.keepsSnapshot(w): // the snapshot is older than the lock
 	case w.err == nil && b.err == nil && w.tx.takenInside != "" && r.keepsSnapshot(w): // the guard has taken the snapshot
 	case invalid && isReadOnly && !r.isMySQL() && (r.keepsSnapshot(w) || level == sql.LevelReadUncommitted): // a late guard cannot lock its row
@@ -84,7 +84,7 @@ func (r *run) isDocumented(w, b *event) bool {
 }
 
 func (r *run) hasUnrelatedInnerLock(e *event) bool {
-	return r.kinds[1] == unrelated && strings.HasSuffix(e.locks, "B")
+	return e.op != lock && r.kinds[1] == unrelated && strings.HasSuffix(e.locks, "B")
 }
 
 func (r *run) hasReleased() bool {

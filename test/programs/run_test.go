@@ -143,6 +143,8 @@ func (r *run) canVary(s step) bool {
 		// The wrapper cannot stop a COMMIT on the connection. And after an error, it may have given
 		// the connection back to the pool.
 		return !s.has(endsTx) && r.tx != nil && !r.tx.failed
+	case leftOpen: // pgx keeps the error of such rows only until its next call
+		return s.life != endedBefore
 	case asCopy:
 		return s.sql[0] == write
 	case inTx:

@@ -32,7 +32,7 @@ var promises = []sabotage{
 	{
 		name:   "promise 4: a batch that begins takes no snapshot",
 		file:   "fencedstore/postgres/internal/pgxtx/repo_tx.go",
-		text:   "set local fencedstore.begun = on",
+		text:   "set local fencedstore.sent = on",
 		by:     "select 1",
 		caught: []catch{{programsPkg, "TestPrograms/repo"}},
 	},

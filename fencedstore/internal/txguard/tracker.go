@@ -45,7 +45,7 @@ type guardState struct {
 	status      status
 	required    bool
 	inSavepoint bool
-	undone      bool // a rollback has undone everything since the fence joined
+	undone      bool // after its release, a rollback has undone all writes of the lock
 }
 
 type status int8
@@ -91,7 +91,8 @@ func (t *Tracker) Len() int { return len(t.guards) }
 // NoteUndone records a successful rollback to a savepoint that was set when Len returned n.
 func (t *Tracker) NoteUndone(n int) {
 	for i := n; i < len(t.guards); i++ {
-		t.guards[i].undone = true
+		g := &t.guards[i]
+		g.undone = g.lease != nil && g.lease.Released() // under a held lock, unseen writes may follow
 	}
 }
 

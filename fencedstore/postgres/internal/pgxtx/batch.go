@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"slices"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
@@ -28,9 +29,6 @@ func (r *Runner) SendBatch(ctx context.Context, fs txguard.Fences, b *pgx.Batch)
 	mayCommit, err := checkBatch(b.QueuedQueries)
 	if err := cmp.Or(pgerr.Package.CheckCall(ctx, "batch", fs.All...), err, refuseMayCommit(mayCommit)); err != nil {
 		return err
-	}
-	if mustPrecedeGuard(b.QueuedQueries) {
-		return (&Repo{Runner: r}).batchInTx(ctx, fs, b).Close()
 	}
 	return r.send(ctx, "batch", fs, b.QueuedQueries).Close()
 }
@@ -144,6 +142,11 @@ func (r *Runner) send(ctx context.Context, op string, fs txguard.Fences, queries
 	}()
 	res := &results{ctx: ctx, op: op, fence: fs.First(), conn: conn, queries: queries}
 	opening := pgsql.Guard(fs, 0) // 0 means no idle timeout: a batch never idles between statements
+	// The isolation level cannot change after the guard, so set it first. The caller's own SET
+	// TRANSACTION then only confirms it.
+	if level := leadingIsolation(queries); level != "" {
+		opening = slices.Insert(opening, 0, pgsql.Statement{SQL: "set transaction isolation level " + level})
+	}
 	err = conn.Retry(ctx, func() error {
 		res.inner = conn.SendBatch(ctx, newBatch(opening, queries))
 		for range opening {
@@ -161,6 +164,17 @@ func (r *Runner) send(ctx context.Context, op string, fs txguard.Fences, queries
 		res.end(res.wrapError(err, conn.Sent()))
 	}
 	return res
+}
+
+// leadingIsolation returns the level that a batch sets before its first query, or "".
+func leadingIsolation(queries []*pgx.QueuedQuery) string {
+	for _, q := range queries {
+		text := sqlscan.Classify(q.SQL)
+		if level := sqlscan.IsolationLevel(text); level != "" || !text.Prologue.Whole {
+			return level
+		}
+	}
+	return ""
 }
 
 // newBatch returns a batch with the guard's statements (opening), and then the caller's queries. It

@@ -44,18 +44,6 @@ func checkBatch(queries []*pgx.QueuedQuery) (mayCommit string, err error) {
 	return mayCommit, nil
 }
 
-// mustPrecedeGuard reports whether a batch begins with a statement such as SET TRANSACTION, perhaps
-// after other settings. Such a batch needs an explicit transaction.
-func mustPrecedeGuard(queries []*pgx.QueuedQuery) bool {
-	for _, q := range queries {
-		first := sqlscan.Classify(q.SQL).Prologue
-		if first.MayNeedToRunFirst() || !first.Whole {
-			return first.MayNeedToRunFirst()
-		}
-	}
-	return false
-}
-
 // refuseMayCommit returns the error for a command, such as CALL, that could commit if it ran
 // without an explicit transaction. It returns nil if command is empty.
 func refuseMayCommit(command string) error {

@@ -75,7 +75,16 @@ func (c *checkedTx) QueryRow(ctx context.Context, sql string, args ...any) pgx.R
 
 // SendBatch implements pgx.Tx.
 func (c *checkedTx) SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResults {
-	if err := c.state.admit(ctx, c.state.describeBatch(b)); err != nil {
+	texts := make([]sqltext.Text, len(b.QueuedQueries))
+	for i, q := range b.QueuedQueries {
+		texts[i] = c.state.describe(q.SQL, q.Arguments)
+		if len(q.Arguments) > 0 {
+			// Mark the query as not replayable. If SET TRANSACTION or LOCK TABLE makes us restart
+			// the transaction, we replay the batch as one SQL string, which cannot carry arguments.
+			texts[i].Prologue = sqltext.Prologue{}
+		}
+	}
+	if err := c.state.admit(ctx, sqltext.Join(texts)); err != nil {
 		return pgx.FailedBatchResults(b, err)
 	}
 	return unfencedDB{c.Tx}.SendBatch(ctx, b)

@@ -119,7 +119,7 @@ func (r *Repo) SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResults {
 	switch mayCommit, err := checkBatch(b.QueuedQueries); {
 	case err != nil:
 		return pgx.FailedBatchResults(b, err)
-	case mayCommit != "", mustPrecedeGuard(b.QueuedQueries):
+	case mayCommit != "":
 		return r.batchInTx(ctx, fs, b)
 	}
 	return r.Runner.send(ctx, "batch", fs, b.QueuedQueries)

@@ -2,6 +2,7 @@ package pgxtx
 
 import (
 	"context"
+	"slices"
 
 	"github.com/jackc/pgx/v5"
 
@@ -105,25 +106,50 @@ func (r *Repo) beginBatch(ctx context.Context, fs txguard.Fences, b *pgx.Batch) 
 	opts := txOptions{TxOptions: pgx.TxOptions{BeginQuery: b.QueuedQueries[0].SQL}}
 	err := r.start(ctx, fs, opts, func(t *transaction) {
 		rest := &pgx.Batch{}
-		// r.start has already sent the batch's BEGIN. The caller still expects one result per
-		// queued query, so send a dummy in its place. A SELECT would take the snapshot.
-		rest.Queue("set local fencedstore.begun = on")
+		rest.Queue(alreadySent) // the BEGIN
 		rest.QueuedQueries = append(rest.QueuedQueries, b.QueuedQueries[1:]...)
-		// pgx prepares a batch's queries before it runs any, which takes the snapshot too. Under a
-		// fence, the tracker therefore runs a leading LOCK TABLE or SET TRANSACTION in advance.
-		if first := t.describeBatch(rest).Prologue; fs.None() && first.MayNeedToRunFirst() {
-			if _, err := t.tx.Exec(ctx, first.SQL); err != nil {
-				result = txResults{pgx.FailedBatchResults(rest, err), t.handle()}
-				return
-			}
-		}
 		tx := t.handle()
+		if err := t.runAhead(ctx, rest.QueuedQueries[1:]); err != nil {
+			result = txResults{pgx.FailedBatchResults(rest, err), tx}
+			return
+		}
 		result = txResults{tx.SendBatch(ctx, rest), tx}
 	})
 	if err != nil {
 		return pgx.FailedBatchResults(b, err)
 	}
 	return result
+}
+
+// alreadySent stands in for a statement of a batch that has run, because the caller still expects
+// its result. A SELECT would take the snapshot.
+const alreadySent = "set local fencedstore.sent = on"
+
+// runAhead runs a batch's leading statements up to the last LOCK TABLE or SET TRANSACTION. They must
+// precede the snapshot, which pgx takes when it prepares the batch inside the transaction.
+//
+// The batch repeats those statements, for their results. runAhead replaces each SET TRANSACTION in
+// queries, because a repetition could fail.
+func (t *transaction) runAhead(ctx context.Context, queries []*pgx.QueuedQuery) error {
+	ahead := 0
+	firstQuery := slices.IndexFunc(queries, func(q *pgx.QueuedQuery) bool { return !sqlscan.Classify(q.SQL).Prologue.Whole })
+	for i := range firstQuery {
+		if sqlscan.Classify(queries[i].SQL).Prologue.MayNeedToRunFirst() {
+			ahead = i + 1
+		}
+	}
+	for i, q := range queries[:ahead] {
+		if _, err := t.handle().Exec(ctx, q.SQL, q.Arguments...); err != nil {
+			return err
+		}
+		if sqlscan.Classify(q.SQL).Only(sqltext.SetTransaction) {
+			queries[i] = &pgx.QueuedQuery{SQL: alreadySent, Fn: q.Fn}
+		}
+	}
+	if ahead > 0 {
+		t.tracker.DisableRestart()
+	}
+	return nil
 }
 
 // txResults are the results of a batch that began tx.

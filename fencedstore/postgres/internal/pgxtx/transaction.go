@@ -108,19 +108,6 @@ func (t *transaction) describe(sql string, args []any) sqltext.Text {
 	return text
 }
 
-func (t *transaction) describeBatch(b *pgx.Batch) sqltext.Text {
-	texts := make([]sqltext.Text, len(b.QueuedQueries))
-	for i, q := range b.QueuedQueries {
-		texts[i] = t.describe(q.SQL, q.Arguments)
-		if len(q.Arguments) > 0 {
-			// Mark the query as not replayable. If SET TRANSACTION or LOCK TABLE makes us restart
-			// the transaction, we replay the batch as one SQL string, which cannot carry arguments.
-			texts[i].Prologue = sqltext.Prologue{}
-		}
-	}
-	return sqltext.Join(texts)
-}
-
 func (t *transaction) noteUncheckedSQL() {
 	t.uncheckedSQL = true
 	if t.tracker != nil {

@@ -59,6 +59,25 @@ func IsPlainQuery(text sqltext.Text) (plain bool) {
 	return plain
 }
 
+// isolationLevels has each level under the one keyword that no other mode has.
+var isolationLevels = map[string]string{
+	"uncommitted": "read uncommitted", "committed": "read committed", "repeatable": "repeatable read", "serializable": "serializable",
+}
+
+// IsolationLevel returns the level that text chooses if it is a single SET TRANSACTION, or "".
+func IsolationLevel(text sqltext.Text) string {
+	if !text.Only(sqltext.SetTransaction) {
+		return ""
+	}
+	l := lexer{rest: strings.ToLower(text.SQL)}
+	for token := l.next(); token != ""; token = l.next() {
+		if level, ok := isolationLevels[token]; ok {
+			return level
+		}
+	}
+	return ""
+}
+
 // harmlessBeforeParenthesis lists words that can precede "(" without calling a function that
 // writes: keywords, and common built-in functions.
 var harmlessBeforeParenthesis = strings.Fields(`all and any array as by else exists filter from in join lateral not on or over

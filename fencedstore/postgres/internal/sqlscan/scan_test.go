@@ -273,6 +273,9 @@ func FuzzScan(f *testing.F) {
 		if sqlscan.WritesNothing(text) && text.Writes {
 			t.Error("a write writes nothing")
 		}
+		if sqlscan.IsolationLevel(text) != "" && text.Statements != 1 {
+			t.Error("several statements have one isolation level")
+		}
 		if quick := sqlscan.Classify(sql); quick.Statements != text.Statements || quick.Find(anyKind) != text.Find(anyKind) ||
 			quick.Prologue != text.Prologue || quick.Writes != text.Writes || !strings.HasPrefix(sql, text.Prologue.SQL) {
 			t.Errorf("Classify got %+v, Scan %+v", quick, text)
