@@ -19,6 +19,7 @@ import (
 // do. w is the step on the wrapped handle, and b on the bare one.
 func (r *run) isIncomparable(w, b *event) bool {
 	isLone := w.tx.depth == 0 && w.fences != ""
+	isAborted := class(w.err) == "25P02" || class(b.err) == "25P02"
 	isCall := w.op == send || w.op == begin
 	switch {
 	case w.op == cancelTx && !r.isRepo(): // database/sql rolls back in the background
@@ -27,7 +28,9 @@ func (r *run) isIncomparable(w, b *event) bool {
 	case w.life == endedBefore && w.tx.depth == 0 && !r.isRepo(): // the driver may drop a pinned connection
 	case class(w.err) == "42P05" || class(b.err) == "42P05": // a failed batch has confused pgx's statement cache
 	case w.variant == inBatch && w.tx.depth > 0 && w.has(setsMode) && len(w.sql) > 1 && (class(b.err) == "25001" || w.fences == ""): // it depends on that cache
-	case w.hadRows != b.hadRows && class(w.err) == "25P02": // the cache decides whether Query or its rows fail
+	case isAborted && w.variant == leftOpen: // the cache decides whether Query or its rows fail
+	case isAborted && w.variant == inBatch && len(w.sql) > 1 && w.has(undoes): // and whether the batch gets to its ROLLBACK TO
+	case isLone && r.name == "pgdriver" && w.variant == asQueryRow && class(b.err) == "22012": // an error among unread rows closes its connection
 	case w.fences != "" && len(w.sql) > 1 && w.has(saves) && class(w.err) == "42601": // leading statements have run in advance
 	case isLone && r.isRepo() && w.variant == leftOpen && w.has(commitsLate):
 	case isLone && r.isMySQL() && len(w.sql) > 1 && w.err != nil: // statements in one text fail together
