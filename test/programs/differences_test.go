@@ -31,7 +31,7 @@ func (r *run) isIncomparable(w, b *event) bool {
 	case isAborted && w.variant == leftOpen: // the cache decides whether Query or its rows fail
 	case isAborted && w.variant == inBatch && len(w.sql) > 1 && w.has(undoes): // and whether the batch gets to its ROLLBACK TO
 	case isLone && r.name == "pgdriver" && w.variant == asQueryRow && class(b.err) == "22012": // an error among unread rows closes its connection
-	case w.fences != "" && len(w.sql) > 1 && w.has(saves) && class(w.err) == "42601": // leading statements have run in advance
+	case w.fences != "" && len(w.sql) > 1 && w.err != nil && class(b.err) == "42601": // leading statements run before the driver refuses the text
 	case isLone && r.isRepo() && w.variant == leftOpen && w.has(commitsLate):
 	case isLone && r.isMySQL() && len(w.sql) > 1 && w.err != nil: // statements in one text fail together
 	default:

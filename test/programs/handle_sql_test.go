@@ -93,7 +93,7 @@ func (h *sqlHandle) send(ctx context.Context, c call) reply {
 	text := strings.Join(c.texts, "; ")
 	switch c.variant {
 	case leftOpen:
-		rows, err := target.QueryContext(ctx, text) //nolint:sqlclosecheck,rowserrcheck // a later step does
+		rows, err := target.QueryContext(ctx, text) //nolint:rowserrcheck // a later step does
 		if err != nil {
 			return reply{err: err}
 		}
