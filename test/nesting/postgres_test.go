@@ -188,3 +188,17 @@ func TestLookupReplacesADeadConnection(t *testing.T) {
 		})
 	})
 }
+
+// sqlClaimer leaves no trace of its claims in this process, like a service on another host.
+type sqlClaimer struct{ db *sql.DB }
+
+func (c *sqlClaimer) Claim(ctx context.Context, f fencedstore.Fence) error {
+	return errorOf(c.db.ExecContext(ctx, "SELECT fencedstore.claim($1, $2, $3, 20000)", f.Resource, f.ID, []byte(f.Holder)))
+}
+
+func TestClaimOfAnotherProcessIsLookedUp(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, "pgxpool")
+	s.inEachTx(t, sql.LevelReadCommitted, nil, s.writeUnder(&sqlClaimer{s.admin}))
+	s.inEachTx(t, sql.LevelRepeatableRead, fencedstore.ErrInvalidArgument, s.writeUnder(&sqlClaimer{s.admin}))
+}

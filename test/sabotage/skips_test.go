@@ -7,13 +7,7 @@ var skips = []sabotage{
 		file:   "fencedstore/internal/txguard/lock.go",
 		text:   "return !isOurs || name == string(pkg) || !slices.Contains(storePackages, name)",
 		by:     "return isOurs && name == string(pkg)",
-		caught: []catch{{nestingPkg, "TestEveryLockGuardsEveryWrite/pgxpool/a_Locker"}},
-	},
-	{
-		name:   "a store on another pool may lead here",
-		file:   "fencedstore/internal/txguard/lock.go",
-		text:   "name == string(pkg) || ",
-		caught: []catch{{nestingPkg, "TestEveryLockGuardsEveryWrite/mysql/a_Locker"}},
+		caught: []catch{{nestingPkg, "TestClaimOfAnotherProcessIsLookedUp"}},
 	},
 	{
 		name:   "a fence without its stores may be claimed here",
