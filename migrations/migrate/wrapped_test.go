@@ -61,8 +61,9 @@ func (c preparingConnector) Connect(ctx context.Context) (driver.Conn, error) {
 	return struct{ driver.Conn }{conn}, err
 }
 
-func TestInstalledVersionsAreRecordedWithPreparedStatements(t *testing.T) {
-	t.Parallel()
+// openPreparing returns a handle on a migrated database, behind a preparingConnector.
+func openPreparing(t *testing.T) *sql.DB {
+	t.Helper()
 	address := testenv.Database(t)
 	mustUp(t, address)
 	config, err := pgx.ParseConfig(address)
@@ -71,6 +72,12 @@ func TestInstalledVersionsAreRecordedWithPreparedStatements(t *testing.T) {
 	}
 	db := sql.OpenDB(preparingConnector{stdlib.GetConnector(*config)})
 	t.Cleanup(func() { _ = db.Close() })
+	return db
+}
+
+func TestInstalledVersionsAreRecordedWithPreparedStatements(t *testing.T) {
+	t.Parallel()
+	db := openPreparing(t)
 	if _, err := db.ExecContext(t.Context(), "DELETE FROM fencedstore.goose_version"); err != nil {
 		t.Fatal(err)
 	}
@@ -82,15 +89,8 @@ func TestInstalledVersionsAreRecordedWithPreparedStatements(t *testing.T) {
 // Test drivers such as go-txdb run all of a handle's statements in one transaction.
 func TestInstalledVersionsAreRecordedInsideATransaction(t *testing.T) {
 	t.Parallel()
-	address := testenv.Database(t)
-	mustUp(t, address)
-	config, err := pgx.ParseConfig(address)
-	if err != nil {
-		t.Fatal(err)
-	}
 	// The connector also hides ResetSession, in which pgx would discard the open transaction.
-	db := sql.OpenDB(preparingConnector{stdlib.GetConnector(*config)})
-	t.Cleanup(func() { _ = db.Close() })
+	db := openPreparing(t)
 	db.SetMaxOpenConns(1)
 	const recorded = "SELECT count(*) FROM fencedstore.goose_version"
 	want := count(t, db, recorded)
