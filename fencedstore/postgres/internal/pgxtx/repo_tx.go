@@ -133,7 +133,7 @@ const alreadySent = "set local fencedstore.sent = on"
 func (t *transaction) runAhead(ctx context.Context, queries []*pgx.QueuedQuery) error {
 	ahead := 0
 	firstQuery := slices.IndexFunc(queries, func(q *pgx.QueuedQuery) bool { return !sqlscan.Classify(q.SQL).Prologue.Whole })
-	for i := range firstQuery {
+	for i := range firstQuery { // -1 if there is no query, and so no snapshot to precede
 		if sqlscan.Classify(queries[i].SQL).Prologue.MayNeedToRunFirst() {
 			ahead = i + 1
 		}
