@@ -16,11 +16,11 @@
 // With psql, run this command in the folder of the SQL files. The files are written so that Down
 // parts and already applied migrations do nothing here:
 //
-//	cat *.sql | psql "$URL" -v ON_ERROR_STOP=1
+//	cat *.sql | psql -X "$URL" -v ON_ERROR_STOP=1
 //
 // With the goose command, create the schema first, because goose keeps its version table there:
 //
-//	psql "$URL" -c 'CREATE SCHEMA fencedstore'
+//	psql -X "$URL" -c 'CREATE SCHEMA fencedstore'
 //	goose -table fencedstore.goose_version postgres "$URL" up
 //
 // If CREATE SCHEMA reports that the schema already exists, find out who has created it. Go on only if

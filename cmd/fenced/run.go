@@ -33,7 +33,7 @@ func newRun(s *servers) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "run NAME [flags] -- COMMAND [ARG...]", Short: "Run a command under a lock", Long: runHelp,
 		Example: `  fenced run billing --once "$(date +%F)" --pg-env -- \
-    psql -v ON_ERROR_STOP=1 -f bill.sql`,
+    psql -X -v ON_ERROR_STOP=1 -f bill.sql`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			switch names := cmd.ArgsLenAtDash(); {
 			case strings.HasPrefix(f.Once, "-"): // in "--once $UNSET --", the flag takes -- as its value
