@@ -18,8 +18,8 @@ import (
 )
 
 // HandOver ends the lock in this process, and returns a ticket with which one other process can
-// take it: see [Locker.DoTicket]. The resource is never free in between, and its waiters keep their
-// order. It stays locked until the ticket is accepted, is discarded, or expires after validFor.
+// take it: see [Locker.DoTicket]. The resource's waiters keep their order. The resource stays
+// locked until the ticket is accepted, is discarded, or expires after validFor.
 // validFor must be between [MinTTL] and [MaxTTL]. A ticket is never renewed, and Close does not end
 // it.
 //

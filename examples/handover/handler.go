@@ -25,15 +25,19 @@ func (s shop) handler() http.Handler {
 			http.Error(w, "the ID of an order is a number", http.StatusBadRequest)
 			return
 		}
-		err = s.locker.TryDo(r.Context(), fmt.Sprint("order/", id), nil, s.submit)
+		began := false
+		err = s.locker.TryDo(r.Context(), fmt.Sprint("order/", id), nil, func(ctx context.Context, f fencedstore.Fence) error {
+			began = true
+			return s.submit(ctx, f)
+		})
 		switch {
 		case err == nil:
 			_, _ = fmt.Fprintln(w, "queued")
-		case errors.Is(err, fencedlock.ErrHeld):
+		case !began && errors.Is(err, fencedlock.ErrHeld):
 			http.Error(w, "the order is in progress", http.StatusConflict)
 		case errors.Is(err, errShipped):
 			http.Error(w, err.Error(), http.StatusConflict)
-		default:
+		default: // submit is safe to repeat, even if it has begun
 			log.Print(err)
 			http.Error(w, "try again", http.StatusServiceUnavailable)
 		}

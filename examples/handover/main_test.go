@@ -56,20 +56,30 @@ func wantOrder(t *testing.T, s shop, want string) {
 	}
 }
 
-// drain runs n workers until every message has been acknowledged.
-func drain(t *testing.T, s shop, n int) {
+// startWorkers runs n workers until stop is called.
+func startWorkers(t *testing.T, s shop, n int, redeliverAfter time.Duration) (stop func()) {
 	t.Helper()
-	ctx, stop := context.WithCancel(t.Context())
+	ctx, cancel := context.WithCancel(t.Context())
 	var workers sync.WaitGroup
-	defer workers.Wait()
-	defer stop()
 	for range n {
 		workers.Go(func() {
-			if err := s.work(ctx, 50*time.Millisecond); err != nil {
+			if err := s.work(ctx, redeliverAfter); err != nil {
 				t.Error(err)
 			}
 		})
 	}
+	return func() {
+		cancel()
+		workers.Wait()
+	}
+}
+
+// drain runs n workers until every message has been acknowledged.
+func drain(t *testing.T, s shop, n int) {
+	t.Helper()
+	ctx := t.Context()
+	stop := startWorkers(t, s, n, 50*time.Millisecond)
+	defer stop()
 	last := s.rdb.XRevRangeN(ctx, stream, "+", "-", 1).Val()[0].ID
 	testenv.Eventually(t, time.Minute, "all messages are done", func() bool {
 		groups := s.rdb.XInfoGroups(ctx, stream).Val()
@@ -111,7 +121,8 @@ func TestOrderIsShippedOnceWhileItsSenderIsPaused(t *testing.T) {
 		wantAnswer(t, s, "409 the order is in progress")
 		// A worker receives the message and dies, and the stream gets a duplicate.
 		s.rdb.XGroupCreate(ctx, stream, group, "0")
-		received, err := s.receive(ctx, "dead", time.Minute)
+		dead := reader{rdb: s.rdb, consumer: "dead", redeliverAfter: time.Minute, cursor: firstID}
+		received, err := dead.receive(ctx)
 		if err != nil || len(received) != 1 {
 			t.Fatalf("got %d messages, %v", len(received), err)
 		}
@@ -154,5 +165,35 @@ func TestLoneWorkerGetsPastTheTicketOfALaterMessage(t *testing.T) {
 		wantAnswer(t, s, "200 queued")
 		drain(t, s, 1)
 		wantOrder(t, s, "shipped, parcels: 1")
+	})
+}
+
+func TestFailingOrdersDoNotHoldUpOthers(t *testing.T) {
+	t.Parallel()
+	redisURL, postgresURL := startServers(t)
+	onShop(t, redisURL, postgresURL, func(s shop) {
+		ctx := t.Context()
+		_, err := s.db.ExecContext(ctx, "ALTER TABLE handover_order ADD CHECK (parcels = 0 OR name IN ('order/11', 'order/12'))")
+		if err != nil {
+			t.Fatal(err)
+		}
+		for i := range 12 {
+			if err := s.locker.TryDo(ctx, fmt.Sprint("order/", i+1), nil, s.submit); err != nil {
+				t.Fatal(err)
+			}
+		}
+		// A worker receives eleven messages and dies. The twelfth is still new.
+		s.rdb.XGroupCreate(ctx, stream, group, "0")
+		err = s.rdb.XReadGroup(ctx, &redis.XReadGroupArgs{Streams: []string{stream, ">"}, Group: group, Consumer: "dead", Count: 11}).Err()
+		if err != nil {
+			t.Fatal(err)
+		}
+		stop := startWorkers(t, s, 1, time.Millisecond) // some failed order is always due again
+		defer stop()
+		testenv.Eventually(t, time.Minute, "the last two orders are shipped", func() bool {
+			var parcels int
+			err := s.db.QueryRowContext(ctx, "SELECT sum(parcels) FROM handover_order").Scan(&parcels)
+			return err == nil && parcels == 2
+		})
 	})
 }

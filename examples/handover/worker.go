@@ -19,8 +19,9 @@ func (s shop) work(ctx context.Context, redeliverAfter time.Duration) error {
 	if err := s.rdb.XGroupCreateMkStream(ctx, stream, group, "0").Err(); err != nil && !redis.HasErrorPrefix(err, "BUSYGROUP") {
 		return err
 	}
-	for consumer := rand.Text(); ctx.Err() == nil; {
-		messages, err := s.receive(context.WithoutCancel(ctx), consumer, redeliverAfter)
+	r := reader{rdb: s.rdb, consumer: rand.Text(), redeliverAfter: redeliverAfter, cursor: firstID}
+	for ctx.Err() == nil {
+		messages, err := r.receive(context.WithoutCancel(ctx))
 		if err != nil {
 			return err
 		}
@@ -35,24 +36,43 @@ func (s shop) work(ctx context.Context, redeliverAfter time.Duration) error {
 	return nil
 }
 
-// receive returns an abandoned message, or else waits a moment for a new one.
-func (s shop) receive(ctx context.Context, consumer string, redeliverAfter time.Duration) ([]redis.XMessage, error) {
-	abandoned, _, err := s.rdb.XAutoClaim(ctx, &redis.XAutoClaimArgs{
-		Stream: stream, Group: group, Consumer: consumer, MinIdle: redeliverAfter, Start: "0", Count: 1,
+// firstID is the cursor with which XAUTOCLAIM begins and ends a scan.
+const firstID = "0-0"
+
+// reader receives the messages of one worker.
+type reader struct {
+	rdb            *redis.Client
+	consumer       string
+	redeliverAfter time.Duration
+	cursor         string // where the scan for abandoned messages goes on
+}
+
+// receive returns at most one new and one abandoned message, so that failing orders do not hold up
+// new ones. If there is nothing to do, it waits a moment.
+func (r *reader) receive(ctx context.Context) ([]redis.XMessage, error) {
+	// One call examines only ten messages, so the next call must go on behind them.
+	abandoned, cursor, err := r.rdb.XAutoClaim(ctx, &redis.XAutoClaimArgs{
+		Stream: stream, Group: group, Consumer: r.consumer, MinIdle: r.redeliverAfter, Start: r.cursor, Count: 1,
 	}).Result()
-	if err != nil || len(abandoned) > 0 {
-		return abandoned, err
+	if err != nil {
+		return nil, err
 	}
-	streams, err := s.rdb.XReadGroup(ctx, &redis.XReadGroupArgs{
-		Streams: []string{stream, ">"}, Group: group, Consumer: consumer, Count: 1, Block: min(redeliverAfter, time.Second),
+	r.cursor = cursor
+
+	wait := min(r.redeliverAfter, time.Second)
+	if len(abandoned) > 0 || cursor != firstID {
+		wait = -1 // go-redis' value for no wait
+	}
+	streams, err := r.rdb.XReadGroup(ctx, &redis.XReadGroupArgs{
+		Streams: []string{stream, ">"}, Group: group, Consumer: r.consumer, Count: 1, Block: wait,
 	}).Result()
 	switch {
 	case errors.Is(err, redis.Nil):
-		return nil, nil
+		return abandoned, nil
 	case err != nil:
 		return nil, err
 	}
-	return streams[0].Messages, nil
+	return append(streams[0].Messages, abandoned...), nil
 }
 
 func (s shop) process(ctx context.Context, m redis.XMessage) error {

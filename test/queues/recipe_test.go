@@ -10,6 +10,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/riverqueue/river"
+	"github.com/riverqueue/river/rivertype"
 
 	"github.com/fenced-go/fenced/fencedlock"
 	"github.com/fenced-go/fenced/fencedstore"
@@ -126,6 +127,27 @@ func TestFinishedJobDoesNotWaitForItsName(t *testing.T) {
 	}
 }
 
+func TestTwoDeliveriesAtOnceWorkOnce(t *testing.T) {
+	t.Parallel()
+	s := startServers(t)
+	first, second := connect(t, s), connect(t, s)
+	job := &river.Job[stage]{JobRow: &rivertype.JobRow{MaxAttempts: 1}, Args: stage{0, lastStage, first.ticketFor(t, "a")}}
+	duplicate := make(chan error, 1)
+	first.before = func(ctx context.Context, _ *river.Job[stage]) error {
+		go func() { duplicate <- second.Work(t.Context(), job) }()
+		testenv.Eventually(t, within, "the duplicate waits for the lock", func() bool {
+			status, err := first.locker.Inspect(ctx, "a")
+			return err == nil && status.Queued > 0
+		})
+		return nil
+	}
+	must(t, first.Work(t.Context(), job))
+	must(t, <-duplicate)
+	if got := first.count(t, "step"); got != 1 {
+		t.Errorf("got %d steps, want 1", got)
+	}
+}
+
 func TestNameIsFreeOnceNoDeliveryFollows(t *testing.T) {
 	t.Parallel()
 	failure := errors.New("the carrier is down")
@@ -135,6 +157,10 @@ func TestNameIsFreeOnceNoDeliveryFollows(t *testing.T) {
 	}{
 		"the last attempt fails": {
 			func(context.Context, *process, *river.Job[stage]) error { return failure },
+			"state = 'discarded' and attempt = 2",
+		},
+		"an inner lock stays busy": {
+			func(context.Context, *process, *river.Job[stage]) error { return &fencedlock.HeldError{Resource: "b"} },
 			"state = 'discarded' and attempt = 2",
 		},
 		"the last attempt panics": {
@@ -171,10 +197,6 @@ func TestTicketOutlastsALastAttemptThatRiverDoesNotCount(t *testing.T) {
 		attempt func(context.Context) error
 		stop    func(*river.Client[pgx.Tx], context.Context) error
 	}{
-		"another lock is held": {
-			func(context.Context) error { return &fencedlock.HeldError{Resource: "b"} },
-			(*river.Client[pgx.Tx]).Stop,
-		},
 		"the job snoozes": {
 			func(context.Context) error { return river.JobSnooze(time.Hour) },
 			(*river.Client[pgx.Tx]).Stop,

@@ -131,10 +131,15 @@ func (p *process) Work(ctx context.Context, job *river.Job[stage]) (err error) {
 	if done || err != nil {
 		return err
 	}
+	began := false
 	err = p.locker.DoTicket(ctx, job.Args.Ticket, nil, func(ctx context.Context, fences []fencedstore.Fence) error {
+		began = true
+		if done, err := p.isDone(ctx, job.Args); done || err != nil { // another delivery may have run meanwhile
+			return err
+		}
 		return p.run(ctx, fences, job)
 	})
-	if errors.Is(err, fencedlock.ErrHeld) {
+	if !began && errors.Is(err, fencedlock.ErrHeld) { // a busy lock inside run is a failed attempt
 		return river.JobSnooze(rand.N(5 * time.Second))
 	}
 	return err
@@ -152,12 +157,8 @@ func (p *process) run(ctx context.Context, fences []fencedstore.Fence, job *rive
 	return p.runStage(ctx, fences, job.Args)
 }
 
-// runStage records a stage unless it is done, and enqueues the next in the same transaction.
+// runStage records a stage, and enqueues the next in the same transaction.
 func (p *process) runStage(ctx context.Context, fences []fencedstore.Fence, s stage) error {
-	done, err := p.isDone(ctx, s)
-	if err != nil || done {
-		return err
-	}
 	record := func(ctx context.Context, next fencedlock.Ticket) error {
 		return p.store.InTxMany(ctx, fences, func(tx pgx.Tx) error {
 			_, err := tx.Exec(ctx, "insert into step (job, stage) values ($1, $2)", s.Job, s.Stage)
