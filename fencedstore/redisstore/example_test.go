@@ -12,6 +12,21 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/redisstore"
 )
 
+// billAll runs inside Do for the name "orders", in one goroutine. After an error, call Do again.
+func billAll(ctx context.Context, rdb redis.Cmdable, store *redisstore.Store, f fencedstore.Fence) error {
+	for {
+		orders, err := fetch(ctx, rdb)
+		if err != nil || len(orders) == 0 {
+			return err
+		}
+		for _, order := range orders {
+			if err := bill(ctx, store, f, order); err != nil {
+				return err
+			}
+		}
+	}
+}
+
 // fetch returns the unacknowledged orders, oldest first. Every holder reads as the same consumer,
 // so it also gets what was delivered to a stalled predecessor.
 func fetch(ctx context.Context, rdb redis.Cmdable) ([]redis.XMessage, error) {
@@ -68,7 +83,7 @@ func Example_consumerGroup() {
 	orders, err = fetch(ctx, rdb)
 	check(err)
 	fmt.Println("still pending:", len(orders))
-	check(bill(ctx, store, successor, orders[0]))
+	check(billAll(ctx, rdb, store, successor))
 	fmt.Println("billed:", rdb.Get(ctx, "{orders}:billed").Val())
 	// Output:
 	// fencedstore: fence 41 on "orders" is stale: the store has fence 42, from a newer holder, or from fenced raise or forget

@@ -4,10 +4,12 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"io/fs"
 	"net/http"
 	"strings"
+	"sync"
 	"testing"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
@@ -36,14 +38,26 @@ func addChart(ctx context.Context, locker *fencedlock.Locker, store *s3compat.St
 			return err
 		}
 		defer func() { _ = old.Body.Close() }()
-		index := io.MultiReader(old.Body, strings.NewReader(line))
-		return store.Publish(ctx, f, "index.yaml", index, &s3compat.PublishOptions{ContentType: "application/yaml"})
+		index, err := io.ReadAll(old.Body)
+		if err != nil {
+			return err
+		}
+		if strings.Contains("\n"+string(index), "\n"+line) { // line ends with a line break
+			return nil // an earlier attempt has added it
+		}
+		index = append(index, line...)
+		return store.Publish(ctx, f, "index.yaml", bytes.NewReader(index), &s3compat.PublishOptions{ContentType: "application/yaml"})
 	})
 }
 
-func closeMonth(ctx context.Context, locker *fencedlock.Locker, store *s3compat.Store, total []byte) error {
+func closeMonth(ctx context.Context, locker *fencedlock.Locker, store *s3compat.Store) error {
 	return locker.Do(ctx, "billing", nil, func(ctx context.Context, f fencedstore.Fence) error {
-		err := store.Update(ctx, f, func(b *s3compat.Batch) error { // both changes, or neither
+		total, draft, err := readBooks(ctx, store) // inside the lock, so that the draft cannot grow meanwhile
+		if err != nil {
+			return err
+		}
+		total = append(total, draft...)
+		err = store.Update(ctx, f, func(b *s3compat.Batch) error { // both changes, or neither
 			return errors.Join(
 				b.Put(ctx, "total.csv", bytes.NewReader(total), &s3compat.PutOptions{ContentType: "text/csv"}),
 				b.Delete("draft.csv"),
@@ -57,12 +71,20 @@ func closeMonth(ctx context.Context, locker *fencedlock.Locker, store *s3compat.
 	})
 }
 
-func readTotal(ctx context.Context, store *s3compat.Store) ([]byte, error) {
+func readBooks(ctx context.Context, store *s3compat.Store) (total, draft []byte, err error) {
 	snapshot, err := store.FS(ctx, "billing") // all keys of the resource, as of now
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
-	return fs.ReadFile(snapshot, "total.csv")
+	total, err = fs.ReadFile(snapshot, "total.csv")
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, nil, err
+	}
+	draft, err = fs.ReadFile(snapshot, "draft.csv")
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, nil, err
+	}
+	return total, draft, nil
 }
 
 func TestFirstSamplesOfTheS3Page(t *testing.T) {
@@ -75,18 +97,46 @@ func TestFirstSamplesOfTheS3Page(t *testing.T) {
 	client := x.client(http.DefaultTransport)
 	_, err := client.CreateBucket(ctx, &s3.CreateBucketInput{Bucket: &x.Bucket})
 	must(t, err)
-	must(t, x.put(ctx, client, []byte(`["a",`)))
+	must(t, x.put(ctx, client, []byte(`["a",`+"\n")))
 	rdb := redis.NewClient(&redis.Options{Addr: testenv.NewRedis(t).Addr()})
 	defer func() { _ = rdb.Close() }()
 	locker, store, err := openCharts(ctx, rdb, client)
 	must(t, err)
 	defer func() { _ = locker.Close() }()
-	must(t, addChart(ctx, locker, store, client, `"b"]`))
+	for range 2 { // the second call is a retry
+		must(t, addChart(ctx, locker, store, client, `"b"]`+"\n"))
+	}
 	if got, err := x.read(ctx, client); err != nil || strings.Join(got, "") != "ab" {
 		t.Errorf("got %q, %v, want the old bytes and the new ones", got, err)
 	}
-	must(t, closeMonth(ctx, locker, store, []byte("100")))
-	if got, err := readTotal(ctx, store); err != nil || string(got) != "100" {
-		t.Errorf("got the total %q, %v, want 100", got, err)
+	wantEachLineClosedOnce(t, locker, store)
+}
+
+// wantEachLineClosedOnce starts closeMonth twice under each holder that adds a line to the draft.
+func wantEachLineClosedOnce(t *testing.T, locker *fencedlock.Locker, store *s3compat.Store) {
+	t.Helper()
+	var closers sync.WaitGroup
+	defer closers.Wait()
+	for line := range 3 {
+		must(t, locker.Do(t.Context(), "billing", nil, func(ctx context.Context, f fencedstore.Fence) error {
+			for range 2 {
+				closers.Go(func() {
+					if err := closeMonth(t.Context(), locker, store); err != nil {
+						t.Error(err)
+					}
+				})
+			}
+			_, draft, err := readBooks(ctx, store)
+			if err != nil {
+				return err
+			}
+			return store.Put(ctx, f, "draft.csv", bytes.NewReader(fmt.Appendln(draft, line)), nil)
+		}))
+	}
+	closers.Wait()
+	total, draft, err := readBooks(t.Context(), store)
+	must(t, err)
+	if string(total) != "0\n1\n2\n" || len(draft) > 0 {
+		t.Errorf("got the total %q and the draft %q, want the lines 0 to 2 and no draft", total, draft)
 	}
 }
