@@ -2,8 +2,12 @@ package droppedcontext_test
 
 import (
 	"context"
+	"crypto/rand"
 	"database/sql"
 	"errors"
+	"net/url"
+	"os"
+	"strings"
 	"testing"
 
 	"github.com/fenced-go/fenced/fencedstore"
@@ -12,7 +16,28 @@ import (
 	"github.com/fenced-go/fenced/migrations/migrate"
 )
 
-// docs/testing.md shows openTestDB and the test.
+// docs/testing.md shows the helpers, and the test without its first line.
+
+// testDatabaseURL creates an empty database, and drops it after the test.
+func testDatabaseURL(t *testing.T) string {
+	t.Helper()
+	address, err := url.Parse(os.Getenv("TEST_DATABASE_URL"))
+	if err != nil || address.Host == "" {
+		t.Fatal("set TEST_DATABASE_URL, as to postgres://postgres@127.0.0.1:5432/postgres")
+	}
+	admin, err := sql.Open("pgx", address.String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = admin.Close() })
+	name := "test_" + strings.ToLower(rand.Text())
+	if _, err := admin.ExecContext(t.Context(), "CREATE DATABASE "+name); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _, _ = admin.ExecContext(context.Background(), "DROP DATABASE "+name+" WITH (FORCE)") })
+	address.Path = "/" + name
+	return address.String()
+}
 
 func openTestDB(t *testing.T, url string) (*sql.DB, *fencedpg.SQLStore) {
 	t.Helper()
@@ -32,7 +57,11 @@ func openTestDB(t *testing.T, url string) (*sql.DB, *fencedpg.SQLStore) {
 }
 
 func TestStaleHolderIsRefused(t *testing.T) {
-	db, store := openTestDB(t, testDatabaseURL(t)) // as the owner of a new database with your tables
+	t.Setenv("TEST_DATABASE_URL", testenv.SharedPostgres(t).DirectURL("postgres"))
+	db, store := openTestDB(t, testDatabaseURL(t))
+	if _, err := db.ExecContext(t.Context(), "CREATE TABLE invoice (id int PRIMARY KEY)"); err != nil { // your migrations
+		t.Fatal(err)
+	}
 	// The protection catches a write that drops the context after a guarded read.
 	if _, err := db.ExecContext(t.Context(), "SELECT fencedstore.protect('invoice', 'ledger')"); err != nil {
 		t.Fatal(err)
@@ -46,14 +75,6 @@ func TestStaleHolderIsRefused(t *testing.T) {
 	if err := saveInvoice(current, db); err != nil {
 		t.Errorf("the successor got %v", err)
 	}
-}
-
-func testDatabaseURL(t *testing.T) string {
-	t.Helper()
-	server := testenv.SharedPostgres(t)
-	name := server.NewDatabase(t)
-	server.Do(t, name, "CREATE TABLE invoice (id int PRIMARY KEY)")
-	return server.DirectURL(name)
 }
 
 func saveInvoice(ctx context.Context, db *sql.DB) error {
