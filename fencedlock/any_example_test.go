@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"time"
 
 	"github.com/fenced-go/fenced/fencedlock"
 	"github.com/fenced-go/fenced/fencedstore"
@@ -33,29 +32,6 @@ func ExampleLocker_DoAny() {
 	// Output:
 	// working in export/3
 	// <nil>
-}
-
-// Two slots that are each kept for a minute allow two calls a minute.
-func ExampleLocker_TryDoAny() {
-	locker, stop := demoSlots()
-	defer stop()
-	ctx := context.Background()
-	callAPI := func(context.Context, fencedstore.Fence) error {
-		fmt.Println("called")
-		return nil
-	}
-
-	for range 3 {
-		twoAMinute := &fencedlock.AcquireOptions{KeepFor: time.Minute, TTL: time.Minute}
-		err := locker.TryDoAny(ctx, []string{"api/1", "api/2"}, twoAMinute, callAPI)
-		if held, ok := errors.AsType[*fencedlock.HeldError](err); ok {
-			fmt.Println("try again in", held.TTL.Round(time.Minute))
-		}
-	}
-	// Output:
-	// called
-	// called
-	// try again in 1m0s
 }
 
 func ExampleLocker_AcquireAny() {

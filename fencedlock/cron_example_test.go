@@ -202,11 +202,13 @@ func ExampleLocker_TryDo() {
 	opts := &fencedlock.AcquireOptions{KeepFor: time.Minute} // clocks of replicas differ by less
 
 	for _, replica := range []string{"a", "b", "c"} {
+		began := false
 		err := locker.TryDo(ctx, "billing/2026-12", opts, func(_ context.Context, f fencedstore.Fence) error {
+			began = true
 			fmt.Println(replica, "does", f.Resource)
 			return nil
 		})
-		if errors.Is(err, fencedlock.ErrHeld) {
+		if !began && errors.Is(err, fencedlock.ErrHeld) { // a lock inside the job can return ErrHeld too
 			continue // another replica does it, or has just done so
 		}
 		if err != nil {

@@ -39,7 +39,8 @@ func (l *Locker) Do(ctx context.Context, resource string, opts *AcquireOptions, 
 }
 
 // TryDo is like Do, but does not wait. If somebody else holds the resource, it returns a
-// *[HeldError] at once, and fn is not called.
+// *[HeldError] at once, and fn is not called. A lock inside fn can return the same error, so let fn
+// note that it has begun, as the example does.
 //
 // Use it for a job that starts on every replica of a service, but should run on only one. With Do,
 // all replicas would run the job, one after another. Set [AcquireOptions.KeepFor] to also turn away

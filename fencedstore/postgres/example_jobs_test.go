@@ -42,7 +42,7 @@ func ExampleQueue() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	jobs, err := queue.Take(ctx, 10, time.Minute)
+	jobs, err := queue.Take(ctx, 1, time.Minute) // a crash costs every taken job an attempt
 	if err != nil {
 		log.Fatal(err)
 	}

@@ -139,8 +139,10 @@ func NewQueue(db DB, table pgx.Identifier, opts *QueueOptions) (*Queue, error) {
 // After an ErrUnknownOutcome, jobs may have been leased without being returned. They are due again
 // when the lease ends.
 //
-// Each call is a commit, so take several jobs at a time. A call takes one round trip, or three if
-// default_transaction_isolation is not read committed.
+// Each taken job uses up an attempt, even if its worker crashes before it begins that job. So with
+// MaxAttempts, take one job at a time. Otherwise a larger n saves time, because each call is a
+// commit. A call takes one round trip, or three if default_transaction_isolation is not read
+// committed.
 //
 // In a table that is partitioned by the due column, Take fails with SQLSTATE 40001 if another
 // worker moves a job to another partition meanwhile. Nothing was handed out, so repeat the call.

@@ -1,18 +1,50 @@
 package drivers_test
 
 import (
+	"errors"
 	"testing"
 
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/postgres"
 	"github.com/fenced-go/fenced/internal/testenv"
 	"github.com/fenced-go/fenced/migrations/migrate"
 )
 
-// lib/pq always sends UTF-8, which the server must convert to the database's encoding.
-func TestLibpqInstallsTheSchemaInALatin1Database(t *testing.T) {
-	t.Parallel()
+// newLatin1Database installs the schema with lib/pq, and returns the database's URL.
+func newLatin1Database(t *testing.T) string {
+	t.Helper()
 	server := testenv.NewPostgres(t)
 	server.Do(t, "postgres", "CREATE DATABASE latin TEMPLATE template0 ENCODING 'LATIN1' LOCALE 'C'")
 	url := server.DirectURL("latin")
 	check(t, errorOf(migrate.Up(t.Context(), openSQL(t, "postgres", url))))
-	check(t, newStore(t, openPool(t, url), nil).Check(t.Context()))
+	return url
+}
+
+// lib/pq always sends UTF-8, which the server must convert to the database's encoding.
+func TestLibpqInstallsTheSchemaInALatin1Database(t *testing.T) {
+	t.Parallel()
+	check(t, newStore(t, openPool(t, newLatin1Database(t)), nil).Check(t.Context()))
+}
+
+// docs/guarantees.md lists the first case, and gives the other two as remedies.
+func TestDriversShareAMarkInALatin1DatabaseOnlyInOneEncoding(t *testing.T) {
+	t.Parallel()
+	url := newLatin1Database(t)
+	onLibpq, err := postgres.NewSQL(openSQL(t, "postgres", url), nil)
+	check(t, err)
+	for _, c := range []struct {
+		name, settings string
+		want           error
+	}{
+		{"café/1", "", nil},
+		{"café/2", "&client_encoding=UTF8", fencedstore.ErrStale},
+		{"cafe/3", "", fencedstore.ErrStale},
+	} {
+		check(t, onLibpq.Claim(t.Context(), fencedstore.Fence{Resource: c.name, ID: 2, Holder: fencedstore.NewHolder()}))
+		onPgx := newStore(t, openPool(t, url+c.settings), nil)
+		err := onPgx.Claim(t.Context(), fencedstore.Fence{Resource: c.name, ID: 1, Holder: fencedstore.NewHolder()})
+		if !errors.Is(err, c.want) {
+			t.Errorf("an older fence of %s: got %v, want %v", c.name, err, c.want)
+		}
+	}
 }

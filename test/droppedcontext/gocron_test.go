@@ -3,13 +3,16 @@ package droppedcontext_test
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/go-co-op/gocron/v2"
 
 	"github.com/fenced-go/fenced/fencedlock"
+	"github.com/fenced-go/fenced/fencedlock/locktest"
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
@@ -20,7 +23,13 @@ func leadScheduler(ctx context.Context, locker *fencedlock.Locker, schedule gocr
 		if err != nil {
 			return err
 		}
-		_, err = s.NewJob(schedule, gocron.NewTask(task), gocron.WithContext(ctx))
+		logged := gocron.NewTask(func(ctx context.Context) {
+			if err := task(ctx); err != nil {
+				slog.ErrorContext(ctx, "the task has failed", "err", err) // gocron would drop the error
+			}
+		})
+		// All runs share the leader's fence, so skip a run while the previous one lasts.
+		_, err = s.NewJob(schedule, logged, gocron.WithContext(ctx), gocron.WithSingletonMode(gocron.LimitModeReschedule))
 		if err != nil {
 			return errors.Join(err, s.Shutdown())
 		}
@@ -71,4 +80,25 @@ func TestGocronTaskOfAnOvertakenLeaderIsRefused(t *testing.T) {
 		want(t, exec(ctx, s.strict, writeHash), fencedstore.ErrStale)
 		s.wantHash(t, "leader")
 	})
+}
+
+func TestGocronRunsOfASlowTaskDoNotOverlap(t *testing.T) {
+	t.Parallel()
+	const interval = 10 * time.Millisecond
+	ctx, stop := context.WithTimeout(t.Context(), time.Minute)
+	defer stop()
+	var runs, counter atomic.Int64
+	err := leadScheduler(ctx, locktest.Start(t).Locker(t, nil), gocron.DurationJob(interval), func(context.Context) error {
+		read := counter.Load()
+		<-time.After(3 * interval)
+		counter.Store(read + 1)
+		if runs.Add(1) == 10 {
+			stop()
+		}
+		return nil
+	})
+	want(t, err, nil)
+	if runs.Load() < 10 || counter.Load() != runs.Load() {
+		t.Errorf("%d runs have counted to %d, want at least 10 runs and no lost update", runs.Load(), counter.Load())
+	}
 }

@@ -4,8 +4,6 @@ import (
 	"context"
 	"database/sql"
 	"errors"
-	"os"
-	"regexp"
 	"testing"
 	"time"
 
@@ -144,10 +142,7 @@ func TestRepeatedJobsRunOnce(t *testing.T) {
 func TestQueueDoesThePagesJobOnce(t *testing.T) {
 	t.Parallel()
 	b := newBank(t)
-	page, err := os.ReadFile("../../docs/postgres.md")
-	must(t, err)
-	_, err = b.pool.Exec(t.Context(), string(regexp.MustCompile("CREATE TABLE jobs[^`]*").Find(page)))
-	must(t, err)
+	b.createJobs(t)
 	for range 2 {
 		must(t, workOffFees(t.Context(), b.pool))
 	}

@@ -73,7 +73,7 @@ func transfer(ctx context.Context, locker *fencedlock.Locker, db *sql.DB) error 
 func lead(ctx context.Context, locker *fencedlock.Locker, task func(context.Context) error) error {
 	return locker.Elect(ctx, "scheduler", nil, func(ctx context.Context, _ fencedstore.Fence) error {
 		for ctx.Err() == nil { // until the lock is lost, or the program stops
-			work, cancel := context.WithTimeout(ctx, time.Minute) // carries the fence
+			work, cancel := context.WithTimeout(ctx, time.Minute) // carries the fence; choose more than your longest task
 			if err := task(work); err != nil {
 				slog.ErrorContext(ctx, "the task has failed", "err", err) // a return would end Elect too
 			}
@@ -97,8 +97,12 @@ func exportInSlot(ctx context.Context, locker *fencedlock.Locker, export func(co
 
 func billHourly(ctx context.Context, locker *fencedlock.Locker, bill func(context.Context, fencedstore.Fence) error) error {
 	opts := &fencedlock.AcquireOptions{KeepFor: 30 * time.Minute} // for an hourly job
-	err := locker.TryDo(ctx, "billing", opts, bill)
-	if errors.Is(err, fencedlock.ErrHeld) {
+	began := false
+	err := locker.TryDo(ctx, "billing", opts, func(ctx context.Context, f fencedstore.Fence) error {
+		began = true
+		return bill(ctx, f)
+	})
+	if !began && errors.Is(err, fencedlock.ErrHeld) { // a lock inside bill can return ErrHeld too
 		return nil // another replica runs the job, or has just run it
 	}
 	return err
@@ -108,9 +112,10 @@ func runAndClose(ctx context.Context, locker *fencedlock.Locker, rdb *redis.Clie
 	ctx, stop := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	err := locker.Do(ctx, "account/7", nil, func(ctx context.Context, _ fencedstore.Fence) error {
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second) // keeps the fence
+		work, cancel := context.WithCancel(context.WithoutCancel(ctx)) // keeps the fence
 		defer cancel()
-		return save(ctx)
+		context.AfterFunc(ctx, func() { time.AfterFunc(10*time.Second, cancel) })
+		return save(work)
 	})
 	return errors.Join(err, locker.Close(), rdb.Close(), db.Close()) // in this order
 }
@@ -128,10 +133,14 @@ func workOffFees(ctx context.Context, pool *pgxpool.Pool) error {
 	if err != nil {
 		return err
 	}
-	jobs, failed := queue.Take(ctx, 10, time.Minute) // after a minute, an unfinished job is due again
-	for _, job := range jobs {
-		err := queue.Finish(ctx, job, func(tx pgx.Tx) error {
-			_, err := tx.Exec(ctx, "INSERT INTO fee SELECT account, month FROM jobs WHERE id = $1", job.ID)
+	var failed error
+	for range 100 { // one job at a time, because a crash costs every taken job an attempt
+		jobs, err := queue.Take(ctx, 1, time.Minute) // after a minute, an unfinished job is due again
+		if err != nil || len(jobs) == 0 {
+			return errors.Join(failed, err)
+		}
+		err = queue.Finish(ctx, jobs[0], func(tx pgx.Tx) error {
+			_, err := tx.Exec(ctx, "INSERT INTO fee SELECT account, month FROM jobs WHERE id = $1", jobs[0].ID)
 			return err
 		})
 		failed = errors.Join(failed, err)

@@ -25,10 +25,17 @@ import (
 func scheduleBilling(s gocron.Scheduler, locker *fencedlock.Locker, bill func(context.Context, fencedstore.Fence) error) (gocron.Job, error) {
 	opts := &fencedlock.AcquireOptions{KeepFor: time.Minute} // above the clock skew, below the interval
 	return s.NewJob(gocron.CronJob("0 2 * * *", false), gocron.NewTask(func(ctx context.Context) error {
-		err := locker.TryDo(ctx, "billing", opts, bill)
-		if errors.Is(err, fencedlock.ErrHeld) {
+		began := false
+		err := locker.TryDo(ctx, "billing", opts, func(ctx context.Context, f fencedstore.Fence) error {
+			began = true
+			return bill(ctx, f)
+		})
+		if !began && errors.Is(err, fencedlock.ErrHeld) {
 			slog.InfoContext(ctx, "another replica runs the job", "reason", err)
 			return nil
+		}
+		if err != nil {
+			slog.ErrorContext(ctx, "billing has failed", "err", err) // gocron does not log it
 		}
 		return err
 	}))
@@ -90,4 +97,10 @@ func TestGocronJobThatLostItsLockIsRefused(t *testing.T) {
 	if !errors.Is(err, fencedstore.ErrStale) {
 		t.Errorf("gocron got %v, want ErrStale", err)
 	}
+}
+
+func TestGocronJobReportsABusyInnerLock(t *testing.T) {
+	t.Parallel()
+	ctx, s := newScene(t)
+	s.want("gocron", runOnReplica(t, s.locker, s.needsBusyLock(ctx)), fencedlock.ErrHeld)
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -93,6 +94,15 @@ func (s *scene) occupy(ctx context.Context, name string) {
 	s.t.Cleanup(func() { _ = lock.Release(ctx) })
 }
 
+// needsBusyLock returns a job that fails, because another holder has its inner lock.
+func (s *scene) needsBusyLock(ctx context.Context) func(context.Context, fencedstore.Fence) error {
+	s.t.Helper()
+	s.occupy(ctx, "inner")
+	return func(ctx context.Context, _ fencedstore.Fence) error {
+		return s.locker.TryDo(ctx, "inner", nil, noWork)
+	}
+}
+
 func TestHabitOfReadingInsideTheLock(t *testing.T) {
 	t.Parallel()
 	ctx, s := newScene(t)
@@ -124,6 +134,28 @@ func TestHabitOfReadingBeforeTheLockStillLosesUpdates(t *testing.T) {
 	}
 }
 
+func TestHabitOfIgnoringAFailedUnlock(t *testing.T) {
+	t.Parallel()
+	ctx, s := newScene(t)
+	for _, withdraw := range []func(context.Context, string, int64) error{s.old.Withdraw, s.Withdraw} {
+		// A row lock holds the debit back, until Redis has lost the holder's lock.
+		blocker, err := s.db.BeginTx(ctx, nil)
+		must(t, err)
+		_, err = blocker.ExecContext(ctx, "SELECT FROM account FOR UPDATE")
+		must(t, err)
+		result := make(chan error, 1)
+		go func() { result <- withdraw(ctx, "7", 1) }()
+		testenv.Eventually(t, patience, "the lock is deleted", func() bool {
+			return s.rdb.Del(ctx, "account/7", "fenced:{account/7}:lock").Val() > 0
+		})
+		must(t, blocker.Rollback())
+		s.want("a committed withdrawal", <-result, nil)
+	}
+	if got := s.balance(ctx); got != 98 {
+		t.Errorf("got the balance %d, want 98", got)
+	}
+}
+
 func TestHabitOfTryingOnce(t *testing.T) {
 	t.Parallel()
 	ctx, s := newScene(t)
@@ -143,6 +175,50 @@ func TestHabitOfGivingUpAfterTheDefaultTries(t *testing.T) {
 	s.occupy(ctx, "account/7")
 	s.wantTaken("redsync", s.old.Withdraw(ctx, "7", 1))
 	s.want("fenced", s.Withdraw(ctx, "7", 1), fencedlock.ErrHeld)
+}
+
+func TestHabitOfRetryingForLongerThanClientsWait(t *testing.T) {
+	t.Parallel()
+	testenv.SkipIfShort(t)
+	ctx, s := newScene(t)
+	const clientTimeout = time.Second
+	work := func(ctx context.Context, _ fencedstore.Fence) error {
+		select {
+		case <-time.After(clientTimeout / 10):
+		case <-ctx.Done():
+		}
+		return ctx.Err()
+	}
+	old := func(request context.Context) error {
+		mutex := s.old.redsync.NewMutex(name)
+		if err := mutex.LockContext(request); err != nil {
+			return err
+		}
+		defer func() { _, _ = mutex.UnlockContext(ctx) }()
+		return work(request, fencedstore.Fence{})
+	}
+	locker := newLocker(t, s.rdb, &fencedlock.Options{MaxWait: clientTimeout / 2})
+	moved := func(request context.Context) error { return locker.Do(request, name, nil, work) }
+
+	var served [2]atomic.Int64
+	var clients sync.WaitGroup
+	for range 200 {
+		<-time.After(clientTimeout / 50) // five times what the name can serve
+		for i, serve := range []job{old, moved} {
+			clients.Go(func() {
+				request, disconnect := context.WithCancel(ctx)
+				time.AfterFunc(clientTimeout, disconnect)
+				if serve(request) == nil {
+					served[i].Add(1)
+				}
+			})
+		}
+	}
+	clients.Wait()
+	before, after := served[0].Load(), served[1].Load()
+	if after <= before/2 {
+		t.Errorf("fenced has served %d requests, want about redsync's %d", after, before)
+	}
 }
 
 func TestHabitOfFailingWhileRedisIsDown(t *testing.T) {
@@ -193,6 +269,12 @@ func TestHabitOfNeverUnlockingACooldown(t *testing.T) {
 	bridging := bridgingLocker(t, []redis.UniversalClient{s.rdb}, memstore.New())
 	s.want("the old cooldown with Legacy", sendCode(ctx, bridging, "7", noWork), errTooSoon)
 	s.want("without Legacy, after ForceRelease", sendCode(ctx, restarted, "7", noWork), nil)
+}
+
+func TestCooldownReportsABusyInnerLock(t *testing.T) {
+	t.Parallel()
+	ctx, s := newScene(t)
+	s.want("the first code", sendCode(ctx, s.locker, "7", s.needsBusyLock(ctx)), fencedlock.ErrHeld)
 }
 
 func TestCooldownOnAQuorumLeavesTheTTLOut(t *testing.T) {

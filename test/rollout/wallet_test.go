@@ -75,9 +75,16 @@ func openWallet(rdb *redis.Client, dsn string) (wallet, error) {
 
 func (w wallet) Withdraw(ctx context.Context, id string, amount int64) error {
 	opts := &fencedlock.AcquireOptions{MaxHold: 8 * time.Second} // the old expiry
-	return w.locker.Do(ctx, "account/"+id, opts, func(ctx context.Context, _ fencedstore.Fence) error {
-		return readAndDebit(ctx, w.db, id, amount) // this ctx carries the fence
+	finished := false
+	err := w.locker.Do(ctx, "account/"+id, opts, func(ctx context.Context, _ fencedstore.Fence) error {
+		err := readAndDebit(ctx, w.db, id, amount) // this ctx carries the fence
+		finished = err == nil
+		return err
 	})
+	if finished {
+		return nil // as before, a failed unlock must not make the client retry
+	}
+	return err
 }
 
 func sendCode(ctx context.Context, locker *fencedlock.Locker, user string, send func(context.Context, fencedstore.Fence) error) error {
@@ -87,8 +94,12 @@ func sendCode(ctx context.Context, locker *fencedlock.Locker, user string, send 
 		MaxHold: time.Minute,             // and if send hangs
 		Stores:  []fencedstore.Claimer{}, // only if send runs no SQL
 	}
-	err := locker.TryDo(ctx, "code/"+user, opts, send)
-	if errors.Is(err, fencedlock.ErrHeld) {
+	began := false
+	err := locker.TryDo(ctx, "code/"+user, opts, func(ctx context.Context, f fencedstore.Fence) error {
+		began = true
+		return send(ctx, f)
+	})
+	if !began && errors.Is(err, fencedlock.ErrHeld) {
 		return errTooSoon
 	}
 	return err

@@ -1,0 +1,97 @@
+package fencedlock_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"testing"
+	"time"
+
+	"github.com/fenced-go/fenced/fencedlock"
+	"github.com/fenced-go/fenced/fencedlock/locktest"
+	"github.com/fenced-go/fenced/fencedstore"
+)
+
+var errTryAgain = errors.New("try again")
+
+// withdrawOnce is the sample of "Has the function run?" in docs/errors.md.
+func withdrawOnce(ctx context.Context, locker *fencedlock.Locker, withdraw func(context.Context) error) error {
+	var began, finished bool
+	err := locker.Do(ctx, "account/42", nil, func(ctx context.Context, _ fencedstore.Fence) error {
+		began = true
+		err := withdraw(ctx)
+		finished = err == nil
+		return err
+	})
+	switch {
+	case finished:
+		return nil // withdraw has committed, so err concerns only the lock
+	case began:
+		return fmt.Errorf("the withdrawal may have been made: %w", err)
+	default:
+		return fmt.Errorf("%w: %w", errTryAgain, err) // your own sentinel: nothing has run
+	}
+}
+
+func TestSamplesInviteARetryOnlyIfNothingHasRun(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		before     func(*testing.T, *locktest.Server)
+		losesLock  bool
+		workErr    error
+		wantErr    error
+		wantStatus int
+	}{
+		"success":                           {wantStatus: http.StatusNoContent},
+		"the lock is lost after the commit": {losesLock: true, wantStatus: http.StatusNoContent},
+		"an inner lock is busy": {
+			workErr: &fencedlock.HeldError{Resource: "inner"}, wantErr: fencedlock.ErrHeld, wantStatus: http.StatusInternalServerError,
+		},
+		"the lock is busy": {before: occupyAccount, wantErr: errTryAgain, wantStatus: http.StatusTooManyRequests},
+		"Redis is down": {
+			before: func(_ *testing.T, s *locktest.Server) { s.Close() }, wantErr: errTryAgain, wantStatus: http.StatusServiceUnavailable,
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			server := locktest.Start(t)
+			locker := server.Locker(t, &fencedlock.Options{MaxWait: time.Second / 2, MaxOutage: time.Second / 2})
+			if c.before != nil {
+				c.before(t, server)
+			}
+			withdraw := func(context.Context) error {
+				if c.losesLock {
+					server.Expire("account/42")
+				}
+				return c.workErr
+			}
+			err := withdrawOnce(t.Context(), locker, withdraw)
+			if !errors.Is(err, c.wantErr) || errors.Is(err, errTryAgain) != errors.Is(c.wantErr, errTryAgain) {
+				t.Errorf("got %v, want %v", err, c.wantErr)
+			}
+			response := httptest.NewRecorder()
+			serveWithdrawal(t.Context(), response, locker, withdraw)
+			if response.Code != c.wantStatus {
+				t.Errorf("the handler has answered %d, want %d", response.Code, c.wantStatus)
+			}
+		})
+	}
+}
+
+func occupyAccount(t *testing.T, server *locktest.Server) {
+	t.Helper()
+	server.Steal(t, "account/42")
+}
+
+func TestRateLimitSampleReturnsTheErrorsOfItsCall(t *testing.T) {
+	t.Parallel()
+	locker := locktest.Start(t).Locker(t, nil)
+	for _, want := range []error{errors.New("the API is down"), &fencedlock.HeldError{Resource: "inner"}} {
+		err := callTwiceAMinute(t.Context(), locker, func(context.Context) error { return want })
+		if !errors.Is(err, want) {
+			t.Errorf("got %v, want %v", err, want)
+		}
+	}
+}

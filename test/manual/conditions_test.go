@@ -1,0 +1,118 @@
+package manual_test
+
+import (
+	"context"
+	"errors"
+	"os"
+	"regexp"
+	"runtime"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/fenced-go/fenced/fencedlock"
+	"github.com/fenced-go/fenced/fencedlock/locktest"
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/internal/testenv"
+)
+
+// These tests run the samples with a crash, a slow run or a busy inner lock.
+
+// needsBusyLock returns a job that fails, because another holder has its inner lock.
+func needsBusyLock(t *testing.T, locker *fencedlock.Locker) func(context.Context) error {
+	t.Helper()
+	lock, err := locker.Acquire(t.Context(), "inner", nil)
+	must(t, err)
+	t.Cleanup(func() { _ = lock.Release(t.Context()) })
+	return func(ctx context.Context) error {
+		return locker.TryDo(ctx, "inner", nil, func(context.Context, fencedstore.Fence) error { return nil })
+	}
+}
+
+func TestHourlyJobReportsABusyInnerLock(t *testing.T) {
+	t.Parallel()
+	locker := locktest.Start(t).Locker(t, nil)
+	bill := needsBusyLock(t, locker)
+	err := billHourly(t.Context(), locker, func(ctx context.Context, _ fencedstore.Fence) error { return bill(ctx) })
+	if !errors.Is(err, fencedlock.ErrHeld) {
+		t.Errorf("got %v, want the inner lock's ErrHeld", err)
+	}
+}
+
+func TestGracePeriodBeginsWithTheShutdown(t *testing.T) {
+	t.Parallel()
+	testenv.SkipIfShort(t)
+	const grace = 10 * time.Second
+	b := newBank(t)
+	ctx, shutDown := context.WithCancel(t.Context())
+	defer shutDown()
+	err := runAndClose(ctx, b.locker, b.rdb, b.db, func(ctx context.Context) error {
+		<-time.After(grace / 10)
+		signalled := time.Now()
+		shutDown()
+		testenv.Eventually(t, time.Minute, "the work is cancelled", func() bool { return ctx.Err() != nil })
+		if got := time.Since(signalled); got < grace {
+			t.Errorf("the work had %v after the signal, want %v", got, grace)
+		}
+		return ctx.Err()
+	})
+	if !errors.Is(err, context.Canceled) {
+		t.Errorf("got %v, want context.Canceled", err)
+	}
+}
+
+// createJobs makes the table of docs/postgres.md, with its one job.
+func (b bank) createJobs(t *testing.T) {
+	t.Helper()
+	page, err := os.ReadFile("../../docs/postgres.md")
+	must(t, err)
+	_, err = b.pool.Exec(t.Context(), string(regexp.MustCompile("CREATE TABLE jobs[^`]*").Find(page)))
+	must(t, err)
+}
+
+// crashAtFirstJob is a tracer that ends the goroutine which works on job 1.
+type crashAtFirstJob struct{}
+
+func (crashAtFirstJob) TraceQueryStart(ctx context.Context, _ *pgx.Conn, query pgx.TraceQueryStartData) context.Context {
+	if strings.HasPrefix(query.SQL, "INSERT INTO fee") && query.Args[0] == int64(1) {
+		runtime.Goexit()
+	}
+	return ctx
+}
+
+func (crashAtFirstJob) TraceQueryEnd(context.Context, *pgx.Conn, pgx.TraceQueryEndData) {}
+
+func TestJobThatCrashesItsWorkerSparesTheOthers(t *testing.T) {
+	t.Parallel()
+	ctx := t.Context()
+	b := newBank(t)
+	b.createJobs(t)
+	_, err := b.pool.Exec(ctx, "INSERT INTO jobs (account) SELECT generate_series(11, 19)")
+	must(t, err)
+	config := b.pool.Config()
+	config.ConnConfig.Tracer = crashAtFirstJob{}
+	pool, err := pgxpool.NewWithConfig(ctx, config)
+	must(t, err)
+	defer pool.Close()
+
+	for range 7 {
+		var worker sync.WaitGroup
+		worker.Go(func() {
+			if err := workOffFees(ctx, pool); err != nil {
+				t.Error(err)
+			}
+		})
+		worker.Wait()
+		_, err := b.pool.Exec(ctx, "UPDATE jobs SET due = due - interval '1 minute'") // the leases end
+		must(t, err)
+	}
+	var fees, attempts int
+	must(t, b.pool.QueryRow(ctx, "SELECT (SELECT count(*) FROM fee), attempt FROM jobs WHERE id = 1").Scan(&fees, &attempts))
+	if fees != 9 || attempts != 5 {
+		t.Errorf("got %d fees and %d attempts of the bad job, want 9 and 5", fees, attempts)
+	}
+}

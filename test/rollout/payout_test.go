@@ -1,0 +1,64 @@
+package rollout_test
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/fenced-go/fenced/fencedstore"
+)
+
+// This file has the samples of "A payment inside the lock" in docs/moving.md.
+
+type payout struct {
+	key     string // from the client, and the same in each retry
+	account string
+	amount  int64
+}
+
+// reserve stores the intent and debits the account, in one commit and once for each key.
+func (w wallet) reserve(ctx context.Context, p payout) (isNew, isPaid bool, err error) {
+	err = w.db.QueryRowContext(ctx, `
+		WITH intent AS (INSERT INTO payout VALUES ($1, $2, $3) ON CONFLICT (key) DO NOTHING RETURNING *),
+		debit AS (UPDATE account SET balance = balance - intent.amount FROM intent WHERE id = intent.account)
+		SELECT true, paid FROM intent
+		UNION ALL SELECT false, paid FROM payout WHERE (key, account, amount) = ($1, $2, $3)`,
+		p.key, p.account, p.amount).Scan(&isNew, &isPaid)
+	return isNew, isPaid, err // sql.ErrNoRows if another payout has the key
+}
+
+func (w wallet) PayOut(ctx context.Context, p payout, pay func(context.Context, payout) error) error {
+	return w.locker.Do(ctx, "account/"+p.account, nil, func(ctx context.Context, _ fencedstore.Fence) error {
+		_, isPaid, err := w.reserve(ctx, p)
+		if err != nil || isPaid {
+			return err
+		}
+		if err := pay(ctx, p); err != nil { // sends p.key, so the provider drops a repeat
+			return err
+		}
+		_, err = w.db.ExecContext(ctx, "UPDATE payout SET paid = true WHERE key = $1", p.key)
+		return err
+	})
+}
+
+var errInDoubt = errors.New("an earlier attempt may have paid")
+
+func (w wallet) PayOutAtMostOnce(ctx context.Context, p payout, pay func(context.Context, payout) error) error {
+	return w.locker.Do(ctx, "account/"+p.account, nil, func(ctx context.Context, _ fencedstore.Fence) error {
+		isNew, isPaid, err := w.reserve(ctx, p)
+		if err != nil || isPaid {
+			return err
+		}
+		if !isNew {
+			return errInDoubt
+		}
+		// A lost lock must neither interrupt the payment nor refuse its record.
+		ctx, cancel := context.WithTimeout(fencedstore.WithoutFences(context.WithoutCancel(ctx)), 5*time.Minute)
+		defer cancel()
+		if err := pay(ctx, p); err != nil {
+			return err
+		}
+		_, err = w.db.ExecContext(ctx, "UPDATE payout SET paid = true WHERE key = $1", p.key)
+		return err
+	})
+}
