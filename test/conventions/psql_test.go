@@ -1,0 +1,33 @@
+package conventions_test
+
+import (
+	"regexp"
+	"strings"
+	"testing"
+)
+
+// Without -X, psql reads .psqlrc. If that file turns AUTOCOMMIT off, psql commits nothing and exits with 0.
+func TestPrintedPsqlCommandsIgnorePsqlrc(t *testing.T) {
+	t.Parallel()
+	// A command has an argument that is no word of prose, or follows a pipe or fenced's "--".
+	command := regexp.MustCompile(`(?:(?:\S \||\S --) psql\b|\bpsql (?:\w+ )?(?:-+\w|["'$<]|postgres\w*://))[^|&;\n` + "`]*")
+	ignoresPsqlrc := regexp.MustCompile(` -[a-zA-Z]*X`)
+	continuation := regexp.MustCompile(`\s*\\\n\s*`)
+	goProse := regexp.MustCompile(`(?m)^\s*// .*`) // a comment's code begins with a tab
+	commands := 0
+	for _, name := range filesWith(t, ".md", ".go", ".sh", ".yaml") {
+		if name == "CHANGELOG.md" || strings.HasPrefix(name, "test/") || strings.HasSuffix(name, "_test.go") {
+			continue
+		}
+		source := goProse.ReplaceAllString(text(t, name), "")
+		for _, line := range command.FindAllString(continuation.ReplaceAllString(source, " "), -1) {
+			commands++
+			if !ignoresPsqlrc.MatchString(line) {
+				t.Errorf("%s: want -X in %s", name, line)
+			}
+		}
+	}
+	if commands < 20 {
+		t.Errorf("found %d commands, want at least 20", commands)
+	}
+}
