@@ -3,6 +3,7 @@ package s3compat_test
 import (
 	"bytes"
 	"crypto/sha256"
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -29,7 +30,7 @@ func recipe(t *testing.T, resource, key string) string {
 		t.Fatalf("docs/internals/s3-layout.md has no such recipe:\n%s", script)
 	}
 	script = strings.Replace(script, "billing%2F2026-12\nkey=total.csv", resource+"\nkey="+key, 1)
-	return "set -eu\naws() { cp \"store/${3#s3://bucket/}\" \"$4\"; }\n" + script
+	return "aws() { cp \"store/${3#s3://bucket/}\" \"$4\"; }\n" + script
 }
 
 // mirror copies what a server holds into files below a folder.
@@ -94,5 +95,37 @@ func shellReads(t *testing.T, dir, script string, want []byte) {
 	got, err := os.ReadFile(filepath.Join(dir, "value"))
 	if err != nil || !bytes.Equal(got, want) || !bytes.Contains(out, fmt.Appendf(nil, "%x", sha256.Sum256(want))) {
 		t.Errorf("got %d bytes, %v, want %d", len(got), err, len(want))
+	}
+}
+
+func TestAShellDoesNotTakeAnEarlierValueForOneThatItCannotRead(t *testing.T) {
+	t.Parallel()
+	testenv.SkipIfShort(t)
+	if _, err := exec.LookPath("jq"); err != nil {
+		testenv.Missing(t, "jq", err.Error())
+	}
+	for name, harm := range map[string]string{
+		"the value was collected": "find store -type f ! -name register -delete",
+		"the register is damaged": "echo >>store/fenced/invoices/register",
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			srv := s3test.NewFake(t)
+			s := s3test.Open(t, srv, nil)
+			value := s3test.Pattern(20_000)
+			s3test.Claim(t, s, s3test.By(s3test.Alice, 5))
+			s3test.Put(t, s, s3test.By(s3test.Alice, 5), "large", value)
+			dir := t.TempDir()
+			mirror(t, srv, filepath.Join(dir, "store"))
+			script := recipe(t, s3test.Resource, "large")
+			shellReads(t, dir, script, value)
+
+			cmd := exec.CommandContext(t.Context(), "bash", "-c", harm+"\n"+script)
+			cmd.Dir = dir
+			out, err := cmd.CombinedOutput()
+			if exit, ok := errors.AsType[*exec.ExitError](err); !ok || exit.ExitCode() != 1 {
+				t.Errorf("got %v and %q, want exit 1", err, out)
+			}
+		})
 	}
 }
