@@ -114,3 +114,41 @@ func TestManualRestoresDataIntoAMigratedDatabase(t *testing.T) {
 		pg_dump --format=custom "$OLD" | pg_restore --data-only --disable-triggers --dbname="$NEW"`)
 	m.wantNothingLost()
 }
+
+func TestManualStopsAMoveAtAFailedStepAndRepeatsIt(t *testing.T) {
+	testenv.SkipIfShort(t)
+	t.Parallel()
+	m := newMove(t)
+	begin := plainShell + postgresManual(t, "```sh\n([^`]*CREATE SUBSCRIPTION[^`]*)```")
+	m.old.Do(t, m.db, "create role reader; grant select on bill to reader")
+	m.want(begin, 3, `role "reader" does not exist`)
+	m.next.Do(t, "", "create role reader")
+	m.want(begin, 0, "CREATE SUBSCRIPTION")
+	m.awaitCopy()
+
+	finish := plainShell + postgresManual(t, "```sh\n([^`]*DROP SUBSCRIPTION[^`]*)```")
+	m.next.Do(t, m.nextDB, "alter sequence fencedstore.goose_version_id_seq rename to away")
+	m.want(finish, 1, "does not exist")
+	m.next.Do(t, m.nextDB, "alter sequence fencedstore.away rename to goose_version_id_seq")
+	m.want(finish, 0, "DROP SUBSCRIPTION")
+	m.wantNothingLost()
+}
+
+func TestManualEndsAMoveOnlyAfterTheLastChange(t *testing.T) {
+	testenv.SkipIfShort(t)
+	t.Parallel()
+	m := newMove(t)
+	m.wantQuietSuccess(postgresManual(t, "```sh\n([^`]*CREATE SUBSCRIPTION[^`]*)```"))
+	m.awaitCopy()
+	m.start(`psql -X "$NEW" -c begin -c 'lock bill' -c "\! `+untilGo+`"`, "ready")
+	m.want("fenced run job -- "+psql+`-c "insert into bill values ('january')"`, 0, "INSERT")
+
+	finish := testenv.Start(t, m.command(postgresManual(t, "```sh\n([^`]*DROP SUBSCRIPTION[^`]*)```")))
+	testenv.Eventually(t, within, "the commands wait, or have ended the subscription", func() bool {
+		sleepers := m.old.Do(t, m.db, "select pid from pg_stat_activity where wait_event = 'PgSleep'")
+		return len(sleepers) > 0 || strings.Contains(finish.Output(), "DROP SUBSCRIPTION")
+	})
+	m.write("go", "")
+	m.wantExit(finish, 0, "DROP SUBSCRIPTION")
+	m.want(onNewServer+psql+"-Atc 'select month from bill order by 1'", 0, "^december\njanuary\n$")
+}
