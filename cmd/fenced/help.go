@@ -47,7 +47,9 @@ the lock until the whole job has ended. If the lock is lost, fenced ends the
 job with TERM, and then with KILL.
 
 Put fenced's flags before the "--". Everything after the "--" belongs to the
-command.
+command. But your shell runs redirections, pipes and steps after "&&" without
+the lock, also if fenced skips the command. So put them inside the job:
+bash -o pipefail -c '...'
 
 Use --once KEY for work that must succeed only once. The key is a text that you
 choose, such as today's date. If a run with the same NAME and key has succeeded
