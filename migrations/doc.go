@@ -13,15 +13,16 @@
 //   - For other tools, [UpFS] and [UpSQL] return plain SQL. That SQL lacks the Down parts, which
 //     undo the migrations.
 //
-// With psql, run this command in the folder of the SQL files. The files are written so that Down
+// With psql, run these commands in the folder of the SQL files. The files are written so that Down
 // parts and already applied migrations do nothing here:
 //
+//	set -o pipefail
 //	cat *.sql | psql -X "$URL" -v ON_ERROR_STOP=1
 //
 // With the goose command, create the schema first, because goose keeps its version table there:
 //
-//	psql -X "$URL" -c 'CREATE SCHEMA fencedstore'
-//	goose -table fencedstore.goose_version postgres "$URL" up
+//	psql -X "$URL" -c 'CREATE SCHEMA fencedstore' &&
+//	  goose -table fencedstore.goose_version postgres "$URL" up
 //
 // If CREATE SCHEMA reports that the schema already exists, find out who has created it. Go on only if
 // that was an earlier installation of yours, because anybody else may have tampered with it.

@@ -58,8 +58,9 @@ another role. For that, a superuser must also run this statement, with the name
 of the schema's owner:
 
   GRANT pg_signal_backend TO schema_owner;`,
-		Example: `  fenced grants app | psql -X "$OWNER_URL" -v ON_ERROR_STOP=1`,
-		Args:    oneRole, ValidArgsFunction: cobra.NoFileCompletions,
+		Example: `  set -o pipefail
+  fenced grants app | psql -X "$OWNER_URL" -v ON_ERROR_STOP=1`,
+		Args: oneRole, ValidArgsFunction: cobra.NoFileCompletions,
 	}
 	kind := cmd.Flags().String("for", "service", "`kind` of role: service, operator or owner")
 	cmd.RunE = func(_ *cobra.Command, args []string) error {

@@ -65,7 +65,7 @@ example:
 func newTriggers(s *servers) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "triggers TABLE [NAME]", Short: "Print the statements that protect a MySQL table", Long: triggersHelp,
-		Example:           "  fenced triggers orders order/ --by id | mysql shop",
+		Example:           "  set -o pipefail\n  fenced triggers orders order/ --by id | mysql shop",
 		ValidArgsFunction: cobra.NoFileCompletions,
 	}
 	column := cmd.Flags().String("by", "", "give each row its own lock, whose name is PREFIX followed by the value of this `column`")

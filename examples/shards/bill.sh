@@ -7,7 +7,9 @@ bill() {
 	home=$(shards locate "$1") || return
 	shard=${home% *}
 	version=${home#* }
-	fenced run "billing/$1" --once "$day" --postgres "$(printenv "SHARD_$shard")" --pg-env -- \
+	# Without the limits, one stuck tenant would keep all later tenants from being billed.
+	fenced run "billing/$1" --once "$day" --wait 15m --max-hold 10m \
+		--postgres "$(printenv "SHARD_$shard")" --pg-env -- \
 		psql -Xq -v tenant="$1" -v version="$version" -v day="$day" -f "$script"
 }
 

@@ -10,8 +10,9 @@
 // safe to run again. The last statement of each migration records the migration's version in
 // fenced_state.
 //
-// With the mysql or mariadb client, run this command in the folder of the SQL files:
+// With the mysql or mariadb client, run these commands in the folder of the SQL files:
 //
+//	set -o pipefail
 //	cat *.sql | mysql shop
 //
 // With the goose command, set parseTime, and use a different version table than your application
