@@ -65,7 +65,14 @@ func Require(resource func(*http.Request) string, next http.Handler) http.Handle
 			return
 		}
 		w.Header().Set(remote.AckHeader, ack)
-		(&response{ResponseWriter: w}).serve(next, r.WithContext(ctx))
+		inner := r.WithContext(ctx)
+		defer func() {
+			// net/http deletes an upload's temporary files only if its own request has the form.
+			if r.MultipartForm == nil && inner.MultipartForm != nil {
+				r.MultipartForm = inner.MultipartForm
+			}
+		}()
+		(&response{ResponseWriter: w}).serve(next, inner)
 	})
 }
 

@@ -25,6 +25,13 @@ func record(t *testing.T, h http.Handler, method, path string, header http.Heade
 	return w
 }
 
+func recovering(h http.Handler) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		defer func() { _ = recover() }()
+		h.ServeHTTP(w, r)
+	}
+}
+
 func TestBadFencesDoNotReachTheHandler(t *testing.T) {
 	t.Parallel()
 	h := httpfence.Require(func(*http.Request) string { return "r" }, http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
