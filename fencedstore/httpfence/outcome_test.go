@@ -162,7 +162,7 @@ func TestErrorAfterTheResponseHasBegun(t *testing.T) {
 			after(stale, line).ServeHTTP(&opaqueWriter{ResponseWriter: w}, r)
 		})), fencedstore.ErrStale},
 		"outer wrapper without deadlines": {http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			long := func(w http.ResponseWriter) { _, _ = w.Write(make([]byte, 1<<16)) }
+			long := func(w http.ResponseWriter) { _, _ = w.Write(make([]byte, 2*mebibyte)) }
 			require(after(stale, long)).ServeHTTP(struct{ http.ResponseWriter }{w}, r)
 		}), fencedstore.ErrUnknownOutcome},
 		"outer recovery": {http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

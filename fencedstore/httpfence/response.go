@@ -20,6 +20,8 @@ import (
 const (
 	// maxBuffered is the most body bytes that are held back. It equals net/http's own buffer size.
 	maxBuffered = 4096
+	// maxHeld replaces maxBuffered for a write whose client might not notice an aborted response.
+	maxHeld = 1 << 20
 	// minBuffered is how many bytes at the end of the body are held back until the handler returns.
 	// If we abort the response, enough must be missing that the client cannot decode it. JSON that
 	// lacks only its final newline, for example, would still parse.
@@ -50,6 +52,7 @@ const (
 //     client sees a truncated body.
 type response struct {
 	http.ResponseWriter
+	req    *http.Request
 	state  responseState
 	status int
 	header http.Header // a snapshot from when the status was set
@@ -137,10 +140,10 @@ func (r *response) Write(p []byte) (int, error) {
 	return r.ResponseWriter.Write(p)
 }
 
-// buffer appends p to the buffered body. Beyond maxBuffered, it sends all but the last minBuffered
-// bytes.
+// buffer appends p to the buffered body. Beyond the buffer's limit, it sends all but the last
+// minBuffered bytes.
 func (r *response) buffer(p []byte) (int, error) {
-	if len(r.body)+len(p) <= maxBuffered {
+	if len(r.body)+len(p) <= r.bufferLimit() {
 		r.body = append(r.body, p...)
 		return len(p), nil
 	}
@@ -153,6 +156,30 @@ func (r *response) buffer(p []byte) (int, error) {
 	}
 	r.body = append(r.body, p[direct:]...)
 	return len(p), nil
+}
+
+func (r *response) bufferLimit() int {
+	if r.state != buffering || !isWrite(r.req) {
+		return maxBuffered
+	}
+	// Without chunks, a closed connection is the normal end of a body.
+	endsByClosing := !r.req.ProtoAtLeast(1, 1) || r.header.Get("Transfer-Encoding") == "identity"
+	if endsByClosing || !hasWriteDeadline(r.ResponseWriter) {
+		return maxHeld
+	}
+	return maxBuffered
+}
+
+// hasWriteDeadline reports whether http.ResponseController can set a write deadline on w. A trial
+// call would overwrite the server's deadline.
+func hasWriteDeadline(w http.ResponseWriter) bool {
+	switch w := w.(type) {
+	case interface{ SetWriteDeadline(time.Time) error }:
+		return true
+	case interface{ Unwrap() http.ResponseWriter }:
+		return hasWriteDeadline(w.Unwrap())
+	}
+	return false
 }
 
 // ReadFrom implements io.ReaderFrom, by which some middleware recognizes an HTTP/1 writer.
@@ -263,12 +290,12 @@ func (r *response) rewindHeader() http.Header {
 }
 
 // serve calls next, and ends its response.
-func (r *response) serve(next http.Handler, req *http.Request) {
+func (r *response) serve(next http.Handler) {
 	defer func() {
 		// If next has panicked midway through the body, still send the bytes that we held back.
 		// Recovery middleware may end the response normally, and the client would not notice that
 		// they are missing.
-		if r.state == sent {
+		if r.state == sent || len(r.body) > maxBuffered {
 			_ = r.sendAll()
 		}
 		r.returned = true
@@ -277,7 +304,7 @@ func (r *response) serve(next http.Handler, req *http.Request) {
 			r.state = unstarted
 		}
 	}()
-	next.ServeHTTP(r.writer(), req)
+	next.ServeHTTP(r.writer(), r.req)
 	_ = r.sendAll()
 	if r.state == broken {
 		panic(http.ErrAbortHandler)

@@ -44,6 +44,10 @@ const (
 //     clients must read a streamed body to its end. A body that was flushed up to its
 //     Content-Length cannot be taken back.
 //
+// An aborted response can look complete: over HTTP/1.0, which nginx 1.22 speaks by default, with
+// "Transfer-Encoding: identity", or below a writer without Unwrap. There a write's limit is 1 MiB in
+// place of 4 KiB, and the client may get no error after a larger or flushed response.
+//
 // next must write to the wrapped writer, and call WriteError before Require returns. So Require
 // works as middleware in the chi router, but not in gin or echo: gin keeps using the original
 // writer, and echo handles errors after all middleware has returned. With those two, wrap the whole
@@ -72,7 +76,7 @@ func Require(resource func(*http.Request) string, next http.Handler) http.Handle
 				r.MultipartForm = inner.MultipartForm
 			}
 		}()
-		(&response{ResponseWriter: w}).serve(next, inner)
+		(&response{ResponseWriter: w, req: inner}).serve(next)
 	})
 }
 

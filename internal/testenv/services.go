@@ -16,19 +16,25 @@ import (
 // are host:port.
 func NewNginx(tb testing.TB, upstreams ...string) string {
 	tb.Helper()
+	return NewNginxWith(tb, "", upstreams...)
+}
+
+// NewNginxWith is [NewNginx] with further directives for its location.
+func NewNginxWith(tb testing.TB, directives string, upstreams ...string) string {
+	tb.Helper()
 	const config = `daemon off; master_process off; pid pid; error_log stderr; events {}
 		http {
 			access_log off;
 			client_body_temp_path .; proxy_temp_path .; fastcgi_temp_path .; uwsgi_temp_path .; scgi_temp_path .;
 			upstream replicas { server %s; }
-			server { listen %s; location / { proxy_pass http://replicas; } }
+			server { listen %s; location / { proxy_pass http://replicas; %s } }
 		}`
 	bin, err := exec.LookPath("nginx")
 	if err != nil {
 		bin = "/usr/sbin/nginx"
 	}
 	return "http://" + newService(tb, "nginx", bin, func(c *child) (string, []string) {
-		return fmt.Sprintf(config, strings.Join(upstreams, "; server "), c.Addr()), []string{"-p", c.dir.path, "-c", "config"}
+		return fmt.Sprintf(config, strings.Join(upstreams, "; server "), c.Addr(), directives), []string{"-p", c.dir.path, "-c", "config"}
 	})
 }
 

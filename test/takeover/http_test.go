@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -135,6 +136,44 @@ func TestReplicaThatDiesAfterItsCommitIsAnUnknownOutcome(t *testing.T) {
 	err := l.DoMany(t.Context(), names, nil, func(ctx context.Context, fs []fencedstore.Fence) error { return write(ctx, fs[0], "done", func() {}) })
 	if got := storedValue(t, pool); !errors.Is(err, fencedstore.ErrUnknownOutcome) || got != "done" {
 		t.Errorf("got %q, %v", got, err)
+	}
+}
+
+func TestLateRefusalPassesNginx(t *testing.T) {
+	t.Parallel()
+	f := fencedstore.Fence{Resource: "r", ID: 1, Holder: "a"}
+	for _, c := range []struct {
+		version string
+		size    int
+		flush   bool
+		want    error
+	}{
+		{"1.0", 16_000, false, fencedstore.ErrStale}, // the default of nginx 1.22
+		{"1.0", 1 << 20, false, fencedstore.ErrStale},
+		{"1.1", 16_000, true, fencedstore.ErrUnknownOutcome}, // the remedy in docs/guarantees.md
+		{"1.1", 2 << 20, false, fencedstore.ErrUnknownOutcome},
+	} {
+		service := httptest.NewServer(httpfence.Require(nil, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			_, _ = w.Write(make([]byte, c.size))
+			if c.flush {
+				_ = http.NewResponseController(w).Flush()
+			}
+			httpfence.WriteError(w, &fencedstore.StaleError{Fence: f, Newest: 2})
+		})))
+		t.Cleanup(service.Close)
+		url := testenv.NewNginxWith(t, "proxy_http_version "+c.version+";", service.Listener.Addr().String())
+		client, err := httpfence.NewClientWith(service.Client(), &httpfence.ClientOptions{RequireAck: true}, url)
+		must(t, err)
+		req, err := http.NewRequestWithContext(fencedstore.NewContext(t.Context(), f), http.MethodPost, url, nil)
+		must(t, err)
+		resp, err := client.Do(req)
+		if err == nil {
+			_, err = io.Copy(io.Discard, resp.Body)
+			_ = resp.Body.Close()
+		}
+		if !errors.Is(err, c.want) {
+			t.Errorf("HTTP/%s, %d bytes: got %v, want %v", c.version, c.size, err, c.want)
+		}
 	}
 }
 
