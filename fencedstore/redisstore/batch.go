@@ -17,6 +17,9 @@ type batch struct {
 	channels    []string // SPUBLISH channels: not keys, but they must be in the same hash slot
 	args        []any
 	needsMemory bool // a server at maxmemory must refuse the batch
+
+	deletable        map[string]bool // the keys that the commands so far may delete
+	mayUseDeletedKey bool
 }
 
 // newBatch validates and encodes cmds. They must not touch the store's own keys, which begin with
@@ -60,6 +63,7 @@ func (b *batch) add(cmd redis.Cmder, prefix string) error {
 	parts, err := split(name, words)
 	for _, part := range parts {
 		b.args = append(append(b.args, len(part), name), part[1:]...)
+		b.trackDeletes(name, part, spec.keys(part))
 	}
 	b.partCounts = append(b.partCounts, len(parts))
 	if spec.needsMemory {

@@ -21,7 +21,8 @@ type commandSpec struct {
 }
 
 // commandSpecs lists the supported commands as NAME/ARITY. A trailing * means that the command may
-// run at maxmemory. A command that Redis 6.2 lacks must also be listed in exec.lua.
+// run at maxmemory. A command that Redis 6.2 lacks must also be listed in exec.lua, and a command
+// that can delete a key in deletableKeys.
 var commandSpecs = func() map[string]commandSpec {
 	specs := make(map[string]commandSpec)
 	add := func(keys func([]any) []any, list string) {

@@ -49,8 +49,9 @@
 // [Store.Pipelined].
 //
 // While the Cluster moves a hash slot to another node, writes to that hash slot can fail with
-// TRYAGAIN. The first claim of a resource can fail in the same way. [Store.Forget] may skip the
-// marks in that hash slot, and a later call of Forget deletes them.
+// TRYAGAIN, and no command runs. They always do if a command may delete or empty a key that a later
+// command names. The first claim of a resource can fail in the same way. [Store.Forget] may skip
+// the marks in that hash slot, and a later call of Forget deletes them.
 //
 // When Forget deletes marks, it stores the highest deleted fence, called the floor. The floor keeps
 // old holders from claiming a resource whose mark was deleted. A single server has one floor, but a

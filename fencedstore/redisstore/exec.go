@@ -81,6 +81,11 @@ func (s *Store) sendBatch(ctx context.Context, d *delivery, l lane, fences txgua
 		marks = append(marks, formatMark(f))
 	}
 	keys = append(keys, b.keys...)
+	if b.mayUseDeletedKey {
+		// While a hash slot migrates, a script cannot use a key that it has deleted, and would fail
+		// halfway. With a key that never exists, Redis rejects the whole script with TRYAGAIN.
+		keys = append(keys, s.repliesKey(keys[0], lane{id: "none"}))
+	}
 	var ttl int64
 	if withRepliesKey {
 		keys = append(keys, s.repliesKey(keys[0], l))
