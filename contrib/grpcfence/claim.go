@@ -21,7 +21,7 @@ const claimService = "fenced.v1.Fence"
 const ClaimMethod = "/" + claimService + "/Claim"
 
 // RegisterClaimService registers the gRPC method that a [Claimer] calls. The method claims the
-// caller's fence at all stores. opts may be nil.
+// caller's fence at all stores. Server reflection can describe the method. opts may be nil.
 //
 // authorize is required, because a claim shuts out the resource's current holder. It runs after the
 // server's interceptors. If it returns an error, the caller gets PermissionDenied.
@@ -32,6 +32,9 @@ func RegisterClaimService(server grpc.ServiceRegistrar, stores []fencedstore.Cla
 	endpoint, err := remote.NewEndpoint(stores, opts)
 	if err != nil {
 		return err
+	}
+	if err := registerDescriptor(); err != nil {
+		return fmt.Errorf("grpcfence: describing the claim service: %w", err)
 	}
 	claim := func(ctx context.Context, _ any) (any, error) {
 		values := metadata.ValueFromIncomingContext(ctx, remote.FenceHeader)
