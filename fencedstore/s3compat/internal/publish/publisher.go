@@ -18,7 +18,6 @@ package publish
 
 import (
 	"context"
-	"math/rand/v2"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -41,7 +40,8 @@ type Publisher struct {
 	// Now estimates the current time on the S3 server.
 	Now func() time.Time
 
-	localLocks  sync.Map             // maps each held in-process lock to a channel that is closed on release
+	mu          sync.Mutex
+	semaphores  map[any]*semaphore   // by target or fence
 	conditional atomic.Pointer[bool] // whether CompleteMultipartUpload accepts If-Match and If-None-Match; nil until tested
 }
 
@@ -57,48 +57,53 @@ type target struct {
 // uploads have very many parts.
 const maxWrites = 128
 
-// permit identifies one of the maxWrites permits that limit a fence's concurrent writes.
-type permit struct {
-	f fencedstore.Fence
-	n int
+// semaphore limits the concurrent calls for one target or fence.
+type semaphore struct {
+	taken chan struct{} // has an element for each permit in use
+	users int           // holders and waiters; Publisher.mu guards it
 }
 
-// acquirePermit takes one of f's maxWrites permits. If none is free, it waits for a randomly chosen
-// one.
+// acquirePermit takes any of f's maxWrites permits, unless ctx ends first.
 func (p *Publisher) acquirePermit(ctx context.Context, f fencedstore.Fence) (release func(), err error) {
-	for n := range maxWrites {
-		if release, _ := p.tryLockLocal(permit{f, n}); release != nil {
-			return release, nil
-		}
-	}
-	return p.lockLocal(ctx, permit{f, rand.N(maxWrites)})
+	return p.acquire(ctx, f, maxWrites)
 }
 
-// lockLocal locks an in-process mutex that is keyed by id, unless ctx ends first. id is of type
-// target or permit.
-func (p *Publisher) lockLocal(ctx context.Context, id any) (release func(), err error) {
-	for {
-		release, freed := p.tryLockLocal(id)
-		if release != nil {
-			return release, nil
-		}
-		select {
-		case <-freed:
-		case <-ctx.Done():
-			return nil, ctx.Err()
-		}
-	}
+// lockLocal locks t within this process, unless ctx ends first.
+func (p *Publisher) lockLocal(ctx context.Context, t target) (release func(), err error) {
+	return p.acquire(ctx, t, 1)
 }
 
-// tryLockLocal takes the in-process lock on id if it is free. Otherwise release is nil, and freed
-// is closed when the lock is released.
-func (p *Publisher) tryLockLocal(id any) (release func(), freed <-chan struct{}) {
-	mine := make(chan struct{})
-	other, taken := p.localLocks.LoadOrStore(id, mine)
-	if taken {
-		return nil, other.(chan struct{}) //nolint:errcheck // the map has no other values
+// acquire takes a permit of id's semaphore, which exists only while it has users.
+func (p *Publisher) acquire(ctx context.Context, id any, permits int) (release func(), err error) {
+	p.mu.Lock()
+	if p.semaphores == nil {
+		p.semaphores = make(map[any]*semaphore)
 	}
-	return func() { p.localLocks.Delete(id); close(mine) }, nil
+	s := p.semaphores[id]
+	if s == nil {
+		s = &semaphore{taken: make(chan struct{}, permits)}
+		p.semaphores[id] = s
+	}
+	s.users++
+	p.mu.Unlock()
+	leave := func() {
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		s.users--
+		if s.users == 0 {
+			delete(p.semaphores, id)
+		}
+	}
+	select {
+	case s.taken <- struct{}{}:
+		return func() {
+			<-s.taken
+			leave()
+		}, nil
+	case <-ctx.Done():
+		leave()
+		return nil, ctx.Err()
+	}
 }
 
 // probe tests the store's multipart uploads, and reports whether CompleteMultipartUpload accepts
