@@ -13,11 +13,13 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
+type dashboardQuery struct{ Expr, Interval string }
+
 // rateQueries returns the dashboard's queries that have a rate, with their variables filled in.
-func rateQueries(t *testing.T) (queries []string) {
+func rateQueries(t *testing.T) (queries []dashboardQuery) {
 	t.Helper()
 	var dashboard struct {
-		Panels []struct{ Targets []struct{ Expr string } }
+		Panels []struct{ Targets []dashboardQuery }
 	}
 	file, err := os.ReadFile("dashboard.json")
 	if err != nil {
@@ -30,17 +32,28 @@ func rateQueries(t *testing.T) (queries []string) {
 	for _, panel := range dashboard.Panels {
 		for _, target := range panel.Targets {
 			if strings.Contains(target.Expr, "rate(") {
-				queries = append(queries, variables.Replace(target.Expr))
+				queries = append(queries, dashboardQuery{variables.Replace(target.Expr), target.Interval})
 			}
 		}
 	}
 	return queries
 }
 
+// A rate needs two samples. Grafana's $__rate_interval spans at least four times the query's own
+// interval, which defaults to 15 s. A panel's interval is not multiplied.
+func TestDashboardsRatesAllowOneScrapeAMinute(t *testing.T) {
+	for _, query := range rateQueries(t) {
+		if query.Interval != "1m" {
+			t.Errorf("%.80s: got the interval %q, want 1m", query.Expr, query.Interval)
+		}
+	}
+}
+
 // A histogram has no series before its first event, so its first sample is not zero.
 func TestDashboardCountsTheFirstSampleOfASeries(t *testing.T) {
 	var tests []object
-	for _, query := range rateQueries(t) {
+	for _, target := range rateQueries(t) {
+		query := target.Expr
 		name, outcome := regexp.MustCompile(`rate\((\w+)`).FindStringSubmatch(query)[1], "error"
 		if strings.HasPrefix(query, "histogram_quantile") {
 			_, query, _ = strings.Cut(strings.TrimSuffix(query, ")"), ",")
