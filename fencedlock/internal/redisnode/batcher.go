@@ -23,6 +23,10 @@ type batcher struct {
 	mu       sync.Mutex
 	inFlight int
 	waiting  []*pendingCommand
+	// pool recycles pendingCommands. One whose caller gave up must not be put back, because the
+	// goroutine that sends its batch may still write the result. A global pool would carry channels
+	// from one testing/synctest bubble to the next, which is fatal.
+	pool sync.Pool
 }
 
 // pendingCommand is a command that waits in a batcher to be sent.
@@ -38,13 +42,14 @@ type pendingCommand struct {
 	batch []*pendingCommand // set if this command's caller was chosen to send the batch
 }
 
-// pendingPool recycles pendingCommands. One whose caller gave up must not be put back, because the
-// goroutine that sends its batch may still write the result.
-var pendingPool = sync.Pool{New: func() any {
+func (b *batcher) newPending() *pendingCommand {
+	if p, ok := b.pool.Get().(*pendingCommand); ok {
+		return p
+	}
 	t := time.NewTimer(time.Hour)
 	t.Stop()
 	return &pendingCommand{ready: make(chan struct{}, 1), timer: t}
-}}
+}
 
 // batcherFor returns the batcher for the server that stores key. It returns nil if the server is
 // unknown, or the last command had a transient error.
@@ -77,7 +82,7 @@ func (n *Node) processBatched(ctx context.Context, b *batcher, c command) (strin
 		defer b.releasePermit()
 		return n.process(ctx, c)
 	}
-	p, _ := pendingPool.Get().(*pendingCommand)
+	p := b.newPending()
 	p.command = c
 	p.deadline, _ = ctx.Deadline()
 	b.waiting = append(b.waiting, p)
@@ -95,7 +100,7 @@ func (n *Node) processBatched(ctx context.Context, b *batcher, c command) (strin
 	}
 	result := p.result
 	*p = pendingCommand{ready: p.ready, timer: p.timer}
-	pendingPool.Put(p)
+	b.pool.Put(p)
 	return result.Reply, result.Err
 }
 

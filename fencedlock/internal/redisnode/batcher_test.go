@@ -7,6 +7,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -151,7 +152,7 @@ func TestDeadlineOfOneDoesNotFailOthers(t *testing.T) {
 func TestSenderWhoseTimeIsOverLeavesNoSignalBehind(t *testing.T) {
 	t.Parallel()
 	for range 100 { // either may be noticed first
-		r, _ := pendingPool.Get().(*pendingCommand)
+		r := new(batcher).newPending()
 		m := &batcher{inFlight: 1, waiting: []*pendingCommand{r}}
 		m.releasePermit()
 		err := m.wait(t.Context(), r) // its time has been over for long
@@ -288,5 +289,25 @@ func TestRefusedCommandDoesNotFailItsPipeline(t *testing.T) {
 	}
 	if got := b.execAll(deadline.Within(t.Context(), time.Minute), commands); got[0].Err == nil || got[1].Err != nil || got[1].Reply != "granted 100" {
 		t.Errorf("got %+v, want an error, then a grant", got)
+	}
+}
+
+// The runtime ends the process if a channel or a timer of one bubble is used in another.
+func TestNodesInTwoBubblesShareNoChannel(t *testing.T) {
+	t.Parallel()
+	for range 2 {
+		synctest.Test(t, func(t *testing.T) {
+			rdb := redis.NewClient(&redis.Options{Addr: "127.0.0.1:0", Protocol: 2})
+			_ = rdb.Close() // commands fail without a socket
+			n := New(rdb, backendtest.Timeouts, Durability{})
+			for range 20 { // under the race detector, a pool drops items at random
+				n.batcher.inFlight = maxInFlight
+				time.AfterFunc(time.Millisecond, n.batcher.releasePermit)
+				_, err := n.processBatched(deadline.Within(t.Context(), time.Minute), &n.batcher, inspectCommand(backendtest.Keys("r")))
+				if !errors.Is(err, redis.ErrClosed) {
+					t.Errorf("got %v, want redis.ErrClosed", err)
+				}
+			}
+		})
 	}
 }
