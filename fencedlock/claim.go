@@ -214,6 +214,9 @@ func markOf(err error) int64 {
 // refence replaces the lock's fence with a new fence above mark, without releasing the lock.
 func (m *member) refence(ctx context.Context, mark int64) error {
 	k := m.lock
+	if err := k.Err(); err != nil {
+		return err
+	}
 	if mark >= backend.MaxFence-1 {
 		return publicError("acquire", k.fence.Resource, backend.ErrFenceOverflow)
 	}

@@ -8,6 +8,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/fenced-go/fenced/fencedlock/internal/backend"
+	"github.com/fenced-go/fenced/fencedlock/internal/backendtest"
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/internal/lockerr"
 	"github.com/fenced-go/fenced/internal/onetx"
@@ -161,6 +163,33 @@ func TestCancelledDeliveryKeepsItsTicketThroughASlowClaim(t *testing.T) {
 		err = l.DoTicket(expiringIn(t, time.Second), sent, &AcquireOptions{Stores: []fencedstore.Claimer{slow}}, noWorkOnSet)
 		if !errors.Is(err, context.DeadlineExceeded) || d.live() != 1 {
 			t.Errorf("got %v with %d locks, want the ticket's lock", err, d.live())
+		}
+	})
+}
+
+func TestLateRefusalOfAClaimDoesNotBlameRedis(t *testing.T) {
+	t.Parallel()
+	onEachBackend(t, func(t *testing.T, d deployment) { //nolint:thelper // it is the test
+		d.fault(func(ctx context.Context, _ *backendtest.Call) error {
+			if ctx.Err() != nil { // as go-redis does
+				return &backend.TransientError{Err: ctx.Err()}
+			}
+			return nil
+		})
+		overtaken := &claims{claim: func(_ context.Context, f fencedstore.Fence) error {
+			pass(2 * DefaultClaimTimeout)
+			d.each((*backendtest.Memory).ResetCounts)
+			return &fencedstore.StaleError{Fence: f, Newest: f.ID + 1}
+		}}
+		l := d.locker(t, Options{Stores: []fencedstore.Claimer{overtaken}})
+		for _, names := range [][]string{{"r"}, {"a", "b"}} {
+			err := l.DoMany(t.Context(), names, nil, noWorkOnSet)
+			if !errors.Is(err, lockerr.ErrLateClaim) || errors.Is(err, ErrUnavailable) || errors.Is(err, context.Canceled) {
+				t.Errorf("%v: got %v, want only the late claim", names, err)
+			}
+			if n := proposals(d, backendtest.Acquire) + proposals(d, backendtest.Propose); n != 0 {
+				t.Errorf("%v: got %d requests for a released lock, want none", names, n)
+			}
 		}
 	})
 }
