@@ -156,3 +156,6 @@ func numbered(n int) []string {
 }
 
 func noWork(context.Context, fencedstore.Fence) error { return nil }
+
+// hang is the fault of a frozen server.
+func hang(ctx context.Context, _ *backendtest.Call) error { return backendtest.Hang(ctx) }

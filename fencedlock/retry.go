@@ -165,8 +165,10 @@ func (m *member) lockedOutError(failure error) error {
 }
 
 func (m *member) waitsThroughOutage(elapsed time.Duration) bool {
+	// A lock that is lost during the wait for the old library's key will be acquired again.
+	awaitsLegacy := m.locker.legacy != nil && !m.hasLegacy
 	switch {
-	case m.lock.Err() != nil: // we had the lock, and lost it while requesting a higher fence
+	case m.lock.Err() != nil && !awaitsLegacy: // we had the lock, and lost it while requesting a higher fence
 		return false
 	case m.mode == waitForElection:
 		return m.contended && elapsed < reportOutageEvery
