@@ -62,7 +62,8 @@ func NewReleaser(b backend.Backend, now clock.Clock, tasks *task.Group, log *slo
 // Receipt lets the caller of Submit wait for the background releases to finish.
 type Receipt struct {
 	jobs    []*job
-	overdue bool // Wait returned before all releases were confirmed; reset by Submit
+	left    *Orphan // a lock whose release was given up before it expired
+	overdue bool    // Wait returned before all releases had ended; reset by Submit
 }
 
 // Submit releases abandoned locks in the background, and tracks them in receipt.
@@ -82,24 +83,27 @@ func (r *Releaser) Submit(receipt *Receipt, orphans ...Orphan) {
 	r.submit(jobs...)
 }
 
-// Wait blocks until the backend has confirmed all releases, and returns nil. If any one release
-// takes longer than timeout, or stop is closed, Wait returns the lock that it was waiting for. The
-// Releaser keeps trying in the background.
+// Wait blocks until all releases have ended. It returns a lock that was neither released nor has
+// expired, or nil. If any one release takes longer than timeout, or stop is closed, Wait returns the
+// lock that it was waiting for. The Releaser keeps trying in the background.
 func (rc *Receipt) Wait(timeout time.Duration, stop <-chan struct{}) *Orphan {
 	for ; len(rc.jobs) > 0; rc.jobs = rc.jobs[1:] {
 		j := rc.jobs[0]
-		retry.Sleep(timeout, j.confirmed, stop)
+		retry.Sleep(timeout, j.settled, stop)
 		select {
-		case <-j.confirmed:
+		case <-j.settled:
+			if j.mayRemain {
+				rc.left = &j.Orphan
+			}
 		default:
 			rc.overdue = true
 			return &j.Orphan
 		}
 	}
-	return nil
+	return rc.left
 }
 
-// Overdue reports whether Wait has returned before all releases were confirmed. Submitting more
+// Overdue reports whether Wait has returned before all releases had ended. Submitting more
 // releases resets it.
 func (rc *Receipt) Overdue() bool { return rc.overdue }
 

@@ -103,3 +103,72 @@ func TestShutdownWarnsOnlyOfLocksThatWereNotReleased(t *testing.T) {
 		}
 	})
 }
+
+func TestWaitEndsWhenAReleaseIsGivenUp(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		failure  error
+		prepare  func(*Releaser)
+		wantLeft bool
+	}{
+		"expired":    {backendtest.ErrDown, func(*Releaser) {}, false},
+		"refused":    {&backend.ConfigError{Need: "a right"}, func(*Releaser) {}, true},
+		"shutdown":   {backendtest.ErrDown, func(r *Releaser) { r.tasks.Stop() }, true},
+		"full queue": {backendtest.ErrDown, func(r *Releaser) { r.jobs = maxJobs }, true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				m := backendtest.NewMemory()
+				r := newTestReleaser(m)
+				o := orphanOn(t, m, "r")
+				m.Fault(func(context.Context, *backendtest.Call) error { return c.failure })
+				c.prepare(r)
+				var receipt Receipt
+				r.Submit(&receipt, o)
+				r.tasks.Wait()
+				start := time.Now()
+				for range 2 {
+					left := receipt.Wait(time.Hour, nil) != nil
+					if left != c.wantLeft || time.Since(start) > 0 {
+						t.Errorf("a lock is left: got %v after %v, want %v at once", left, time.Since(start), c.wantLeft)
+					}
+				}
+			})
+		})
+	}
+}
+
+func TestWarningOfAnUnsentReleaseHasACause(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		ttl     time.Duration
+		prepare func(*Releaser)
+		want    string
+	}{
+		"shutdown":             {time.Minute, func(r *Releaser) { r.tasks.Stop() }, "i/o timeout"},
+		"expired in an outage": {time.Second, func(*Releaser) {}, "i/o timeout"},
+		"expired at once":      {0, func(*Releaser) {}, "no time was left"},
+		"full queue":           {time.Minute, func(r *Releaser) { r.jobs = maxJobs }, "too many releases"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				m := backendtest.NewMemory()
+				var log strings.Builder
+				r := NewReleaser(m, clock.New(), task.NewGroup(), slog.New(slog.NewTextHandler(&log, nil)))
+				orphans := make([]Orphan, backend.MaxBatch+1)
+				for i := range orphans {
+					orphans[i].Request.TTL = c.ttl
+				}
+				m.Fault(func(ctx context.Context, _ *backendtest.Call) error { return backendtest.Hang(ctx) })
+				c.prepare(r)
+				r.Submit(new(Receipt), orphans...)
+				r.tasks.Wait()
+				if got := strings.Count(log.String(), c.want); got != len(orphans) {
+					t.Errorf("%d warnings say %q, want %d", got, c.want, len(orphans))
+				}
+			})
+		})
+	}
+}

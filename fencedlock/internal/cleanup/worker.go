@@ -3,12 +3,19 @@ package cleanup
 import (
 	"cmp"
 	"context"
+	"errors"
 	"slices"
 	"time"
 
 	"github.com/fenced-go/fenced/fencedlock/internal/backend"
 	"github.com/fenced-go/fenced/fencedlock/internal/retry"
 	"github.com/fenced-go/fenced/fencedlock/internal/task"
+)
+
+// The causes for giving up a release that has not failed itself.
+var (
+	errQueueFull = errors.New("too many releases are pending")
+	errNoTime    = errors.New("no time was left to send the release")
 )
 
 // step is what remains to be done for a background release. To "recheck" is to release again later,
@@ -30,7 +37,8 @@ type job struct {
 	due, expires time.Duration
 	keepUntil    time.Duration // the end of Request.KeepFor
 	lastErr      error
-	confirmed    chan struct{} // closed by the first reply
+	settled      chan struct{} // closed by the first reply, or when the release is given up
+	mayRemain    bool          // the release was given up before the lock expired; set before settled is closed
 }
 
 // worker sends the releases for one server. Its goroutine exits when its queue is empty.
@@ -39,11 +47,12 @@ type worker struct {
 	server string
 	queue  []*job // guarded by the Releaser's mutex
 	added  chan struct{}
+	outage error // the latest transient failure of any job
 }
 
 func (r *Releaser) newJob(o Orphan, first step) *job {
 	now := r.now().Mono
-	return &job{Orphan: o, step: first, expires: now + o.Request.TTL, keepUntil: now + o.Request.KeepFor, confirmed: make(chan struct{})}
+	return &job{Orphan: o, step: first, expires: now + o.Request.TTL, keepUntil: now + o.Request.KeepFor, settled: make(chan struct{})}
 }
 
 // submit queues all jobs before it starts a worker, so that they share round trips. It drops
@@ -71,14 +80,20 @@ func (r *Releaser) submit(jobs ...*job) {
 	for _, w := range started {
 		r.tasks.Go(w.run)
 	}
-	r.warn(jobs[room:]...)
+	r.giveUp(errQueueFull, jobs[room:]...)
 }
 
-// warn logs releases that were abandoned. Call it without the mutex, because logging may be slow.
-func (r *Releaser) warn(jobs ...*job) {
+// giveUp ends jobs with a warning. cause is logged for a job without an error of its own. Call
+// giveUp without the mutex, because logging may be slow.
+func (r *Releaser) giveUp(cause error, jobs ...*job) {
 	for _, j := range jobs {
+		if j.step != recheck {
+			j.mayRemain = r.now().Mono < j.expires
+			close(j.settled)
+		}
+		j.step = finished
 		r.log.Warn("fencedlock: a lock that nobody holds could not be released; it expires by itself",
-			"resource", j.Resource, "err", j.lastErr)
+			"resource", j.Resource, "err", cmp.Or(j.lastErr, cause))
 	}
 }
 
@@ -89,7 +104,7 @@ func (w *worker) run() {
 			stop = nil
 		}
 		batch, expired, wait := w.next()
-		w.warn(expired...)
+		w.giveUp(cmp.Or(w.outage, errNoTime), expired...)
 		began := w.now().Mono
 		switch {
 		case len(batch) == 0 && wait == 0:
@@ -103,7 +118,7 @@ func (w *worker) run() {
 			timedOut := w.now().Mono-began >= w.backend.Timeouts().Command
 			failures++
 			if w.tasks.Stopped() && (failures >= ReleaseAttempts || timedOut) {
-				w.warn(w.dropAll(batch)...)
+				w.giveUp(w.outage, w.dropAll(batch)...)
 				return
 			}
 			retry.Sleep(retry.Backoff(failures), nil, nil)
@@ -183,9 +198,9 @@ func (w *worker) send(batch []*job) bool {
 		switch {
 		case backend.IsTransient(result.Err):
 			ok = false
+			w.outage = result.Err
 		case result.Err != nil:
-			j.step = finished
-			w.warn(j)
+			w.giveUp(result.Err, j)
 		default:
 			j.advance(result.Reply, w.now().Mono)
 		}
@@ -196,7 +211,7 @@ func (w *worker) send(batch []*job) bool {
 // advance updates j after the backend has answered its release.
 func (j *job) advance(status backend.Status, now time.Duration) {
 	if j.step != recheck {
-		close(j.confirmed)
+		close(j.settled)
 	}
 	if j.step == releaseAndRecheck && (status != backend.Released || j.Duplicated) {
 		// Our own acquire may still be in flight, and take the lock after this release. Release
