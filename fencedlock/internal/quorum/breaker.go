@@ -28,6 +28,9 @@ type breaker struct {
 	retryAt     time.Duration
 	inFlight    int
 	silentSince time.Duration
+	// excused is how long interrupted requests have waited since the node's last reply. It covers
+	// the time up to countedUntil, so that concurrent requests count once.
+	excused, countedUntil time.Duration
 }
 
 func (b *breaker) healthy(now time.Duration) bool {
@@ -56,7 +59,7 @@ func (b *breaker) stalled(now time.Duration) bool {
 }
 
 // allow reports whether a request may be sent. force lets it through an open breaker. After a true
-// result, the caller must call record or cancel.
+// result, the caller must call record, cancel or excuse.
 func (b *breaker) allow(now time.Duration, force bool) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -90,6 +93,21 @@ func (b *breaker) cancel() {
 	b.retryAt = 0
 }
 
+// excuse ends a request that its caller has interrupted, without counting a failure. Impatient
+// callers must not hide a frozen node, so their waits add up. Once the waits reach patience, excuse
+// returns false, and the caller must call record.
+func (b *breaker) excuse(began, now, patience time.Duration) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.excused += now - max(began, b.countedUntil)
+	b.countedUntil = now
+	if b.failures > 0 || max(b.excused, now-began) >= patience {
+		return false
+	}
+	b.inFlight--
+	return true
+}
+
 // record counts the outcome of a request, and reports whether that opened or closed the breaker.
 // Concurrent requests that fail count as one failure.
 func (b *breaker) record(replied bool, began, now time.Duration) (changed bool) {
@@ -100,6 +118,8 @@ func (b *breaker) record(replied bool, began, now time.Duration) (changed bool) 
 	case replied:
 		changed = b.failures > 0
 		b.failures = 0
+		b.excused = 0
+		b.countedUntil = now
 		b.silentSince = now
 	case b.failures == 0 || began >= b.lastFailure:
 		changed = b.failures == 0

@@ -53,11 +53,13 @@ func (q *Quorum) nodeTimeout(ttl time.Duration) time.Duration {
 // broadcast sends reqs to all nodes at once. Canceling ctx does not cancel the requests: a late
 // reply may show that a node has granted a lock, which must then be cleaned up.
 func (op *operation[Request, Reply]) broadcast(ctx context.Context, q *Quorum, timeout time.Duration, reqs ...Request) *responses[Reply] {
+	limit := timeout
 	if end, ok := ctx.Deadline(); ok {
 		// Time out before ctx does, to leave time for deciding without the unresponsive nodes.
-		timeout = min(timeout, time.Until(end)*9/10)
+		limit = min(timeout, time.Until(end)*9/10)
 	}
-	end := time.Now().Add(timeout)
+	shortened := limit < timeout
+	end := time.Now().Add(limit)
 	force := q.tooFewHealthy()
 	all := slices.Clone(reqs)
 	incoming := make(chan response[Reply], len(q.nodes))
@@ -75,7 +77,7 @@ func (op *operation[Request, Reply]) broadcast(ctx context.Context, q *Quorum, t
 			forEach(n, subset, op.begin)
 			q.tasks.Go(func() {
 				ctx := deadline.DetachUntil(ctx, end)
-				results := track(ctx, n, func() []backend.Result[Reply] { return op.send(ctx, n, subset) })
+				results := track(ctx, n, shortened, func() []backend.Result[Reply] { return op.send(ctx, n, subset) })
 				incoming <- newResponse(n, results, omitted)
 			})
 		}

@@ -26,18 +26,23 @@ type node struct {
 var errSkipped = &backend.TransientError{Err: errors.New("not asked, because it has just failed to answer")}
 
 // track calls send, and tells n's breaker whether n replied. Call it only after breaker.allow has
-// returned true.
-func track[Reply any](ctx context.Context, n *node, send func() []backend.Result[Reply]) []backend.Result[Reply] {
+// returned true. interruptible says that a caller may end the request early, through ctx.
+func track[Reply any](ctx context.Context, n *node, interruptible bool, send func() []backend.Result[Reply]) []backend.Result[Reply] {
 	began := n.quorum.now()
 	results := send()
 	n.withdrawer.start()
+	replied := slices.ContainsFunc(results, func(r backend.Result[Reply]) bool { return backend.Replied(r.Err) })
+	interrupted := !replied && interruptible && hasEnded(ctx)
+	shortestTimeout := n.quorum.nodeTimeout(0)
+	if interrupted && n.breaker.excuse(began, n.quorum.now(), shortestTimeout) {
+		return results
+	}
 	err := results[0].Err
 	n.refusing.Store(err != nil)
 	if _, ok := errors.AsType[*QuarantineError](err); ok && !n.quarantine.seenSince(began) {
 		n.breaker.cancel() // nothing was sent
 		return results
 	}
-	replied := slices.ContainsFunc(results, func(r backend.Result[Reply]) bool { return backend.Replied(r.Err) })
 	if replied {
 		n.quarantine.markSeen()
 	}
@@ -51,6 +56,13 @@ func track[Reply any](ctx context.Context, n *node, send func() []backend.Result
 		n.quorum.config.Logger.Log(context.WithoutCancel(ctx), level, text, "node", n.Addr, "err", err)
 	}
 	return results
+}
+
+// hasEnded reports whether ctx has ended, or is so close to its deadline that a socket may have
+// timed out first.
+func hasEnded(ctx context.Context) bool {
+	end, ok := ctx.Deadline()
+	return ctx.Err() != nil || (ok && time.Until(end) < time.Millisecond)
 }
 
 func single[Reply any](reply Reply, err error) []backend.Result[Reply] {
@@ -104,7 +116,7 @@ func (q *Quorum) TryNode(ctx context.Context, index int, o backend.Owner) error 
 	if !n.breaker.allow(q.now(), true) {
 		return errSkipped
 	}
-	return track(ctx, n, func() []backend.Result[backend.Status] {
+	return track(ctx, n, true, func() []backend.Result[backend.Status] {
 		vote := n.propose(deadline.Within(ctx, q.Timeouts().Request()), []backend.ProposeRequest{{Owner: o, TTL: ttl, FenceID: id, LastID: id}})[0]
 		if vote.Reply.Status != backend.Granted { // finding the lock held is not a failure: another health check may have it
 			return single(vote.Reply.Status, vote.Err)

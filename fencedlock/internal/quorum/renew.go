@@ -120,7 +120,7 @@ func (n *node) repair(ctx context.Context, reqs []backend.RepairRequest) {
 		ballotOf(req.Owner).beginWrite(n.index)
 	}
 	n.quorum.tasks.Go(func() {
-		track(ctx, n, func() []backend.Result[backend.Status] {
+		track(ctx, n, false, func() []backend.Result[backend.Status] {
 			results := n.Voter.Repair(deadline.Detach(ctx, n.quorum.nodeTimeout(reqs[0].TTL)), reqs)
 			for i, req := range reqs {
 				n.finishWrite(req.Owner, req.TTL, req.LastID, results[i].Reply, results[i].Err)

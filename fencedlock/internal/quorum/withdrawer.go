@@ -144,7 +144,7 @@ func (w *withdrawer) send(batch []*withdrawal) (answered bool) {
 		reqs[i] = backend.WithdrawRequest{Owner: d.owner, UpTo: d.upTo, KeepFor: ballotOf(d.owner).keepRemaining(now)}
 	}
 	ctx := deadline.Within(context.Background(), n.quorum.Timeouts().Request())
-	results := track(ctx, n, func() []backend.Result[backend.Status] { return n.Voter.Withdraw(ctx, reqs) })
+	results := track(ctx, n, false, func() []backend.Result[backend.Status] { return n.Voter.Withdraw(ctx, reqs) })
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	now = n.quorum.now()
