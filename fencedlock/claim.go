@@ -56,7 +56,7 @@ func (a *acquisition) claimConcurrently(ctx context.Context) (failed *member, er
 		defer m.lock.lease.RemoveCancel(m.lock.lease.AddCancel(cancel))
 	}
 	var mu sync.Mutex
-	var relay panics.Relay
+	relay := panics.Relay{Logger: a.locker.opts.mistakeLogger()}
 	forEachConcurrently(a.members, func(m *member) {
 		defer relay.Catch()
 		result := errUnclaimed
@@ -159,6 +159,7 @@ func claimEach(ctx context.Context, k *Lock) []error {
 		sync.WaitGroup
 		panics.Relay
 	}
+	others.Logger = k.locker.opts.mistakeLogger()
 	for i := 1; i < len(k.stores); i++ {
 		errs[i] = errUnclaimed
 		others.Go(func() {

@@ -43,7 +43,7 @@ const (
 //
 // # Warnings
 //
-// A Locker logs the following four warnings even without a Logger.
+// A Locker logs the following five warnings even without a Logger.
 //
 // The warning "the lock guarded no write" is logged when a lock with stores is released or reaches
 // MaxHold, in two cases:
@@ -69,6 +69,9 @@ const (
 // The warning "the lock is still held, but a store has refused its fence" is logged once for a lock
 // that is renewed after such a refusal. The holder must acquire again to get a new fence. Without a
 // Logger, the daily limits also apply.
+//
+// The warning "panic in a background goroutine" has the stack of a claim that has panicked on a
+// goroutine of the Locker. For their own goroutines, the stores always log it to slog.Default.
 //
 // The warning "the lock was never released" is logged once if a [Lock] or [LockSet] is garbage
 // collected while still held. The lock stays held, and the daily limits apply. Detection takes a
@@ -166,7 +169,7 @@ type Options struct {
 	Strict Severity
 	// Hooks are called on events, for metrics and traces. The default is none.
 	Hooks *Hooks
-	// Logger gets the Locker's log. By default, only four warnings about a program's mistakes are
+	// Logger gets the Locker's log. By default, only five warnings about a program's mistakes are
 	// logged, to slog.Default: see "Warnings" in the comment of [Options]. To silence them too, pass
 	// slog.New(slog.DiscardHandler).
 	//

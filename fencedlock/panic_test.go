@@ -180,3 +180,32 @@ func TestSecondCloseWaitsForTheFirst(t *testing.T) {
 		}
 	})
 }
+
+func faultyClaim(context.Context, fencedstore.Fence) error { panic(errors.ErrUnsupported) }
+
+func TestStackOfAStoreThatPanicsIsLogged(t *testing.T) {
+	t.Parallel()
+	faulty := &claims{claim: faultyClaim}
+	for name, c := range map[string]struct {
+		names  []string
+		stores []fencedstore.Claimer
+	}{
+		"second store": {numbered(1), []fencedstore.Claimer{&claims{}, faulty}},
+		"set":          {numbered(10), []fencedstore.Claimer{faulty}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			var log warningLog
+			l := testLocker(t, backendtest.NewMemory(), newSkewed(), &Options{Stores: c.stores, Logger: log.logger()})
+			defer func() {
+				if got := recover(); got != any(errors.ErrUnsupported) {
+					t.Errorf("got the panic %v, want the store's value", got)
+				}
+				if got := log.count("faultyClaim"); got != 1 {
+					t.Errorf("the log names the function %d times, want once", got)
+				}
+			}()
+			_ = l.DoMany(t.Context(), c.names, nil, noWorkOnSet)
+		})
+	}
+}

@@ -4,20 +4,31 @@
 package panics
 
 import (
+	"cmp"
+	"log/slog"
+	"runtime/debug"
 	"sync/atomic"
 	"time"
 )
 
 // Relay keeps the first panic of any number of goroutines. The zero value is ready, and it is safe
 // for concurrent use.
-type Relay struct{ value atomic.Pointer[any] }
+type Relay struct {
+	Logger *slog.Logger // gets the stack of the first panic; nil means slog.Default
+	value  atomic.Pointer[any]
+}
 
 // Catch recovers from a panic, and keeps its value. Use it as "defer r.Catch()". It must run before
 // the goroutine signals that it is done, or the waiting caller could miss the panic.
 func (r *Relay) Catch() {
-	if value := recover(); value != nil {
-		r.value.CompareAndSwap(nil, new(value))
+	value := recover()
+	if value == nil || !r.value.CompareAndSwap(nil, new(value)) {
+		return
 	}
+	defer func() { _ = recover() }() // the logger may be the code that panics
+	// The stack of Raise will not show the faulty function. The value is left out, because it may
+	// contain a secret.
+	cmp.Or(r.Logger, slog.Default()).Warn("fenced: panic in a background goroutine", "stack", string(debug.Stack()))
 }
 
 // Caught reports whether Raise would panic.
