@@ -154,6 +154,7 @@ type acquisition struct {
 	stepBegan time.Duration   // when the call last began to request locks, or to claim
 	maxWait   time.Duration   // 0 for no limit
 	waits     waitStats       // time spent waiting for other holders
+	late      lateStart       // storage for the first lock's lateStart, to save an allocation
 	freeOnce  sync.Once       // makes freeStuckLocks run only once
 	blocked   bool            // the call is waiting for another holder
 	finished  bool            // the caller has the locks, or abort has run

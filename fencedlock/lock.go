@@ -55,7 +55,7 @@ type lockState struct {
 	// alive for the send callback of [HandOver].
 	handingOver atomic.Bool
 	usage       usage
-	lateStart   atomic.Pointer[lateStart] // set if waiting used up most of the call's deadline
+	lateStart   atomic.Pointer[lateStart] // set if the call had to wait for another holder
 	// refusalLogged keeps warnIfRefused from logging twice.
 	refusalLogged atomic.Bool
 	abandon       abandonWatch

@@ -47,6 +47,7 @@ type Locker struct {
 	unusedWarnings quota.Names
 	// overloadWarnings rate-limits the warning "the deadline ended under the lock".
 	overloadWarnings quota.Names
+	cancellations    cancelStreaks
 	// refusedWarnings keeps warnings about refused fences from flooding slog.Default. An explicit
 	// Options.Logger gets all of them.
 	refusedWarnings quota.Names
