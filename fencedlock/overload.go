@@ -81,10 +81,13 @@ type cancelStreaks struct {
 	byResource map[string]cancelStreak
 }
 
-type cancelStreak struct{ first, last time.Duration }
+type cancelStreak struct {
+	first, last time.Duration
+	calls       int
+}
 
-// add records a cancellation, and reports whether its streak is older than the call. A shutdown
-// makes no such streak, because all its calls began before the first cancellation.
+// add records a cancellation, and reports whether its streak shows an overload: three calls or
+// more, spread over a quarter of the call's duration. A shutdown cancels its calls much faster.
 func (c *cancelStreaks) add(resource string, began, now time.Duration) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -93,9 +96,10 @@ func (c *cancelStreaks) add(resource string, began, now time.Duration) bool {
 	}
 	streak := c.byResource[resource]
 	if streak.last <= began {
-		streak.first = now
+		streak = cancelStreak{first: now}
 	}
 	streak.last = now
+	streak.calls++
 	c.byResource[resource] = streak
-	return streak.first < began
+	return streak.calls >= 3 && now-streak.first > (now-began)/4
 }

@@ -77,6 +77,18 @@ func TestWarningOfClientsThatDisconnectUnderTheLock(t *testing.T) {
 	}
 }
 
+func TestWarningOfABurstThatIsShorterThanItsClientsTimeout(t *testing.T) {
+	t.Parallel()
+	onEachBackend(t, func(t *testing.T, d deployment) { //nolint:thelper // it is the test
+		var log warningLog
+		l := d.locker(t, Options{Logger: log.logger()})
+		sendRequests(func(int) { _ = l.Do(canceledIn(t.Context(), 5*time.Second), "r", nil, workFor(time.Second)) })
+		if got := log.count(overloadWarning); got != 1 {
+			t.Errorf("got %d warnings, want 1", got)
+		}
+	})
+}
+
 func TestClientsThatDisconnectAreServedInOrder(t *testing.T) {
 	t.Parallel()
 	onEachBackend(t, func(t *testing.T, d deployment) { //nolint:thelper // it is the test
