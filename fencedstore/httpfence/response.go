@@ -295,7 +295,7 @@ func (r *response) serve(next http.Handler) {
 		// If next has panicked midway through the body, still send the bytes that we held back.
 		// Recovery middleware may end the response normally, and the client would not notice that
 		// they are missing.
-		if r.state == sent || len(r.body) > maxBuffered {
+		if r.state == sent {
 			_ = r.sendAll()
 		}
 		r.returned = true

@@ -97,6 +97,24 @@ func TestLateRefusalArrivesWhereAnAbortWouldNot(t *testing.T) {
 	}
 }
 
+func TestPanicAfterAHeldResponseIsNoSuccess(t *testing.T) {
+	t.Parallel()
+	h := httpfence.Require(nil, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		documentWriters["at once"](w, strings.Repeat("a", 16_000))
+		panic(stale)
+	}))
+	for name, start := range abortHiders {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			url := start(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				recovering(h)(w, r)
+				w.WriteHeader(http.StatusInternalServerError)
+			}))
+			wantOnly(t, postAndRead(fenced(t), newClient(t, url), url), fencedstore.ErrUnknownOutcome)
+		})
+	}
+}
+
 func TestReadsAndLargeOrFlushedResponsesAreNotHeldBack(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
@@ -135,7 +153,6 @@ func TestHeldResponsesAgreeWithBareOnes(t *testing.T) {
 		"prefix":  func(w http.ResponseWriter) { w.Header().Set(http.TrailerPrefix+"Late", "4") },
 		"more":    func(w http.ResponseWriter) { documentWriters["copied"](w, large) },
 		"flush":   func(w http.ResponseWriter) { documentWriters["after a flush"](w, page) },
-		"panic":   func(http.ResponseWriter) { panic("after the page") },
 		"hijack": func(w http.ResponseWriter) {
 			if conn, _, err := http.NewResponseController(w).Hijack(); err == nil {
 				_ = conn.Close()
