@@ -116,8 +116,8 @@ func TestBillingOfShardsGoesOnAfterAStuckTenant(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
 	for name, c := range map[string]struct{ limit, blocker string }{
-		"its lock is busy": {"--wait 15m", "fenced run billing/north -- sh -c 'echo ready; exec sleep 600'"},
-		"its script hangs": {"--max-hold 10m", psql + `-c begin -c "insert into invoice values ('north', '2001-02-03')" -c '\! echo ready; sleep 600'`},
+		"its lock is busy": {"--wait 70m", "fenced run billing/north -- sh -c 'echo ready; exec sleep 600'"},
+		"its script hangs": {"--max-hold 1h", psql + `-c begin -c "insert into invoice values ('north', '2001-02-03')" -c '\! echo ready; sleep 600'`},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -8,7 +8,7 @@ bill() {
 	shard=${home% *}
 	version=${home#* }
 	# Without the limits, one stuck tenant would keep all later tenants from being billed.
-	fenced run "billing/$1" --once "$day" --wait 15m --max-hold 10m \
+	fenced run "billing/$1" --once "$day" --wait 70m --max-hold 1h \
 		--postgres "$(printenv "SHARD_$shard")" --pg-env -- \
 		psql -Xq -v tenant="$1" -v version="$version" -v day="$day" -f "$script"
 }
