@@ -11,7 +11,11 @@ import (
 )
 
 func callTwiceAMinute(ctx context.Context, locker *fencedlock.Locker, callAPI func(context.Context) error) error {
-	twoAMinute := &fencedlock.AcquireOptions{KeepFor: time.Minute, TTL: time.Minute}
+	twoAMinute := &fencedlock.AcquireOptions{
+		KeepFor: time.Minute,
+		TTL:     time.Minute,
+		Stores:  []fencedstore.Claimer{}, // only if callAPI runs no SQL
+	}
 	began := false
 	err := locker.TryDoAny(ctx, []string{"api/1", "api/2"}, twoAMinute, func(ctx context.Context, _ fencedstore.Fence) error {
 		began = true

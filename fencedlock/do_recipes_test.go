@@ -12,6 +12,7 @@ import (
 	"github.com/fenced-go/fenced/fencedlock"
 	"github.com/fenced-go/fenced/fencedlock/locktest"
 	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/memstore"
 )
 
 var errTryAgain = errors.New("try again")
@@ -93,5 +94,17 @@ func TestRateLimitSampleReturnsTheErrorsOfItsCall(t *testing.T) {
 		if !errors.Is(err, want) {
 			t.Errorf("got %v, want %v", err, want)
 		}
+	}
+}
+
+func TestShipSampleSucceedsIfOnlyItsUnlockFails(t *testing.T) {
+	t.Parallel()
+	server, store := locktest.Start(t), memstore.New()
+	locker := server.Locker(t, &fencedlock.Options{Stores: []fencedstore.Claimer{store}})
+	s := orderService{Locks{locker}, orderTable{store}}
+	err := s.ship(t.Context(), "7", func() { server.Expire("order/7") })
+	state, _ := store.Read(t.Context(), "7")
+	if err != nil || string(state) != "shipped" {
+		t.Errorf("got %v and the state %q, want nil and shipped", err, state)
 	}
 }

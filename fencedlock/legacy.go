@@ -43,7 +43,7 @@ const legacyPoll = 25 * time.Millisecond
 //     Options.RenewEvery in between, so that renewals can restore the old key on the restarted
 //     server.
 //   - If an outage outlasts the lease of a call that waits for an old holder, the call starts over.
-//     It can then exceed Options.MaxOutage by about one TTL.
+//     It can then exceed Options.MaxOutage by two or three TTLs.
 //   - [Locker.Inspect], [Locker.List] and [Locker.ForceRelease] ignore the old key.
 //   - [HandOver] and the calls that take a [Ticket] return [ErrConfig].
 //

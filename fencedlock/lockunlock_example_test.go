@@ -43,7 +43,12 @@ func (s orderService) ship(ctx context.Context, id string, pack func()) (err err
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, unlock()) }()
+	defer func() {
+		unlockErr := unlock()
+		if err != nil { // after the commit, a failed unlock must not make the caller retry
+			err = errors.Join(err, unlockErr)
+		}
+	}()
 	pack()
 	return s.orders.setState(ctx, id, "shipped")
 }

@@ -66,7 +66,8 @@ const (
 // logged if a call has spent over half of its timeout waiting for other holders, and its deadline
 // then passes during the claim or the work. It is also logged if calls for one resource keep being
 // canceled in that way, as when HTTP clients time out. A lone cancellation or a shutdown is not
-// reported. The warning has the same daily limits, counted separately.
+// reported. Holders that cancel the context of their own acquire before the release can cause the
+// warning too. It has the same daily limits, counted separately.
 //
 // The warning "the lock is still held, but a store has refused its fence" is logged once for a lock
 // that is renewed after such a refusal. The holder must acquire again to get a new fence. Without a

@@ -29,13 +29,19 @@ type (
 	payoutService func(s *scene, ctx context.Context, p payout, pay payFunc) error
 )
 
+// printedSQL returns the block of docs/moving.md that begins with start.
+func printedSQL(t *testing.T, start string) string {
+	t.Helper()
+	page, err := os.ReadFile("../../docs/moving.md")
+	must(t, err)
+	return string(regexp.MustCompile(start + "[^`]*").Find(page))
+}
+
 // newPayoutScene is a scene with the tables that the page prints.
 func newPayoutScene(t *testing.T) (context.Context, *scene) {
 	t.Helper()
 	ctx, s := newScene(t)
-	page, err := os.ReadFile("../../docs/moving.md")
-	must(t, err)
-	_, err = s.db.ExecContext(ctx, string(regexp.MustCompile("CREATE TABLE payout[^`]*").Find(page)))
+	_, err := s.db.ExecContext(ctx, printedSQL(t, "CREATE TABLE payout"))
 	must(t, err)
 	return ctx, s
 }
@@ -200,5 +206,26 @@ func TestPayoutRefusesAReusedKeyAndAnOverdraft(t *testing.T) {
 	if !ok || refusal.Code != "23514" || api.payments["car"] > 0 {
 		t.Errorf("got %v and %d payments, want a check violation and none", err, api.payments["car"])
 	}
+	s.wantPaid(ctx, api, 1)
+}
+
+func TestRefundedPayoutIsDebitedAgainByARetry(t *testing.T) {
+	t.Parallel()
+	ctx, s := newPayoutScene(t)
+	refund := func(ctx context.Context, _ fencedstore.Fence) error {
+		_, err := s.db.ExecContext(ctx, printedSQL(t, "WITH declined"), rent.key)
+		return err
+	}
+	declined := errors.New("declined")
+	s.want("the first attempt", s.PayOut(ctx, rent, func(context.Context, payout) error { return declined }), declined)
+	for range 2 {
+		must(t, s.locker.Do(ctx, "account/7", nil, refund))
+	}
+	if got := s.balance(ctx); got != 100 {
+		t.Errorf("got the balance %d after the refund, want 100", got)
+	}
+	api := &provider{fault: func() {}, payments: map[string]int{}}
+	must(t, s.PayOut(ctx, rent, api.pay))
+	must(t, s.locker.Do(ctx, "account/7", nil, refund))
 	s.wantPaid(ctx, api, 1)
 }
