@@ -101,19 +101,16 @@ func (s *scene) wantPaid(ctx context.Context, api *provider, payments int) {
 	}
 }
 
-// expireLocks gives the scene a Locker whose locks end when those of redislock do.
-func (s *scene) expireLocks() {
+// newReplica returns another Locker on the scene's servers. A maxHold of 0 sets no limit.
+func (s *scene) newReplica(maxHold time.Duration) *fencedlock.Locker {
 	store, err := fencedpg.NewSQL(s.db, nil)
 	must(s.t, err)
-	must(s.t, s.locker.Close())
-	s.locker = newLocker(s.t, s.rdb, &fencedlock.Options{Stores: []fencedstore.Claimer{store}, MaxHold: payoutExpiry})
+	return newLocker(s.t, s.rdb, &fencedlock.Options{Stores: []fencedstore.Claimer{store}, MaxHold: maxHold})
 }
 
 // takeOver lets another replica lock the account, after Redis has lost the holder's lock.
 func (s *scene) takeOver(ctx context.Context) {
-	store, err := fencedpg.NewSQL(s.db, nil)
-	must(s.t, err)
-	replica := newLocker(s.t, s.rdb, &fencedlock.Options{Stores: []fencedstore.Claimer{store}})
+	replica := s.newReplica(0)
 	must(s.t, replica.Do(ctx, "account/7", nil, func(ctx context.Context, _ fencedstore.Fence) error {
 		return readAndDebit(ctx, s.db, "7", 0)
 	}))
@@ -123,7 +120,8 @@ func (s *scene) takeOver(ctx context.Context) {
 var lockLosses = map[string]func(ctx context.Context, s *scene) (fault func()){
 	"a slow API": func(_ context.Context, s *scene) func() {
 		testenv.SkipIfShort(s.t)
-		s.expireLocks()
+		must(s.t, s.locker.Close())
+		s.locker = s.newReplica(payoutExpiry)
 		return func() { <-time.After(payoutExpiry + time.Second) }
 	},
 	"a lease that ends unnoticed, as in a pause": func(ctx context.Context, s *scene) func() {
