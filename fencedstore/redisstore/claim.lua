@@ -1,26 +1,35 @@
--- KEYS[1] is the resource's hash, and KEYS[2] its floor, which is left out while the slot migrates.
--- ARGV[1] is the new mark. Returns the mark afterwards, or as a refusal a list with the floor.
--- IDs are padded and compared as text, because Lua's numbers are exact only to 2^53.
+-- Claims a resource: sets its mark if the new ID is higher. On a resource without a mark, the ID
+-- must be above the floor. See prelude.lua for the terms.
+--
+-- KEYS[1]  the resource's hash
+-- KEYS[2]  the floor; absent while the hash slot migrates
+-- ARGV[1]  the new mark
+--
+-- Replies:
+--   "0000000000000000041:9b74..."  The mark after the call. The claim holds if this is ARGV[1].
+--   {"0000000000000000041"}        The floor, which has refused the claim.
+--
+-- A malformed mark or floor refuses every claim, and is returned unchanged.
 local id = string.sub(ARGV[1], 1, 19)
 local mark = redis.pcall('HGET', KEYS[1], 'mark')
-if failed(mark) then return reject(mark.err) end
+if isError(mark) then return reject(mark.err) end
 if mark then
-  if #mark ~= #ARGV[1] or string.match(mark, '^%d+():%x+$') ~= 20 then return mark end
+  if #mark ~= #ARGV[1] or string.match(mark, '^%d+():%x+$') ~= 20 then return mark end -- malformed
   if string.sub(mark, 1, 19) >= id then return mark end
 else
   if not KEYS[2] then return reject('TRYAGAIN the floor cannot be read while its slot migrates') end
   local floor = redis.pcall('GET', KEYS[2])
-  if failed(floor) then return reject(floor.err) end
+  if isError(floor) then return reject(floor.err) end
   if floor and (string.match(floor, '^%d+()$') ~= 20 or floor >= id) then return {floor} end
 end
 
 local written = redis.pcall('HSET', KEYS[1], 'mark', ARGV[1])
-if failed(written) then return reject(written.err) end
--- Older holders are refused from here on, so their receipts can go.
+if isError(written) then return reject(written.err) end
+-- Older holders are refused from now on, so their retries cannot run twice. Delete their receipts.
 for _, field in ipairs(redis.call('HKEYS', KEYS[1])) do
   if field ~= 'mark' then redis.call('HDEL', KEYS[1], field) end
 end
--- The time is for Forget, which can do without it.
+-- The server may deny TIME. The field is optional, so the claim succeeds without it.
 local now = redis.pcall('TIME')
 if type(now) == 'table' and now[1] then redis.call('HSET', KEYS[1], 'claimed', now[1]) end
 return ARGV[1]

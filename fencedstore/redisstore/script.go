@@ -20,18 +20,8 @@ var (
 	//go:embed forget.lua
 	forgetSource string
 
-	// claimScript sets the mark if the new ID is higher. On a resource without a mark, the ID must
-	// exceed the highest ID that [Store.Forget] has deleted.
-	claimScript = newScript(claimSource)
-	// execScript runs a batch in these steps:
-	//  1. If the call is a retry of one that already ran, return the saved replies.
-	//  2. Check each fence against its mark.
-	//  3. Check that the server knows and allows every command, because Redis cannot roll back.
-	//     Redis 6.2 cannot check ACLs in advance, so there a denied command fails in step 4.
-	//  4. Run the commands, and save their replies.
-	execScript = newScript(execSource)
-	// forgetScript deletes the given marks, except any that have changed since the caller read
-	// them. It saves the highest deleted ID, to keep old holders locked out.
+	claimScript  = newScript(claimSource)
+	execScript   = newScript(execSource)
 	forgetScript = newScript(forgetSource)
 )
 

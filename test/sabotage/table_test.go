@@ -158,7 +158,7 @@ var protections = []sabotage{
 	{
 		name:   "a pass issues a fence above the counter",
 		file:   "fencedlock/internal/redisnode/scripts/pass.lua",
-		text:   "if not below(newest, ARGV[4]) then return 'behind ' .. newest end",
+		text:   "if not below(newestFence, ARGV[4]) then return 'behind ' .. newestFence end",
 		caught: []catch{{lockPkg, "TestHandOverNeedsNoFurtherRightsAndNoFreeMemory"}},
 	},
 	{
@@ -250,8 +250,8 @@ var protections = []sabotage{
 	{
 		name:   "a fence is told only to who is known to listen",
 		file:   "fencedlock/internal/redisnode/scripts/grant.lua",
-		text:   "tell(sure, waker, '?')",
-		by:     "tell(sure, waker, holder .. ' ' .. fence .. spare)",
+		text:   "publish(mode, channelID, '?')",
+		by:     "publish(mode, channelID, holder .. ' ' .. fence .. reserved)",
 		caught: []catch{{lockPkg, "TestListenerAtAReplicaHearsNoFence"}},
 	},
 	{
@@ -1008,7 +1008,7 @@ var protections = []sabotage{
 	{
 		name:   "Redis commands check the mark",
 		file:   "fencedstore/redisstore/exec.lua",
-		text:   "if mark ~= own then",
+		text:   "if mark ~= callerMark then",
 		by:     "if false then",
 		caught: []catch{{"./fencedstore/redisstore", "TestConformance"}},
 	},
@@ -1022,7 +1022,7 @@ var protections = []sabotage{
 	{
 		name:   "Redis commands check every fence of the context",
 		file:   "fencedstore/redisstore/exec.lua",
-		text:   "for i = 1, fences do",
+		text:   "for i = 1, numFences do",
 		by:     "for i = 1, 1 do",
 		caught: []catch{{"./fencedstore/redisstore", "TestLostLockOfASetRefusesTheWrite"}},
 	},
@@ -1036,14 +1036,14 @@ var protections = []sabotage{
 	{
 		name:   "a Redis retry whose replies have expired runs nothing",
 		file:   "fencedstore/redisstore/exec.lua",
-		text:   "if latest == seq then",
-		by:     "if latest == seq and receipt ~= prefix then",
+		text:   "if latestSeq == seq then",
+		by:     "if latestSeq == seq and receipt ~= seqPrefix then",
 		caught: []catch{{"./fencedstore/redisstore", "TestRetryAfterItsReceiptExpiredAppliesNothing"}},
 	},
 	{
 		name:   "a full Redis refuses commands that grow",
 		file:   "fencedstore/redisstore/exec.lua",
-		text:   "grows or redis.pcall",
+		text:   "needsMemory or redis.pcall",
 		by:     "redis.pcall",
 		caught: []catch{{"./fencedstore/redisstore", "TestFullServerRefusesGrowthAfterADelete"}},
 	},
@@ -1084,8 +1084,8 @@ var protections = []sabotage{
 	{
 		name:   "Forget spares a Redis mark that guards writes",
 		file:   "fencedstore/redisstore/exec.lua",
-		text:   "prefix, 'claimed', now)",
-		by:     "prefix)",
+		text:   "seqPrefix, 'claimed', now)",
+		by:     "seqPrefix)",
 		caught: []catch{{"./fencedstore/redisstore", "TestForgetSparesHoldersThatStillWrite"}},
 	},
 	{

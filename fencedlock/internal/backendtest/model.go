@@ -122,7 +122,7 @@ func (m *Model) update(now time.Duration, c *Call, l Lock) backend.Status {
 	case c.Op == Release:
 		delete(m.Locks, c.Keys.Lock)
 		if len(m.Queues[c.Keys.Queue]) > 0 {
-			if grant, err := m.mint(c, true); err == nil {
+			if grant, err := m.issueFence(c, true); err == nil {
 				m.grantToNext(now, c, grant)
 			}
 		}
@@ -143,7 +143,7 @@ func (m *Model) acquire(now time.Duration, c *Call) (backend.AcquireReply, error
 		return granted(l.FenceID, 0), nil
 	}
 	queued := !exists && len(m.Queues[c.Keys.Queue]) > 0
-	grant, err := m.mint(c, queued)
+	grant, err := m.issueFence(c, queued)
 	if err != nil {
 		return backend.AcquireReply{}, err
 	}
@@ -179,7 +179,7 @@ func (m *Model) enqueue(c *Call) int {
 	return len(queue)
 }
 
-func (m *Model) mint(c *Call, reserve bool) (grant backend.Grant, _ error) {
+func (m *Model) issueFence(c *Call, reserve bool) (grant backend.Grant, _ error) {
 	if grant.FenceID = max(c.Proposal, c.MinFence); grant.FenceID >= backend.MaxFence {
 		return grant, backend.ErrFenceOverflow
 	}

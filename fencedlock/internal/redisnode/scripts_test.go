@@ -15,7 +15,7 @@ var scriptNames = []string{"acquire", "renew", "release", "force", "inspect", "k
 func TestScriptsUseDeclaredKeysOnly(t *testing.T) {
 	t.Parallel()
 	calls := regexp.MustCompile(`redis\.p?call\(([^)]*)`)
-	operand := regexp.MustCompile(`^'[A-Z]+', (KEYS\[[123]\]|(channel|shard) \.\. waker)(,|$)`)
+	operand := regexp.MustCompile(`^'[A-Z]+', (KEYS\[[123]\]|channelPrefix \.\. channelID)(,|$)`)
 	for _, name := range append(slices.Clone(scriptNames), "grant", "waiters") {
 		source := readScript(name)
 		found := calls.FindAllStringSubmatch(source, -1)

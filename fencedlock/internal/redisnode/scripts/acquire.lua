@@ -1,24 +1,51 @@
--- KEYS[1] the lock, holder:fence:label, expires with the lease
--- KEYS[2] the counter, the newest fence issued, expires some time after the clock
---   has passed it. Losing it then is harmless: the next fence is proposed from the clock.
--- KEYS[3] the queue, a list of holder:waker:ttl:label in the order of arrival;
---   expires when nobody in it has asked for a while
--- ARGV[1] holder  ARGV[2] label  ARGV[3] lease in ms
--- ARGV[4] proposal: the clock in microseconds, the fence to issue when the counter is not already there
--- ARGV[5] least: the smallest fence that the stores still accept; 0 for any
--- ARGV[6] for how long the counter stays beyond its lead over the clock, in ms
--- ARGV[7] waker, of a caller that queues when the lock is not free; may be absent
--- ARGV[8] its entry with another waker, which it has had so far; may be absent
+-- Takes a lock on a single Redis deployment, and issues its fence. A quorum uses propose.lua.
+-- What happens depends on the state of the lock:
+--   - Free: the first live waiter, or else the caller, gets the lock and a new fence.
+--   - Held by another: the caller is refused, and joins the queue if it wants to wait.
+--   - Held by the caller: the lease is extended, and the fence is raised if it is below ARGV[5].
 --
--- granted <fence> [<spare>] | held <fence> <ms left> <label>
--- queued <fence> <ms left> <place> <label> | broken lock|counter|fence
+-- All scripts use these terms. The examples shorten the IDs and the fences.
+--   holder  a caller's random secret ID, which proves that a lock is its own: "3f9c"
+--   label   a caller's public name, by default host/pid: "web-1/812"
+--   fence   a number that rises with each new holder, so that stores can refuse older ones: "41"
+--   lease   the lock's TTL, which its holder renews
 --
--- Lua numbers are doubles: fences stay decimal strings, INCR does the sums.
--- All checks come before the first write, the counter before the lock.
+-- KEYS[1]  the lock, fenced:{job}:lock. Its value is holder:fence:label, "3f9c:41:web-1/812".
+-- KEYS[2]  the counter, fenced:{job}:fence. Its value is the highest fence issued or reserved,
+--          "41". The counter may expire once the clock has passed it, because the next fence
+--          then comes from the clock.
+-- KEYS[3]  the queue, fenced:{job}:queue. It lists the waiters in order of arrival; see grant.lua.
+-- ARGV[1]  the caller's holder
+-- ARGV[2]  the caller's label
+-- ARGV[3]  the lease, in ms
+-- ARGV[4]  the proposed fence: the caller's clock, in microseconds since 1970
+-- ARGV[5]  the minimum fence, such as the lowest that the stores still accept; or 0
+-- ARGV[6]  the counter's TTL, in ms
+-- ARGV[7]  the caller's waker (see grant.lua); absent if the caller does not wait
+-- ARGV[8]  the caller's previous queue entry, if its waker or lease has changed; or absent
+--
+-- Replies:
+--   granted 41                  The caller has the lock, with fence 41.
+--   granted 41 7                The same, and the next 7 fences are reserved; see grant.lua.
+--   held 41 9500 web-1/812      web-1/812 has the lock with fence 41, for another 9500 ms.
+--   queued 41 9500 2 web-1/812  The same, and the caller is in the queue behind 2 waiters.
+--   broken lock                 The lock's value is malformed.
+--   broken counter              The counter is malformed, or has no fence left below 2^62.
+--   broken fence                The requested fence is not below 2^62.
+--
+-- The scripts follow three rules:
+--   - Fences stay decimal strings, because Lua's numbers are exact only up to 2^53.
+--   - Redis does not roll back a failed script. So a script checks its input before it replaces a
+--     value, and writes the counter before the lock.
+--   - At maxmemory, Redis rejects a script only if its first write needs memory. PEXPIRE needs
+--     none, so a PEXPIRE marked "for maxmemory" lets the following writes through.
 local lock = redis.call('GET', KEYS[1])
 
--- The usual case first: free, nobody waits, the clock is ahead of the counter.
--- It needs none of the functions below, whose making costs a fifth of all this.
+-- Fast path: the lock is free, nobody waits, and the clock is ahead of the counter. A proposal of
+-- up to 18 digits is always below 2^62.
+--
+-- Lua creates a script's functions on every call, which takes about a fifth of this script's
+-- time. That is why the scripts include their helpers only where they need them.
 if not lock and ARGV[5] == '0' and #ARGV[4] <= 18 and redis.call('LLEN', KEYS[3]) == 0 then
   local counter = redis.call('GET', KEYS[2])
   if not counter or string.find(counter, '^[1-9]%d*$') and tonumber(counter) < tonumber(ARGV[4]) then
@@ -27,47 +54,55 @@ if not lock and ARGV[5] == '0' and #ARGV[4] <= 18 and redis.call('LLEN', KEYS[3]
     return 'granted ' .. ARGV[4]
   end
 end
+
 local counterTTL, clock = ARGV[6], ARGV[4]
 -- include grant.lua
 
--- held answers a caller that does not get the lock, and sees to its place.
-local function held(fence, left, label)
-  if not ARGV[7] then return 'held ' .. fence .. ' ' .. left .. ' ' .. label end
+-- refuseOrQueue returns the reply for a caller that does not get the lock. Its arguments describe
+-- the current lock. A caller that waits is appended to the queue, or keeps the position it has.
+local function refuseOrQueue(fence, ttlLeft, label)
+  if not ARGV[7] then return 'held ' .. fence .. ' ' .. ttlLeft .. ' ' .. label end
   local entry = ARGV[1] .. ':' .. ARGV[7] .. ':' .. ARGV[3] .. ':' .. ARGV[2]
-  local place = redis.call('LPOS', KEYS[3], entry)
-  if not place and ARGV[8] then
-    place = redis.call('LPOS', KEYS[3], ARGV[8])
-    if place then
-      redis.call('PEXPIRE', KEYS[3], '30000') -- after which a full server accepts the entry, too
-      redis.call('LSET', KEYS[3], place, entry)
+  local position = redis.call('LPOS', KEYS[3], entry)
+  if not position and ARGV[8] then
+    position = redis.call('LPOS', KEYS[3], ARGV[8])
+    if position then
+      redis.call('PEXPIRE', KEYS[3], '30000') -- for maxmemory
+      redis.call('LSET', KEYS[3], position, entry)
     end
   end
-  place = place or redis.call('RPUSH', KEYS[3], entry) - 1
+  position = position or redis.call('RPUSH', KEYS[3], entry) - 1
+  -- Waiters poll by running this script again. The queue expires after 30 s without a poll.
   redis.call('PEXPIRE', KEYS[3], '30000')
-  return 'queued ' .. fence .. ' ' .. left .. ' ' .. place .. ' ' .. label
+  return 'queued ' .. fence .. ' ' .. ttlLeft .. ' ' .. position .. ' ' .. label
 end
 
-local ttl, fence, least, spare = ARGV[3], ARGV[4], ARGV[5], nil
+local ttl, fence, minFence, reservedOrError = ARGV[3], ARGV[4], ARGV[5], nil
 if lock then
-  local holder, current, label = string.match(lock, '^([^:]+):([1-9]%d*):(.*)$')
+  local holder, lockFence, label = string.match(lock, '^([^:]+):([1-9]%d*):(.*)$')
   if not holder then return 'broken lock' end
-  local left = redis.call('PTTL', KEYS[1])
-  if holder ~= ARGV[1] then return held(current, left, label) end
-  if left > tonumber(ttl) then ttl = left end
-  redis.call('PEXPIRE', KEYS[1], ttl) -- after which a full server accepts a new fence, too
-  if least == '0' or not below(current, least) then return 'granted ' .. current end
+  local ttlLeft = redis.call('PTTL', KEYS[1])
+  if holder ~= ARGV[1] then return refuseOrQueue(lockFence, ttlLeft, label) end
+
+  -- The caller has the lock already. It is confirming a grant from the queue, retrying after a
+  -- lost reply, or asking for a higher fence. Extend the lease, but never shorten it.
+  if ttlLeft > tonumber(ttl) then ttl = ttlLeft end
+  redis.call('PEXPIRE', KEYS[1], ttl) -- also for maxmemory
+  if minFence == '0' or not below(lockFence, minFence) then return 'granted ' .. lockFence end
 end
 
-if least ~= '0' and below(fence, least) then fence = least end
+if minFence ~= '0' and below(fence, minFence) then fence = minFence end
 if lock or redis.call('LLEN', KEYS[3]) == 0 then
-  fence, spare = mint(fence)
-  if not fence then return spare end
+  fence, reservedOrError = issueFence(fence)
+  if not fence then return reservedOrError end
 else
-  fence, spare = mint(fence, 7)
-  if not fence then return spare end
-  if ARGV[7] then held(fence, 0, '') end -- behind those who came first
-  local holder, label, left = grant(fence, spare, ARGV[1])
-  if holder and holder ~= ARGV[1] then return held(fence, left, label) end
+  -- The lock is free although there are waiters, usually because its lease has expired. Serve the
+  -- queue as a release would, so that the caller overtakes nobody.
+  fence, reservedOrError = issueFence(fence, 7)
+  if not fence then return reservedOrError end
+  if ARGV[7] then refuseOrQueue(fence, 0, '') end -- only to put the caller into the queue
+  local holder, label, ttlLeft = grant(fence, reservedOrError, ARGV[1])
+  if holder and holder ~= ARGV[1] then return refuseOrQueue(fence, ttlLeft, label) end
 end
 redis.call('SET', KEYS[1], ARGV[1] .. ':' .. fence .. ':' .. ARGV[2], 'PX', ttl)
-return 'granted ' .. fence .. spare
+return 'granted ' .. fence .. reservedOrError

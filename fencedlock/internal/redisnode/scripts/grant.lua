@@ -1,81 +1,113 @@
+-- Functions that issue a fence, and grant the lock to the first live waiter. acquire.lua and
+-- release.lua include this file, after they have set counterTTL (ms) and clock (microseconds).
+-- KEYS[1] is the lock, KEYS[2] the counter, and KEYS[3] the queue.
+--
+-- A queue entry is holder:waker:ttl:label, such as "a71e:!5d02:10000:web-2/407". ttl is the lease
+-- that the waiter wants. The waker says how to wake the waiter's process. It consists of an
+-- optional mode, "!" or "#", and the ID of a Pub/Sub channel:
+--
+--   waker    channel                 used on                         without a subscriber
+--   "!5d02"  fenced:wake:5d02        one server                      the waiter is dead
+--   "#5d02"  fenced:{job}:wake:5d02  a Cluster with sharded Pub/Sub  the waiter is dead
+--   "5d02"   fenced:wake:5d02        any other Cluster               it may be on another node
+--   ""       none                    any, while a waiter only polls
+--
+-- The messages on that channel are:
+--   "?"           The presence check, which only counts the subscribers.
+--   "a71e 42 7"   Holder a71e now has the lock with fence 42. The next 7 fences are reserved, so
+--                 that its process can pass the lock among its own waiters without asking Redis.
+--   ":soon c4b8"  Holder c4b8 is now first in the queue, and should poll within 500 ms.
+--
+-- Every waiter also polls, so a message may be lost or denied by the ACL.
+
 -- include below.lua
 
--- lifeOf is for how long a counter at fence stays, in ms: counterTTL, and its lead over the
--- clock, of up to 100 years. See also counterTTLAt in command.go.
-local function lifeOf(fence)
+-- counterTTLAt returns the TTL in ms for a counter that is set to fence, like its namesake in
+-- command.go. If the counter expired while it was ahead of the clock, the next fence would be
+-- lower. So the TTL includes the time that the clock needs to catch up.
+local function counterTTLAt(fence)
   local lead = math.floor((tonumber(fence) - tonumber(clock)) / 1000)
   if lead <= 0 then return counterTTL end
-  return string.format('%.0f', tonumber(counterTTL) + math.min(lead, 3153600000000))
+  return string.format('%.0f', tonumber(counterTTL) + math.min(lead, 3153600000000)) -- 100 years
 end
 
--- mint returns a fence above every older one: the one proposed, or the next of
--- the counter. With spare it also reserves as many after it, and returns how
--- many with a space before it. In place of a fence it may return what is broken;
--- nothing is written then.
-local function mint(fence, spare)
+-- issueFence issues the proposed fence, or the counter plus one if that is higher. The optional
+-- reserve is the number of further fences to set aside.
+--
+-- It returns the fence and a suffix for the reply: " 7" if it has reserved 7 fences, or else "".
+-- On failure it writes nothing, and returns nil and the error reply.
+local function issueFence(fence, reserve)
+  -- Fences stay below 2^62 (backend.MaxFence), so that they never overflow an int64.
   if #fence > 18 and not below(fence, '4611686018427387904') then return nil, 'broken fence' end
   local counter = redis.call('GET', KEYS[2])
-  if counter and counter ~= '0' and not string.find(counter, '^[1-9]%d*$') then return nil, 'broken counter' end
+  if counter and counter ~= '0' and not string.find(counter, '^[1-9]%d*$') then
+    return nil, 'broken counter'
+  end
   if not counter or below(counter, fence) then
-    redis.call('SET', KEYS[2], fence, 'PX', lifeOf(fence))
-  elseif below(counter, '4611686018427387903') then
+    redis.call('SET', KEYS[2], fence, 'PX', counterTTLAt(fence))
+  elseif below(counter, '4611686018427387903') then -- 2^62 - 1, the highest fence
     redis.call('INCR', KEYS[2])
-    fence = redis.call('GET', KEYS[2])
-    redis.call('PEXPIRE', KEYS[2], lifeOf(fence))
+    fence = redis.call('GET', KEYS[2]) -- Lua would round the reply of INCR
+    redis.call('PEXPIRE', KEYS[2], counterTTLAt(fence))
   else
     return nil, 'broken counter'
   end
-  if not spare or not below(fence, '4611686018427387000') then return fence, '' end
-  redis.call('INCRBY', KEYS[2], spare)
-  return fence, ' ' .. spare
+  -- The bound is 2^62 rounded down to a thousand, which leaves room for the reserved fences.
+  if not reserve or not below(fence, '4611686018427387000') then return fence, '' end
+  redis.call('INCRBY', KEYS[2], reserve)
+  return fence, ' ' .. reserve
 end
 
--- tell publishes to a waker, and returns how many listen or an error.
-local function tell(sure, waker, text)
-  if sure == '#' then
-    local shard = string.sub(KEYS[1], 1, -5) .. 'wake:'
-    return redis.pcall('SPUBLISH', shard .. waker, text)
+-- publish sends a message to a waiter. It returns the number of subscribers, or an error.
+local function publish(mode, channelID, message)
+  if mode == '#' then
+    local channelPrefix = string.sub(KEYS[1], 1, -5) .. 'wake:' -- the key without "lock"
+    return redis.pcall('SPUBLISH', channelPrefix .. channelID, message)
   end
-  local channel = string.match(KEYS[1], '^[^{]*') .. 'wake:'
-  return redis.pcall('PUBLISH', channel .. waker, text)
+  local channelPrefix = string.match(KEYS[1], '^[^{]*') .. 'wake:' -- the key up to "{"
+  return redis.pcall('PUBLISH', channelPrefix .. channelID, message)
 end
 
--- alert tells the first in the queue that the lock may soon be free without a release.
--- A user without the right to LINDEX finds that out by polling.
-local function alert()
+-- hintSoon tells the next waiter to poll soon. If the new holder has crashed, its lock will expire
+-- without any message. The hint is skipped if the ACL denies LINDEX.
+local function hintSoon()
   local entry = redis.pcall('LINDEX', KEYS[3], 0)
   if type(entry) ~= 'string' then return end
-  local holder, sure, waker = string.match(entry, '^([^:]+):([!#]?)([^:]+):')
-  if holder then tell(sure, waker, ':soon ' .. holder) end
+  local holder, mode, channelID = string.match(entry, '^([^:]+):([!#]?)([^:]+):')
+  if holder then publish(mode, channelID, ':soon ' .. holder) end
 end
 
--- grant gives the lock to the first in the queue whose process still listens,
--- for a first lease, and tells it. An entry is holder:waker:ttl:label. The waker
--- names a channel, nothing for a waiter that only polls; ! before it says that
--- nobody listening means nobody waiting, # the same of a channel that is kept by the
--- name of the resource. Whether anybody listens is asked by a message of its own,
--- because a replica passes on what its primary publishes: a waiter that listens there
--- is not counted, and must not hear of a lock that goes to the next. It returns what
--- the lock then is, or nothing when nobody was left. The holder me is not told: it has
--- asked.
-local function grant(fence, spare, me)
+-- grant pops waiters until it finds one that is not known to be dead. It gives that waiter the
+-- lock, wakes it, and returns the lock's holder, label and TTL. It returns nil if no waiter is left.
+--
+-- fence and reserved are the results of issueFence. caller is the holder that runs acquire.lua, if
+-- any. When the caller's own entry comes up, grant only returns the holder, and acquire.lua sets
+-- the lock.
+local function grant(fence, reserved, caller)
   while true do
     local entry = redis.call('LPOP', KEYS[3])
     if not entry then return nil end
-    local holder, sure, waker, ttl, label = string.match(entry, '^([^:]+):([!#]?)([^:]*):(%d+):(.*)$')
-    if holder == me and holder then return holder end
-    local heard = 1
+    local holder, mode, channelID, ttl, label = string.match(entry, '^([^:]+):([!#]?)([^:]*):(%d+):(.*)$')
+    if holder == caller and holder then return holder end
+
+    local subscribers = 1 -- a waiter that we cannot check counts as alive
     if not holder then
-      heard = 0
-    elseif waker ~= '' then
-      if sure ~= '' then heard = tell(sure, waker, '?') end
-      if type(heard) ~= 'number' then heard = 1 end
-      if heard > 0 then tell(sure, waker, holder .. ' ' .. fence .. spare) end
+      subscribers = 0 -- skip an entry of an unknown format
+    elseif channelID ~= '' then
+      -- Count the subscribers before we publish the fence. After a failover, a waiter may be
+      -- subscribed on a replica, where it receives our messages but is not counted. We skip that
+      -- waiter, so it must not be told that it has the lock.
+      if mode ~= '' then subscribers = publish(mode, channelID, '?') end
+      if type(subscribers) ~= 'number' then subscribers = 1 end
+      if subscribers > 0 then publish(mode, channelID, holder .. ' ' .. fence .. reserved) end
     end
-    if heard > 0 then
+
+    if subscribers > 0 then
+      -- The first lease is at most 500 ms (backend.FirstLease), so that a stalled waiter delays the
+      -- queue only briefly. The waiter gets its full lease by running acquire.lua again.
       if tonumber(ttl) > 500 then ttl = '500' end
       redis.call('SET', KEYS[1], holder .. ':' .. fence .. ':' .. label, 'PX', ttl)
-      alert()
+      hintSoon()
       return holder, label, ttl
     end
   end

@@ -1,46 +1,61 @@
--- Passes a lock to another holder, with a higher fence: from a sender to a ticket, or
--- from a ticket to its receiver. It serves one Redis and a node of a quorum alike.
+-- Passes a held lock to another holder, with a higher fence: "3f9c:41:web-1/812" becomes
+-- "a71e:42:web-2/407". It runs on a single Redis, or on each node of a quorum. See acquire.lua for
+-- the terms.
 --
--- KEYS[1] the lock  KEYS[2] the counter; see acquire.lua
--- KEYS[3] only at a node of a quorum: the newest fence that was passed on. It stays for as
---   long as a node that missed the pass may keep that lock.
--- ARGV[1] the new holder  ARGV[2] label  ARGV[3] lease in ms
--- ARGV[4] proposal  ARGV[5] the old holder
--- ARGV[6] for how long the counter stays, in ms
+-- A hand-over between processes passes the lock twice: from the sender to a placeholder, the
+-- ticket, and from the ticket to the receiver. It promises that nobody else held the lock in
+-- between, so this script never takes a free lock.
 --
--- granted <proposal> | held <fence> <ms left> <label> | behind <newest fence> | absent
--- broken lock|counter|fence
+-- KEYS[1]  the lock
+-- KEYS[2]  the counter
+-- KEYS[3]  only on a quorum: fenced:{job}:passed, which receives the old holder's fence, "41". If
+--          another node has missed the pass, this key proves that the ticket there is used up.
+-- ARGV[1]  the new holder
+-- ARGV[2]  the new label
+-- ARGV[3]  the lease, in ms
+-- ARGV[4]  the proposed fence
+-- ARGV[5]  the old holder
+-- ARGV[6]  the counter's TTL, in ms
 --
--- Never creates the lock: another tenure may have passed while it was free. A request that
--- comes again, or late, finds its own lock, or a counter that has reached it.
+-- Replies:
+--   granted 42                 The new holder has the lock, with the proposed fence.
+--   held 50 9500 web-3/96      A third holder has the lock with fence 50, for another 9500 ms.
+--   behind 48                  The proposed fence must be above 48.
+--   absent                     There is no lock.
+--   broken lock|counter|fence  As in acquire.lua.
 local lock, ttl = redis.call('GET', KEYS[1]), ARGV[3]
 if not lock then return 'absent' end
-local holder, newest, label = string.match(lock, '^([^:]+):([1-9]%d*):(.*)$')
+local holder, newestFence, label = string.match(lock, '^([^:]+):([1-9]%d*):(.*)$')
 if not holder then return 'broken lock' end
-local left = redis.call('PTTL', KEYS[1])
+local ttlLeft = redis.call('PTTL', KEYS[1])
 if holder == ARGV[1] then
-  if left > tonumber(ttl) then ttl = left end
-  if newest == ARGV[4] then
+  -- The lock has been passed already. A retry with the same fence only extends the lease. Another
+  -- fence must pass the checks below, so a delayed request cannot lower the fence.
+  if ttlLeft > tonumber(ttl) then ttl = ttlLeft end
+  if newestFence == ARGV[4] then
     redis.call('PEXPIRE', KEYS[1], ttl)
-    return 'granted ' .. newest
+    return 'granted ' .. newestFence
   end
 elseif holder ~= ARGV[5] then
-  return 'held ' .. newest .. ' ' .. left .. ' ' .. label
+  return 'held ' .. newestFence .. ' ' .. ttlLeft .. ' ' .. label
 end
 -- include below.lua
 
+-- The proposed fence must be above both the lock's fence and the counter, and below 2^62.
 local counter = redis.call('GET', KEYS[2]) or '0'
 if counter ~= '0' and not string.find(counter, '^[1-9]%d*$') then return 'broken counter' end
-if not below(ARGV[4], '4611686018427387904') then return 'broken fence' end
-local old = newest
-if below(newest, counter) then newest = counter end
-if not below(newest, '4611686018427387903') then return 'broken counter' end
-if not below(newest, ARGV[4]) then return 'behind ' .. newest end
-redis.call('PEXPIRE', KEYS[1], ttl) -- after which a full server accepts the rest, too
+if not below(ARGV[4], '4611686018427387904') then return 'broken fence' end -- 2^62
+local oldFence = newestFence
+if below(newestFence, counter) then newestFence = counter end
+if not below(newestFence, '4611686018427387903') then return 'broken counter' end -- 2^62 - 1
+if not below(newestFence, ARGV[4]) then return 'behind ' .. newestFence end
+
+redis.call('PEXPIRE', KEYS[1], ttl) -- for maxmemory; see acquire.lua
 redis.call('SET', KEYS[2], ARGV[4], 'PX', ARGV[6])
 if KEYS[3] and holder ~= ARGV[1] then
-  local stays = redis.call('PTTL', KEYS[3])
-  redis.call('SET', KEYS[3], old, 'PX', math.max(left, stays, 1))
+  -- Keep the record for as long as another node may have the old lock, or that of an earlier pass.
+  local passedTTL = redis.call('PTTL', KEYS[3])
+  redis.call('SET', KEYS[3], oldFence, 'PX', math.max(ttlLeft, passedTTL, 1))
 end
 redis.call('SET', KEYS[1], ARGV[1] .. ':' .. ARGV[4] .. ':' .. ARGV[2], 'PX', ttl)
 return 'granted ' .. ARGV[4]

@@ -1,32 +1,39 @@
--- KEYS[1] the lock
--- KEYS[2] the counter  KEYS[3] the waiters, see propose.lua; may be absent
--- ARGV[1] holder
--- ARGV[2] the newest fence of that holder which is not wanted any more; the greatest
---   integer if the holder is done, and does not wait either
+-- Deletes the caller's lock on one node of a quorum, and offers the free lock to the first waiter.
+-- It serves to release a lock, to stop waiting, and to take back the vote for a proposal that won
+-- no majority. The counter is never lowered. See acquire.lua for the terms.
 --
--- released | absent | taken
+-- KEYS[1]  the lock, or another library's key (see legacy.lua), which comes without further keys
+-- KEYS[2]  the counter; unused
+-- KEYS[3]  the waiters; see waiters.lua
+-- ARGV[1]  the caller's holder
+-- ARGV[2]  the highest fence to withdraw, so that a delayed request cannot delete the caller's
+--          newer lock. 2^63 - 1 (backend.AllFences) withdraws any fence, and also removes the
+--          caller from the waiters.
 --
--- Takes back at one node of a quorum what was accepted there, and wakes the first waiter.
--- The bound makes it harmless when it comes late, after a newer proposal of the same holder.
+-- Replies:
+--   released  The caller's lock was deleted.
+--   absent    There is no lock.
+--   taken     The lock is not the caller's, or has a higher fence. It is unchanged.
 local lock, reply = redis.call('GET', KEYS[1]), 'absent'
-local done = ARGV[2] == '9223372036854775807'
+local allFences = ARGV[2] == '9223372036854775807' -- 2^63 - 1
 if lock then
   local holder, fence = string.match(lock, '^([^:]+):([1-9]%d*):')
   reply = holder == ARGV[1] and 'released' or 'taken'
-  if reply == 'released' and not done then
+  if reply == 'released' and not allFences then
     -- include below.lua
 
     if below(ARGV[2], fence) then reply = 'taken' end
   end
   if reply == 'released' then redis.call('DEL', KEYS[1]) end
 end
+
 if KEYS[3] and redis.call('GET', KEYS[3]) then
   -- include waiters.lua
 
   local waiters = readWaiters()
-  if done then remove(waiters, find(waiters, ARGV[1])) end
-  if lock then waiters.offered = nil end
-  if reply ~= 'taken' then offer(waiters) end
+  if allFences then removeWaiter(waiters, findWaiter(waiters, ARGV[1])) end
+  if lock then waiters.offerAge = nil end -- the lock was held, so any stored offer is outdated
+  if reply ~= 'taken' then offerLock(waiters) end
   writeWaiters(waiters)
 end
 return reply
