@@ -44,10 +44,23 @@ func loadScript(name string) *script {
 	for _, include := range []string{"grant", "waiters", "below"} {
 		source = strings.Replace(source, "-- include "+include+".lua\n", readScript(include), 1)
 	}
+	source = blankComments(source)
 	sha := redisscript.New(source).Hash()
 	scriptNamesByText[sha] = name
 	scriptNamesByText[source] = name
 	return &script{sha: sha, source: source}
+}
+
+// blankComments empties each line that has only a comment. If Redis has not cached a script, as
+// after a failover, every command of a batch carries the source, so its size matters.
+func blankComments(source string) string {
+	lines := strings.Split(source, "\n")
+	for i, line := range lines {
+		if strings.HasPrefix(strings.TrimSpace(line), "--") {
+			lines[i] = ""
+		}
+	}
+	return strings.Join(lines, "\n")
 }
 
 func readScript(name string) string {

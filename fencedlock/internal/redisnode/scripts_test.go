@@ -35,6 +35,24 @@ func TestScriptsUseDeclaredKeysOnly(t *testing.T) {
 	}
 }
 
+func TestScriptsAreSentWithoutCommentLines(t *testing.T) {
+	t.Parallel()
+	commentLine := regexp.MustCompile(`(?m)^ *--.*`)
+	for _, s := range []*script{acquireScript, renewScript, releaseScript, proposeScript, withdrawScript} {
+		if comment := commentLine.FindString(fmt.Sprint(s.source)); comment != "" {
+			t.Errorf("a script is sent with %q, want no comment lines", comment)
+		}
+	}
+}
+
+func TestBlankCommentsKeepsCodeAndLineNumbers(t *testing.T) {
+	t.Parallel()
+	got := blankComments("-- header\nlocal a = '--' -- why\n  -- step\nreturn a\n")
+	if want := "\nlocal a = '--' -- why\n\nreturn a\n"; got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
 // TestFreeze makes a folder of testdata if it is told to. One that exists is never changed.
 func TestFreeze(t *testing.T) {
 	t.Parallel()
