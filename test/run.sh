@@ -166,7 +166,7 @@ suite_packages() { test_packages; }
 changed_packages() {
 	local base
 	base=$(git merge-base HEAD "${BASE:-main}") || return
-	{ git diff --name-only "$base"; git ls-files --others --exclude-standard; } | test/tested-by.sh
+	{ git diff --name-only "$base"; git ls-files --others --exclude-standard; } | test/tested-by.sh | cut -f2
 }
 
 # The linter and the short tests for what has changed, the conventions, and the check for

@@ -1,43 +1,79 @@
 #!/usr/bin/env bash
-# Reads the paths of files, one on each line, and prints the folders of the packages that test them.
-# All paths are relative to the repository.
+# Reads the paths of files, one on each line. For each file, it prints the folders of the packages
+# that test it, as lines of FILE, a tab, and FOLDER. All paths are relative to the repository.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-# users_of FILE prints the folders, beside its own, that have the tests of a shared file.
-users_of() {
+module=github.com/fenced-go/fenced
+
+# other_tests_of FILE prints a line with the folders that the imports do not reveal: those of other
+# modules, and those that test a public package from outside. The first matching row counts.
+other_tests_of() {
 	case $1 in
-	*_test.go) ;;
-	fencedstore/internal/storekit/*) echo fencedstore/*/ ;;
-	fencedstore/internal/group/*) echo fencedstore/{postgres,mysql,s3compat} ;;
-	fencedstore/internal/txguard/*) echo fencedstore/{internal/sqlwrap,postgres,mysql,redisstore} test/{drivers,dotx,costs,silence,nesting,programs} ;;
+	*_test.go | fencedstore/internal/storekit/* | fencedstore/internal/group/*) echo ;;
+	fencedstore/internal/*) echo test/{drivers,dotx,costs,silence,nesting,programs} ;;
 	fencedstore/leader/*) echo test/nesting ;;
 	fencedstore/mysql/late.go | fencedstore/mysql/tx.go) echo test/{nesting,programs} ;;
-	fencedstore/internal/*) echo fencedstore/{internal/sqlwrap,postgres,mysql} test/{drivers,dotx,costs,silence,nesting,programs} ;;
 	fencedstore/mysql/limit.go) echo test/silence ;;
 	fencedstore/postgres/internal/pgguard/* | fencedstore/postgres/internal/pgxconn/*) echo test/{drivers,dotx,costs,nesting,programs} ;;
 	fencedstore/postgres/internal/*) echo test/{dotx,costs,nesting,programs} ;;
 	fencedstore/remote/*) echo fencedstore/httpfence contrib/grpcfence ;;
-	fencedlock/internal/redisnode/scripts/*) echo fencedlock/internal/redisnode ;;
 	fencedlock/locker.go | fencedlock/internal/legacy/*) echo test/rollout ;;
 	*dotx* | *onetx* | fencedstore/postgres/repo.go) echo test/{dotx,costs} ;;
-	migrations/mysql/* | internal/triggers/*) echo migrations/mysql/migrate fencedstore/mysql ;;
+	migrations/mysql/*) echo migrations/mysql/migrate fencedstore/mysql ;;
 	migrations/*) echo migrations/migrate fencedstore/postgres ;;
-	internal/bridge/*) echo fencedlock fencedstore/{postgres,mysql} test/{dotx,droppedcontext,nesting} ;;
-	internal/refusals/*) echo fencedlock fencedstore/*/ cmd/fenced ;;
-	internal/pgwarn/* | internal/phrase/* | internal/remedy/*) echo fencedstore/postgres cmd/fenced ;;
-	internal/completion/*) echo fencedstore/s3compat test/model ;;
-	internal/lockerr/* | internal/unguarded/*) echo fencedlock fencedstore/{postgres,mysql} ;;
+	internal/bridge/*) echo test/{dotx,droppedcontext,nesting} ;;
+	internal/completion/*) echo test/model ;;
+	*) echo ;;
 	esac
 }
 
-while read -r file; do
-	[[ $file != *.md ]] || continue
-	own=$(dirname "$file")
-	own=${own%%/testdata*}
-	# The package above an internal one has most of its tests.
-	for dir in "$own" "${own%%/internal/*}" $(users_of "$file"); do
-		[ "$dir" != . ] || [[ $file = *.go ]] || continue
-		if compgen -G "$dir/*.go" >/dev/null; then echo "${dir%/}"; fi
+# list_imports prints the imports within the root module. Each line has "code" or "test", the
+# importing folder, and the imported folder.
+list_imports() {
+	# shellcheck disable=SC2016 # a Go template
+	go list -e -f '
+		{{- range .Imports}}{{println "code" $.ImportPath .}}{{end}}
+		{{- range .TestImports}}{{println "test" $.ImportPath .}}{{end}}
+		{{- range .XTestImports}}{{println "test" $.ImportPath .}}{{end}}' ./... |
+		sed -n "s| $module | $module/. |; s| $module/\([^ ]*\) $module/| \1 |p" |
+		tr ' ' '\t'
+}
+
+# list_files prints a line for each file of the input: "file", its path, its package, and its other
+# tests. The package is the nearest folder with Go code, outside testdata.
+list_files() {
+	local file package
+	while read -r file; do
+		[[ $file != *.md ]] || continue
+		package=./${file%%/testdata/*}
+		until [ "$package" = . ] || compgen -G "$package/*.go" >/dev/null; do
+			package=${package%/*}
+		done
+		[[ $package != . || $file = *.go ]] || continue
+		printf 'file\t%s\t%s\t' "$file" "${package#./}"
+		other_tests_of "$file"
 	done
-done
+}
+
+# An internal package is also tested by the packages that import it, directly or through other
+# internal packages. The search stops at public packages, which have tests of their own.
+{ list_imports && list_files; } | awk -F '\t' -v OFS='\t' '
+	function print_importers(file, package, i) {
+		if (package !~ /(^|\/)internal\// || seen[file, package]++) return
+		for (i = 1; i <= count[package]; i++) {
+			print file, importer[package, i]
+			if (kind[package, i] == "code") print_importers(file, importer[package, i])
+		}
+	}
+	$1 != "file" {
+		n = ++count[$3]
+		kind[$3, n] = $1
+		importer[$3, n] = $2
+	}
+	$1 == "file" {
+		print $2, $3
+		if ($2 !~ /_test\.go$/) print_importers($2, $3)
+		split($4, others, " ")
+		for (n in others) print $2, others[n]
+	}' | sort -u
