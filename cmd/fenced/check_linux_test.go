@@ -133,3 +133,19 @@ func TestCheckNamesAStandbyThatIsAbsent(t *testing.T) {
 	testenv.Eventually(t, within, "the standby is gone", func() bool { return len(primary.Do(t, "", "TABLE pg_stat_replication")) == 0 })
 	wantFinding("standby", true)
 }
+
+func TestCheckSaysWhatItLeftOut(t *testing.T) {
+	testenv.SkipIfShort(t)
+	t.Parallel()
+	s := newShell(t).withPostgres()
+	s.want("FENCED_POSTGRES= fenced check", 0, "skipped .Postgres.*FENCED_POSTGRES")
+	s.want("FENCED_REDIS= fenced check", 0, "skipped .Redis.*FENCED_REDIS")
+	s.want("fenced check | grep -c 'skipped\\|pooler'", 1, "^0\n$")
+}
+
+func TestCheckOfAFullServerNamesTheMemory(t *testing.T) {
+	t.Parallel()
+	s := newShell(t)
+	s.redis.Do(t, "CONFIG", "SET", "maxmemory", "1")
+	s.want("fenced check", 1, "OOM[^\n]*\n +remedy: [^\n]*maxmemory")
+}

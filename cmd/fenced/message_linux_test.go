@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
@@ -119,5 +120,13 @@ func TestWrongRoleOrDatabaseHasNoRemarkOnTLS(t *testing.T) {
 			s.wantExit(p, 1, address.Port()+`[^\n]*FATAL: [^\n]*"nobody"`)
 			wantNo(t, p, "TLS")
 		}
+	}
+}
+
+func TestMissingClaimNamesNoGoOption(t *testing.T) {
+	t.Parallel()
+	text := describe(&fencedstore.NotClaimedError{Fence: fencedstore.Fence{Resource: "job", ID: 1}})
+	if goWords.MatchString(text) || !strings.HasSuffix(text, "was the database restored?") {
+		t.Errorf("got %q, want a question about a restore, and no names of Go", text)
 	}
 }

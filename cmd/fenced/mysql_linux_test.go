@@ -216,3 +216,19 @@ func TestMySQLOverTLSAndASocket(t *testing.T) {
 		s.want(fmt.Sprintf("fenced migrate status --mysql 'mysql://%s:sesame@%s/%s?%s'", c.user, server.DirectAddr(), db, c.query), c.code, c.want)
 	}
 }
+
+func TestMySQLTenantsNeedNamesOfTheirOwn(t *testing.T) {
+	t.Parallel()
+	s := newShell(t)
+	server := testenv.SharedMySQL(t)
+	for _, tenant := range []string{"north", "south"} {
+		db := server.NewDatabase(t)
+		server.Do(t, db, migrations.UpSQL())
+		s.env = append(s.env, tenant+"="+server.DirectDSN(db))
+	}
+	loop := func(name string) string {
+		return `for tenant in north south; do fenced run ` + name + ` -q --once day --mysql "${!tenant}" -- echo $tenant 2>/dev/null; done`
+	}
+	s.want(loop("billing"), 0, "^north\n$")
+	s.want(loop("billing/$tenant"), 0, "^north\nsouth\n$")
+}
