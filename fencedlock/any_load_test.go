@@ -188,7 +188,7 @@ func TestErrorSaysThatAllSlotsAreHeld(t *testing.T) {
 		for start, err := range map[string]error{"": refused, "context deadline exceeded; ": late} {
 			held, ok := errors.AsType[*HeldError](err)
 			if !ok || !errors.Is(err, ErrHeld) || errors.Is(err, context.DeadlineExceeded) != (start != "") {
-				t.Fatalf("got %v", err)
+				t.Fatalf("got %v, want a HeldError that matches ErrHeld (context.DeadlineExceeded too: %t)", err, start != "")
 			}
 			if want := "fencedlock: all 3 slots are held: " + start + strings.TrimPrefix(held.Error(), "fencedlock: "); err.Error() != want {
 				t.Errorf("got %q, want %q", err, want)
@@ -228,7 +228,7 @@ func TestEqualProposalsThatSplitAQuorumHaveAWinner(t *testing.T) {
 		}
 		wg.Wait()
 		if winners.Load() != 1 {
-			t.Errorf("%d callers got the free lock", winners.Load())
+			t.Errorf("%d callers got the free lock, want 1", winners.Load())
 		}
 	})
 }
@@ -247,7 +247,7 @@ func TestRequestThatQueuesAtANodeAfterItsReleaseIsWithdrawn(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		time.AfterFunc(10*time.Millisecond, cancel)
 		if _, err := d.locker(t, Options{}).Acquire(ctx, "r", nil); !errors.Is(err, ErrHeld) {
-			t.Errorf("got %v", err)
+			t.Errorf("got %v, want ErrHeld", err)
 		}
 		pass(2 * backend.RecheckAfter)
 		wantIdle(t, d, 1)

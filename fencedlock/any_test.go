@@ -149,7 +149,7 @@ func TestAnyRefusesBadArgumentsBeforeSending(t *testing.T) {
 		"no context":  l.DoAny(nil, numbered(2), nil, noWork), //nolint:staticcheck // that is the case
 	} {
 		if !errors.Is(err, ErrInvalidArgument) || m.Count(backendtest.Acquire) > 0 {
-			t.Errorf("%s: got %v after %d requests", name, err, m.Count(backendtest.Acquire))
+			t.Errorf("%s: got %v after %d requests, want ErrInvalidArgument after 0", name, err, m.Count(backendtest.Acquire))
 		}
 	}
 	names := slices.Concat(numbered(MaxSlots), numbered(MaxSlots))
@@ -226,7 +226,8 @@ func TestWaiterKeepsOnlyTheFirstSlotThatComesFree(t *testing.T) {
 				store := &claims{claim: func(_ context.Context, f fencedstore.Fence) error { claimed = append(claimed, f); return nil }}
 				k, err := d.locker(t, Options{}).AcquireAny(t.Context(), slots, &AcquireOptions{KeepFor: time.Hour, Stores: []fencedstore.Claimer{store}})
 				if took := time.Since(start); err != nil || (took-c.took).Abs() > 10*time.Millisecond || c.left > 1 && k.Fence().Resource != slots[2] {
-					t.Fatalf("got %v, %v after %v", k.Fence(), err, took)
+					t.Fatalf("AcquireAny = %v, %v after %v; want a lock after %v ± 10ms, on %q unless all slots are free",
+						k.Fence(), err, took, c.took, slots[2])
 				}
 				wantIdle(t, d, c.left)
 				if !slices.Equal(claimed, []fencedstore.Fence{k.Fence()}) {
@@ -414,7 +415,7 @@ func TestOutageWhileAllSlotsAreHeld(t *testing.T) {
 					wg.Go(func() {
 						err := l.DoAny(ctx, slots, &AcquireOptions{Label: fmt.Sprint(i / 2)}, noWork)
 						if !errors.Is(err, ErrUnavailable) || errors.Is(err, ErrHeld) || errors.Is(err, context.DeadlineExceeded) != c.deadline {
-							t.Errorf("got %v", err)
+							t.Errorf("got %v, want ErrUnavailable and not ErrHeld (context.DeadlineExceeded too: %t)", err, c.deadline)
 						}
 					})
 				}
@@ -423,7 +424,7 @@ func TestOutageWhileAllSlotsAreHeld(t *testing.T) {
 					t.Error("RequestFailed was not called")
 				}
 				if err := d.locker(t, Options{}).DoAny(t.Context(), slots, nil, noWork); !errors.Is(err, ErrUnavailable) {
-					t.Errorf("a Locker that has never been answered: got %v", err)
+					t.Errorf("a Locker that has never been answered: got %v, want ErrUnavailable", err)
 				}
 			})
 		})
@@ -524,7 +525,7 @@ func TestHookThatPanicsOrClosesDuringASlotWaitLeavesNothing(t *testing.T) {
 				var err error
 				defer func() {
 					if p := recover(); p == nil && !errors.Is(err, ErrClosed) {
-						t.Errorf("got %v", err)
+						t.Errorf("got %v and no panic, want a panic or ErrClosed", err)
 					}
 					wantIdle(t, d, 2)
 				}()

@@ -56,7 +56,7 @@ func TestWorkAfterAWaitSurvivesAStall(t *testing.T) {
 		left := k.Remaining()
 		pass(time.Minute)
 		if left < DefaultTTL/2 || k.Err() != nil {
-			t.Errorf("work began with %v left, and then got %v", left, k.Err())
+			t.Errorf("work began with %v left, and then got %v; want at least %v and no error", left, k.Err(), DefaultTTL/2)
 		}
 	})
 }
@@ -191,7 +191,7 @@ func TestElectReportsALongOutageToTheHook(t *testing.T) {
 		mustAcquire(t, l, "r")
 		time.AfterFunc(time.Second, func() { outage(m, time.Minute) })
 		if err := l.Elect(t.Context(), "r", nil, func(context.Context, fencedstore.Fence) error { return nil }); err != nil || failures == 0 {
-			t.Errorf("got %v after %d reported failures", err, failures)
+			t.Errorf("got %v after %d reported failures, want no error after at least 1", err, failures)
 		}
 	})
 }

@@ -81,7 +81,7 @@ func TestCheckSaysUnknownWhereItMayNotLook(t *testing.T) {
 	l := locker(t, client(t, srv.Addr(), minimal(t, srv, "worker", "fenced:*")), nil)
 	for _, name := range []string{"eviction", "persistence", "replicas", "version", "clock"} {
 		if got := worst(t, l, name); got != fencedlock.Unknown {
-			t.Errorf("%s: %v", name, got)
+			t.Errorf("%s: got the severity %v, want %v", name, got, fencedlock.Unknown)
 		}
 	}
 	if got := worst(t, l, "rights"); got != 0 {
@@ -100,7 +100,7 @@ func TestCheckDoesNotCallASilentServerUnwilling(t *testing.T) {
 	srv.Kill(t)
 	r, err := l.Check(t.Context())
 	if !errors.Is(err, fencedlock.ErrUnavailable) || len(r.Findings) != 1 || r.Findings[0].Name != "server" || strings.Contains(r.String(), "denied") {
-		t.Errorf("got %v, %v", r, err)
+		t.Errorf(`Check = %v, %v; want only the finding "server", without "denied", and ErrUnavailable`, r, err)
 	}
 }
 
@@ -172,7 +172,7 @@ func TestReportsAreReadableInJSON(t *testing.T) {
 	t.Parallel()
 	text, err := json.Marshal(fencedlock.Finding{Severity: fencedlock.Critical, Name: "eviction"})
 	if err != nil || !strings.Contains(string(text), `"Severity":"critical"`) {
-		t.Errorf("%s, %v", text, err)
+		t.Errorf(`Marshal = %s, %v; want JSON with "Severity":"critical" and no error`, text, err)
 	}
 }
 

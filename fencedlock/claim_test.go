@@ -200,7 +200,7 @@ func TestLeaseThatEndsWhileTheStoresClaimIsNotReturned(t *testing.T) {
 		l := testLocker(t, m, newSkewed(), &Options{TTL: ttl, Stores: []fencedstore.Claimer{s}})
 		k, err := l.Acquire(t.Context(), "r", nil)
 		if k != nil || lostReason(t, err) != Taken || lostReason(t, cause) != Taken {
-			t.Errorf("got %v, %v; the store's context ended with %v", k, err, cause)
+			t.Errorf("Acquire = %v, %v, and the store's context ended with %v; want no lock, and the reason Taken in both errors", k, err, cause)
 		}
 		if m.Live() != 1 {
 			t.Error("the successor's lock is gone")
@@ -306,7 +306,7 @@ func TestLeaseThatEndsDuringAClaimIsALoss(t *testing.T) {
 			l := testLocker(t, m, newSkewed(), &Options{TTL: ttl, Stores: []fencedstore.Claimer{store}})
 			_, err := l.Acquire(t.Context(), "r", nil)
 			if lostReason(t, err) != Taken || errors.Is(err, context.Canceled) || own != nil && !errors.Is(err, own) {
-				t.Errorf("got %v", err)
+				t.Errorf("got %v, want a loss with the reason Taken that matches the store's error (%v) if any, and not context.Canceled", err, own)
 			}
 			m.Wipe()
 		}
@@ -327,7 +327,7 @@ func TestForcedReleaseThatLosesItsOwnLockSaysSo(t *testing.T) {
 		l := testLocker(t, m, newSkewed(), &Options{Stores: []fencedstore.Claimer{slow}})
 		err := l.ForceRelease(t.Context(), "r", victim.Fence().ID)
 		if !errors.Is(err, ErrLost) || errors.Is(err, context.Canceled) {
-			t.Errorf("got %v", err)
+			t.Errorf("got %v, want ErrLost and not context.Canceled", err)
 		}
 	})
 }

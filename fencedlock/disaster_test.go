@@ -185,7 +185,7 @@ func TestEqualLabelsAreDifferentHolders(t *testing.T) {
 		t.Fatal(err)
 	}
 	if next := acquire(t, two, "r"); next.Fence().ID <= k.Fence().ID || next.Fence().Holder == k.Fence().Holder {
-		t.Errorf("%v after %v", next.Fence(), k.Fence())
+		t.Errorf("got %v after %v, want a higher fence and another holder", next.Fence(), k.Fence())
 	}
 }
 

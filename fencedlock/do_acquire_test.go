@@ -381,7 +381,7 @@ func TestLeaseThatEndedOnItsWayIsNotReturned(t *testing.T) {
 		l := testLocker(t, m, newSkewed(), &Options{TTL: MinTTL})
 		k, err := l.TryAcquire(t.Context(), "r", nil)
 		if k != nil || !errors.Is(err, ErrLost) {
-			t.Errorf("got %v, %v", k, err)
+			t.Errorf("TryAcquire = %v, %v; want no lock and ErrLost", k, err)
 		}
 	})
 }
@@ -482,7 +482,7 @@ func TestBadOptionsAreRefused(t *testing.T) {
 		_, err := o.complete()
 		var arg *ArgumentError
 		if !errors.As(err, &arg) || arg.Name != strings.TrimSpace(name) {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: got %v, want an ArgumentError that names this option", name, err)
 		}
 	}
 	if _, err := New(nil, nil); !errors.Is(err, ErrInvalidArgument) {

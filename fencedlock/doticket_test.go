@@ -84,13 +84,13 @@ func TestLockStaysWithAJobBetweenItsAttempts(t *testing.T) {
 				}
 				err := l.DoTicket(t.Context(), ticket, nil, func(_ context.Context, fences []fencedstore.Fence) error {
 					if others.Load() > 0 || len(fences) != len(names) {
-						t.Errorf("got %v after %d other jobs", fences, others.Load())
+						t.Errorf("got %v after %d other jobs, want %d fences after 0", fences, others.Load(), len(names))
 					}
 					return nil
 				})
 				stop()
 				if err != nil || counts.held.Load() != 0 {
-					t.Errorf("got %v, and hooks that count %d locks", err, counts.held.Load())
+					t.Errorf("got %v, and hooks that count %d locks; want no error and 0 locks", err, counts.held.Load())
 				}
 				pass(2 * time.Second)
 				d.wantLive(t, 0)
@@ -270,7 +270,8 @@ func TestJobThatFailsInAnOutageKeepsItsLockWhileTheLeaseLasts(t *testing.T) {
 				return errJob
 			})
 			if !errors.Is(err, errJob) || errors.Is(err, ErrLost) == keeps || time.Since(began) > 2*DefaultTTL {
-				t.Errorf("an outage of %v: got %v after %v", outage, err, time.Since(began))
+				t.Errorf("an outage of %v: got %v after %v, want errJob within %v (ErrLost too: %t)",
+					outage, err, time.Since(began), 2*DefaultTTL, !keeps)
 			}
 			pass(5 * DefaultTTL)
 			if keeps {
@@ -409,7 +410,7 @@ func TestEachStageRunsOnceIfTheNextTicketIsGone(t *testing.T) {
 			})
 		})
 		if !errors.Is(err, errJob) || !errors.Is(err, ErrTicketGone) || !slices.Equal(ran, []int{1, 2}) {
-			t.Errorf("got %v after the stages %v", err, ran)
+			t.Errorf("got %v after the stages %v, want errJob and ErrTicketGone after [1 2]", err, ran)
 		}
 		d.wantLive(t, 0)
 	})

@@ -76,17 +76,17 @@ func TestElectEndsWhenTheLeaderResignsOrNothingHelps(t *testing.T) {
 		}
 		m.Fault(func(context.Context, *backendtest.Call) error { return &backend.ConfigError{Need: "everything"} })
 		if err := l.Elect(t.Context(), "r", nil, never); !errors.Is(err, ErrConfig) {
-			t.Errorf("got %v", err)
+			t.Errorf("got %v, want ErrConfig", err)
 		}
 		m.Fault(func(context.Context, *backendtest.Call) error { return backendtest.ErrDown })
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 		defer cancel()
 		if err := l.Elect(ctx, "r", nil, never); !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("got %v", err)
+			t.Errorf("got %v, want context.DeadlineExceeded", err)
 		}
 		m.Fault(nil)
 		if err := l.Elect(t.Context(), "r", nil, nil); !errors.Is(err, ErrInvalidArgument) {
-			t.Errorf("got %v", err)
+			t.Errorf("got %v, want ErrInvalidArgument", err)
 		}
 	})
 }
@@ -159,7 +159,7 @@ func TestElectThatEndsAfterALossMatchesTheContext(t *testing.T) {
 			return nil
 		})
 		if !errors.Is(err, context.Canceled) || !errors.Is(err, ErrLost) {
-			t.Errorf("got %v", err)
+			t.Errorf("got %v, want context.Canceled and ErrLost", err)
 		}
 	})
 }
@@ -191,7 +191,7 @@ func TestNameIsKeptForAMinimumTime(t *testing.T) {
 		}
 		k, err := l.Acquire(t.Context(), "r", opts)
 		if waited := time.Since(start); err != nil || waited < 10*ttl || waited > 12*ttl {
-			t.Fatalf("after %v: %v", waited, err)
+			t.Fatalf("got %v after %v, want no error after %v to %v", err, waited, 10*ttl, 12*ttl)
 		}
 		pass(20 * ttl) // a long job is not kept for longer
 		if err := k.Release(t.Context()); err != nil || m.Live() != 0 {

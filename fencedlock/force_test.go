@@ -56,7 +56,7 @@ func TestForcedReleaseIsNoticedByTheNextRenewal(t *testing.T) {
 		t.Fatal("never")
 	}
 	if reason(victim.Err()) != fencedlock.Forced {
-		t.Errorf("got %v", victim.Err())
+		t.Errorf("got %v, want a loss with the reason Forced", victim.Err())
 	}
 }
 
@@ -122,7 +122,7 @@ func TestForcedReleaseWithAStoreThatIsDownIsAnError(t *testing.T) {
 	k := acquire(t, locker(t, client(t, srv.Addr()), nil), "r")
 	operator := locker(t, client(t, srv.Addr()), &fencedlock.Options{Stores: []fencedstore.Claimer{failing{down}}})
 	if err := operator.ForceRelease(t.Context(), "r", k.Fence().ID); !errors.Is(err, down) {
-		t.Errorf("got %v", err)
+		t.Errorf("got %v, want the store's error %q", err, down)
 	}
 	// behind its caller, if Redis takes its time
 	testenv.Eventually(t, patience, "the lock is free", func() bool { return srv.Do(t, "EXISTS", lockKey) == int64(0) })

@@ -114,7 +114,7 @@ func TestHandedOverLockEndsForTheSenderAndOutlastsIt(t *testing.T) {
 		defer cancel()
 		ticket, err := k.HandOver(work, time.Hour)
 		if err != nil || !errors.Is(context.Cause(work), ErrReleased) {
-			t.Fatalf("got %v, and a context that ended with %v", err, context.Cause(work))
+			t.Fatalf("got %v, and a context that ended with %v; want no error, and the cause ErrReleased", err, context.Cause(work))
 		}
 		if _, err := k.HandOver(ctx, time.Hour); !errors.Is(err, ErrReleased) {
 			t.Errorf("a second HandOver: got %v, want ErrReleased", err)
@@ -192,14 +192,14 @@ func TestLocalTurnIsHandedOver(t *testing.T) {
 		ticket, err := turn.HandOver(t.Context(), time.Hour)
 		pass(time.Minute)
 		if err != nil || len(turns) > 0 {
-			t.Fatalf("got %v, and %d waiters have the lock", err, len(turns))
+			t.Fatalf("got %v, and %d waiters have the lock; want no error and 0 such waiters", err, len(turns))
 		}
 		k, err := d.locker(t, Options{}).Accept(t.Context(), ticket, nil)
 		if err != nil || k.Fence().ID <= turn.Fence().ID || k.Release(t.Context()) != nil {
-			t.Fatalf("got %v, %v after %v", k, err, turn)
+			t.Fatalf("Accept = %v, %v; want a lock with a higher fence than %v, and no error from Accept or Release", k, err, turn)
 		}
 		if next := <-turns; next.Fence().ID <= k.Fence().ID {
-			t.Errorf("got %v after %v", next, k)
+			t.Errorf("got %v after %v, want a higher fence", next, k)
 		}
 	})
 }
@@ -258,7 +258,7 @@ func TestHandOverInsideDo(t *testing.T) {
 			})
 		}
 		if err := handOver(func(context.Context, Ticket) error { return errQueue }); !errors.Is(err, errQueue) || errors.Is(err, ErrTicketGone) {
-			t.Errorf("a failed send: got %v", err)
+			t.Errorf("a failed send: got %v, want errQueue and not ErrTicketGone", err)
 		}
 		d.wantLive(t, 0)
 		func() {
@@ -277,7 +277,7 @@ func TestHandOverInsideDo(t *testing.T) {
 		})
 		d.wantLive(t, 2)
 		if err != nil || !slices.Equal(ticket.Resources(), []string{"a", "b"}) {
-			t.Fatalf("got %v, %v", ticket, err)
+			t.Fatalf("got %v, %v; want a ticket for a and b, and no error", ticket, err)
 		}
 		err = l.AcceptDoMany(ctx, ticket, nil, func(ctx context.Context, _ []fencedstore.Fence) error {
 			return HandOver(ctx, time.Hour, func(ctx context.Context, next Ticket) error { // which arrives, although send fails
@@ -359,10 +359,10 @@ func TestMisuseLeavesLockAndTicketAlone(t *testing.T) {
 		closed := d.locker(t, Options{})
 		_ = closed.Close()
 		if err1, err2, err3 := errOf(held.HandOver(ended, time.Hour)), errOf(l.AcceptMany(ended, ticket, nil)), errOf(closed.AcceptMany(ctx, ticket, nil)); !errors.Is(err1, context.Canceled) || !errors.Is(err2, context.Canceled) || !errors.Is(err3, ErrClosed) {
-			t.Errorf("got %v, %v and %v", err1, err2, err3)
+			t.Errorf("got %v, %v and %v; want context.Canceled, context.Canceled and ErrClosed", err1, err2, err3)
 		}
 		if err := errors.Join(held.Err(), large.Err()); err != nil || d[0].Count(backendtest.Pass) > 0 {
-			t.Errorf("got %v after %d requests", err, d[0].Count(backendtest.Pass))
+			t.Errorf("got %v after %d requests, want no error after 0", err, d[0].Count(backendtest.Pass))
 		}
 	})
 }
@@ -392,7 +392,7 @@ func TestLostLockIsNotHandedOver(t *testing.T) {
 				}
 				ticket, err := set.HandOver(t.Context(), time.Hour)
 				if lost, ok := errors.AsType[*LostError](err); !ok || lost.Reason != want || ticket != (Ticket{}) {
-					t.Errorf("got %v, %v", ticket, err)
+					t.Errorf("HandOver = %v, %v; want no ticket and a LostError with the reason %q", ticket, err, want)
 				}
 				if err := set.Release(t.Context()); !errors.Is(err, ErrLost) {
 					t.Errorf("Release: got %v, want ErrLost", err)
@@ -632,7 +632,7 @@ func raceForTicket(t *testing.T, d deployment, seed uint64) int {
 	pass(10 * time.Second)
 	late.Wait()
 	if err := d.locker(t, Options{}).TryDo(t.Context(), "r", nil, noWork); winners.Load() > 1 || err != nil {
-		t.Errorf("seed %d: %d receivers won, and the next holder got %v", seed, winners.Load(), err)
+		t.Errorf("seed %d: %d receivers won, and the next holder got %v; want at most 1 winner and no error", seed, winners.Load(), err)
 	}
 	return int(winners.Load())
 }
@@ -672,7 +672,7 @@ func TestHandOverCallsNoHookOfAnAcquire(t *testing.T) {
 		calls = 0
 		d.losePassReplies(1)
 		if _, err := set.HandOver(t.Context(), time.Hour); err != nil || calls > 0 {
-			t.Errorf("got %v after %d calls", err, calls)
+			t.Errorf("got %v after %d hook calls, want no error after 0", err, calls)
 		}
 	})
 }
@@ -748,7 +748,7 @@ func TestHandOverStopsWithItsCallerAndCleansUpLater(t *testing.T) {
 						})
 					})
 					if took := time.Since(began); took > 2*limit || !errors.Is(err, want) || !errors.Is(err, fencedstore.ErrUnknownOutcome) {
-						t.Errorf("got %v after %v", err, took)
+						t.Errorf("got %v after %v, want %q and ErrUnknownOutcome within %v", err, took, want, 2*limit)
 					}
 					pass(15 * time.Second)
 					d.wantLive(t, 0)

@@ -74,7 +74,7 @@ func passALargeSet(t *testing.T, sender, receiver *fencedlock.Locker) {
 	}
 	for i, old := range sent.Fences() {
 		if f := got.Fences()[i]; f.Resource != old.Resource || f.ID <= old.ID || f.Holder == old.Holder {
-			t.Errorf("got %v after %v", f, old)
+			t.Errorf("got %v after %v, want the same resource with a higher fence and another holder", f, old)
 		}
 	}
 	ticket, err = got.HandOver(ctx, time.Hour)
@@ -82,7 +82,7 @@ func passALargeSet(t *testing.T, sender, receiver *fencedlock.Locker) {
 		t.Fatal(err)
 	}
 	if _, err := receiver.AcceptMany(ctx, ticket, nil); !errors.Is(err, fencedlock.ErrTicketGone) {
-		t.Errorf("a discarded ticket: got %v", err)
+		t.Errorf("a discarded ticket: got %v, want ErrTicketGone", err)
 	}
 	testenv.Eventually(t, patience, "all are free", func() bool { return len(listed(t, sender, "")) == 0 })
 }
@@ -96,7 +96,7 @@ func TestHandOverNeedsNoFurtherRightsAndNoFreeMemory(t *testing.T) {
 	srv.Do(t, "CONFIG", "SET", "maxmemory", "1")
 	k, err := l.Accept(t.Context(), handOver(t, k), nil)
 	if err != nil || k.Fence().ID != 1<<60+2 {
-		t.Fatalf("got %v, %v", k, err)
+		t.Fatalf("Accept = %v, %v; want the fence 1<<60 + 2 and no error", k, err)
 	}
 	if err := l.Discard(t.Context(), handOver(t, k)); err != nil {
 		t.Error(err)

@@ -146,7 +146,7 @@ func TestWorkGetsTheValuesOfTheWorkingHook(t *testing.T) {
 		}
 		for i, work := range works {
 			if work.Value(workKey{}) != "a" || !errors.Is(context.Cause(work), ErrReleased) {
-				t.Errorf("call %d: got the value %v and the cause %v", i, work.Value(workKey{}), context.Cause(work))
+				t.Errorf("call %d: got the value %v and the cause %v, want %q and ErrReleased", i, work.Value(workKey{}), context.Cause(work), "a")
 			}
 		}
 	})
@@ -190,7 +190,7 @@ func TestWaiterReportsTheEndOfAnOutage(t *testing.T) {
 			before := answers.Load()
 			pass(time.Minute)
 			if (answers.Load() == before) != down {
-				t.Errorf("got %d answers; Redis is down: %t", answers.Load()-before, down)
+				t.Errorf("got %d answers (Redis is down: %t), want none while it is down and some while it is up", answers.Load()-before, down)
 			}
 		}
 	})

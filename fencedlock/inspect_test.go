@@ -33,7 +33,8 @@ func TestInspectTellsWhoHolds(t *testing.T) {
 	srv.Do(t, "RPUSH", "fenced:{r}:queue", "one", "two")
 	s, err := l.Inspect(t.Context(), "r")
 	if err != nil || !s.Held || s.FenceID != k.Fence().ID || s.Label != "host a/12 x: y" || s.Queued != 2 || s.Newest < s.FenceID {
-		t.Errorf("got %+v, %v", s, err)
+		t.Errorf(`Inspect = %+v, %v; want a lock held by "host a/12 x: y" with the fence %d, 2 queued, Newest >= FenceID, and no error`,
+			s, err, k.Fence().ID)
 	}
 	if s.TTL <= 0 || s.TTL > fencedlock.DefaultTTL || !s.Since.Equal(k.Fence().Time()) {
 		t.Errorf("TTL %v, since %v", s.TTL, s.Since)

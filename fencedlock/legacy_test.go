@@ -316,13 +316,13 @@ func TestCheckLooksAtTheLegacyServers(t *testing.T) {
 	t.Parallel()
 	l, old := legacyLocker(t, 3, fencedlock.Options{CommandTimeout: patience})
 	if got := worst(t, l, "legacy"); got != 0 {
-		t.Errorf("all are well: got %v", got)
+		t.Errorf("all are well: got the severity %v, want no finding", got)
 	}
 	awaitNoKeys(t, old...)
 	old[0].Do(t, "CONFIG", "SET", "maxmemory", "1gb", "maxmemory-policy", "allkeys-lru")
 	old[1].Proxy.Refuse()
 	if eviction, down := worst(t, l, "eviction"), worst(t, l, "legacy"); eviction != fencedlock.Critical || down != fencedlock.Warning {
-		t.Errorf("one evicts and one is down: got %v and %v", eviction, down)
+		t.Errorf("one evicts and one is down: got %v and %v, want %v and %v", eviction, down, fencedlock.Critical, fencedlock.Warning)
 	}
 	old[2].Proxy.Refuse()
 	if _, err := l.Check(t.Context()); !errors.Is(err, fencedlock.ErrUnavailable) {

@@ -39,7 +39,7 @@ func TestManyRefusesBadArgumentsBeforeSendingAnything(t *testing.T) {
 		"nil ctx":  l.DoMany(none, []string{"a"}, nil, calledMany),
 	} {
 		if !errors.Is(err, ErrInvalidArgument) || m.Count(backendtest.Acquire) != 0 {
-			t.Errorf("%s: got %v after %d round trips", name, err, m.Count(backendtest.Acquire))
+			t.Errorf("%s: got %v after %d round trips, want ErrInvalidArgument after 0", name, err, m.Count(backendtest.Acquire))
 		}
 	}
 }
@@ -90,7 +90,7 @@ func TestManyReleasesAllAfterAFailureOrPanic(t *testing.T) {
 			var err error
 			defer func() {
 				if got := fmt.Sprint(recover(), err); !strings.Contains(got, fault) || m.Live() != 0 {
-					t.Errorf("%s: got %s, and %d locks are left", fault, got, m.Live())
+					t.Errorf("%s: got %s, and %d locks are left; want a panic or an error with %q, and 0 locks", fault, got, m.Live(), fault)
 				}
 			}()
 			err = l.DoMany(t.Context(), []string{"a", "b", "c"}, nil, func(context.Context, []fencedstore.Fence) error { panic("fn panics") })

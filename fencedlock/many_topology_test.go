@@ -111,7 +111,7 @@ func acquireTheMost(ctx context.Context, t *testing.T, lockers [2]*fencedlock.Lo
 		t.Fatal(err)
 	}
 	if n := len(set.Fences()); n != fencedlock.MaxResources {
-		t.Errorf("got %d fences", n)
+		t.Errorf("got %d fences, want %d", n, fencedlock.MaxResources)
 	}
 	if strings.Contains(fmt.Sprintf("%v %#v %s", set, set, set), set.Fences()[0].Holder) {
 		t.Error("printing the set shows a holder")

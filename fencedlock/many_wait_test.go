@@ -40,7 +40,7 @@ func TestHeldAccountDelaysNoTransferBetweenOthers(t *testing.T) {
 				start := time.Now()
 				err := lockers[i%2].DoMany(t.Context(), pair, nil, working(15*time.Millisecond))
 				if took := time.Since(start); err != nil || took > time.Second/2 && !slices.Contains(pair, accounts[15]) {
-					t.Errorf("%v: %v after %v", pair, err, took)
+					t.Errorf("%v: got %v after %v, want no error, within 500ms unless the pair includes %q", pair, err, took, accounts[15])
 				}
 			})
 			pass(10 * time.Millisecond)

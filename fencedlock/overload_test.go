@@ -193,7 +193,7 @@ func TestOverloadDoesNotHideAFrozenRedis(t *testing.T) {
 			wg.Go(func() {
 				_, err := l.Acquire(expiringIn(t, time.Second), "r", nil)
 				if frozen := time.Since(frozenAt); frozen > 400*time.Millisecond && !errors.Is(err, ErrUnavailable) {
-					t.Errorf("after %v: %v", frozen, err)
+					t.Errorf("got %v when Redis had been frozen for %v, want ErrUnavailable", err, frozen)
 				}
 			})
 			pass(60 * time.Millisecond)

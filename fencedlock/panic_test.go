@@ -100,7 +100,7 @@ func TestReleaseInsideItsHookReturns(t *testing.T) {
 		}})
 		k = mustAcquire(t, l, "r")
 		if err := k.Release(t.Context()); err != nil || again != nil {
-			t.Errorf("got %v, and inside %v", err, again)
+			t.Errorf("Release = %v, and %v inside its hook; want no error from either", err, again)
 		}
 	})
 }
@@ -149,10 +149,10 @@ func TestClaimThatHangsEndsTheAcquire(t *testing.T) {
 		began := time.Now()
 		_, err := l.Acquire(t.Context(), "r", nil)
 		if !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), "ClaimTimeout") || errors.Is(err, ErrLost) {
-			t.Errorf("got %v", err)
+			t.Errorf("got %v, want a context.DeadlineExceeded that names ClaimTimeout, and not ErrLost", err)
 		}
 		if took := time.Since(began); took != DefaultClaimTimeout {
-			t.Errorf("after %v", took)
+			t.Errorf("Acquire took %v, want %v", took, DefaultClaimTimeout)
 		}
 		if m.Live() != 0 {
 			t.Error("nobody holds the lock, and it is there")
@@ -173,7 +173,7 @@ func TestSecondCloseWaitsForTheFirst(t *testing.T) {
 		go func() { first <- l.Close() }()
 		synctest.Wait()
 		if err := l.Close(); err != nil || m.Live() != 0 {
-			t.Errorf("got %v, %d locks left", err, m.Live())
+			t.Errorf("Close = %v with %d locks left, want no error and 0 locks", err, m.Live())
 		}
 		if err := <-first; err != nil {
 			t.Error(err)

@@ -69,7 +69,7 @@ func TestTwoOfFiveNodesDoNotMatter(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
 			defer cancel()
 			if got, err := other.Acquire(ctx, "r", nil); got != nil || !errors.Is(err, fencedlock.ErrUnavailable) {
-				t.Errorf("three harmed: got %v, %v", got, err)
+				t.Errorf("three harmed: got %v, %v; want no lock and ErrUnavailable", got, err)
 			}
 			for _, srv := range servers[:3] {
 				harm.undo(t, srv)
@@ -137,7 +137,7 @@ func TestUnansweredNodesAreGivenBack(t *testing.T) {
 	defer cancel()
 	k, err := l.Acquire(ctx, "r", nil)
 	if k != nil || !errors.Is(err, context.DeadlineExceeded) {
-		t.Errorf("got %v, %v", k, err)
+		t.Errorf("Acquire = %v, %v; want no lock and context.DeadlineExceeded", k, err)
 	}
 	servers[1].Proxy.Heal()
 	for _, srv := range servers[:2] {
@@ -234,7 +234,7 @@ func TestRestartedNodesDoNotVoteAtOnce(t *testing.T) {
 			release(t, k)
 		}
 		if young() && (!errors.Is(err, fencedlock.ErrUnavailable) || errors.Is(err, fencedlock.ErrHeld)) {
-			t.Errorf("%s: %v", when, err)
+			t.Errorf("%s: got %v, want ErrUnavailable and not ErrHeld", when, err)
 		}
 	}
 	refuses(a, "on servers that have just started")
@@ -277,7 +277,7 @@ func TestCopiedClientsAreNoNodes(t *testing.T) {
 		}
 		k, err := quorum(t, clients, &fencedlock.Options{NodesPersist: true}).TryAcquire(t.Context(), c.name, nil)
 		if c.copy != errors.Is(err, fencedlock.ErrConfig) || c.copy != (k == nil) {
-			t.Errorf("%s: %v, %v", c.name, k, err)
+			t.Errorf("%s: TryAcquire = %v, %v; want a lock: %t, ErrConfig: %t", c.name, k, err, !c.copy, c.copy)
 		}
 	}
 }
@@ -354,7 +354,7 @@ func TestTwoMinoritiesHoldNothing(t *testing.T) {
 		k, err := l.Acquire(ctx, "r", nil)
 		cancel()
 		if k != nil || !errors.Is(err, fencedlock.ErrUnavailable) {
-			t.Errorf("side %d: got %v, %v", side, k, err)
+			t.Errorf("side %d: got %v, %v; want no lock and ErrUnavailable", side, k, err)
 		}
 	}
 	last := int64(0)

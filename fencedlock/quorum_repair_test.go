@@ -255,7 +255,7 @@ func TestLostLockIsNotKept(t *testing.T) {
 			f.Wipe()
 		}
 		if err := errors.Join(k.Renew(t.Context()), k.Release(t.Context())); !errors.Is(err, ErrLost) {
-			t.Errorf("got %v", err)
+			t.Errorf("got %v, want ErrLost", err)
 		}
 		pass(2 * DefaultTTL)
 		if n := nodes[0].Live(); n != 0 {

@@ -140,7 +140,7 @@ func TestCallsSkipASlowNodeThatTheyDoNotNeed(t *testing.T) {
 		}
 		pass(500 * time.Millisecond)
 		if n := nodes[1].Count(backendtest.Inspect) + nodes[1].Count(backendtest.Renew); n != 0 {
-			t.Errorf("the slow node got %d requests", n)
+			t.Errorf("the slow node got %d requests, want 0", n)
 		}
 	})
 }

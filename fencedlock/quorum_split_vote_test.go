@@ -90,7 +90,7 @@ func TestThreeWhoSplitVotesHaveAWinner(t *testing.T) {
 				if _, err := l.TryAcquire(t.Context(), "r", nil); err == nil {
 					got.Add(1)
 				} else if !errors.Is(err, ErrHeld) {
-					t.Errorf("%s: %v", label, err)
+					t.Errorf("%s: got %v, want no error or ErrHeld", label, err)
 				}
 			})
 		}

@@ -129,12 +129,12 @@ func TestQuorumRefusesWhatItCannotKeep(t *testing.T) {
 	} {
 		l, err := fencedlock.NewQuorum(c.nodes, &c.opts)
 		if l != nil || !errors.Is(err, fencedlock.ErrInvalidArgument) || !strings.Contains(fmt.Sprint(err), c.word) {
-			t.Errorf("%s: got %v, %v", name, l, err)
+			t.Errorf("%s: NewQuorum = %v, %v; want no Locker and an ErrInvalidArgument that contains %q", name, l, err, c.word)
 		}
 	}
 	for name, opts := range map[string]fencedlock.Options{"Lossy": {Lossy: 1}, "NodesPersist": {NodesPersist: true}} {
 		if l, err := fencedlock.New(good[0], &opts); l != nil || !errors.Is(err, fencedlock.ErrInvalidArgument) {
-			t.Errorf("New with %s: got %v, %v", name, l, err)
+			t.Errorf("New with %s: got %v, %v; want no Locker and ErrInvalidArgument", name, l, err)
 		}
 	}
 	l := quorum(t, good, &fencedlock.Options{TTL: time.Second})
@@ -183,7 +183,8 @@ func TestMajorityIsOfTheConfiguredNodes(t *testing.T) {
 		k, err = l.TryAcquire(t.Context(), "r", nil)
 		e, ok := errors.AsType[*fencedlock.QuorumError](err)
 		if k != nil || !errors.Is(err, fencedlock.ErrUnavailable) || !ok || e.Need != c.need || e.Of != c.nodes || len(e.Nodes) != c.nodes-c.need+1 {
-			t.Errorf("%d of %d nodes, %d lossy: got %v, %v", c.need-1, c.nodes, c.lossy, k, err)
+			t.Errorf("%d of %d nodes, %d lossy: got %v, %v; want no lock, ErrUnavailable and a QuorumError that needs %d of %d nodes and lists %d",
+				c.need-1, c.nodes, c.lossy, k, err, c.need, c.nodes, c.nodes-c.need+1)
 		}
 		for _, srv := range servers {
 			testenv.Eventually(t, patience, "what was accepted is taken back", func() bool { return srv.Do(t, "EXISTS", lockKey) == int64(0) })

@@ -134,7 +134,7 @@ func TestALeaseCountsFromBeforeTheFirstQuestion(t *testing.T) {
 			})
 		}
 		if k, err := l.Acquire(t.Context(), "r", nil); k != nil || !errors.Is(err, ErrLost) {
-			t.Errorf("answered after 990ms of 1s: got %v, %v", k, err)
+			t.Errorf("answered after 990ms of 1s: got %v, %v; want no lock and ErrLost", k, err)
 		}
 		stuck.Store(false)
 		pass(5 * time.Second)
@@ -208,7 +208,7 @@ func TestNothingOfAQuorumIsLeftAfterClose(t *testing.T) {
 			t.Errorf("Close took %v: %v", time.Since(start), err)
 		}
 		if err := <-waiting; !errors.Is(err, ErrClosed) {
-			t.Errorf("the waiter got %v", err)
+			t.Errorf("the waiter got %v, want ErrClosed", err)
 		}
 		start = time.Now()
 		if err := l.Close(); err != nil || time.Since(start) > closeTimeout {

@@ -73,7 +73,7 @@ func TestShortfallOfReplicasGivesTheLockBack(t *testing.T) {
 		k, err := l.Acquire(t.Context(), "r", nil)
 		var short *fencedlock.NotReplicatedError
 		if k != nil || !errors.As(err, &short) || !errors.Is(err, fencedlock.ErrNotReplicated) || short.Want != c.want || short.Got > c.got {
-			t.Errorf("%s: %v, %v", name, k, err)
+			t.Errorf("%s: Acquire = %v, %v; want no lock and a NotReplicatedError with Want = %d and Got <= %d", name, k, err, c.want, c.got)
 		}
 		testenv.Eventually(t, patience, "the lock is given back", func() bool { return g.Master.Do(t, "EXISTS", lockKey) == int64(0) })
 		if c.paused {
@@ -87,7 +87,7 @@ func TestAllReplicasOfNoneIsAShortfall(t *testing.T) {
 	srv := testenv.NewRedis(t)
 	l := locker(t, client(t, srv.Addr()), &fencedlock.Options{Durability: fencedlock.Durability{AllReplicas: true, Timeout: time.Millisecond}})
 	if _, err := l.Acquire(t.Context(), "r", nil); !errors.Is(err, fencedlock.ErrNotReplicated) {
-		t.Errorf("got %v", err)
+		t.Errorf("got %v, want ErrNotReplicated", err)
 	}
 }
 
@@ -98,7 +98,7 @@ func TestServerThatCannotSyncIsNotSetUp(t *testing.T) {
 	k, err := l.Acquire(t.Context(), "r", nil)
 	var config *fencedlock.ConfigError
 	if k != nil || !errors.As(err, &config) || !strings.Contains(config.Need, "7.2") {
-		t.Errorf("got %v, %v", k, err)
+		t.Errorf("Acquire = %v, %v; want no lock and a ConfigError whose Need names 7.2", k, err)
 	}
 	testenv.Eventually(t, patience, "the lock is given back", func() bool { return srv.Do(t, "EXISTS", lockKey) == int64(0) })
 }
@@ -140,7 +140,7 @@ func TestAnswerOfWaitAOFIsCounted(t *testing.T) {
 		l := locker(t, client(t, f.addr), &fencedlock.Options{Durability: fencedlock.Durability{Replicas: 1, Local: true}})
 		k, err := l.Acquire(t.Context(), "r", nil)
 		if ok != (err == nil) || ok != (k != nil) || !ok && !errors.Is(err, fencedlock.ErrNotReplicated) {
-			t.Errorf("%q: %v, %v", reply, k, err)
+			t.Errorf("%q: Acquire = %v, %v; want a lock: %t, ErrNotReplicated: %t", reply, k, err, ok, !ok)
 		}
 	}
 }
@@ -152,7 +152,7 @@ func TestImpossibleDurabilityIsRefused(t *testing.T) {
 		{Replicas: -1}, {Replicas: 1, Timeout: time.Microsecond}, {Replicas: 1, Timeout: time.Second}, {Timeout: -1},
 	} {
 		if _, err := fencedlock.New(rdb, &fencedlock.Options{Durability: d}); !errors.Is(err, fencedlock.ErrInvalidArgument) {
-			t.Errorf("%+v: %v", d, err)
+			t.Errorf("%+v: got %v, want ErrInvalidArgument", d, err)
 		}
 	}
 	ring := redis.NewRing(&redis.RingOptions{})
@@ -184,7 +184,7 @@ func TestWaitThatAFailoverEndsIsTriedAgain(t *testing.T) {
 		})
 		l := locker(t, client(t, f.addr), &fencedlock.Options{Durability: fencedlock.Durability{Replicas: 1}})
 		if k, err := l.Acquire(t.Context(), "r", nil); err != nil || k == nil {
-			t.Errorf("%.20q: %v, %v", refusal, k, err)
+			t.Errorf("%.20q: Acquire = %v, %v; want a lock and no error", refusal, k, err)
 		}
 	}
 }

@@ -152,7 +152,7 @@ func TestStrangeRepliesAreTypedErrors(t *testing.T) {
 			k, err := l.TryAcquire(t.Context(), "r", nil)
 			var strange *fencedlock.ReplyError
 			if k != nil || !errors.As(err, &strange) || !errors.Is(err, fencedlock.ErrUnexpectedReply) {
-				t.Errorf("got %v, %v", k, err)
+				t.Errorf("TryAcquire = %v, %v; want no lock and a ReplyError that matches ErrUnexpectedReply", k, err)
 			}
 			if errors.Is(err, redis.Nil) || errors.Is(err, fencedlock.ErrUnavailable) || errors.Is(err, fencedlock.ErrHeld) {
 				t.Errorf("the error passes for another: %v", err)
@@ -312,7 +312,7 @@ func TestPermanentRefusalsFailAtOnce(t *testing.T) {
 		_, err := l.Acquire(t.Context(), "r", nil)
 		var config *fencedlock.ConfigError
 		if !errors.As(err, &config) || !strings.Contains(config.Need, word) || errors.Is(err, fencedlock.ErrUnavailable) {
-			t.Errorf("%s: %v", text, err)
+			t.Errorf("%s: got %v, want a ConfigError whose Need contains %q, and not ErrUnavailable", text, err, word)
 		}
 		if n := f.scripts(); n != 1 {
 			t.Errorf("%s: %d tries", text, n)
@@ -359,7 +359,7 @@ func TestScriptThatFailsHalfWayLeavesNoLock(t *testing.T) {
 	l := locker(t, client(t, srv.Addr(), minimal(t, srv, "worker", "fenced:*", "pexpire")), nil)
 	srv.Do(t, "SET", counterKey, "9000000000000000")
 	if _, err := l.Acquire(t.Context(), "r", nil); !errors.Is(err, fencedlock.ErrConfig) {
-		t.Errorf("got %v", err)
+		t.Errorf("got %v, want ErrConfig", err)
 	}
 	if got := srv.Do(t, "GET", counterKey); got != "9000000000000001" {
 		t.Errorf("the counter is %v: the script did not fail half-way", got)
@@ -388,7 +388,7 @@ func TestMissingRightsAreNamedAndNothingIsTaken(t *testing.T) {
 		_, err := l.Acquire(t.Context(), "r", nil)
 		var config *fencedlock.ConfigError
 		if !errors.As(err, &config) || config.Need == "" || errors.Is(err, fencedlock.ErrUnavailable) {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: got %v, want a ConfigError with a Need, and not ErrUnavailable", name, err)
 		}
 		if strings.Contains(fmt.Sprint(err), "secret") {
 			t.Errorf("%s: the error has the password: %v", name, err)

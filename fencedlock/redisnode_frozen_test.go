@@ -64,7 +64,7 @@ func TestOperatorsDoNotWaitForAFrozenNode(t *testing.T) {
 		case err := <-done:
 			// The socket may tell an instant before the context does.
 			if !errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, fencedlock.ErrUnavailable) {
-				t.Errorf("%s: %v", name, err)
+				t.Errorf("%s: got %v, want context.DeadlineExceeded or ErrUnavailable", name, err)
 			}
 		case <-time.After(patience):
 			t.Errorf("%s has not returned", name)

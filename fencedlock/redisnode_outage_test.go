@@ -262,7 +262,7 @@ func TestElectOutlivesAnUnknownErrorReply(t *testing.T) {
 	l := locktest.Start(t).Locker(t, nil, faults)
 	faults.Only(locktest.Acquire).FailNext(6, locktest.ServerError("ERR internal error"))
 	if err := l.Elect(t.Context(), "r", nil, noWork); err != nil || faults.Injected() != 6 {
-		t.Errorf("got %v after %d errors", err, faults.Injected())
+		t.Errorf("got %v after %d injected errors, want no error after 6", err, faults.Injected())
 	}
 }
 
@@ -286,7 +286,7 @@ func TestClosedClientEndsElectAndWaits(t *testing.T) {
 		}
 		for _, err := range []error{l.Elect(ctx, "r", nil, noWork), l.Do(ctx, "r", nil, noWork)} {
 			if !errors.Is(err, fencedlock.ErrClosed) || !errors.Is(err, fencedlock.ErrUnavailable) || !errors.Is(err, redis.ErrClosed) {
-				t.Fatalf("%d of %T closed: got %v", len(clients), clients[0], err)
+				t.Fatalf("%d of %T closed: got %v, want ErrClosed, ErrUnavailable and redis.ErrClosed", len(clients), clients[0], err)
 			}
 		}
 	}

@@ -135,7 +135,7 @@ func TestBrokenKeysAreRefusedBeforeAnyWrite(t *testing.T) {
 		_, err := l.Acquire(t.Context(), "r", nil)
 		var config *fencedlock.ConfigError
 		if !errors.As(err, &config) || !errors.Is(err, fencedlock.ErrConfig) || errors.Is(err, fencedlock.ErrUnavailable) {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: got %v, want a ConfigError that matches ErrConfig and not ErrUnavailable", name, err)
 		}
 		if after := dump(t, srv); after != before {
 			t.Errorf("%s: the keys changed from\n%sto\n%s", name, before, after)
@@ -658,7 +658,7 @@ func TestFencesRiseAfterTheCounterHasExpired(t *testing.T) {
 	release(t, first)
 	srv.Do(t, "PEXPIRE", "fenced:{r}:fence", "0")
 	if next := acquire(t, l, "r"); next.Fence().ID <= first.Fence().ID {
-		t.Errorf("got %v after %v", next, first)
+		t.Errorf("got %v after %v, want a higher fence", next, first)
 	}
 }
 
@@ -763,7 +763,7 @@ func TestCallsEndInTimeWhileThePoolIsFull(t *testing.T) {
 			select {
 			case err := <-done:
 				if !errors.Is(err, fencedlock.ErrUnavailable) {
-					t.Errorf("got %v", err)
+					t.Errorf("got %v, want ErrUnavailable", err)
 				}
 			case <-time.After(patience):
 				t.Errorf("it has not returned after %v", patience)
@@ -847,7 +847,7 @@ func TestLimiterThatRefusesHasSentNothing(t *testing.T) {
 	release(t, acquire(t, l, "r"))
 	b.open.Store(true)
 	if _, err := l.TryAcquire(t.Context(), "r", nil); !errors.Is(err, fencedlock.ErrUnavailable) || errors.Is(err, fencedstore.ErrUnknownOutcome) {
-		t.Errorf("got %v", err)
+		t.Errorf("got %v, want ErrUnavailable and not ErrUnknownOutcome", err)
 	}
 }
 
@@ -858,7 +858,7 @@ func TestExhaustedPoolHasSentNothing(t *testing.T) {
 	l := locker(t, rdb, nil)
 	defer occupy(t, rdb)()
 	if _, err := l.TryAcquire(t.Context(), "r", nil); !errors.Is(err, fencedlock.ErrUnavailable) || errors.Is(err, fencedstore.ErrUnknownOutcome) {
-		t.Errorf("got %v", err)
+		t.Errorf("got %v, want ErrUnavailable and not ErrUnknownOutcome", err)
 	}
 }
 

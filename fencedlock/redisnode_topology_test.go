@@ -213,7 +213,7 @@ func TestCheckTriesItsRightsOnEveryShard(t *testing.T) {
 		n.Do(t, "ACL", "SETUSER", "worker", "-pexpire")
 		r, err := locker(t, cluster(t, nodes, login), nil).Check(t.Context())
 		if err != nil || r.Nodes != 3 {
-			t.Fatalf("%v, %v", r, err)
+			t.Fatalf("Check = %v, %v; want a report on 3 nodes and no error", r, err)
 		}
 		at := ""
 		for _, f := range r.Findings {

@@ -394,12 +394,12 @@ func TestNilAndZeroLocksReturnErrors(t *testing.T) {
 		errs = append(errs, s.Err(), s.Release(t.Context()), context.Cause(ctx))
 		cancel()
 		if len(s.Fences()) != 0 {
-			t.Errorf("got %v", s)
+			t.Errorf("got %v, want a set without fences", s)
 		}
 	}
 	for i, err := range errs {
 		if !errors.Is(err, ErrInvalidArgument) {
-			t.Errorf("call %d: got %v", i, err)
+			t.Errorf("call %d: got %v, want ErrInvalidArgument", i, err)
 		}
 	}
 }

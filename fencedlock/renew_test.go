@@ -504,7 +504,7 @@ func TestLockThatWasNotRenewedForASilentServerSaysSo(t *testing.T) {
 		for _, k := range locks {
 			<-k.Done()
 			if lostReason(t, k.Err()) != RenewFailed {
-				t.Fatalf("%v", k.Err())
+				t.Fatalf("got %v, want a loss with the reason RenewFailed", k.Err())
 			}
 		}
 		if err := well.Err(); err != nil {

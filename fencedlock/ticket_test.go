@@ -32,7 +32,7 @@ func TestTicketOfFormat1IsWrittenAndRead(t *testing.T) {
 	}
 	ticket, err := ParseTicket(" \t" + ticketV1 + "\r\n")
 	if err != nil || ticket.Text() != ticketV1 || !slices.Equal(ticket.Resources(), []string{"a", "order/7"}) {
-		t.Errorf("got %v, %v", ticket, err)
+		t.Errorf("ParseTicket = %v, %v; want ticketV1, for a and order/7, and no error", ticket, err)
 	}
 	if size := len(ticketText(1, strings.Repeat("x", fencedstore.MaxResource))); size >= 800 {
 		t.Errorf("a ticket for one resource has %d bytes", size)
@@ -74,7 +74,7 @@ func TestTicketTravelsInMessages(t *testing.T) {
 		t.Errorf("got %v and %v, %v, want %v", viaJSON, viaGob, err, sent)
 	}
 	if err := json.Unmarshal([]byte(`{"Ticket": "x"}`), &viaJSON); !errors.Is(err, ErrInvalidArgument) {
-		t.Errorf("a bad ticket: got %v", err)
+		t.Errorf("a bad ticket: got %v, want ErrInvalidArgument", err)
 	}
 }
 
@@ -90,7 +90,7 @@ func TestTicketIsHiddenInLogs(t *testing.T) {
 	slog.New(slog.NewTextHandler(&out, nil)).Info("", "t", ticket, "p", &ticket, "s", struct{ T Ticket }{ticket})
 	slog.New(slog.NewJSONHandler(&out, nil)).Info("", "t", ticket, "p", &ticket)
 	if text := out.String(); strings.Contains(text, format.TextPrefix) || !strings.Contains(text, `ticket for "a" and 1 more`) {
-		t.Errorf("got\n%s", text)
+		t.Errorf("got\n%s\nwant %q and no %q", text, `ticket for "a" and 1 more`, format.TextPrefix)
 	}
 }
 
@@ -99,7 +99,7 @@ func FuzzParseTicket(f *testing.F) {
 	f.Add(" "+ticketV1[:60], "\x00{%\xff")
 	f.Fuzz(func(t *testing.T, text, resource string) {
 		if ticket, err := ParseTicket(text); err == nil && (ticket.Text() != strings.TrimSpace(text) || len(ticket.Resources()) == 0) || err != nil && !errors.Is(err, ErrInvalidArgument) {
-			t.Errorf("got %q, %v", ticket.Text(), err)
+			t.Errorf("ParseTicket(%q) = %q, %v; want the trimmed text with at least one resource, or ErrInvalidArgument", text, ticket.Text(), err)
 		}
 		if fencedstore.ValidateResource(resource) == nil {
 			if ticket, err := ParseTicket(ticketText(1, resource)); err != nil || !slices.Equal(ticket.Resources(), []string{resource}) {

@@ -116,7 +116,7 @@ func TestMaxWaitLeavesAnOutageToMaxOutage(t *testing.T) {
 				wg.Go(func() {
 					err := call(t.Context(), l, &AcquireOptions{MaxWait: limit})
 					if took := time.Since(began); !errors.Is(err, outage.want) || took < 3*time.Second {
-						t.Errorf("an outage of %v: got %v after %v", outage.length, err, took)
+						t.Errorf("an outage of %v: got %v after %v, want %q after at least 3s", outage.length, err, took, outage.want)
 					}
 				})
 				pass(10 * time.Millisecond)
@@ -169,7 +169,7 @@ func TestElectIgnoresMaxWait(t *testing.T) {
 		var log warningLog
 		err := d.locker(t, Options{MaxWait: maxWait, Logger: log.logger()}).Elect(t.Context(), "r", nil, noWork)
 		if n := log.count("campaign failed"); err != nil || n != 0 {
-			t.Errorf("got %v after %d failed campaigns", err, n)
+			t.Errorf("got %v after %d failed campaigns, want no error after 0", err, n)
 		}
 	})
 }
@@ -199,7 +199,7 @@ func TestMaxWaitKeepsTheOrderThatADeadlineKeeps(t *testing.T) {
 		want := order(expiringIn(t, maxWait), nil)
 		got := order(t.Context(), &AcquireOptions{MaxWait: maxWait})
 		if !slices.Equal(got, want) || got[0] != "own" {
-			t.Errorf("got %v, and %v with a deadline", got, want)
+			t.Errorf(`got the order %v with MaxWait and %v with a deadline, want the same order with "own" first`, got, want)
 		}
 	})
 }
@@ -211,7 +211,7 @@ func TestNegativeMaxWaitIsRefused(t *testing.T) {
 		_, ofCall := deployment(fakeQuorum(1)).locker(t, Options{}).Acquire(t.Context(), "r", &AcquireOptions{MaxWait: -1})
 		for name, err := range map[string]error{"Options.MaxWait": ofLocker, "AcquireOptions.MaxWait": ofCall} {
 			if e, ok := errors.AsType[*ArgumentError](err); !ok || e.Name != name {
-				t.Errorf("%s: got %v", name, err)
+				t.Errorf("%s: got %v, want an ArgumentError with this name", name, err)
 			}
 		}
 	})

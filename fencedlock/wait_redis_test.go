@@ -141,7 +141,7 @@ func TestWaitersOutliveARestartOfRedis(t *testing.T) {
 			t.Fatal("a waiter is stuck")
 		}
 		if a.err != nil || a.lock.Fence().ID <= k.Fence().ID {
-			t.Fatalf("got %v, %v", a.lock, a.err)
+			t.Fatalf("Acquire = %v, %v; want a fence above %d and no error", a.lock, a.err, k.Fence().ID)
 		}
 		release(t, a.lock)
 	}
@@ -187,7 +187,7 @@ func TestStoppedAndKilledProcessesAheadAreOvercome(t *testing.T) {
 			select {
 			case a := <-w:
 				if a.err != nil || a.lock.Fence().ID <= k.Fence().ID {
-					t.Fatalf("got %v, %v", a.lock, a.err)
+					t.Fatalf("Acquire = %v, %v; want a fence above %d and no error", a.lock, a.err, k.Fence().ID)
 				}
 				release(t, a.lock)
 			case <-time.After(patience):
@@ -320,7 +320,7 @@ func TestGrantToAWaiterIsReplicatedToo(t *testing.T) {
 	w := wait(t, srv, locker(t, client(t, srv.Addr()), &fencedlock.Options{Durability: fencedlock.Durability{Replicas: 1}}))
 	release(t, k)
 	if a := <-w; a.lock != nil || !errors.Is(a.err, fencedlock.ErrNotReplicated) {
-		t.Errorf("got %v, %v", a.lock, a.err)
+		t.Errorf("Acquire = %v, %v; want no lock and ErrNotReplicated", a.lock, a.err)
 	}
 	testenv.Eventually(t, patience, "it is given back", func() bool { return srv.Do(t, "EXISTS", lockKey) == int64(0) })
 }

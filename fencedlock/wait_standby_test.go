@@ -145,7 +145,7 @@ func TestLockOfAVanishedProcessEndsAtMaxHold(t *testing.T) {
 			k, err := d.locker(t, Options{}).Acquire(t.Context(), "r", &AcquireOptions{MaxHold: c.maxHold, KeepFor: c.keepFor})
 			pass(c.vanishAt)
 			if err != nil || k.Err() != nil {
-				t.Fatalf("%+v: %v, %v", c, err, k.Err())
+				t.Fatalf("%+v: got %v from Acquire and %v from Err, want no error from either", c, err, k.Err())
 			}
 			crash(k)
 			next := mustAcquire(t, d.locker(t, Options{}), "r")

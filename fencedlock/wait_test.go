@@ -85,7 +85,7 @@ func TestTryAcquireDoesNotOvertake(t *testing.T) {
 		}
 		start := time.Now()
 		if next := <-got; next == nil || time.Since(start) != 0 {
-			t.Errorf("the waiter got %v after %v", next, time.Since(start))
+			t.Errorf("the waiter got %v after %v, want a lock at once", next, time.Since(start))
 		}
 		if m.Queued() != 0 {
 			t.Error("TryAcquire queued")
@@ -233,7 +233,7 @@ func TestWaiterThatNobodyCanTellAsks(t *testing.T) {
 			t.Error(err)
 		}
 		if k := <-got; k == nil || time.Since(start) > backend.FirstLease {
-			t.Errorf("%v after %v", k, time.Since(start))
+			t.Errorf("got %v after %v, want a lock within %v", k, time.Since(start), backend.FirstLease)
 		}
 	})
 }
@@ -258,7 +258,7 @@ func TestFrozenWaiterAheadCostsOneFirstLease(t *testing.T) {
 			t.Error(err)
 		}
 		if k := <-got; k == nil || time.Since(start) > backend.FirstLease+backend.FirstLease/2 {
-			t.Errorf("%v after %v", k, time.Since(start))
+			t.Errorf("got %v after %v, want a lock within %v", k, time.Since(start), backend.FirstLease+backend.FirstLease/2)
 		}
 	})
 }
@@ -280,7 +280,7 @@ func TestDeadWaiterAheadCostsNothing(t *testing.T) {
 			t.Error(err)
 		}
 		if k := <-got; k == nil || time.Since(start) != 0 {
-			t.Errorf("%v after %v", k, time.Since(start))
+			t.Errorf("got %v after %v, want a lock at once", k, time.Since(start))
 		}
 	})
 }
@@ -305,7 +305,7 @@ func TestWaiterThatGivesUpLeavesTheQueue(t *testing.T) {
 		}
 		start := time.Now()
 		if k := <-got; k == nil || time.Since(start) != 0 {
-			t.Errorf("%v after %v", k, time.Since(start))
+			t.Errorf("got %v after %v, want a lock at once", k, time.Since(start))
 		}
 	})
 }
@@ -329,7 +329,7 @@ func TestGrantToAWaiterThatGivesUpIsPassedOn(t *testing.T) {
 		m.DropMessages.Store(false)
 		start := time.Now()
 		if k := <-got; k == nil || time.Since(start) > 2*waitqueue.FirstPoll {
-			t.Errorf("%v after %v", k.Fence(), time.Since(start))
+			t.Errorf("got %v after %v, want a lock within %v", k.Fence(), time.Since(start), 2*waitqueue.FirstPoll)
 		}
 	})
 }

@@ -107,7 +107,7 @@ func TestMaxWaitStarvesNoBusyReplica(t *testing.T) {
 		}
 		served, _ := traffic{1, 40}.run(t, d, time.Second/trafficCapacity, "r")
 		if capacity := trafficCapacity * trafficLength.Seconds(); served < capacity/4 {
-			t.Errorf("one of four replicas got %v of %v turns", served, capacity)
+			t.Errorf("one of four replicas got %v of %v turns, want at least a quarter", served, capacity)
 		}
 	})
 }

@@ -104,7 +104,7 @@ func TestWaitersLearnTogetherThatRedisIsDown(t *testing.T) {
 		var first time.Time
 		for i := range 50 {
 			if err := <-told; !errors.Is(err, ErrUnavailable) {
-				t.Errorf("got %v", err)
+				t.Errorf("got %v, want ErrUnavailable", err)
 			}
 			if i == 0 {
 				first = time.Now()
@@ -128,10 +128,10 @@ func TestWaiterOfARedisThatIsDownIsNotToldWhoHeldBefore(t *testing.T) {
 		defer cancel()
 		_, err := l.Acquire(ctx, "r", nil)
 		if !errors.Is(err, ErrUnavailable) || !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, ErrHeld) {
-			t.Errorf("got %v", err)
+			t.Errorf("got %v, want ErrUnavailable and context.DeadlineExceeded, and not ErrHeld", err)
 		}
 		if err := <-told; !errors.Is(err, ErrUnavailable) {
-			t.Errorf("the first in the line got %v", err)
+			t.Errorf("the first in the line got %v, want ErrUnavailable", err)
 		}
 		m.Fault(nil)
 	})
@@ -149,7 +149,7 @@ func TestFirstWaiterOfARedisThatIsDownIsNotToldWhoHeldBefore(t *testing.T) {
 		time.AfterFunc(time.Second, func() { m.Fault(func(context.Context, *backendtest.Call) error { return backendtest.ErrDown }) })
 		_, err := l.Acquire(ctx, "r", nil)
 		if !errors.Is(err, ErrUnavailable) || !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, ErrHeld) {
-			t.Errorf("got %v", err)
+			t.Errorf("got %v, want ErrUnavailable and context.DeadlineExceeded, and not ErrHeld", err)
 		}
 		m.Fault(nil)
 	})

@@ -301,7 +301,7 @@ func TestRefusalOfAnotherFenceCostsALeaderNothing(t *testing.T) {
 			return context.Cause(ctx)
 		})
 		if err != nil || store.claims != 1 {
-			t.Errorf("got %v after %d claims", err, store.claims)
+			t.Errorf("got %v after %d claims, want no error after 1", err, store.claims)
 		}
 	})
 }
@@ -354,7 +354,7 @@ func TestReplacedLeaderThatReturnsItsRefusalCampaignsAgain(t *testing.T) {
 			return refused
 		})
 		if lost, ok := errors.AsType[*LostError](cause); err != nil || !ok || lost.Reason != Taken {
-			t.Errorf("got %v, after a term that ended with %v", err, cause)
+			t.Errorf("got %v, after a term that ended with %v; want no error, after a loss with the reason Taken", err, cause)
 		}
 	})
 }

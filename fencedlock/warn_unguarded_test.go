@@ -171,7 +171,7 @@ func TestLockThatIsLeftToExpireIsReportedToo(t *testing.T) {
 			<-p.lost
 		})
 		if (len(lines) == 0) != isUsed {
-			t.Errorf("got %q, and the lock was used: %v", lines, isUsed)
+			t.Errorf("got the warnings %q (the lock was used: %t), want a warning for an unused lock and none for a used one", lines, isUsed)
 		}
 	}
 }

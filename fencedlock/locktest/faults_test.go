@@ -162,7 +162,7 @@ func TestOnlyAndHeal(t *testing.T) {
 	}
 	faults.Heal()
 	if err := faulty.Incr(t.Context(), "n").Err(); err != nil {
-		t.Errorf("after Heal: got %v", err)
+		t.Errorf("after Heal: got %v, want no error", err)
 	}
 }
 
@@ -214,7 +214,7 @@ func TestEachActOfALockerHasItsName(t *testing.T) {
 			k := acquire(t, l, resource)
 			faults.Only(only).FailNext(100, errors.New("no"))
 			if err := do(l, k); (err != nil) != (act == only) {
-				t.Errorf("only %s fails: %s got %v", only, act, err)
+				t.Errorf("only %s fails: %s got %v, want an error: %t", only, act, err, act == only)
 			}
 			faults.Heal()
 		}
@@ -270,7 +270,7 @@ func TestLockerSurvivesALostReply(t *testing.T) {
 	}
 	faults.LoseReply(1)
 	if err := k.Release(t.Context()); err != nil || s.Held(resource) {
-		t.Errorf("release: got %v, held %t", err, s.Held(resource))
+		t.Errorf("release: got %v, held %t; want no error and a free resource", err, s.Held(resource))
 	}
 }
 
@@ -313,10 +313,10 @@ func TestTicketsSurviveLostRepliesAndCanBeExpired(t *testing.T) {
 	faults.LoseReply(1)
 	k, err := l.Accept(t.Context(), ticket, nil)
 	if err != nil || faults.Injected() != 2 {
-		t.Fatalf("got %v after %d faults", err, faults.Injected())
+		t.Fatalf("got %v after %d faults, want no error after 2", err, faults.Injected())
 	}
 	if ticket, err = k.HandOver(t.Context(), time.Hour); err != nil || !s.Expire(resource) {
-		t.Fatalf("got %v, or no lock to expire", err)
+		t.Fatalf("HandOver: got %v, want no error and then a lock for Expire to end", err)
 	}
 	if _, err := l.Accept(t.Context(), ticket, nil); !errors.Is(err, fencedlock.ErrTicketGone) {
 		t.Errorf("got %v, want ErrTicketGone", err)

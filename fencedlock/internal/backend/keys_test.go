@@ -31,7 +31,7 @@ func TestKeysNeverCollide(t *testing.T) {
 	owner := NewOwner("p:", "{r}")
 	names, holder := owner.Keys, owner.Holder
 	if b, err := hex.DecodeString(holder); names != NewKeys("p:", "{r}") || err != nil || len(b) != 16 {
-		t.Errorf("got %v and the holder %q", names, holder)
+		t.Errorf("got %v and the holder %q, want %v and 16 bytes in hex", names, holder, NewKeys("p:", "{r}"))
 	}
 }
 

@@ -46,7 +46,7 @@ func grant(t *testing.T, s *Scheduler, terms Terms) *Lease {
 	reply, err := result.Reply, result.Err
 	l := s.NewLease(owner, terms, silentObserver{})
 	if err != nil || !l.Start(reply.Grant, Validity{Start: s.now(), TTL: terms.TTL}) {
-		t.Fatalf("got %+v, %v", reply, err)
+		t.Fatalf("got %+v, %v; want a grant that starts the lease, and no error", reply, err)
 	}
 	return l
 }
@@ -83,6 +83,6 @@ func TestHoldMovesAllLeasesOrNone(t *testing.T) {
 	healthy, lost := grant(t, s, termsFor(time.Hour)), grant(t, s, termsFor(time.Hour))
 	want := lost.Lose(Taken)
 	if i, err := s.Hold(healthy, lost); i != 1 || !errors.Is(err, want) || healthy.State() != Granted {
-		t.Errorf("got %d, %v and state %d", i, err, healthy.State())
+		t.Errorf("Hold = %d, %v, with the healthy lease in state %d; want 1, %v and state %d", i, err, healthy.State(), want, Granted)
 	}
 }

@@ -79,7 +79,7 @@ func TestOneFrozenNodeFailsNoCall(t *testing.T) {
 			nodes[0].Fault(func(ctx context.Context, _ *backendtest.Call) error { return backendtest.Hang(ctx) })
 			r := q.Inspect(deadline.Detach(t.Context(), backendtest.Timeouts.Command), []backend.Keys{backendtest.Keys("r")})[0]
 			if r.Err != nil || len(r.Reply.Nodes) != len(nodes) {
-				t.Errorf("%+v, %v", r.Reply, r.Err)
+				t.Errorf("Inspect = %+v, %v; want %d nodes and no error", r.Reply, r.Err, len(nodes))
 			}
 		})
 	}
@@ -106,7 +106,7 @@ func TestDialToADeadHostDelaysNeitherCallsNorClose(t *testing.T) {
 		start := time.Now()
 		r := q.Inspect(deadline.Within(t.Context(), timeouts.Request()), []backend.Keys{backendtest.Keys("r")})[0]
 		if r.Err != nil || r.Reply.Nodes[0].Err == nil || time.Since(start) > timeouts.Command {
-			t.Errorf("got %+v after %v", r, time.Since(start))
+			t.Errorf("got %+v after %v, want success within %v, with an error for node 0 in the reply", r, time.Since(start), timeouts.Command)
 		}
 		q.Close()
 		if time.Since(start) >= timeouts.Connect {
