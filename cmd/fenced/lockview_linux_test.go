@@ -31,7 +31,7 @@ func TestDisagreementsAreExplained(t *testing.T) {
 		{free, markView{Sessions: []sessionView{{Prepared: "p"}}}, "ROLLBACK PREPARED"},
 	} {
 		if got := explainMismatch(c.status, c.mark); !strings.Contains(got, c.want) || (got == "") != (c.want == "") {
-			t.Errorf("%v: got %q", c, got)
+			t.Errorf("explainMismatch(%v, %+v) = %q, want a text that contains %q (empty: %t)", c.status, c.mark, got, c.want, c.want == "")
 		}
 	}
 }
@@ -40,6 +40,6 @@ func TestTicketIsShownAsWaitingForItsReceiver(t *testing.T) {
 	t.Parallel()
 	view := newLockView(fencedlock.Status{Held: true, FenceID: 10, Label: "ticket of web/7"})
 	if len(view.Notes) != 1 || !strings.Contains(view.Notes[0], "a ticket that waits for its receiver") {
-		t.Errorf("got the notes %q", view.Notes)
+		t.Errorf("got the notes %q, want one note, about a ticket that waits for its receiver", view.Notes)
 	}
 }

@@ -73,7 +73,7 @@ func (m *move) wantQuietSuccess(commands string) {
 	m.t.Helper()
 	out, err := m.command("set -e; " + commands).CombinedOutput()
 	if err != nil || strings.Contains(strings.ToLower(string(out)), "error") {
-		m.t.Fatalf("%s: got %v and %s", commands, err, out)
+		m.t.Fatalf("%s: got %v, want success and no error in the output:\n%s", commands, err, out)
 	}
 }
 

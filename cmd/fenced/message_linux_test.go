@@ -62,7 +62,7 @@ func TestErrorsSpeakToOperators(t *testing.T) {
 		p := testenv.Start(t, s.command("fenced "+c.args))
 		s.wantExit(p, c.code, "^fenced: [^\n]*"+c.want+"[^\n]*\n$")
 		if out := p.Output(); goWords.MatchString(out) || strings.Count(out, c.want) != 1 {
-			t.Errorf("%s: got %s", c.args, out)
+			t.Errorf("%s: got %q, want %q once, and no names of Go", c.args, out, c.want)
 		}
 	}
 }
@@ -84,7 +84,7 @@ func TestErrorsNameTheirCause(t *testing.T) {
 		p := testenv.Start(t, s.command("! fenced "+args))
 		s.wantExit(p, 0, "rights missing.*`fenced grants ")
 		if out := p.Output(); strings.Count(out, "rights missing") > 1 || strings.Count(out, "fenced grants") > 1 || strings.Contains(out, "Marks deleted") {
-			t.Errorf("%s: got %s", args, out)
+			t.Errorf(`%s: got %q, want "rights missing" and "fenced grants" at most once each, and no "Marks deleted"`, args, out)
 		}
 	}
 	s.sql("alter function fencedstore.once rename to gone")

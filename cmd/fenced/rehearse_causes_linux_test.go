@@ -20,7 +20,7 @@ func (s *shell) withSentinels(group *testenv.Sentinels) *shell {
 func wantNo(t *testing.T, p *testenv.Process, text string) {
 	t.Helper()
 	if strings.Contains(unwrapped(p), text) {
-		t.Errorf("got %q in %s", text, p.Output())
+		t.Errorf("got %q, want output without it:\n%s", text, p.Output())
 	}
 }
 

@@ -122,7 +122,7 @@ func TestRehearsalTouchesOnlyItsOwnNames(t *testing.T) {
 		`^(-- ping|begin|commit|rollback|select |with |$)`)
 	wantAll(t, submatches(server.Log(), `<drill>DETAIL: +[pP]arameters: \$1 = (.*)`), `^'[{"]*rehearsal-[0-9a-f]{16}`)
 	if call := regexp.MustCompile(`<drill>LOG:.*(fencedstore\.(raise|forget|evict)\(|pg_(terminate|cancel)_backend\(pid|pg_reload|pg_promote)`).FindString(server.Log()); call != "" {
-		t.Errorf("Postgres got %s", call)
+		t.Errorf("Postgres got %s, want no call that affects other clients", call)
 	}
 	if after := state(); after != before {
 		t.Errorf("the servers had %s, and have %s", before, after)

@@ -160,6 +160,6 @@ func TestOutageIsReportedOnce(t *testing.T) {
 	s.redis.Kill(t)
 	s.wantExit(p, 76, "job was ended")
 	if out := p.Output(); strings.Count(out, "renewal failed\"") > 1 || strings.Count(out, "not recorded") != 1 {
-		t.Errorf("got %s", out)
+		t.Errorf(`got %q, want "renewal failed" at most once and "not recorded" once`, out)
 	}
 }

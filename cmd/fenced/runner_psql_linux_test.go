@@ -21,7 +21,7 @@ func TestPsqlIsFenced(t *testing.T) {
 	// Redis still has the lock, and psql exits with 0.
 	s.want("fenced run job -- "+psql+"-c 'select fencedstore.raise()' "+insert+" -c 'select'", 76, "ERROR.*\nfenced: .*is stale")
 	if got := s.sql("table t"); got != "[[v]]" {
-		t.Errorf("got %s", got)
+		t.Errorf("got the rows %s, want [[v]]", got)
 	}
 }
 
@@ -37,7 +37,7 @@ func TestSuccessorEvictsAStoppedPsql(t *testing.T) {
 	first.Resume(t)
 	s.wantExit(first, 76, "lost")
 	if got := s.sql("table t"); got != "[[second]]" {
-		t.Errorf("got %s", got)
+		t.Errorf("got the rows %s, want [[second]]", got)
 	}
 }
 

@@ -227,7 +227,7 @@ func TestCommandLineIsNeverStored(t *testing.T) {
 	s.want("printf '\\0' >sesame; chmod +x sesame; fenced run c -- ./sesame 2>/dev/null", 126, "")
 	stored := fmt.Sprint(s.redis.Do(t, "EVAL", "return redis.call('MGET', unpack(redis.call('KEYS', 'fenced:run/*')))", "0"))
 	if strings.Contains(stored, "sesame") || !strings.Contains(stored, `"exit_code":126`) {
-		t.Errorf("got %s", stored)
+		t.Errorf(`got the records %s, want exit code 126 and no "sesame"`, stored)
 	}
 }
 

@@ -21,7 +21,8 @@ func TestTTLMustAlsoSuitAJobOfRun(t *testing.T) {
 		w := &watch{rehearsal: &rehearsal{}, monitors: []*monitor{{outageTracker: &outageTracker{count: 1, longest: c.outage}, canary: &canary{}}}}
 		w.Lock.TTL = c.ttl
 		if got := w.ttlVerdict(); got.Outcome != c.outcome || !strings.Contains(got.Remedy, c.remedy) {
-			t.Errorf("%+v: got %+v", c, got)
+			t.Errorf("an outage of %v with a TTL of %v: got %+v, want the outcome %v and a remedy that contains %q",
+				c.outage, c.ttl, got, c.outcome, c.remedy)
 		}
 	}
 }

@@ -18,7 +18,7 @@ func TestLibpqVariables(t *testing.T) {
 	}
 	for _, address := range []string{"service=a host=b", "host=a sslpassword=b"} {
 		if _, err := libpqVariables(address); err == nil || !strings.HasPrefix(err.Error(), "--pg-env") {
-			t.Errorf("%s: got %v", address, err)
+			t.Errorf("libpqVariables(%q): got %v, want an error that begins with --pg-env", address, err)
 		}
 	}
 }
