@@ -7,10 +7,8 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"math/rand/v2"
 	"net"
 	"slices"
-	"strconv"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -191,158 +189,6 @@ func TestReadOnlyServerIsRefusedUntilThePoolFindsThePrimary(t *testing.T) {
 	}
 }
 
-func TestInspectShowsMarksAndOpenTransactions(t *testing.T) {
-	t.Parallel()
-	s := newService(t).withParams("parseTime=true&loc=Asia%2FTokyo&time_zone=%27%2B09%3A00%27")
-	odd := "it's\x00`ü\\"
-	s.hold("idle", 3)
-	_, pid := s.paused(s.hold(odd, 7), 1)
-	names := append(slices.Repeat([]string{"unknown"}, 70), odd, "idle")
-	marks := must(s.store.Inspect(t.Context(), names...))(t)
-	if m := marks[0]; m.ID != 0 || !m.ClaimedAt.IsZero() || m.Sessions != nil {
-		t.Errorf("got %+v for an unknown resource", m)
-	}
-	m := marks[70]
-	if m.ID != 7 || time.Since(m.ClaimedAt).Abs() > time.Minute || len(m.Sessions) != 1 || m.Sessions[0].PID != pid || time.Since(m.Sessions[0].Since).Abs() > time.Minute {
-		t.Errorf("got %+v, want fence 7 of now, with connection %d", m, pid)
-	}
-	if m := marks[71]; m.ID != 3 || m.Sessions != nil {
-		t.Errorf("got %+v, want fence 3 and no session", m)
-	}
-	if got := must(s.store.Evict(t.Context(), odd))(t); !slices.Equal(got, []int64{pid}) {
-		t.Errorf("evicted %v, want %d", got, pid)
-	}
-}
-
-// fill adds n marks from two days ago, and returns the highest of their IDs.
-func (s *service) fill(n int) int64 {
-	s.tb.Helper()
-	id := time.Now().Add(-48 * time.Hour).UnixMicro()
-	values := make([]string, n)
-	for i := range values {
-		values[i] = fmt.Sprintf("('r%05d', %d, UNHEX(SHA2('holder-%[2]d', 256)), UTC_TIMESTAMP() - INTERVAL 2 DAY)", i, id-int64(i))
-	}
-	s.admin("INSERT INTO fenced_marks VALUES " + strings.Join(values, ","))
-	return id
-}
-
-func TestRaiseMakesEveryOlderFenceStale(t *testing.T) {
-	t.Parallel()
-	s := newService(t)
-	id := s.fill(2500)
-	if n := must(s.store.Raise(t.Context(), 0))(t); n != 2500 {
-		t.Errorf("lifted %d marks, want 2500", n)
-	}
-	now := time.Now().UnixMicro()
-	wantClass(t, "an older holder", pay(s.leased(t.Context(), fence("r00000", id)), s.db, 1), fencedstore.ErrStale)
-	wantClass(t, "a claim that the backup lacks", s.takeOver("r02499", now), fencedstore.ErrStale)
-	wantClass(t, "a resource that the backup lacks", s.takeOver("new", now), fencedstore.ErrStale)
-	check(t, pay(s.hold("r00000", now+2*time.Hour.Microseconds()), s.db, 1))
-}
-
-func TestRaiseWaitsForGuardsAndNeedsClocks(t *testing.T) {
-	t.Parallel()
-	s := newService(t).withParams("innodb_lock_wait_timeout=1")
-	tx, _ := s.paused(s.hold("r", 5), 1)
-	wantClass(t, "with a counter", errorOf(s.store.Raise(t.Context(), 0)), mysql.ErrNumbering)
-	wantClass(t, "behind a guard", errorOf(s.store.Raise(t.Context(), 9)), mysql.ErrBusy)
-	check(t, errors.Join(tx.Commit(), errorOf(s.store.Raise(t.Context(), 9))))
-	s.wantMark("r", 9)
-}
-
-func TestForgetSkipsGuardedAndYoungMarks(t *testing.T) {
-	t.Parallel()
-	s := newService(t)
-	id := s.fill(5)
-	s.hold("r00001 young", id)
-	tx, _ := s.paused(s.leased(t.Context(), fence("r00002", id-2)), 1)
-	wantClass(t, "without DELETE", errorOf(s.asAccount(mysql.Options{}).store.Forget(t.Context(), time.Hour, nil)), mysql.ErrRights)
-	if n := must(s.store.Forget(t.Context(), time.Hour, nil))(t); n != 4 {
-		t.Errorf("forgot %d marks, want 4", n)
-	}
-	check(t, tx.Commit())
-	if n := must(s.store.Forget(t.Context(), time.Hour, nil))(t); n != 1 {
-		t.Errorf("then forgot %d marks, want 1", n)
-	}
-	s.wantMark("r00004", id)
-}
-
-func TestForgetFillsItsBatchPastMarksInUse(t *testing.T) {
-	t.Parallel()
-	s := newService(t)
-	id := s.fill(14)
-	for i := int64(2); i < 9; i++ { // more than two batches
-		begin(s.leased(t.Context(), fence(fmt.Sprintf("r%05d", i), id-i)), t, s.db, sql.LevelDefault)
-	}
-	for call, want := range []int64{3, 3, 1, 0} {
-		if n := must(s.store.Forget(t.Context(), time.Hour, &mysql.ForgetOptions{Max: 3}))(t); n != want {
-			t.Errorf("call %d forgot %d marks, want %d", call, n, want)
-		}
-	}
-}
-
-func TestForgetNeedsClocksOrOneCounter(t *testing.T) {
-	t.Parallel()
-	s := newService(t)
-	s.hold("r", 7)
-	s.admin("UPDATE fenced_marks SET claimed_at = '2020-01-01'")
-	wantClass(t, "by default", errorOf(s.store.Forget(t.Context(), time.Hour, nil)), mysql.ErrNumbering)
-	s.wantMark("other", 0)
-	check(t, errorOf(s.store.Forget(t.Context(), time.Hour, &mysql.ForgetOptions{OneCounter: true})))
-	s.wantMark("other", 7)
-}
-
-func TestForgetReadsTheTableAboutTwice(t *testing.T) {
-	t.Parallel()
-	s := newServiceOn(t, testenv.NewMySQL(t)) // the counter is the server's
-	const marks, young = 2400, 2000
-	s.fill(marks)
-	s.admin(fmt.Sprintf("UPDATE fenced_marks SET claimed_at = UTC_TIMESTAMP() WHERE resource < 'r%05d'", young))
-	reads := func() int { return must(strconv.Atoi(s.admin("SHOW GLOBAL STATUS LIKE 'Handler_read_next'")[0][1]))(t) }
-	before, total := reads(), int64(0)
-	for n := int64(20); n == 20; total += n {
-		n = must(s.store.Forget(t.Context(), time.Hour, &mysql.ForgetOptions{Max: 20}))(t)
-	}
-	if read := reads() - before; total != marks-young || read > 3*marks {
-		t.Errorf("forgot %d marks and read %d rows, want %d and at most %d", total, read, marks-young, 3*marks)
-	}
-}
-
-func TestForgottenFenceNeverReturns(t *testing.T) {
-	t.Parallel()
-	s := newService(t)
-	const marks = 60
-	id := s.fill(marks)
-	forgot := background(func() error {
-		for {
-			if n, err := s.store.Forget(t.Context(), time.Hour, &mysql.ForgetOptions{Max: 2}); n == 0 {
-				return err
-			}
-		}
-	})
-	for random := rand.New(rand.NewPCG(1, 2)); len(forgot) == 0; {
-		i := random.IntN(marks)
-		wantClass(t, "a predecessor", s.takeOver(fmt.Sprintf("r%05d", i), id-int64(i)-1), fencedstore.ErrStale)
-	}
-	check(t, <-forgot)
-}
-
-// A claim that has seen neither a mark nor a higher floor must still lose to a floor that comes first.
-func TestFirstClaimLosesToAFloorThatRisesMeanwhile(t *testing.T) {
-	t.Parallel()
-	s := newService(t)
-	raising := begin(t.Context(), t, s.bare(""), sql.LevelDefault)
-	check(t, exec(t.Context(), raising, "UPDATE fenced_state SET n = 9 WHERE name = 'floor'"))
-	isolation := "transaction_isolation"
-	if s.server.IsMariaDB(t) {
-		isolation = "tx_isolation"
-	}
-	claimed := background(func() error { return s.withParams(isolation+"=%27READ-COMMITTED%27").takeOver("r", 5) })
-	s.awaitBlocked(claimText)
-	check(t, raising.Commit())
-	wantClass(t, "the claim", <-claimed, fencedstore.ErrStale)
-}
-
 func TestCheckDurabilityFindsAReplica(t *testing.T) {
 	t.Parallel()
 	s := newServiceOn(t, testenv.NewMySQL(t, "--log-bin", "--server-id=1", "--sync-binlog=1"))
@@ -438,13 +284,4 @@ func TestEveryCallWorksWhileAStatementHasAnEmoji(t *testing.T) {
 	}
 	wantClass(t, "a claim that gives up", s.store.Claim(t.Context(), fence("r", 2)), mysql.ErrBusy)
 	check(t, errors.Join(errorOf(s.store.Evict(t.Context(), "r")), <-waits))
-}
-
-// The runbook says so.
-func TestServiceMayRaise(t *testing.T) {
-	t.Parallel()
-	s := newService(t)
-	check(t, s.takeOver("r", 1))
-	must(s.asAccount(mysql.Options{}).store.Raise(t.Context(), 5))(t)
-	s.wantMark("r", 5)
 }

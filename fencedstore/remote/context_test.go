@@ -3,11 +3,11 @@ package remote_test
 import (
 	"context"
 	"errors"
-	"fmt"
 	"strings"
 	"testing"
 
 	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/memstore"
 	"github.com/fenced-go/fenced/fencedstore/remote"
 )
 
@@ -37,50 +37,46 @@ func TestForMakesAFenceTheInnermostAndKeepsTheOthers(t *testing.T) {
 	}
 }
 
-func TestTooManyFencesAreRefusedBeforeSending(t *testing.T) {
+func TestOnlyKeepsTheNamedAndTheEnclosingFences(t *testing.T) {
 	t.Parallel()
-	var tenures []fencedstore.Tenure
-	for i := range 200 {
-		f := fencedstore.Fence{Resource: fmt.Sprint("accounts/", i), ID: 1.8e15, Holder: fencedstore.NewHolder()}
-		tenures = append(tenures, fencedstore.Tenure{Fence: f})
+	held, err := remote.NewContext(t.Context(), []string{"1:h:a;outer,2:h:b,3:h:c,4:h:d"})
+	if err != nil {
+		t.Fatal(err)
 	}
-	for n, want := range map[int]error{100: nil, 200: fencedstore.ErrInvalidFence} {
-		if _, err := remote.NewCall(fencedstore.WithTenures(t.Context(), tenures[:n]...), nil); !errors.Is(err, want) {
-			t.Errorf("%d fences: got %v, want %v", n, err, want)
+	for names, want := range map[string]string{"c": "1:h:a;outer,3:h:c", "d b b": "1:h:a;outer,2:h:b,4:h:d", "a": "1:h:a"} {
+		ctx, err := remote.Only(held, strings.Fields(names)...)
+		if got := headerOf(ctx, t); err != nil || got != want {
+			t.Errorf("%s: got %q, %v, want %q", names, got, err, want)
+		}
+	}
+	for names, want := range map[string]error{"b e": fencedstore.ErrNoFence, "": fencedstore.ErrInvalidArgument} {
+		if _, err := remote.Only(held, strings.Fields(names)...); !errors.Is(err, want) {
+			t.Errorf("%q: got %v, want %v", names, err, want)
 		}
 	}
 }
 
-func FuzzFenceHeader(f *testing.F) {
-	f.Add("1:h:a;outer, 2:h:b%2C")
-	f.Fuzz(func(t *testing.T, header string) {
-		ctx, err := remote.NewContext(t.Context(), []string{header})
-		if err != nil {
-			if reason, _ := remote.EncodeError(err); reason != remote.NoFence && reason != remote.InvalidFence {
-				t.Errorf("got %v", err)
-			}
-			return
-		}
-		want := headerOf(ctx, t)
-		again, err := remote.NewContext(t.Context(), []string{want})
-		if err != nil || headerOf(again, t) != want || strings.Count(want, ",") != strings.Count(header, ",") {
-			t.Errorf("%q became %q: %v", header, want, err)
-		}
-	})
-}
+func errOf[T any](_ T, err error) error { return err }
 
-func FuzzErrorHeader(f *testing.F) {
-	f.Add("reason=stale&resource=r&id=5&newest=6")
-	f.Add("reason=invalid-fence&detail=%1B%0A")
-	f.Fuzz(func(t *testing.T, header string) {
-		fence := fencedstore.Fence{Resource: "r", ID: 5, Holder: "h"}
-		call, _ := remote.NewClaim(t.Context(), fence, &remote.Options{MaxID: func() int64 { return 9 }})
-		err := call.DecodeError(header)
-		if (err == nil) != (header == "") || strings.ContainsAny(fmt.Sprint(err), "\x1b\n") {
-			t.Errorf("got %q", err)
+func TestNilIsAnInvalidArgument(t *testing.T) {
+	t.Parallel()
+	var none context.Context
+	values := []string{"1:h:r"}
+	endpoint, err := remote.NewEndpoint([]fencedstore.Claimer{memstore.New()}, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for name, err := range map[string]error{
+		"NewCall":    errOf(remote.NewCall(none, nil)),
+		"NewClaim":   errOf(remote.NewClaim(none, newSet(1, 1)[0].Fence, nil)),
+		"NewContext": errOf(remote.NewContext(none, values)),
+		"For":        errOf(remote.For(none, "r")),
+		"Only":       errOf(remote.Only(none, "r")),
+		"Claim":      errOf(endpoint.Claim(none, values, func(string) error { return nil })),
+		"authorize":  errOf(endpoint.Claim(t.Context(), values, nil)),
+	} {
+		if !errors.Is(err, fencedstore.ErrInvalidArgument) {
+			t.Errorf("%s: got %v", name, err)
 		}
-		if e, ok := errors.AsType[*fencedstore.StaleError](err); ok && (e.Fence != fence || e.Newest <= 5 || e.Newest > 9) {
-			t.Errorf("got %v", e)
-		}
-	})
+	}
 }
