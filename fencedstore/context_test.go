@@ -97,11 +97,11 @@ func TestCauseIsNoVerdictOnAnotherCall(t *testing.T) {
 		ctx, cancel := context.WithCancelCause(t.Context())
 		cancel(cause)
 		if got := fencedstore.Cause(ctx); errors.Is(got, cause) != kept || got.Error() != cause.Error() || !errors.Is(got, fencedstore.Cause(ctx)) {
-			t.Errorf("cause %v: got %v", cause, got)
+			t.Errorf("cause %v: got %v, want the same text, the same error from each call, and errors.Is(got, cause) = %v", cause, got, kept)
 		}
 	}
 	if got := fencedstore.Cause(t.Context()); got != nil {
-		t.Errorf("of a context that lives: got %v", got)
+		t.Errorf("of a context that lives: got %v, want nil", got)
 	}
 }
 
@@ -178,7 +178,7 @@ func TestReleasedOuterFenceIsLeftOutWhileTheInnerIsHeld(t *testing.T) {
 	} {
 		ctx := fencedstore.WithTenures(fencedstore.WithTenures(t.Context(), tenure("a", 1, &c.outer)), tenure("b", 1, &c.inner))
 		if got := carried(ctx); got != c.want {
-			t.Errorf("%+v: got %q", c, got)
+			t.Errorf("%+v: got %q, want %q", c, got, c.want)
 		}
 	}
 }

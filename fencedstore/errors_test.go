@@ -84,7 +84,7 @@ func TestSentinelsHaveThePackagePrefixOnce(t *testing.T) {
 	t.Parallel()
 	for name, err := range sentinels {
 		if got := err.Error(); !strings.HasPrefix(got, "fencedstore: ") || strings.Count(got, "fencedstore") != 1 {
-			t.Errorf("%s: got %q", name, got)
+			t.Errorf("%s: got %q, want the package's name once, as the prefix", name, got)
 		}
 	}
 }

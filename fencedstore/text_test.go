@@ -31,7 +31,7 @@ func TestStringEscapesAllButPlainBytes(t *testing.T) {
 			t.Errorf("got %s, want %s", got, tt.want)
 		}
 		if got, err := fencedstore.ParseFence(tt.want); err != nil || got != tt.fence {
-			t.Errorf("ParseFence(%s): got %v, %v", tt.want, got, err)
+			t.Errorf("ParseFence(%s): got %v, %v; want %v and no error", tt.want, got, err, tt.fence)
 		}
 	}
 }

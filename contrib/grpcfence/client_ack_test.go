@@ -34,7 +34,7 @@ func TestClientInsistsOnAnAcknowledgement(t *testing.T) {
 		wantErr(t, call(t.Context(), dialStrict(t, skipped.addr)), success)
 		err := call(fenced(t), dialStrict(t, skipped.addr))
 		if !errors.Is(err, remote.ErrNotAcknowledged) || !errors.Is(err, fencedstore.ErrUnknownOutcome) || status.Code(err) != codes.Unknown {
-			t.Errorf("%s: got %v", kind, err)
+			t.Errorf("%s: got %v, want ErrNotAcknowledged and ErrUnknownOutcome with code Unknown", kind, err)
 		}
 	}
 	_, err := healthpb.NewHealthClient(dialStrict(t, newReplica(t, memstore.New()).conn.Target())).Check(fenced(t), &healthpb.HealthCheckRequest{})

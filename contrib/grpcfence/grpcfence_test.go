@@ -194,7 +194,7 @@ func TestOpenStreamIsRefusedAfterANewerClaim(t *testing.T) {
 	wantErr(t, newer.CloseSend(), nil)
 	_, end := newer.Recv()
 	if got, _ := p.Read(ctx, "k"); string(got) != "second" || end != io.EOF { //nolint:errorlint // callers compare with ==
-		t.Errorf("got %q, and at the end %v", got, end)
+		t.Errorf("got %q, and at the end %v; want %q and io.EOF", got, end, "second")
 	}
 }
 
@@ -209,12 +209,12 @@ func TestBadFencesDoNotReachTheHandler(t *testing.T) {
 		_, streamErr := stream.Recv()
 		_, unaryErr := p.client.UnaryCall(ctx, &pb.SimpleRequest{})
 		if status.Code(streamErr) != codes.InvalidArgument || status.Code(unaryErr) != codes.InvalidArgument {
-			t.Errorf("%.20q: got %v and %v", values, streamErr, unaryErr)
+			t.Errorf("%.20q: got %v and %v, want code InvalidArgument from the stream and the unary call", values, streamErr, unaryErr)
 		}
 		// The context's fence replaces them, and the handler's own error passes.
 		_, err = p.client.UnaryCall(fencedstore.NewContext(ctx, fence(1)), &pb.SimpleRequest{})
 		if status.Code(err) != codes.OutOfRange || errors.Is(err, fencedstore.ErrUnknownOutcome) {
-			t.Errorf("got %v", err)
+			t.Errorf("got %v, want code OutOfRange and no ErrUnknownOutcome", err)
 		}
 	}
 }
@@ -225,7 +225,7 @@ func TestUnfencedMethodsNeedNoFence(t *testing.T) {
 	_, err := healthpb.NewHealthClient(p.conn).Check(t.Context(), &healthpb.HealthCheckRequest{})
 	wantErr(t, err, nil)
 	if _, err := p.client.UnimplementedCall(t.Context(), &pb.Empty{}); status.Code(err) != codes.Unimplemented {
-		t.Errorf("got %v", err)
+		t.Errorf("got %v, want code Unimplemented", err)
 	}
 }
 

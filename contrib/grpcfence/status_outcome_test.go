@@ -134,7 +134,8 @@ func TestLostCommitIsNotRetried(t *testing.T) {
 			s := startService(t, grpcfence.ServerOptions(nil), failingOnce(lost, nil))
 			err := call(fenced(t), dial(t, s.addr, retry))
 			if !errors.Is(err, fencedstore.ErrUnknownOutcome) || s.runs.Load() != 1 || status.Convert(err).Message() != "fence: unknown-outcome" {
-				t.Errorf("%s, %s: got %v after %d runs", name, kind, err, s.runs.Load())
+				t.Errorf("%s, %s: got %v after %d runs, want ErrUnknownOutcome with the message %q after 1",
+					name, kind, err, s.runs.Load(), "fence: unknown-outcome")
 			}
 		}
 	}
@@ -173,7 +174,7 @@ func TestOversizedResponseIsAnUnknownOutcome(t *testing.T) {
 		s := startService(t, append(grpcfence.ServerOptions(nil), grpc.MaxSendMsgSize(limit)), returning(nil))
 		_, err := pb.NewTestServiceClient(dial(t, s.addr)).UnaryCall(fenced(t), &pb.SimpleRequest{ResponseSize: 1 << 12}, grpc.MaxCallRecvMsgSize(1<<11))
 		if !errors.Is(err, fencedstore.ErrUnknownOutcome) || status.Code(err) != codes.ResourceExhausted {
-			t.Errorf("got %v", err)
+			t.Errorf("got %v, want ErrUnknownOutcome with code ResourceExhausted", err)
 		}
 	}
 }
@@ -186,7 +187,8 @@ func TestNoRetryIsRefused(t *testing.T) {
 			err := callUnary(fenced(t), dial(t, s.addr, retry))
 			if !errors.Is(err, fencedstore.ErrUnknownOutcome) || errors.Is(err, fencedstore.ErrStale) || errors.Is(err, fencedstore.ErrNoFence) ||
 				status.Code(err) != codes.Unknown || s.runs.Load() != 2 {
-				t.Errorf("%s: got %v, %v after %d runs", name, status.Code(err), err, s.runs.Load())
+				t.Errorf("%s: got %v, %v after %d runs; want code Unknown and ErrUnknownOutcome, not ErrStale or ErrNoFence, after 2",
+					name, status.Code(err), err, s.runs.Load())
 			}
 		}
 	}
@@ -199,7 +201,7 @@ func TestCallThatWasNeverSentIsNoUnknownOutcome(t *testing.T) {
 	wantErr(t, err, nil)
 	for _, err := range []error{callUnary(fenced(t), conn), callStream(fenced(t), conn), claimer.Claim(t.Context(), fence(1))} {
 		if status.Code(err) != codes.Unavailable || errors.Is(err, fencedstore.ErrUnknownOutcome) {
-			t.Errorf("got %v", err)
+			t.Errorf("got %v, want code Unavailable and no ErrUnknownOutcome", err)
 		}
 	}
 }
@@ -234,7 +236,7 @@ func TestLargeSetReachesTheHandlerWhole(t *testing.T) {
 	s := startService(t, grpcfence.ServerOptions(nil), func(ctx context.Context) error {
 		ctx, err := remote.For(ctx, set[500].Fence.Resource)
 		if inner, _ := fencedstore.Tenures(ctx); err != nil || len(inner) != len(set) {
-			t.Errorf("got %d fences, %v", len(inner), err)
+			t.Errorf("got %d fences, %v; want %d and no error", len(inner), err, len(set))
 		}
 		return &fencedstore.StaleError{Fence: set[500].Fence, Newest: 1.9e15}
 	})
@@ -249,7 +251,7 @@ func TestNilContextIsAnInvalidArgument(t *testing.T) {
 	var none context.Context
 	for kind, call := range calls {
 		if err := call(none, conn); !errors.Is(err, fencedstore.ErrInvalidArgument) || status.Code(err) != codes.InvalidArgument {
-			t.Errorf("%s: got %v", kind, err)
+			t.Errorf("%s: got %v, want ErrInvalidArgument with code InvalidArgument", kind, err)
 		}
 	}
 }

@@ -116,7 +116,7 @@ func runQueryTests(t *testing.T, tests ...object) {
 	}
 	text, err := json.Marshal(object{"tests": tests}) // JSON is YAML
 	if err != nil || len(tests) == 0 {
-		t.Fatalf("got %d tests, %v", len(tests), err)
+		t.Fatalf("got %d tests, %v; want at least 1 and no error", len(tests), err)
 	}
 	file := filepath.Join(t.TempDir(), "tests.yaml")
 	if err := os.WriteFile(file, text, 0o600); err != nil {

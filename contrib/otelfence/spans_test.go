@@ -103,7 +103,7 @@ func TestSpansOfASetAreBounded(t *testing.T) {
 	wantErr(t, s.DoMany(t.Context(), names, nil, func(context.Context, []fencedstore.Fence) error { return nil }), nil)
 	s.wantMetrics(t, "lock.hold.duration{} 1000", "lock.wait.duration{fenced.outcome=acquired} 1000")
 	if spans := s.spans.Ended(); len(spans) != 3*16 || !slices.Contains(spans[0].Attributes(), attribute.Int("fenced.set.size", 1000)) {
-		t.Fatalf("got %d spans, the first with %v", len(spans), spans[0].Attributes())
+		t.Fatalf("got %d spans, the first with %v; want %d, the first with fenced.set.size 1000", len(spans), spans[0].Attributes(), 3*16)
 	}
 
 	_, err := s.Acquire(t.Context(), "999", nil)
@@ -143,7 +143,7 @@ func TestEvictionIsAnEvent(t *testing.T) {
 	fencedstore.ReportEviction(job, fencedstore.Fence{Resource: "r", ID: 1}, 2)
 	span.End()
 	if events := s.spans.Ended()[0].Events(); len(events) != 1 || events[0].Name != "fenced.evicted" {
-		t.Errorf("got the events %v", events)
+		t.Errorf("got the events %v, want only fenced.evicted", events)
 	}
 }
 
@@ -154,6 +154,6 @@ func TestFailedWaitHasNoFenceID(t *testing.T) {
 	_, err = s.TryAcquire(t.Context(), "r", nil)
 	wantErr(t, err, fencedlock.ErrHeld)
 	if attrs := s.spans.Ended()[2].Attributes(); slices.Contains(attrs, attribute.Int64("fenced.fence_id", 0)) {
-		t.Errorf("got %v", attrs)
+		t.Errorf("got the attributes %v, want no fenced.fence_id of 0", attrs)
 	}
 }

@@ -130,7 +130,8 @@ func TestLostLockAndItsRefusedWrite(t *testing.T) {
 		}
 	}
 	if got != "fenced.claim:Unset fenced.wait:Unset fenced.wait:Unset fenced.claim:Unset fenced.hold:Error " || !spans[4].StartTime().Before(spans[2].EndTime()) {
-		t.Errorf("got spans %s, with the hold from %v", got, spans[4].StartTime())
+		t.Errorf("got spans %s, with the hold from %v; want claim, wait, wait, claim (all Unset) and hold (Error), with the hold from before %v",
+			got, spans[4].StartTime(), spans[2].EndTime())
 	}
 	if !slices.Contains(spans[4].Attributes(), attribute.String("error.type", "lost")) {
 		t.Errorf("the lost hold has %v", spans[4].Attributes())

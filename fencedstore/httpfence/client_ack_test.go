@@ -42,7 +42,7 @@ func TestClientInsistsOnAnAcknowledgement(t *testing.T) {
 	} {
 		_, err := send(ctx, client, c.method, url+c.path, nil)
 		if (err != nil) != c.ignored || errors.Is(err, remote.ErrNotAcknowledged) != c.ignored || errors.Is(err, fencedstore.ErrUnknownOutcome) != c.unknown {
-			t.Errorf("%v: got %v", c, err)
+			t.Errorf("%s %s: got %v; want ErrNotAcknowledged (otherwise nil): %v, ErrUnknownOutcome: %v", c.method, c.path, err, c.ignored, c.unknown)
 		}
 	}
 	_, err = send(t.Context(), client, http.MethodPost, url+"/bare", nil)

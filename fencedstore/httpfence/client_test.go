@@ -104,10 +104,10 @@ func TestResponsesThatBecomeErrors(t *testing.T) {
 			status = e.Code
 		}
 		if !errors.Is(err, c.want) || c.header == "" && status != c.status {
-			t.Errorf("%v: got %d, %v", c, status, err)
+			t.Errorf("%v: got status %d and error %v, want error %v and, without a Fence-Error header, status %d", c, status, err, c.want, c.status)
 		}
 		if _, err := send(t.Context(), newClient(t, url), c.method, url, nil); (err != nil) != (c.status == 428) {
-			t.Errorf("%v without a fence: got %v", c, err)
+			t.Errorf("%v without a fence: got %v, want an error if and only if the status is 428", c, err)
 		}
 	}
 }
@@ -122,7 +122,7 @@ func TestClaimBelievesOnlyAClaimEndpoint(t *testing.T) {
 		c, err := httpfence.NewClaimer(nil, url, nil)
 		wantErr(t, err, nil)
 		if err := c.Claim(t.Context(), fence); err == nil || errors.Is(err, fencedstore.ErrStale) {
-			t.Errorf("got %v", err)
+			t.Errorf("Claim = %v, want an error other than ErrStale", err)
 		}
 	}
 }
@@ -134,7 +134,7 @@ func TestRefusedConnectionIsNoUnknownOutcome(t *testing.T) {
 	defer port.Release()
 	url := "http://" + port.Addr()
 	if _, err := send(fenced(t), newClient(t, url), http.MethodPost, url, nil); err == nil || errors.Is(err, fencedstore.ErrUnknownOutcome) {
-		t.Errorf("got %v", err)
+		t.Errorf("got %v, want an error other than ErrUnknownOutcome", err)
 	}
 }
 
@@ -155,7 +155,7 @@ func TestRefusedReplayIsAnUnknownOutcome(t *testing.T) {
 	_, err = send(fenced(t), client, http.MethodPatch, url, nil)
 	wantErr(t, err, fencedstore.ErrUnknownOutcome)
 	if errors.Is(err, fencedstore.ErrStale) || requests.Load() != 3 {
-		t.Errorf("got %v after %d requests", err, requests.Load())
+		t.Errorf("got %v after %d requests, want an error other than ErrStale after 3", err, requests.Load())
 	}
 }
 

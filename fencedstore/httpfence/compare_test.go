@@ -143,7 +143,7 @@ func TestFlushedLinesArriveWhileTheHandlerRuns(t *testing.T) {
 	resp, err := client.Do(req)
 	wantErr(t, err, nil)
 	if line, err := bufio.NewReader(resp.Body).ReadString('\n'); line != "first\n" {
-		t.Errorf("got %q, %v", line, err)
+		t.Errorf("got %q, %v; want the line %q", line, err, "first\n")
 	}
 	wantErr(t, resp.Body.Close(), nil)
 	_, err = resp.Body.Read(make([]byte, 1))

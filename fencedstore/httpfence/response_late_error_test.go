@@ -71,11 +71,11 @@ func TestDecoderGetsADocumentOnlyIfNoErrorFollows(t *testing.T) {
 		for how := range documentWriters {
 			for _, size := range []int{10, 4093, 4094, 4500, 8190, 20_000, 100_000} {
 				if got, err := decode(how, size, false); err != nil || got != document(size) {
-					t.Errorf("HTTP2 %v, %d bytes %s: got %d bytes, %v", http2, size, how, len(got), err)
+					t.Errorf("HTTP2 %v, %d bytes %s: got %d bytes, %v; want the whole document and no error", http2, size, how, len(got), err)
 				}
 				_, err := decode(how, size, true)
 				if !errors.Is(err, fencedstore.ErrStale) && !errors.Is(err, fencedstore.ErrUnknownOutcome) {
-					t.Errorf("HTTP2 %v, %d bytes %s, refused: got %v", http2, size, how, err)
+					t.Errorf("HTTP2 %v, %d bytes %s, refused: got %v, want ErrStale or ErrUnknownOutcome", http2, size, how, err)
 				}
 			}
 		}

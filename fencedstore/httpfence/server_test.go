@@ -98,7 +98,7 @@ func TestStoreErrorIsLoggedAndNotSent(t *testing.T) {
 	wantErr(t, err, nil)
 	w := record(t, h, http.MethodPost, "/", http.Header{"Fence": {"1:secret:r"}})
 	if answer := fmt.Sprint(w.Header(), w.Body); w.Code != http.StatusServiceUnavailable || strings.Contains(answer, "db7") {
-		t.Errorf("got %d %s", w.Code, answer)
+		t.Errorf("got %d %s, want 503 without the name db7", w.Code, answer)
 	}
 	if got := log.String(); !strings.Contains(got, "db7") || strings.Contains(got, "secret") {
 		t.Errorf("logged %s", got)

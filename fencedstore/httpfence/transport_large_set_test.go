@@ -28,7 +28,7 @@ func TestLargeSetReachesTheHandlerWhole(t *testing.T) {
 			http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 				inner, outer := fencedstore.Tenures(r.Context())
 				if f, _ := fencedstore.FromContext(r.Context()); f != want || len(inner) != n || len(outer) != 1 {
-					t.Errorf("of %d: got %v among %d inner and %d outer fences", n, f, len(inner), len(outer))
+					t.Errorf("of %d: got %v among %d inner and %d outer fences, want %v among %d and 1", n, f, len(inner), len(outer), want, n)
 				}
 				httpfence.WriteError(w, &fencedstore.StaleError{Fence: want, Newest: want.ID + 1})
 			})))

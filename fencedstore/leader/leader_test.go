@@ -47,7 +47,7 @@ func TestFenceRisesAboveEveryStoresMark(t *testing.T) {
 	}
 	f, err := newFencer(t, stores...).Claim(t.Context(), leading)
 	if err != nil || f.ID != 1<<60+8 {
-		t.Fatalf("got %v, %v", f, err)
+		t.Fatalf("Claim = %v, %v; want ID %d and no error", f, err, int64(1<<60+8))
 	}
 	wantErr(t, stores[0].Claim(t.Context(), other(math.MaxInt64)), nil)
 	_, err = newFencer(t, stores[0]).Claim(t.Context(), leading)
@@ -125,7 +125,7 @@ func TestClaimRetriesUnknownOutcomesWithinItsTimeout(t *testing.T) {
 		})).Claim(t.Context(), leading)
 		wantErr(t, err, context.DeadlineExceeded)
 		if took := time.Since(began); tries != 3 || took != leader.DefaultClaimTimeout {
-			t.Errorf("got %d tries in %v", tries, took)
+			t.Errorf("got %d tries in %v, want 3 in %v", tries, took, leader.DefaultClaimTimeout)
 		}
 	})
 }

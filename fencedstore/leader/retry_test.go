@@ -66,7 +66,8 @@ func TestDoOutlastsAnOutageThatBeginsAtAnyRequest(t *testing.T) {
 						return w.store.Write(ctx, f, "k", nil)
 					})
 					if err != nil || runs != 2 || end.IsZero() || w.requests > 120 {
-						t.Errorf("%v for %v from request %d: got %v after %d runs and %d requests", failure, outage, at, err, runs, w.requests)
+						t.Errorf("%v for %v from request %d: got %v after %d runs and %d requests, outage begun: %v; want nil after 2 runs, at most 120 requests and an outage",
+							failure, outage, at, err, runs, w.requests, !end.IsZero())
 					}
 				})
 			}

@@ -217,6 +217,6 @@ func TestNoHolderIsKept(t *testing.T) {
 		return nil
 	})
 	if text := fmt.Sprintf("%v %+v %#v", s, *s, s); err != nil || strings.Contains(text, f.Holder) {
-		t.Errorf("got %v; a printed Store: %s", err, text)
+		t.Errorf("got error %v and the printed Store %s, want no error and no holder in the text", err, text)
 	}
 }

@@ -65,7 +65,7 @@ func TestCheckFindsEachMissingGrant(t *testing.T) {
 	ready := s.open(s.server.NewAccount(t, s.name, serviceGrants...), nil, nil)
 	check(t, ready.store.Check(t.Context()))
 	if ready.log.String() != "" {
-		t.Errorf("got the warnings %q", ready.log)
+		t.Errorf("got the warnings %q, want none", ready.log)
 	}
 	for _, grants := range [][]string{
 		{"SELECT, UPDATE ON fenced_marks", "SELECT, UPDATE ON fenced_state"},

@@ -172,7 +172,7 @@ func TestShortDeadlineEvictsOnlyAnOldHolder(t *testing.T) {
 		return s.store.Claim(s.leased(ctx, fence("r", 2)), fence("r", 2))
 	}
 	if err := takeOver(500 * time.Millisecond); err == nil || !s.isGuarded("r") {
-		t.Errorf("got %v, and a young holder was evicted", err)
+		t.Errorf("takeover = %v, want an error, and the young holder still guarded", err)
 	}
 	s.admin("INSERT INTO fenced_marks SELECT 'old', fence_id, holder, claimed_at - INTERVAL 2 HOUR FROM fenced_marks")
 	s.paused(s.leased(t.Context(), fence("old", 1)), 2)

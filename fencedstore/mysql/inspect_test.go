@@ -15,7 +15,7 @@ func TestInspectShowsMarksAndOpenTransactions(t *testing.T) {
 	names := append(slices.Repeat([]string{"unknown"}, 70), odd, "idle")
 	marks := must(s.store.Inspect(t.Context(), names...))(t)
 	if m := marks[0]; m.ID != 0 || !m.ClaimedAt.IsZero() || m.Sessions != nil {
-		t.Errorf("got %+v for an unknown resource", m)
+		t.Errorf("got %+v for an unknown resource, want no ID, time or sessions", m)
 	}
 	m := marks[70]
 	if m.ID != 7 || time.Since(m.ClaimedAt).Abs() > time.Minute || len(m.Sessions) != 1 || m.Sessions[0].PID != pid || time.Since(m.Sessions[0].Since).Abs() > time.Minute {

@@ -56,7 +56,7 @@ func TestAdmittedStatementsKeepTheGuard(t *testing.T) {
 		"SHOW TABLES", "DESCRIBE account", "EXPLAIN SELECT 1", "(SELECT 1) UNION (SELECT 2)", "WITH a AS (SELECT 1) SELECT * FROM a",
 	} {
 		if err := exec(ctx, tx, statement); err != nil || !s.isGuarded("r") {
-			t.Fatalf("%s: got %v, or lost the guard", statement, err)
+			t.Fatalf("%s: got %v, want no error, and the guard still in place", statement, err)
 		}
 	}
 	s.wantBalances("100 100 100")

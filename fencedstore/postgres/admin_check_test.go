@@ -151,7 +151,7 @@ func TestCallsSayThatTheSchemaOrARightIsMissing(t *testing.T) {
 	} {
 		for name, call := range guardedCalls(t, pgtest.NewStore(t, c.pool, nil), c.pool, pgtest.NewFence("r", 1)) {
 			if err := call(); !errors.Is(err, c.want) || !pgtest.HasSQLState(err, c.code) || !strings.Contains(err.Error(), c.text) {
-				t.Errorf("%s, %s: got %v", what, name, err)
+				t.Errorf("%s, %s: got %v, want %v with SQLSTATE %s and the text %q", what, name, err, c.want, c.code, c.text)
 			}
 		}
 	}
@@ -180,7 +180,7 @@ func TestWhatTheCallersStatementsLackIsNotTheStores(t *testing.T) {
 			inTx := s.InTx(t.Context(), f, func(tx pgx.Tx) error { return pgtest.ExecTx(t, tx, query) })
 			for name, err := range map[string]error{"Exec": exec, "InTx": inTx} {
 				if !pgtest.HasSQLState(err, code) || errors.Is(err, postgres.ErrSchema) || errors.Is(err, postgres.ErrRights) {
-					t.Errorf("%v, %s of %s: got %v", mode, name, query, err)
+					t.Errorf("%v, %s of %s: got %v, want SQLSTATE %s, and neither ErrSchema nor ErrRights", mode, name, query, err, code)
 				}
 			}
 		}
@@ -191,7 +191,7 @@ func TestCheckRefusesAReadOnlySession(t *testing.T) {
 	t.Parallel()
 	s := pgtest.NewStore(t, pgtest.OpenPool(t, pgtest.Database(t), pgtest.Setting("default_transaction_read_only", "on")), nil)
 	if err := s.Check(t.Context()); !errors.Is(err, postgres.ErrReadOnly) {
-		t.Errorf("got %v", err)
+		t.Errorf("Check = %v, want ErrReadOnly", err)
 	}
 }
 
@@ -220,7 +220,7 @@ func TestFirstRunErrorIsShortAndNamesTheRemedy(t *testing.T) {
 	pgtest.Exec(t, pool, "create schema fencedstore")
 	for name, call := range calls {
 		if err := call(); err == nil || !strings.Contains(err.Error(), "is missing or too old") {
-			t.Errorf("%s on a schema without its functions: got %v", name, err)
+			t.Errorf("%s on a schema without its functions: got %v, want an error with %q", name, err, "is missing or too old")
 		}
 	}
 }

@@ -139,7 +139,7 @@ func TestEvictOfTheOwnersSessionsNeedsNoMembership(t *testing.T) {
 	pgtest.Exec(t, admin, "alter function fencedstore.evict(text) owner to "+pgtest.RoleOf(app))
 	holder := pgtest.BeginGuarded(t, app, pgtest.Claim(t, owner, "r", 1))
 	if pids, err := pgtest.NewStore(t, app, nil).Evict(t.Context(), "r"); err != nil || len(pids) != 1 || pids[0] != pgtest.PID(holder) {
-		t.Errorf("got %v, %v", pids, err)
+		t.Errorf("Evict = %v, %v; want only the holder's PID and no error", pids, err)
 	}
 }
 

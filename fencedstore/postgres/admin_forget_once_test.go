@@ -31,7 +31,7 @@ func TestForgottenKeysAreTheOldestAndMayRunAgain(t *testing.T) {
 	}
 	for _, bad := range []string{"null, 1", "now(), null", "now(), 0"} {
 		if _, err := pool.Exec(t.Context(), "select fencedstore.forget_once("+bad+")"); !pgtest.HasSQLState(err, "22023") {
-			t.Errorf("%s: %v", bad, err)
+			t.Errorf("%s: got %v, want SQLSTATE 22023", bad, err)
 		}
 	}
 }

@@ -20,7 +20,7 @@ func TestInspectNeedsTheMigrationButNoGrant(t *testing.T) {
 	_, owner, app, other := pgtest.ReleasedSchema(t)
 	s := pgtest.NewSuccessor(t, app)
 	if _, err := s.Inspect(t.Context(), "r"); !errors.Is(err, postgres.ErrSchema) {
-		t.Errorf("got %v", err)
+		t.Errorf("Inspect: got %v, want ErrSchema", err)
 	}
 	pgtest.Exec(t, owner, "revoke execute on function fencedstore.holders from "+pgtest.RoleOf(other))
 	pgtest.Exec(t, owner, "alter default privileges in schema fencedstore grant all on functions to "+pgtest.RoleOf(other))
@@ -42,7 +42,7 @@ func TestInspectNeedsTheMigrationButNoGrant(t *testing.T) {
 	marks, err := s.Inspect(t.Context(), "unknown", odd)
 	pgtest.Must(t, err)
 	if marks[0].ID != 0 || marks[0].Sessions != nil || marks[1].ID != 1<<60+1 || marks[1].ClaimedAt.IsZero() || len(marks[1].Sessions) != 1 {
-		t.Errorf("got %+v", marks)
+		t.Errorf("got %+v, want a mark without ID or sessions, then one with ID %d, a time and 1 session", marks, int64(1<<60+1))
 	}
 }
 
@@ -60,7 +60,7 @@ func TestEvictionIsObserved(t *testing.T) {
 	pgtest.BeginGuarded(t, app, pgtest.Claim(t, s.Store, t.Name(), 1))
 	pgtest.Must(t, s.TakeOver(t.Context(), newer))
 	if evicted.Load() != 1 {
-		t.Errorf("got %d sessions", evicted.Load())
+		t.Errorf("got %d evicted sessions, want 1", evicted.Load())
 	}
 }
 
@@ -74,7 +74,7 @@ func TestWhitespaceInFenceTextIsNamed(t *testing.T) {
 		_, sqlErr := app.Exec(t.Context(), "select fencedstore.enter($1)", text)
 		for _, err := range []error{goErr, sqlErr} {
 			if err == nil || !strings.Contains(err.Error(), "whitespace") {
-				t.Errorf("%q: got %v", text, err)
+				t.Errorf("%q: got %v, want an error that mentions whitespace", text, err)
 			}
 		}
 	}

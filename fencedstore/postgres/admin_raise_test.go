@@ -212,7 +212,7 @@ func TestRaiseNeverLowersAndChecksItsArgument(t *testing.T) {
 	}
 	for _, bad := range []string{"0", "-1", "4611686018427387904", "9223372036854775807"} {
 		if _, err := pool.Exec(t.Context(), "select fencedstore.raise("+bad+")"); !pgtest.HasSQLState(err, "22023") {
-			t.Errorf("%s: %v", bad, err)
+			t.Errorf("%s: got %v, want SQLSTATE 22023", bad, err)
 		}
 	}
 	err := pgx.BeginTxFunc(t.Context(), pool, pgx.TxOptions{IsoLevel: pgx.Serializable}, func(tx pgx.Tx) error {

@@ -65,11 +65,12 @@ func TestEachClaimOfAGroupGetsItsOwnVerdict(t *testing.T) {
 		want := map[string]error{"busy": postgres.ErrBusy, "stale": fencedstore.ErrStale, "reused": fencedstore.ErrFenceReused, "forgotten": fencedstore.ErrStale}
 		errs := claimAll(t.Context(), pgtest.NewSuccessor(t, exhaustedPool(t, pool.Config().ConnString(), pgtest.ExecMode(mode))), fs)
 		if !slices.Contains(errs[:2], nil) || !errors.Is(errors.Join(errs[:2]...), fencedstore.ErrFenceReused) {
-			t.Errorf("%v: two holders of one ID got %v", mode, errs[:2])
+			t.Errorf("%v: two holders of one ID got %v, want one nil and one ErrFenceReused", mode, errs[:2])
 		}
 		for i, f := range fs {
 			if guardErr := first.InTx(t.Context(), f, pgtest.Noop); i >= 2 && !errors.Is(errs[i], want[f.Resource]) || (guardErr == nil) != (errs[i] == nil) {
-				t.Errorf("%v, %v: the claim got %v, a guard %v", mode, f, errs[i], guardErr)
+				t.Errorf("%v, %v: the claim got %v, a guard %v; want both to pass or both to fail, and %v from a claim without a rival for its ID",
+					mode, f, errs[i], guardErr, want[f.Resource])
 			}
 		}
 		if n := commitsOfMarks(t, pool); n > 15 {
@@ -84,7 +85,7 @@ func TestClaimThatFailsTheStatementFailsAlone(t *testing.T) {
 	pgtest.Exec(t, pool, "alter table fencedstore.fence add check (resource <> 'r0')")
 	s := pgtest.NewStore(t, exhaustedPool(t, pool.Config().ConnString(), pgtest.Setting("default_transaction_isolation", "serializable")), nil)
 	if errs := claimAll(t.Context(), s, numbered("r", 10, 1)); !pgtest.HasSQLState(errs[0], "23514") || errors.Join(errs[1:]...) != nil {
-		t.Errorf("got %v", errs)
+		t.Errorf("got %v, want SQLSTATE 23514 for the first claim and nil for the others", errs)
 	}
 }
 
@@ -128,7 +129,7 @@ func TestGroupThatIsNotKnownToBeDurableHasAnUnknownOutcome(t *testing.T) {
 	s := pgtest.NewStore(t, exhaustedPool(t, url, func(c *pgxpool.Config) { postgres.WatchReplication(c.ConnConfig) }), nil)
 	err := pgtest.CancelStandbyWait(t, look, func() error { return s.Claim(t.Context(), pgtest.NewFence("r", 1)) })
 	if !errors.Is(err, fencedstore.ErrUnknownOutcome) || !errors.Is(err, postgres.ErrNotReplicated) {
-		t.Errorf("the server's wait was cancelled: got %v", err)
+		t.Errorf("the server's wait was cancelled: got %v, want ErrUnknownOutcome and ErrNotReplicated", err)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error, 1)
@@ -136,6 +137,6 @@ func TestGroupThatIsNotKnownToBeDurableHasAnUnknownOutcome(t *testing.T) {
 	pgtest.UntilStandbyWaits(t, look, 1)
 	cancel()
 	if err := <-done; !errors.Is(err, fencedstore.ErrUnknownOutcome) || !errors.Is(err, context.Canceled) {
-		t.Errorf("the caller left: got %v", err)
+		t.Errorf("the caller left: got %v, want ErrUnknownOutcome and context.Canceled", err)
 	}
 }

@@ -66,7 +66,7 @@ func TestClaimNamesAnExhaustedPool(t *testing.T) {
 		err := s.Claim(ctx, pgtest.NewFence("r", 1))
 		cancel()
 		if !errors.Is(err, postgres.ErrPoolExhausted) || !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, fencedstore.ErrUnknownOutcome) {
-			t.Errorf("%T: got %v", s, err)
+			t.Errorf("%T: got %v, want ErrPoolExhausted and DeadlineExceeded, and no ErrUnknownOutcome", s, err)
 		}
 	}
 }

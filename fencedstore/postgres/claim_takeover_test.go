@@ -126,7 +126,7 @@ func TestTakeoverBehindAPoolerSparesASessionThatMovedOn(t *testing.T) {
 	const query = "select fencedstore.terminate('r', pid, listed.vxid) from listed join fencedstore.transactions('r') using (pid)"
 	pgtest.Must(t, admin.QueryRow(t.Context(), query).Scan(&ended))
 	if err := next.Commit(t.Context()); ended || err != nil {
-		t.Errorf("ended: %v; the next client got %v", ended, err)
+		t.Errorf("session ended: %v, the next client's Commit = %v; want false and nil", ended, err)
 	}
 }
 
@@ -204,7 +204,7 @@ func TestWithoutTheRightToEvictTheIdleTimeoutLetsASuccessorIn(t *testing.T) {
 	second := pgtest.NewFence("r", 2)
 	pgtest.Must(t, pgtest.ErrorOf(holder.Exec(t.Context(), "set local idle_in_transaction_session_timeout = '2s'")))
 	if err := s.TakeOver(t.Context(), second); err != nil || len(s.Evictions) > 0 {
-		t.Fatalf("got %v and the evictions %v", err, s.Evictions)
+		t.Fatalf("got %v and the evictions %v, want no error and no eviction", err, s.Evictions)
 	}
 
 	_, grant, _ := strings.Cut(rights.Error(), "run ")

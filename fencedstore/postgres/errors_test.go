@@ -34,7 +34,7 @@ func TestNewRefusesBadArguments(t *testing.T) {
 		_, err := postgres.New(c.db, c.opts)
 		var option *fencedstore.ArgumentError
 		if !errors.As(err, &option) || option.Name != strings.TrimSpace(name) || !strings.HasPrefix(err.Error(), "postgres: ") {
-			t.Errorf("%q: got %v", name, err)
+			t.Errorf("%q: got %v, want an ArgumentError for %s with the prefix %q", name, err, strings.TrimSpace(name), "postgres: ")
 		}
 	}
 	if _, err := postgres.New(db, &postgres.Options{}); err != nil {

@@ -41,7 +41,7 @@ func TestCommitWhoseAnswerIsLostIsUnknownAndARetryConverges(t *testing.T) {
 		t.Errorf("again: %v, %q", err, pgtest.Value(t, look, "k"))
 	}
 	if err := k.InTx(t.Context(), older, write); !errors.Is(err, fencedstore.ErrStale) || pgtest.Value(t, look, "k") != "of 5" {
-		t.Errorf("the older holder got %v, wrote %q", err, pgtest.Value(t, look, "k"))
+		t.Errorf("the older holder got %v and left the value %q, want ErrStale and %q", err, pgtest.Value(t, look, "k"), "of 5")
 	}
 }
 
@@ -156,7 +156,7 @@ func testCancelledWaitForTheStandbyIsUnknown(t *testing.T, open pgtest.OpenFunc)
 			t.Errorf("%s: got %v, want an unknown outcome", name, err)
 		}
 		if code := <-warned; code != "01000" {
-			t.Errorf("%s: the caller's own OnNotice got %s", name, code)
+			t.Errorf("%s: the caller's own OnNotice got %s, want 01000", name, code)
 		}
 	}
 	again := make(chan error, 1)

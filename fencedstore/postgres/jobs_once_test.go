@@ -80,7 +80,7 @@ func TestNextCallerTakesOverFromOneThatFails(t *testing.T) {
 				return errors.Join(err, pgtest.ErrCallback)
 			})
 			if first || !errors.Is(err, pgtest.ErrCallback) {
-				t.Errorf("%s: the first got %v, %v", name, first, err)
+				t.Errorf("%s: the first caller got ran %v and error %v, want false and ErrCallback", name, first, err)
 			}
 		}()
 		if err := <-next; err != nil || !ran {
@@ -107,7 +107,8 @@ func TestPausedCallerIsEndedAndAnotherTakesOver(t *testing.T) {
 		return errors.Join(err, other)
 	})
 	if first || err == nil || errors.Is(err, fencedstore.ErrUnknownOutcome) || !ran {
-		t.Errorf("the paused caller got %v, %v, the other %v", first, err, ran)
+		t.Errorf("the paused caller got ran %v and error %v, the other ran %v; want false, an error other than ErrUnknownOutcome, and true",
+			first, err, ran)
 	}
 	if pgtest.Value(t, pool, "paused") != "" || pgtest.Value(t, pool, "other") == "" {
 		t.Error("want the work of the other alone")
@@ -226,7 +227,7 @@ func TestOnceWithBadArgumentsSendsNothing(t *testing.T) {
 		ran, err := call()
 		var option *fencedstore.ArgumentError
 		if ran || !errors.As(err, &option) || option.Name != strings.TrimSpace(name) {
-			t.Errorf("%q: got %v, %v", name, ran, err)
+			t.Errorf("%q: got ran %v and error %v, want false and an ArgumentError for %s", name, ran, err, strings.TrimSpace(name))
 		}
 	}
 	if _, err := postgres.Once(t.Context(), nil, "k"); err == nil {
@@ -249,7 +250,7 @@ func TestOnceMustNotBeEndedByItsCallback(t *testing.T) {
 	pool := pgtest.OpenPool(t, pgtest.Database(t), pgtest.MaxConns(1))
 	ran, err := postgres.RunOnce(t.Context(), pool, "k", func(tx pgx.Tx) error { return tx.Rollback(t.Context()) })
 	if ran || !errors.Is(err, pgx.ErrTxClosed) {
-		t.Errorf("got %v, %v", ran, err)
+		t.Errorf("RunOnce = %v, %v; want false and ErrTxClosed", ran, err)
 	}
 	pgtest.CreateDeferredTables(t, pool)
 	ran, err = postgres.RunOnce(t.Context(), pool, "k", func(tx pgx.Tx) error {

@@ -269,7 +269,7 @@ func TestJobThatTheDatabaseLeftAsItWasIsNotDone(t *testing.T) {
 	pgtest.Exec(t, pool, "create trigger swallow before update on jobs for each row execute function swallow()")
 	for name, err := range map[string]error{"finish": q.Finish(t.Context(), j, never(t)), "postpone": q.Postpone(t.Context(), j, 0)} {
 		if err == nil || errors.Is(err, postgres.ErrJobDone) {
-			t.Errorf("%s: got %v, and nothing was done", name, err)
+			t.Errorf("%s: got %v, want an error other than ErrJobDone, because nothing was done", name, err)
 		}
 	}
 }
@@ -298,7 +298,7 @@ func TestNewQueueRefusesBadArguments(t *testing.T) {
 	_, negative := postgres.NewQueue(pgtest.UnusedDB{TB: t}, table, &postgres.QueueOptions{MaxAttempts: -1})
 	for name, err := range map[string]error{"db": noDB, "table": errors.Join(noTable, empty), "MaxAttempts": negative} {
 		if !pgtest.IsArgumentError(err, name) && name != "table" || err == nil {
-			t.Errorf("%s: got %v", name, err)
+			t.Errorf("%s: got %v, want an ArgumentError of that name (for table, any error)", name, err)
 		}
 	}
 	ctx, cancel := context.WithCancelCause(t.Context())

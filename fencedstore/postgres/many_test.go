@@ -71,7 +71,7 @@ func TestSeveralResourcesAreGuardedTogether(t *testing.T) {
 				fs = append(fs, pgtest.Claim(t, s, r+key, 7))
 			}
 			if err := work(t.Context(), fs, key); err != nil || pgtest.Value(t, pool, key) == "" {
-				t.Errorf("%s: %v", key, err)
+				t.Errorf("%s: got %v, want no error and the key written", key, err)
 			}
 			for i, newest := range fs {
 				refusedMany(t, work, pool, key, fs, i, pgtest.NewFence(newest.Resource, 7), fencedstore.ErrFenceReused)
@@ -137,7 +137,7 @@ func TestListThatCannotBeGuardedSendsNothing(t *testing.T) {
 			var list *postgres.FencesError
 			var invalid *fencedstore.InvalidFenceError
 			if !errors.Is(err, fencedstore.ErrInvalidFence) || !errors.As(err, &list) || list.Resource != c.resource {
-				t.Errorf("%s: got %v", name, err)
+				t.Errorf("%s: got %v, want ErrInvalidFence as a FencesError for %q", name, err, c.resource)
 			}
 			if !errors.As(err, &invalid) || invalid.Field != "Resource" || invalid.Reason == "" {
 				t.Errorf("%s: got %+v, want the facts of an ErrInvalidFence", name, invalid)
@@ -150,14 +150,14 @@ func TestListThatCannotBeGuardedSendsNothing(t *testing.T) {
 	for _, err := range everyMany(t.Context(), s, []fencedstore.Fence{f, {Resource: "b"}}) {
 		var invalid *fencedstore.InvalidFenceError
 		if !errors.As(err, &invalid) || invalid.Field != "ID" {
-			t.Errorf("an invalid fence: got %v", err)
+			t.Errorf("an invalid fence: got %v, want an InvalidFenceError for the field ID", err)
 		}
 	}
 	done, cancel := context.WithCancel(t.Context())
 	cancel()
 	for _, err := range everyMany(done, s, []fencedstore.Fence{f, g}) {
 		if !errors.Is(err, context.Canceled) || errors.Is(err, fencedstore.ErrUnknownOutcome) {
-			t.Errorf("a context that is done: got %v", err)
+			t.Errorf("a context that is done: got %v, want context.Canceled and no ErrUnknownOutcome", err)
 		}
 	}
 }
@@ -186,7 +186,7 @@ func TestAnyBytesNameSeveralResources(t *testing.T) {
 			stale[i].ID--
 			var got *fencedstore.StaleError
 			if err := s.InTxMany(t.Context(), stale, pgtest.Noop); !errors.As(err, &got) || got.Fence.Resource != f.Resource {
-				t.Errorf("%v: %q: got %v", mode, f.Resource, err)
+				t.Errorf("%v: %q: got %v, want a StaleError for that resource", mode, f.Resource, err)
 			}
 		}
 	}

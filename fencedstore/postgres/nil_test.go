@@ -63,7 +63,7 @@ func TestNilContextIsRefused(t *testing.T) {
 		"Repo.Exec": pgtest.ErrorOf(s.Repo().Exec(none, "select 1")), "Repo.Begin": pgtest.ErrorOf(s.RepoWith(nil).Begin(none)),
 	} {
 		if !pgtest.IsArgumentError(err, "ctx") {
-			t.Errorf("%s: got %v", name, err)
+			t.Errorf("%s: got %v, want an ArgumentError for ctx", name, err)
 		}
 	}
 }
@@ -79,7 +79,7 @@ func TestNilFunctionIsRefused(t *testing.T) {
 		"InTxMany": s.InTxMany(t.Context(), []fencedstore.Fence{pgtest.NewFence("r", 1)}, nil),
 	} {
 		if !pgtest.IsArgumentError(err, "fn") {
-			t.Errorf("%s: got %v", name, err)
+			t.Errorf("%s: got %v, want an ArgumentError for fn", name, err)
 		}
 	}
 }
@@ -102,7 +102,7 @@ func TestNilDatabaseIsRefused(t *testing.T) {
 			"FenceRows": func() error { return postgres.FenceRows(t.Context(), db, "t", nil) },
 		} {
 			if err := call(); !pgtest.IsArgumentError(err, "db") {
-				t.Errorf("%s of %T: got %v", name, db, err)
+				t.Errorf("%s of %T: got %v, want an ArgumentError for db", name, db, err)
 			}
 		}
 	}

@@ -104,6 +104,6 @@ func TestWriteInAReadOnlyTransactionDiscardsNothing(t *testing.T) {
 	err := s.InTxOptions(t.Context(), f, pgx.TxOptions{AccessMode: pgx.ReadOnly}, func(tx pgx.Tx) error { return pgtest.Put(t.Context(), tx, "k") })
 	pgtest.Must(t, s.InTx(t.Context(), f, pgtest.Noop))
 	if opened := pool.Stat().NewConnsCount(); !pgtest.HasSQLState(err, "25006") || errors.Is(err, postgres.ErrReadOnly) || opened != 1 {
-		t.Errorf("got %v, and %d connections were opened", err, opened)
+		t.Errorf("got %v, and %d connections were opened; want SQLSTATE 25006, no ErrReadOnly, and 1 connection", err, opened)
 	}
 }

@@ -190,13 +190,13 @@ func TestShortTimeoutsOfTheUserEndTheWait(t *testing.T) {
 		short := pgtest.NewStore(t, pgtest.OpenPool(t, pool.Config().ConnString(), pgtest.Setting(name, limit)), &postgres.Options{LockTimeout: pgtest.Within})
 		err := short.Claim(t.Context(), pgtest.NewFence(f.Resource, 2))
 		if !errors.Is(err, postgres.ErrBusy) || errors.Is(err, fencedstore.ErrUnknownOutcome) {
-			t.Errorf("claim with %s: got %v", name, err)
+			t.Errorf("claim with %s: got %v, want ErrBusy and no ErrUnknownOutcome", name, err)
 		}
 		other.ID++
 		all.Go(func() { _ = patient.Claim(t.Context(), other) }) // the guard waits behind it
 		pgtest.UntilQueued(t, pool, 1)
 		if err := short.InTx(t.Context(), f, pgtest.Noop); err == nil || errors.Is(err, fencedstore.ErrUnknownOutcome) {
-			t.Errorf("guard with %s: got %v", name, err)
+			t.Errorf("guard with %s: got %v, want an error other than ErrUnknownOutcome", name, err)
 		}
 		if err := holder.Rollback(t.Context()); err != nil {
 			t.Fatal(err)

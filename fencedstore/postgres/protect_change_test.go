@@ -89,7 +89,7 @@ func TestProtectWaitsForALimitedTimeAndRestoresTheSettings(t *testing.T) {
 			"Unprotect": postgres.Unprotect(t.Context(), s.admin, "inv", hasty),
 		} {
 			if pgtest.SQLState(t, err) != "55P03" {
-				t.Errorf("%s: %v", name, err)
+				t.Errorf("%s: got %v, want SQLSTATE 55P03", name, err)
 			}
 		}
 		// the session's own limit is not raised

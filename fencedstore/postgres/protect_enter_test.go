@@ -32,7 +32,7 @@ func TestEnterReadsWhatFenceStringWrites(t *testing.T) {
 	} {
 		_, err := s.app.Exec(t.Context(), "select fencedstore.enter($1)", text)
 		if got := pgtest.SQLState(t, err); got != "22023" && got != "22003" || strings.Contains(err.Error(), ":A") {
-			t.Errorf("%q: got %v", text, err)
+			t.Errorf("%q: got %v, want SQLSTATE 22023 or 22003, without the holder in the text", text, err)
 		}
 	}
 	if _, err := s.app.Exec(t.Context(), "select fencedstore.enter('5:A:%FF')"); pgtest.SQLState(t, err) != "22021" {

@@ -158,7 +158,8 @@ func TestProtectingAgainReplacesTheExemption(t *testing.T) {
 		pgtest.Must(t, err)
 		for _, table := range tables {
 			if table.ExemptInserts != (c.exempt && strings.HasPrefix(table.Name, "split")) || table.Disabled || table.OnTrial {
-				t.Errorf("%s: got %+v", c.sql, table)
+				t.Errorf("%s: got %+v, want ExemptInserts %v, and neither Disabled nor OnTrial",
+					c.sql, table, c.exempt && strings.HasPrefix(table.Name, "split"))
 			}
 		}
 	}

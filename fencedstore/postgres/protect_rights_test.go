@@ -65,7 +65,7 @@ func TestRoleWithoutRightsOnTheSchemaIsToldWhy(t *testing.T) {
 		{"the functions", "select fencedstore.guard('r', 1, 'x')", "42501"},
 	})
 	if got := warnings(t, admin, "true"); len(got) != 1 || got[0].Role != stranger.Config().ConnConfig.User {
-		t.Errorf("got %v", got)
+		t.Errorf("got the warnings %v, want 1, for the role %s", got, stranger.Config().ConnConfig.User)
 	}
 }
 
@@ -219,7 +219,7 @@ func TestProtectRefusesBadArguments(t *testing.T) {
 	} {
 		var option *fencedstore.ArgumentError
 		if !errors.As(err, &option) || option.Name != name || !errors.Is(err, fencedstore.ErrInvalidArgument) {
-			t.Errorf("%s: got %v", name, err)
+			t.Errorf("%s: got %v, want ErrInvalidArgument as an ArgumentError of that name", name, err)
 		}
 	}
 	if err := postgres.FenceRows(t.Context(), pool, "inv", &postgres.ProtectOptions{WarnOnly: true}); !pgtest.IsArgumentError(err, "opts") {
@@ -256,7 +256,7 @@ func TestDefaultPrivilegesGiveNothingAway(t *testing.T) {
 	pgtest.MustScript(t, admin, "create schema fencedstore")
 	pgtest.MustScript(t, app, "create function fencedstore.refuse(oid, text, text, text) returns void language sql as ''")
 	if _, err := migrate.Up(t.Context(), db); pgtest.SQLState(t, err) != "55000" {
-		t.Fatalf("with a function of another role in the schema: got %v", err)
+		t.Fatalf("with a function of another role in the schema: got %v, want SQLSTATE 55000", err)
 	}
 	pgtest.MustScript(t, admin, "drop function fencedstore.refuse")
 	if _, err := migrate.Up(t.Context(), db); err != nil {

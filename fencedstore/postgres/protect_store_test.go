@@ -122,13 +122,13 @@ func TestGuardOfAnotherResourceIsNoFence(t *testing.T) {
 		var unfenced *postgres.UnfencedError
 		if name == "Guard" || name == "GuardSQL" {
 			if pgtest.SQLState(t, err) != "ZF004" { // the statement was the caller's own
-				t.Errorf("%s: %v", name, err)
+				t.Errorf("%s: got %v, want SQLSTATE ZF004", name, err)
 			}
 			continue
 		}
 		if !errors.Is(err, fencedstore.ErrNoFence) || !errors.As(err, &unfenced) || unfenced.Resource != "inv" || pgtest.SQLState(t, err) != "ZF004" ||
 			!strings.HasPrefix(unfenced.Error(), `postgres: no fence for "inv" was shown`) {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: got %v, want ErrNoFence with SQLSTATE ZF004, as an UnfencedError that says that no fence for inv was shown", name, err)
 		}
 	}
 }
@@ -147,7 +147,7 @@ func TestWorkWithoutALockIsRefusedOnAProtectedTable(t *testing.T) {
 		for name, err := range map[string]error{"RunOnce": once, "Finish": q.Finish(t.Context(), j, work)} {
 			var unfenced *postgres.UnfencedError
 			if !errors.Is(err, fencedstore.ErrNoFence) || !errors.As(err, &unfenced) || unfenced.Resource != "inv" {
-				t.Errorf("%s, %s: got %v", name, table, err)
+				t.Errorf("%s, %s: got %v, want ErrNoFence as an UnfencedError for inv", name, table, err)
 			}
 		}
 	}

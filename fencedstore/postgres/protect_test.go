@@ -68,13 +68,13 @@ func TestCopyIntoAProtectedTableIsRefused(t *testing.T) {
 		rows := pgx.CopyFromRows([][]any{[]any{int32(3), int32(3)}[:len(columns)]})
 		_, err := s.app.CopyFrom(t.Context(), pgx.Identifier{table}, columns, rows)
 		if got := pgtest.SQLState(t, err); got != "ZF004" {
-			t.Errorf("COPY into %s: got %v", table, err)
+			t.Errorf("COPY into %s: got %v, want SQLSTATE ZF004", table, err)
 		}
 	}
 	for _, tenant := range []string{"a", "b"} {
 		_, err := s.app.CopyFrom(t.Context(), pgx.Identifier{"tenanted"}, []string{"id", "tenant"}, pgx.CopyFromRows([][]any{{int32(33), tenant}}))
 		if got := pgtest.SQLState(t, err); got != "ZF004" {
-			t.Errorf("COPY for tenant %s: got %v", tenant, err)
+			t.Errorf("COPY for tenant %s: got %v, want SQLSTATE ZF004", tenant, err)
 		}
 	}
 }

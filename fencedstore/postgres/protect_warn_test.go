@@ -184,6 +184,6 @@ func TestWarnOnlyBecomesRefusal(t *testing.T) {
 	}
 	_, err := s.store.Exec(t.Context(), s.fences["child"], "update inv set v = 1")
 	if !errors.Is(err, fencedstore.ErrNoFence) {
-		t.Errorf("got %v", err)
+		t.Errorf("got %v, want ErrNoFence", err)
 	}
 }

@@ -67,7 +67,7 @@ func TestRepoAcceptsWhatThePoolAccepts(t *testing.T) {
 		_, errs := poolCalls(nested, repo)
 		for i, err := range errs {
 			if !errors.Is(err, fencedstore.ErrStale) {
-				t.Errorf("%v, call %d with a stale outer fence: got %v", mode, i, err)
+				t.Errorf("%v, call %d with a stale outer fence: got %v, want ErrStale", mode, i, err)
 			}
 		}
 	}
@@ -100,7 +100,7 @@ func TestBadOptionsOfWrappersAreRefused(t *testing.T) {
 		"db":            pgtest.ErrorOf(postgres.NewSQL(nil, nil)),
 	} {
 		if !pgtest.IsArgumentError(err, name) {
-			t.Errorf("%s: got %v", name, err)
+			t.Errorf("%s: got %v, want an ArgumentError of that name", name, err)
 		}
 	}
 }

@@ -64,7 +64,7 @@ func TestEveryRepoCallIsRefusedWhenStale(t *testing.T) {
 	for name, err := range everyCall(fencedstore.NewContext(t.Context(), stale), s) {
 		var pg *pgconn.PgError
 		if !errors.Is(err, fencedstore.ErrStale) || !errors.As(err, &pg) || pg.Code != "ZF001" {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: got %v, want ErrStale with SQLSTATE ZF001", name, err)
 		}
 	}
 	if n := pool.Stat().AcquiredConns(); n != 0 {
@@ -187,7 +187,7 @@ func TestEmptyRowIsErrNoRows(t *testing.T) {
 	s, _ := pgtest.SetUp(t)
 	ctx := fencedstore.NewContext(t.Context(), pgtest.Claim(t, s, "r", 1))
 	if err := s.Repo().QueryRow(ctx, "select 1 where false").Scan(nil); !errors.Is(err, pgx.ErrNoRows) {
-		t.Errorf("got %v", err)
+		t.Errorf("Scan = %v, want ErrNoRows", err)
 	}
 }
 

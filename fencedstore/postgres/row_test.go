@@ -38,7 +38,7 @@ func TestRowTakesNewerFencesOnly(t *testing.T) {
 			pgtest.MustScript(t, pool, "set fencedstore.purge = on; delete from account; insert into account values (1, 10)")
 			for range 2 { // the same holder writes as often as it wants
 				if changed, err := call(t.Context(), rows, f, 1); err != nil || !changed && name != "Delete" {
-					t.Fatalf("%v, %s: %v, %v", mode, name, changed, err)
+					t.Fatalf("%v, %s: got changed %v and error %v, want a change (optional for Delete) and no error", mode, name, changed, err)
 				}
 			}
 			before := getAccount(t, pool, 1)
@@ -236,7 +236,7 @@ func TestRowsRefuseBadArguments(t *testing.T) {
 	} {
 		var option *fencedstore.ArgumentError
 		if _, err := s.Rows(c.table, c.key...); !errors.As(err, &option) || option.Name != strings.TrimSpace(name) {
-			t.Errorf("%q: got %v", name, err)
+			t.Errorf("%q: got %v, want an ArgumentError for %s", name, err, strings.TrimSpace(name))
 		}
 	}
 	rows, err := s.Rows(pgx.Identifier{"t"}, "a", "b")

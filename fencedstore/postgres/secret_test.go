@@ -128,7 +128,7 @@ func TestServerShowsTheHolderInTheSimpleProtocolOnly(t *testing.T) {
 			t.Fatal(err)
 		}
 		if _, err := s.Exec(t.Context(), f, "select 1/0"); !pgtest.HasSQLState(err, "22012") {
-			t.Errorf("%v: %v", mode, err)
+			t.Errorf("%v: got %v, want SQLSTATE 22012", mode, err)
 		}
 		last := "after " + mode.String()
 		_, _ = look.Exec(t.Context(), fmt.Sprintf("select 1/0 as %q", last))
@@ -165,7 +165,7 @@ func TestNoErrorShowsTheHolder(t *testing.T) {
 	for name, err := range errs {
 		for _, format := range []string{"%v", "%+v", "%#v", "%s", "%q"} {
 			if text := fmt.Sprintf(format, err); err == nil || strings.Contains(text, f.Holder) {
-				t.Errorf("%s: %s", name, text)
+				t.Errorf("%s: got %s, want an error that does not show the holder", name, text)
 			}
 		}
 	}

@@ -116,7 +116,7 @@ func TestBareDriverKeepsTheDriversType(t *testing.T) {
 	for _, bare := range []bool{false, true} {
 		d := wrap(t, inner, &postgres.ConnectorOptions{BareDriver: bare}).Driver()
 		if _, isPgx := d.(*stdlib.Driver); isPgx != bare {
-			t.Errorf("BareDriver %v: got %T", bare, d)
+			t.Errorf("BareDriver %v: got %T, want *stdlib.Driver if and only if BareDriver is set", bare, d)
 		}
 	}
 }

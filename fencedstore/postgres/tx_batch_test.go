@@ -133,7 +133,7 @@ func TestCallbackErrorSaysThatTheBatchIsCommitted(t *testing.T) {
 			err := s.SendBatch(t.Context(), f, b)
 			var callback *postgres.CallbackError
 			if !errors.As(err, &callback) || later != 0 {
-				t.Errorf("%v, %s: got %v, and %d callbacks after it", mode, name, err, later)
+				t.Errorf("%v, %s: got %v, and %d callbacks after it; want a CallbackError and 0", mode, name, err, later)
 			}
 			if pgtest.Value(t, pool, mode.String()+name) != "v" {
 				t.Errorf("%v, %s: not committed", mode, name)
@@ -244,11 +244,11 @@ func TestExecReturnsTheTagOfItsStatement(t *testing.T) {
 		"update kv set value = 'x' where key = 'no such key'":               "UPDATE 0",
 	} {
 		if got, err := s.Exec(t.Context(), f, query); err != nil || got.String() != want {
-			t.Errorf("%s: got %q, %v", query, got, err)
+			t.Errorf("%s: got %q, %v; want %q and no error", query, got, err, want)
 		}
 	}
 	got, err := s.Exec(t.Context(), f, "update kv set value = @v", pgx.NamedArgs{"v": []byte("y")})
 	if err != nil || got.RowsAffected() != 3 {
-		t.Errorf("named arguments: got %q, %v", got, err)
+		t.Errorf("named arguments: got %q, %v; want 3 affected rows and no error", got, err)
 	}
 }

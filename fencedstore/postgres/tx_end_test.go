@@ -101,7 +101,8 @@ func TestResultOfACallbackSaysWhatHappened(t *testing.T) {
 			_, afterCommit := errors.AsType[*postgres.CallbackError](err)
 			wrote := pgtest.Value(t, pool, key) != ""
 			if !errors.Is(err, c.want) || wrote != c.committed || ran != c.committed || (err == nil || afterCommit) != c.committed {
-				t.Errorf("%s: got %v, wrote %v, ran %v", key, err, wrote, ran)
+				t.Errorf("%s: got error %v, wrote %v, ran %v, reported as committed %v; want error %v, and %v for the others",
+					key, err, wrote, ran, err == nil || afterCommit, c.want, c.committed)
 			}
 		}
 	}
@@ -146,7 +147,7 @@ func TestWrapperThatDropsTheTransactionIsAnError(t *testing.T) {
 	f := pgtest.Claim(t, pgtest.NewStore(t, pool, nil), "r", 1)
 	var tx pgx.Tx
 	if err := pgtest.NewStore(t, apart{pool, &tx}, nil).InTx(t.Context(), f, pgtest.Noop); err == nil || errors.Is(err, fencedstore.ErrUnknownOutcome) {
-		t.Errorf("got %v", err)
+		t.Errorf("got %v, want an error other than ErrUnknownOutcome", err)
 	}
 	if err := tx.Rollback(t.Context()); err != nil {
 		t.Error(err)

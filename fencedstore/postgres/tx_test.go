@@ -45,7 +45,7 @@ func TestInTxRollsBackUnlessTheCallbackReturnsNil(t *testing.T) {
 			})
 		}()
 		if got := <-done; name != "Goexit" && got != any(pgtest.ErrCallback) {
-			t.Errorf("%s: got %v", name, got)
+			t.Errorf("%s: got %v, want ErrCallback", name, got)
 		}
 		if got := pgtest.Value(t, pool, name); got != "" {
 			t.Errorf("%s: the write stayed", name)
@@ -145,7 +145,8 @@ func TestSavepointsKeepTheGuard(t *testing.T) {
 		return nil
 	})
 	if err != nil || pgtest.Value(t, pool, "kept") == "" || pgtest.Value(t, pool, "undone") != "" {
-		t.Errorf("got %v, %q, %q", err, pgtest.Value(t, pool, "kept"), pgtest.Value(t, pool, "undone"))
+		t.Errorf("got error %v, kept = %q and undone = %q; want no error, and a value only for kept",
+			err, pgtest.Value(t, pool, "kept"), pgtest.Value(t, pool, "undone"))
 	}
 }
 
@@ -166,7 +167,7 @@ func TestPausedHolderIsEndedByTheServer(t *testing.T) {
 		return err
 	})
 	if successor != nil {
-		t.Errorf("the successor got %v", successor)
+		t.Errorf("the successor got %v, want no error", successor)
 	}
 	if err == nil || errors.Is(err, fencedstore.ErrUnknownOutcome) {
 		t.Errorf("the paused holder got %v, want a plain failure", err)

@@ -550,7 +550,7 @@ func checkSchemaAsRelease(t *testing.T, texts testenv.Release) {
 	var mayTerminate bool
 	old.scan("signal", nil, &owner, &mayTerminate, &unreachable)
 	if owner == "" || !mayTerminate {
-		t.Errorf("signal: got the owner %q, who may end sessions: %v", owner, mayTerminate)
+		t.Errorf("signal: got the owner %q, who may end sessions: %v; want an owner who may", owner, mayTerminate)
 	}
 	if texts.Has("can_evict") {
 		var canEvict string
@@ -574,7 +574,8 @@ func checkSchemaAsRelease(t *testing.T, texts testenv.Release) {
 		}
 		old.scan("protected", nil, columns...)
 		if name != "stock" || onTrial != wantTrial || disabled || exempt {
-			t.Errorf("after %s: got %s, on trial: %v, disabled: %v, exempt: %v", statement, name, onTrial, disabled, exempt)
+			t.Errorf("after %s: got %s, on trial: %v, disabled: %v, exempt: %v; want stock, %v, false, false",
+				statement, name, onTrial, disabled, exempt, wantTrial)
 		}
 		pgtest.MustScript(t, pool, "select fencedstore.unprotect('stock')")
 	}

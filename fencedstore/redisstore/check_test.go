@@ -40,7 +40,7 @@ func TestCheckWarnsOfLostClaims(t *testing.T) {
 	host, port, _ := strings.Cut(server.DirectAddr(), ":")
 	replica.Do(t, "REPLICAOF", host, port)
 	if got := checkWarnings(t, replica); !strings.Contains(got, "is a replica") {
-		t.Errorf("at a replica: got %q", got)
+		t.Errorf("at a replica: got %q, want a warning with %q", got, "is a replica")
 	}
 	testenv.Eventually(t, time.Minute, "the primary warns of failovers", func() bool {
 		return strings.Contains(checkWarnings(t, server), "a failover can lose claims")
@@ -54,7 +54,7 @@ func TestCheckWarnsByDefault(t *testing.T) {
 	slog.SetDefault(slog.New(slog.NewTextHandler(&log, nil)))
 	wantErr(t, claimed(t, testenv.NewRedis(t)).Check(t.Context()), nil)
 	if !strings.Contains(log.String(), "name=persistence") {
-		t.Errorf("got %q", log.String())
+		t.Errorf("got the log %q, want name=persistence in it", log.String())
 	}
 }
 

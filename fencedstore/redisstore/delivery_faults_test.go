@@ -107,7 +107,7 @@ func TestFullServerIsADefiniteFailure(t *testing.T) {
 	server.Do(t, "CONFIG", "SET", "maxmemory", "1")
 	for _, err := range []error{incr(ctx, s, fence(1), "n"), s.Claim(ctx, fence(2))} {
 		if !redis.HasErrorPrefix(err, "OOM") || errors.Is(err, fencedstore.ErrUnknownOutcome) {
-			t.Errorf("got %v", err)
+			t.Errorf("got %v, want an OOM error and no ErrUnknownOutcome", err)
 		}
 	}
 	server.Do(t, "CONFIG", "SET", "maxmemory", "0")

@@ -140,7 +140,7 @@ func TestForgetSparesAMarkThatWasClaimedMeanwhile(t *testing.T) {
 	s, ctx := claimed(t, testenv.NewRedis(t)), t.Context()
 	wantErr(t, s.Claim(ctx, fence(2)), nil)
 	if n, err := s.deleteMarks(ctx, map[string]string{s.markKey("r"): formatMark(fence(1))}); n != 0 || err != nil {
-		t.Errorf("got %d, %v", n, err)
+		t.Errorf("deleteMarks = %d, %v; want 0 and no error", n, err)
 	}
 	wantErr(t, incr(ctx, s, fence(2), "n"), nil)
 }
@@ -219,7 +219,7 @@ func TestFloorMigratesWithItsSlot(t *testing.T) {
 	}
 	// These names are a stored format.
 	if got := s.floorKey("b", true) + " " + s.floorKey("3560", true); got != "fencedstore:{20203}floor "+s.floorKey("b", false) {
-		t.Errorf("got the floors %s", got)
+		t.Errorf("got the floors %s, want fencedstore:{20203}floor %s", got, s.floorKey("b", false))
 	}
 }
 

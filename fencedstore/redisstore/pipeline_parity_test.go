@@ -231,7 +231,7 @@ func (tw twins) compare(t *testing.T, name string, fill func(redis.Pipeliner)) e
 		if slices.ContainsFunc(want, isTooNew) {
 			wantRejected(t, err, "the server cannot run")
 		} else if !errors.Is(err, fencedstore.ErrInvalidArgument) {
-			t.Fatalf("%s: got %v for %.300v, which MULTI refuses", name, err, fmt.Sprint(want))
+			t.Fatalf("%s: got %v for %.300v, which MULTI refuses; want ErrInvalidArgument", name, err, fmt.Sprint(want))
 		}
 		want = nil
 	case failed && failure.Index != first, !failed && (err != nil || first >= 0):

@@ -277,7 +277,7 @@ func TestFailedCommandStopsTheRest(t *testing.T) {
 		return nil
 	})
 	if e, ok := errors.AsType[*CommandError](err); !ok || e.Index != 1 || !redis.HasErrorPrefix(err, "WRONGTYPE") || first.Val() != 1 {
-		t.Errorf("got %v after %v", err, first)
+		t.Errorf("got %v after %v, want a CommandError with WRONGTYPE at index 1 after a result of 1", err, first)
 	}
 	wantErr(t, last.Err(), ErrCommand)
 	wantValue(t, s, "n", "1")
@@ -340,7 +340,7 @@ func FuzzMark(f *testing.F) {
 	f.Fuzz(func(t *testing.T, text string) {
 		err := markRefusal(fence(5), "k", text)
 		if e, ok := errors.AsType[*fencedstore.StaleError](err); err == nil || ok && !strings.HasPrefix(text, fmt.Sprintf("%019d:", e.Newest)) {
-			t.Errorf("mark %q: got %v", text, err)
+			t.Errorf("mark %q: got %v, want a refusal, with the mark's ID as Newest if it is a StaleError", text, err)
 		}
 		if key := new(Store).markKey(text); text != "" && slotOf(new(Store).floorKey(key, true)) != slotOf(key) {
 			t.Errorf("the floor of %q is in another slot", text)

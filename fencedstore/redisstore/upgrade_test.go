@@ -159,7 +159,7 @@ func TestRightsOfRelease020Suffice(t *testing.T) {
 		var got *redis.StringCmd
 		err := s.Pipelined(ctx, f, func(p redis.Pipeliner) error { got = p.LPop(ctx, "jobs"); return nil })
 		if err = errors.Join(err, got.Err()); err != nil || got.Val() != job {
-			t.Fatalf("got %.20q, %v", got.Val(), err)
+			t.Fatalf("got %.20q, %v; want %.20q and no error", got.Val(), err, job)
 		}
 	}
 	if got := server.Do(t, "LLEN", "jobs"); got != int64(1) {

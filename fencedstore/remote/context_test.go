@@ -33,7 +33,7 @@ func TestForMakesAFenceTheInnermostAndKeepsTheOthers(t *testing.T) {
 		}
 	}
 	if _, err := remote.For(sent, "d"); !errors.Is(err, fencedstore.ErrNoFence) {
-		t.Errorf("got %v", err)
+		t.Errorf("a resource without a fence: got %v, want ErrNoFence", err)
 	}
 }
 
@@ -76,7 +76,7 @@ func TestNilIsAnInvalidArgument(t *testing.T) {
 		"authorize":  errOf(endpoint.Claim(t.Context(), values, nil)),
 	} {
 		if !errors.Is(err, fencedstore.ErrInvalidArgument) {
-			t.Errorf("%s: got %v", name, err)
+			t.Errorf("%s: got %v, want ErrInvalidArgument", name, err)
 		}
 	}
 }

@@ -33,7 +33,7 @@ func FuzzSplitFences(f *testing.F) {
 		}
 		ctx, err := remote.NewContext(t.Context(), call.Values())
 		if inner, _ := fencedstore.Tenures(ctx); !slices.Equal(inner, set) || !call.IsAck(remote.Ack(ctx)) {
-			t.Errorf("got %d of %d fences, %v", len(inner), len(set), err)
+			t.Errorf("got %d of %d fences, %v; want the same set, and an acknowledgement that the call accepts", len(inner), len(set), err)
 		}
 	})
 }
@@ -43,7 +43,7 @@ func TestIncompleteOrOversizedSetIsRefused(t *testing.T) {
 	call, err := remote.NewSplitCall(fencedstore.WithTenures(t.Context(), newSet(200, 36)...), nil)
 	v := call.Values()
 	if err != nil || len(v) != 3 {
-		t.Fatalf("got %d values, %v", len(v), err)
+		t.Fatalf("got %d values, %v; want 3 and no error", len(v), err)
 	}
 	var tooMany []string
 	for i := range remote.MaxParts + 1 {
@@ -54,11 +54,11 @@ func TestIncompleteOrOversizedSetIsRefused(t *testing.T) {
 		"added": {v[0], v[1], v[2], "1:h:r"}, "long": {strings.Repeat(" ", remote.MaxHeader) + v[0], v[1], v[2]}, "too many": tooMany,
 	} {
 		if _, err := remote.NewContext(t.Context(), values); !errors.Is(err, fencedstore.ErrInvalidFence) {
-			t.Errorf("%s: got %v", name, err)
+			t.Errorf("%s: got %v, want ErrInvalidFence", name, err)
 		}
 	}
 	if _, err := remote.NewSplitCall(fencedstore.WithTenures(t.Context(), newSet(2000, 512)...), nil); !errors.Is(err, fencedstore.ErrInvalidFence) {
-		t.Errorf("got %v", err)
+		t.Errorf("an oversized set: got %v, want ErrInvalidFence", err)
 	}
 }
 
@@ -82,7 +82,7 @@ func FuzzFenceHeader(f *testing.F) {
 		ctx, err := remote.NewContext(t.Context(), []string{header})
 		if err != nil {
 			if reason, _ := remote.EncodeError(err); reason != remote.NoFence && reason != remote.InvalidFence {
-				t.Errorf("got %v", err)
+				t.Errorf("got %v with the reason %v, want NoFence or InvalidFence", err, reason)
 			}
 			return
 		}
@@ -102,10 +102,10 @@ func FuzzErrorHeader(f *testing.F) {
 		call, _ := remote.NewClaim(t.Context(), fence, &remote.Options{MaxID: func() int64 { return 9 }})
 		err := call.DecodeError(header)
 		if (err == nil) != (header == "") || strings.ContainsAny(fmt.Sprint(err), "\x1b\n") {
-			t.Errorf("got %q", err)
+			t.Errorf("DecodeError(%q) = %q, want nil for an empty header, and otherwise an error without ESC or newline", header, err)
 		}
 		if e, ok := errors.AsType[*fencedstore.StaleError](err); ok && (e.Fence != fence || e.Newest <= 5 || e.Newest > 9) {
-			t.Errorf("got %v", e)
+			t.Errorf("got %v, want the fence %v, and Newest from 6 to 9", e, fence)
 		}
 	})
 }

@@ -190,7 +190,7 @@ func TestOpenReturnsTheStoresOwnRefusal(t *testing.T) {
 		})
 		_, err := s3compat.Open(t.Context(), srv.Client(), srv.Bucket, nil)
 		if text := fmt.Sprint(err); !strings.Contains(text, c.code) || strings.Contains(text, "ListBucket") || errors.Is(err, s3compat.ErrConditionsUnsupported) {
-			t.Errorf("%s: got %v", c.code, err)
+			t.Errorf("%s: got %v, want an error with that code, without ListBucket, and no ErrConditionsUnsupported", c.code, err)
 		}
 	}
 }

@@ -63,7 +63,7 @@ func TestPolicyThatDemandsHeaders(t *testing.T) {
 			srv := demanding(t, c.headers)
 			_, err := s3compat.Open(t.Context(), srv.Client(), srv.Bucket, nil)
 			if text := fmt.Sprint(err); !strings.Contains(text, "ServerSideEncryption or ACL") || strings.Contains(text, "ListBucket") {
-				t.Errorf("without the option: got %v", err)
+				t.Errorf("without the option: got %v, want an error with %q and without ListBucket", err, "ServerSideEncryption or ACL")
 			}
 			c.opts.Presigner = s3.NewPresignClient(srv.Client())
 			s3test.Uploaded(t, writeEveryKind(t, srv, c.opts))
@@ -103,7 +103,7 @@ func TestReadOnlyCredentials(t *testing.T) {
 		return http.StatusForbidden, "AccessDenied"
 	})
 	if _, err := s3compat.Open(t.Context(), getOnly.Client(), srv.Bucket, nil); !strings.Contains(fmt.Sprint(err), "Options.ReadOnly") {
-		t.Errorf("without the option: got %v", err)
+		t.Errorf("without the option: got %v, want an error that names Options.ReadOnly", err)
 	}
 	writes.Store(0)
 	s := s3test.Open(t, getOnly, &s3compat.Options{ReadOnly: true})
@@ -122,7 +122,7 @@ func TestReadOnlyCredentials(t *testing.T) {
 	}
 	_, err := s3compat.Open(t.Context(), srv.Client(), "elsewhere", &s3compat.Options{ReadOnly: true})
 	if !strings.Contains(fmt.Sprint(err), "NoSuchBucket") {
-		t.Errorf("no bucket: got %v", err)
+		t.Errorf("no bucket: got %v, want NoSuchBucket", err)
 	}
 }
 

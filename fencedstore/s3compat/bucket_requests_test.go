@@ -126,7 +126,7 @@ func TestConditionsOnTheWire(t *testing.T) {
 		t.Errorf("swap: If-None-Match: got %q, want none", got)
 	}
 	if got := swap.Header.Get("X-Amz-Meta-Fence-Id"); got != "9007199254740993" {
-		t.Errorf("fence in the metadata: got %q", got)
+		t.Errorf("fence in the metadata: got %q, want 9007199254740993", got)
 	}
 	if got := swap.Header.Get("X-Amz-Meta-Write-Id"); got == "" || !bytes.Contains(swap.Body, []byte(`"write":"`+got+`"`)) {
 		t.Errorf("write ID in the metadata: got %q, want that of the bytes", got)

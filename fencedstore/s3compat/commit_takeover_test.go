@@ -30,7 +30,7 @@ func TestBusyHolderGivesWayToAClaim(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), s3test.Within)
 	defer cancel()
 	if err := newer.Claim(ctx, s3test.By(s3test.Bob, 6)); err != nil || tries.Load() > 15 {
-		t.Fatalf("got %v after %d tries", err, tries.Load())
+		t.Fatalf("Claim = %v after %d tries, want nil after at most 15", err, tries.Load())
 	}
 	s3test.WantErr(t, "older put", <-stopped, fencedstore.ErrStale)
 }
@@ -109,7 +109,7 @@ func TestBusyWriterGivesWayToOneOfItsOwnTenure(t *testing.T) {
 	h.Put = func(*s3.PutObjectInput) func(error) error { tries.Add(1); return nil }
 	for name, call := range map[string]func() error{"put": s3test.Putting(ctx, far, f, "far"), "claim": func() error { return far.Claim(ctx, f) }} {
 		if err := call(); err != nil || tries.Swap(0) > 15 {
-			t.Fatalf("%s: got %v, or more than 15 tries", name, err)
+			t.Fatalf("%s: got %v, want nil after at most 15 tries", name, err)
 		}
 		then := commits.Load()
 		testenv.Eventually(t, s3test.Within, "the busy writer to go on", func() bool { return commits.Load() > then+3 })

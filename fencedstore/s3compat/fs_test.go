@@ -79,6 +79,6 @@ func TestFSServesRangesOverHTTP(t *testing.T) {
 	req.Header.Set("Range", "bytes=100-199")
 	http.FileServerFS(snapshot(t, s)).ServeHTTP(w, req)
 	if got, _ := io.ReadAll(w.Body); w.Code != http.StatusPartialContent || !bytes.Equal(got, s3test.Pattern(20_000)[100:200]) {
-		t.Errorf("got %d with %d bytes", w.Code, len(got))
+		t.Errorf("got status %d with %d bytes, want 206 with bytes 100 to 199 of the value", w.Code, len(got))
 	}
 }

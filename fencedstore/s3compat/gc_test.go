@@ -156,7 +156,7 @@ func TestGCEndsWhereAPageComesAgain(t *testing.T) {
 			}
 		})
 		if _, err := s.GC(t.Context(), s3test.By(s3test.Alice, 5)); err == nil || !strings.Contains(err.Error(), "the same page") {
-			t.Errorf("%s: got %v", query, err)
+			t.Errorf("%s: got %v, want an error with %q", query, err, "the same page")
 		}
 	}
 }
@@ -376,7 +376,7 @@ func TestReadsAndGCOnAConnectionThatWentSilentGoOn(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got, err := io.ReadAll(o.Body); err != nil || len(got) != 20_000 {
-		t.Errorf("got %d bytes, %v", len(got), err)
+		t.Errorf("got %d bytes, %v; want 20000 and no error", len(got), err)
 	}
 	_ = o.Body.Close()
 	orphan(t, srv, "p/invoices/d/00000000000000000005/000000000003-ORPHAN")

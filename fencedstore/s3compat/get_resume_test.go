@@ -48,7 +48,7 @@ func TestDownloadThatIsCutIsResumed(t *testing.T) {
 	s, _ := cutting(t, value, 1000, hangUp)
 	s3test.WantValue(t, s, "k", value)
 	if got, err := readRange(t, s, "k", 100, 4500); err != nil || !bytes.Equal(got, value[100:4600]) {
-		t.Errorf("range: got %d bytes, %v", len(got), err)
+		t.Errorf("range: got %d bytes, %v; want bytes 100 to 4599 of the value and no error", len(got), err)
 	}
 }
 
@@ -64,7 +64,7 @@ func TestDownloadThatFallsSilentIsResumed(t *testing.T) {
 	}
 	defer func() { _ = o.Body.Close() }()
 	if got, err := io.ReadAll(o.Body); err != nil || !bytes.Equal(got, value) {
-		t.Errorf("got %d bytes, %v", len(got), err)
+		t.Errorf("got %d bytes, %v; want the value's %d bytes and no error", len(got), err, len(value))
 	}
 }
 

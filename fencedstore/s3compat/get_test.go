@@ -76,7 +76,8 @@ func TestInfoIsWhatWasPut(t *testing.T) {
 			}
 			if info.ContentType != opts.ContentType || !maps.Equal(info.Metadata, meta) || info.Size != int64(n) ||
 				info.FenceID != 5 || info.Key != "k" || len(info.SHA256) != 64 || info.Modified.Before(began) {
-				t.Errorf("head: got %+v", info)
+				t.Errorf("head: got %+v, want key k, fence 5, size %d, type %q, metadata %v, a SHA-256 of 64 digits, and a time from %v on",
+					info, n, opts.ContentType, meta, began)
 			}
 			o := s3test.WantValue(t, s, "k", s3test.Pattern(n))
 			if fmt.Sprint(o.Info) != fmt.Sprint(info) {
@@ -110,7 +111,7 @@ func TestListIsSortedAndOfOneResource(t *testing.T) {
 		}
 	}
 	if list, err := s.List(t.Context(), "nothing claimed", ""); err != nil || len(list) != 0 {
-		t.Errorf("of nothing: got %v, %v", list, err)
+		t.Errorf("of nothing: got %v, %v; want an empty list and no error", list, err)
 	}
 }
 
@@ -515,7 +516,7 @@ func TestErrorsSayWhere(t *testing.T) {
 		}
 		s3test.WantErr(t, op, err, fencedstore.ErrStale)
 		if text := fmt.Sprintf("%v %+v", err, err); strings.Contains(text, s3test.Alice) || !strings.Contains(text, "p/invoices/register") {
-			t.Errorf("%s: got %s", op, text)
+			t.Errorf("%s: got %s, want a text with p/invoices/register and without the holder", op, text)
 		}
 	}
 	ctx, cancel := context.WithCancel(t.Context())

@@ -42,12 +42,12 @@ func TestNilContextAndFunctionAreRefused(t *testing.T) {
 	} {
 		var option *fencedstore.ArgumentError
 		if !errors.As(err, &option) || option.Name != "ctx" {
-			t.Errorf("%s: got %v", name, err)
+			t.Errorf("%s: got %v, want an ArgumentError for ctx", name, err)
 		}
 	}
 	var option *fencedstore.ArgumentError
 	if err := s.Update(t.Context(), f, nil); !errors.As(err, &option) || option.Name != "fn" {
-		t.Errorf("Update without a function: got %v", err)
+		t.Errorf("Update without a function: got %v, want an ArgumentError for fn", err)
 	}
 	if after := version(t, s); after != before {
 		t.Errorf("the register went from %s to %s", before, after)

@@ -51,7 +51,7 @@ func TestPresignedDownload(t *testing.T) {
 		header := fetch(t, d, s3test.Pattern(size))
 		_, params, _ := mime.ParseMediaType(header.Get("Content-Disposition"))
 		if header.Get("Content-Type") != "text/csv" || params["filename"] != name {
-			t.Errorf("%d bytes: got the headers %q", size, header)
+			t.Errorf("%d bytes: got the headers %q, want the type text/csv and the filename %q", size, header, name)
 		}
 	}
 	s3test.Claim(t, s, s3test.By(s3test.Bob, 6))

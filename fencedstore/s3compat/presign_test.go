@@ -51,7 +51,7 @@ func TestPresignedUploadIsVisibleOnlyWhenCommitted(t *testing.T) {
 			t.Fatal(err)
 		}
 		if o := s3test.WantValue(t, s, "k", value); o.ContentType != "text/csv" || o.SHA256 != described.SHA256 {
-			t.Errorf("got %+v", o.Info)
+			t.Errorf("got %+v, want ContentType text/csv and SHA256 %q", o.Info, described.SHA256)
 		}
 		if got := s3test.Send(t, u, s3test.Pattern(30_000)); got != http.StatusPreconditionFailed {
 			t.Errorf("a second upload: got %d, want 412", got)

@@ -74,7 +74,7 @@ func TestOpenAcceptsStoresWhoseLosersHearOfAnError(t *testing.T) {
 	})
 	s3test.WantErr(t, "open", err, nil)
 	if report := s.Report().String(); !strings.Contains(report, "the loser heard 500 InternalError") {
-		t.Errorf("got %s", report)
+		t.Errorf("got %s, want a report that the loser heard 500 InternalError", report)
 	}
 }
 
@@ -156,7 +156,7 @@ func TestReportTellsOfAStoreThatWaitsForSlowWriters(t *testing.T) {
 	s, err := s3compat.Open(t.Context(), waits.Client(), srv.Bucket, &s3compat.Options{AttemptTimeout: 3 * time.Second})
 	s3test.WantErr(t, "open", err, nil)
 	if s != nil && !strings.Contains(s.Report().String(), "others wait for a write that is half-sent") {
-		t.Errorf("got %s", s.Report())
+		t.Errorf("got %s, want a report that others wait for a write that is half-sent", s.Report())
 	}
 }
 
@@ -173,7 +173,7 @@ func TestReportTellsOfAStoreThatTakesNoSlowWrite(t *testing.T) {
 	})
 	s3test.WantErr(t, "open", err, nil)
 	if s != nil && !strings.Contains(s.Report().String(), "it heard 403 AccessDenied") {
-		t.Errorf("got %s", s.Report())
+		t.Errorf("got %s, want a report with %q", s.Report(), "it heard 403 AccessDenied")
 	}
 }
 
@@ -199,6 +199,6 @@ func TestOpenAcceptsAStoreWhoseSlowWritersTurnOthersAway(t *testing.T) {
 	s, err := s3compat.Open(t.Context(), srv.Via(front.URL).Client(), srv.Bucket, nil)
 	s3test.WantErr(t, "open", err, nil)
 	if s != nil && !strings.Contains(s.Report().String(), "others wait for a write that is half-sent: 409 ConditionalRequestConflict") {
-		t.Errorf("got %s", s.Report())
+		t.Errorf("got %s, want a report that others wait for a write that is half-sent: 409 ConditionalRequestConflict", s.Report())
 	}
 }

@@ -214,7 +214,7 @@ func TestReportTellsWhatWasFound(t *testing.T) {
 			}
 			r := s.Report()
 			if r.Unquoted != c.unquoted || r.UniqueETag || r.Versioned || !r.PlainChecksums || len(r.Checks) != 9 || r.Requests > 55 {
-				t.Errorf("got %+v", r)
+				t.Errorf("got %+v, want Unquoted %v, PlainChecksums, neither UniqueETag nor Versioned, 9 checks and at most 55 requests", r, c.unquoted)
 			}
 			for _, check := range r.Checks {
 				if !check.OK || !strings.Contains(r.String(), check.Name) {
@@ -250,7 +250,7 @@ func TestBadArgumentsAreRefused(t *testing.T) {
 	} {
 		_, err := s3compat.Open(t.Context(), srv.Client(), srv.Bucket, &o)
 		if got, ok := errors.AsType[*fencedstore.ArgumentError](err); !ok || got.Name != name {
-			t.Errorf("%s: got %v", name, err)
+			t.Errorf("%s: got %v, want an ArgumentError of that name", name, err)
 		}
 	}
 	if _, err := s3compat.Open(t.Context(), srv.Client(), srv.Bucket, &s3compat.Options{AttemptTimeout: math.MaxInt64}); !errors.Is(err, fencedstore.ErrInvalidArgument) {

@@ -61,7 +61,7 @@ func TestLargeValueNeedsLittleMemory(t *testing.T) {
 		t.Errorf("peak of the heap: %d MiB, want at most %d", peak>>20, bound>>20)
 	}
 	if o.Size != size {
-		t.Errorf("got size %d", o.Size)
+		t.Errorf("got size %d, want %d", o.Size, int64(size))
 	}
 }
 

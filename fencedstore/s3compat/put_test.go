@@ -20,7 +20,7 @@ func TestTheStoredHashIsNoHolder(t *testing.T) {
 	_, rest, _ := strings.Cut(register, `"holder":"`)
 	hash, _, ok := strings.Cut(rest, `"`)
 	if !ok || len(hash) != 64 || strings.Contains(register, s3test.Alice) {
-		t.Fatalf("got %s", register)
+		t.Fatalf("got the register %s, want a hash of 64 digits in place of the holder", register)
 	}
 	forged := s3test.Open(t, srv, &s3compat.Options{Prefix: "p"})
 	s3test.WantErr(t, "claim", forged.Claim(t.Context(), s3test.By(hash, 5)), fencedstore.ErrFenceReused)

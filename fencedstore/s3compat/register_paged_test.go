@@ -185,7 +185,7 @@ func TestFormatFollowsMaxVersion(t *testing.T) {
 	}
 	_, err := s3compat.Open(t.Context(), srv.Client(), srv.Bucket, &s3compat.Options{MaxVersion: 4})
 	if bad, ok := errors.AsType[*fencedstore.ArgumentError](err); !ok || bad.Name != "MaxVersion" {
-		t.Errorf("version 4: got %v", err)
+		t.Errorf("version 4: got %v, want an ArgumentError for MaxVersion", err)
 	}
 }
 

@@ -154,7 +154,7 @@ func TestPreviewRepairOnlyReads(t *testing.T) {
 			accident(t, restart(t, srv, 0), srv)
 			reader := s3test.Open(t, s3test.Rejecting(t, srv, func(r *http.Request) (int, string) {
 				if r.Method != http.MethodGet && r.Method != http.MethodHead {
-					t.Errorf("got a %s of %s", r.Method, r.URL.Path)
+					t.Errorf("got a %s of %s, want only GET and HEAD", r.Method, r.URL.Path)
 				}
 				return 0, ""
 			}), &s3compat.Options{Prefix: "p", ReadOnly: true})

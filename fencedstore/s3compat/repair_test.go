@@ -156,10 +156,10 @@ func TestRepairListsKeysWhoseDataIsGone(t *testing.T) {
 		}
 	})
 	if r := wantRepaired(t, s, f); !reflect.DeepEqual(r, s3compat.Repaired{Missing: []string{"März/3"}}) {
-		t.Errorf("got %+v", r)
+		t.Errorf("got %+v, want only März/3, as Missing", r)
 	}
 	if list, err := s.List(t.Context(), s3test.Resource, ""); err != nil || len(list) != 9 {
-		t.Errorf("got %d keys, %v", len(list), err)
+		t.Errorf("got %d keys, %v; want 9 and no error", len(list), err)
 	}
 }
 
@@ -175,7 +175,7 @@ func TestRepairChangesNoKeyOfAnIntactResource(t *testing.T) {
 		s3test.Overwrite(t, srv, opts.Prefix+"/invoices/d/00000000000000000006/000000000004-UNDERWAY", []byte("v"))
 		before, _ := s.List(t.Context(), s3test.Resource, "")
 		if r := wantRepaired(t, s, claimAs(t, s, 6)); !reflect.DeepEqual(r, s3compat.Repaired{}) {
-			t.Errorf("got %+v", r)
+			t.Errorf("got %+v, want nothing repaired", r)
 		}
 		if after, err := s3test.Open(t, srv, opts).List(t.Context(), s3test.Resource, ""); err != nil || len(after) != 610 || !reflect.DeepEqual(before, after) {
 			t.Errorf("got %d keys, %v, want the same 610", len(after), err)
@@ -248,7 +248,7 @@ func TestRepairListsValuesOfTheWrongSize(t *testing.T) {
 	putTen(t, s, f, 1)
 	s3test.Overwrite(t, srv, s3test.Objects(t, srv, "p/invoices/d/")[3], []byte("cut"))
 	if r := wantRepaired(t, s, f); !reflect.DeepEqual(r, s3compat.Repaired{Damaged: []string{"März/3"}}) {
-		t.Errorf("got %+v", r)
+		t.Errorf("got %+v, want only März/3, as Damaged", r)
 	}
 }
 

@@ -108,7 +108,7 @@ func TestStepThatCannotLockIsRefused(t *testing.T) {
 	} {
 		files := fstest.MapFS{"00001_bad.sql": &fstest.MapFile{Data: []byte(text)}}
 		if steps, err := migrate.UpFiles(t.Context(), db, files); err == nil || len(steps) != 0 {
-			t.Errorf("%s: %v, %v", name, steps, err)
+			t.Errorf("%s: UpFiles = %v, %v; want no steps and an error", name, steps, err)
 		}
 	}
 }

@@ -332,7 +332,7 @@ func TestMissingArgumentIsAnError(t *testing.T) {
 		_, status := migrate.Status(c.ctx, c.db)
 		for _, err := range []error{up, status} {
 			if !errors.Is(err, fencedstore.ErrInvalidArgument) || err.Error() != "migrate: "+text {
-				t.Errorf("%s: %v", text, err)
+				t.Errorf("got %v, want ErrInvalidArgument with the text %q", err, "migrate: "+text)
 			}
 		}
 	}

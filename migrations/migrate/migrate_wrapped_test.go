@@ -48,7 +48,7 @@ func migrateWrapped(ctx context.Context, t *testing.T, strict bool) {
 		t.Errorf("Status: got %v and %v, want all applied", steps, err)
 	}
 	if _, err := db.ExecContext(t.Context(), "SELECT 1"); errors.Is(err, fencedstore.ErrNoFence) != strict {
-		t.Errorf("a later call without a fence: got %v", err)
+		t.Errorf("a later call without a fence: got %v, want ErrNoFence: %v", err, strict)
 	}
 }
 

@@ -52,7 +52,7 @@ func TestCallsDuringAFlightShareTheNext(t *testing.T) {
 		}
 		done()
 		if a, b := <-second, <-fourth; !slices.Equal(a.result, []int{2, 3}) || !slices.Equal(b.result, []int{4}) {
-			t.Errorf("got the groups %v and %v", a.result, b.result)
+			t.Errorf("got the groups %v and %v, want [2 3] and [4]", a.result, b.result)
 		}
 		if _, ok := q.TryAlone(); !ok || time.Since(began) > 0 {
 			t.Errorf("idle again: %v, after %v", ok, time.Since(began))

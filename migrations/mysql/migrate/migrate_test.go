@@ -177,7 +177,7 @@ func TestMySQLDocumentedGrantsSuffice(t *testing.T) {
 	t.Parallel()
 	d := newDatabase(t)
 	if _, err := Up(t.Context(), open(t, d.NewAccount(t, d.name, "SELECT ON *"))); !hasCode(err, codeTableDenied) || !strings.Contains(err.Error(), "needs SELECT") {
-		t.Errorf("without CREATE: got %v", err)
+		t.Errorf("without CREATE: got %v, want error %d with %q", err, codeTableDenied, "needs SELECT")
 	}
 	const rights = "CREATE, SELECT, INSERT, UPDATE ON "
 	wantUp(t.Context(), t, open(t, d.NewAccount(t, d.name, rights+"fenced_marks", rights+"fenced_state")), true)
@@ -200,7 +200,7 @@ func TestMySQLWrappedHandles(t *testing.T) {
 				t.Errorf("Strict %v: Status: got %v and %v, want all applied", strict, steps, err)
 			}
 			if _, err := db.ExecContext(t.Context(), "DO 1"); errors.Is(err, fencedstore.ErrNoFence) != strict {
-				t.Errorf("Strict %v: a later call without a fence: got %v", strict, err)
+				t.Errorf("Strict %v: a later call without a fence: got %v, want ErrNoFence if and only if Strict is set", strict, err)
 			}
 			must(t, db.Close())
 		}

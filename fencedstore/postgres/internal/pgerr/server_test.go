@@ -87,7 +87,7 @@ func TestServersErrorsAreSortedByWhatTheyMean(t *testing.T) {
 	} {
 		err := pgerr.WrapOutcome(t.Context(), "commit", f, c.err, true)
 		if errors.Is(err, fencedstore.ErrUnknownOutcome) != c.unknown || !errors.Is(err, c.err) {
-			t.Errorf("%s: got %v", name, err)
+			t.Errorf("%s: got %v, want an error that wraps %v, with ErrUnknownOutcome: %v", name, err, c.err, c.unknown)
 		}
 	}
 }

@@ -135,7 +135,7 @@ func TestTextsThatEndInTheMiddleOfSomethingAreFound(t *testing.T) {
 		"select $a$open", "select $$", "select $a$ $A$", "select $a$ $a", "select $1$a$", "select 1$a$", "/* open", "select 1 /* a /* b */", "/*/", "select 1; --\n'",
 	} {
 		if got, open := ender(text); got != "" || !open {
-			t.Errorf("%q: got %q, open %v", text, got, open)
+			t.Errorf("%q: got %q, open %v; want no ending statement, open true", text, got, open)
 		}
 	}
 }
@@ -278,10 +278,10 @@ func FuzzScan(f *testing.F) {
 		}
 		if quick := sqlscan.Classify(sql); quick.Statements != text.Statements || quick.Find(anyKind) != text.Find(anyKind) ||
 			quick.Prologue != text.Prologue || quick.Writes != text.Writes || !strings.HasPrefix(sql, text.Prologue.SQL) {
-			t.Errorf("Classify got %+v, Scan %+v", quick, text)
+			t.Errorf("Classify got %+v, Scan %+v; want them to agree, on a prologue that is a prefix of the SQL", quick, text)
 		}
 		if quoted := sqlscan.Scan("select '" + strings.ReplaceAll(sql, "'", "''") + "'"); quoted.Statements != 1 || quoted.Has(anyKind) || quoted.Unterminated {
-			t.Errorf("as a string: got %+v", quoted)
+			t.Errorf("as a string: got %+v, want 1 terminated statement of no special kind", quoted)
 		}
 		if !text.Unterminated && !strings.Contains(strings.ToLower(sql), "atomic") && !sqlscan.Scan(sql+"\n;commit").Has(sqltext.End) {
 			t.Error("a COMMIT after it is not found")

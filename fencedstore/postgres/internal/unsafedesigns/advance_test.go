@@ -176,7 +176,7 @@ func TestUpsertGuardAcceptsAnyFirstFenceAndLocksWhenItRefuses(t *testing.T) {
 	sc := newScene(t)
 	a, b := sc.actor(), sc.actor()
 	if got := a.do(upsertGuard, "new", 3); got.RowsAffected() != 1 {
-		t.Errorf("naive: got %v for a fence that nobody claimed", got)
+		t.Errorf("naive: got %v for a fence that nobody claimed, want 1 affected row", got)
 	}
 	a.do("begin")
 	if got := a.do(upsertGuard, "r", 3); got.RowsAffected() != 0 {

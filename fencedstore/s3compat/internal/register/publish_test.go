@@ -25,7 +25,7 @@ func TestRecordsRaiseTheVersionOnlyWhileTheyExist(t *testing.T) {
 		stored := mustEncode(t, publishing(base))
 		const want = `"committed":{"fence":"5","write":"B","upload":"u","parts":["\"e\""],"size":"3","over":"o","conditional":true,"until":"1970-01-01T00:00:09Z"}`
 		if !bytes.HasPrefix(stored, []byte("fenced-register 4 ")) || !bytes.Contains(stored, []byte(want)) {
-			t.Errorf("version %d with records: got %s", version, stored)
+			t.Errorf("version %d with records: got %s, want a register of version 4 with %s", version, stored, want)
 		}
 		read, err := Decode(stored)
 		if err != nil {
@@ -40,7 +40,8 @@ func TestRecordsRaiseTheVersionOnlyWhileTheyExist(t *testing.T) {
 			t.Fatal(err)
 		}
 		if _, err := Decode(c.Body); err != nil || !bytes.HasPrefix(c.Body, fmt.Appendf(nil, "fenced-register %d ", version)) || len(read.Publishing) != 2 {
-			t.Errorf("version %d without them: got %.18s, %v, and %d records in the version before", version, c.Body, err, len(read.Publishing))
+			t.Errorf("version %d without them: got %.18s, %v, and %d records in the version before; want version %d, no error, and 2",
+				version, c.Body, err, len(read.Publishing), version)
 		}
 	}
 }

@@ -115,7 +115,7 @@ func TestHistoryIsARing(t *testing.T) {
 		for back := range int64(MaxHistory + 2) {
 			got, ok := e.WriteAt(seq - back)
 			if want := back <= MaxHistory && seq-back >= 1; ok != want || ok && got != writes[seq-back] {
-				t.Fatalf("version %d, %d back: got %s, %t", seq, back, got, ok)
+				t.Fatalf("version %d, %d back: got %s, found %t; want found %t and, if found, %s", seq, back, got, ok, want, writes[seq-back])
 			}
 		}
 		if _, ok := e.WriteAt(seq + 1); ok {
@@ -206,7 +206,7 @@ func TestNamesAreOneSafeSegment(t *testing.T) {
 	} {
 		got := Segment(name)
 		if strings.ContainsAny(got, "/\\ \x00") || strings.HasPrefix(got, ".") || got == "" || len(got) > 200 {
-			t.Errorf("%q: got %q", name, got)
+			t.Errorf("%q: got %q, want 1 to 200 bytes without a slash, backslash, space, NUL or leading dot", name, got)
 		}
 		if other, ok := seen[got]; ok {
 			t.Errorf("%q and %q are both %q", name, other, got)
@@ -234,7 +234,7 @@ func FuzzDecode(f *testing.F) {
 			e, err := Decode(b)
 			if err != nil {
 				if _, later := errors.AsType[*VersionError](err); e != nil || !errors.Is(err, ErrCorrupt) && !later {
-					t.Fatalf("got %v, %v", e, err)
+					t.Fatalf("got %v, %v; want no register, and ErrCorrupt or a VersionError", e, err)
 				}
 				continue
 			}
@@ -310,7 +310,7 @@ func FuzzDecodePage(f *testing.F) {
 		got, err := DecodePage(refOf(b), b)
 		if err != nil {
 			if !errors.Is(err, ErrCorrupt) {
-				t.Fatalf("got %v", err)
+				t.Fatalf("got %v, want ErrCorrupt", err)
 			}
 			return
 		}
