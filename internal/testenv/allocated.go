@@ -2,8 +2,8 @@ package testenv
 
 import "runtime"
 
-// Allocated returns how many bytes the whole process allocates while fn runs. So its test must not
-// be parallel.
+// Allocated returns the number of bytes allocated while fn runs. It counts the whole process, so
+// the calling test must not be parallel.
 func Allocated(fn func()) uint64 {
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)

@@ -23,8 +23,9 @@ const childWithin = 2 * time.Minute
 // shownOutput is how many bytes of a child's output a failed test shows.
 const shownOutput = 16 << 10
 
-// Role is a job that the test binary does as a child process. C is its configuration,
-// which must survive JSON. The package's TestMain calls [Role.RunIfChild].
+// Role is a function that the test binary can run as a child process. C is the type of its
+// configuration, which is passed to the child as JSON. The package's TestMain must call
+// [Role.RunIfChild].
 type Role[C any] struct {
 	Name string // unique in the test binary
 	// Run is the child's main function. The child exits with an error if t fails.
@@ -56,7 +57,8 @@ func (r Role[C]) Start(tb testing.TB, config C) *Child {
 	return c
 }
 
-// RunIfChild runs the role and exits if this process was started in it. Otherwise it returns.
+// RunIfChild calls r.Run and exits if the current process is a child that [Role.Start] started for
+// r. Otherwise it does nothing.
 func (r Role[C]) RunIfChild() {
 	if os.Getenv(roleEnv) != r.Name {
 		return
@@ -87,8 +89,8 @@ func selfCommand(tb testing.TB, env []string, args ...string) *exec.Cmd {
 	return cmd
 }
 
-// Child is a process in a [Role], as its test sees it. The two exchange messages as JSON.
-// One goroutine at a time may receive.
+// Child is a test's handle on a process started by [Role.Start]. The test and the child exchange
+// JSON messages. Only one goroutine may receive at a time.
 type Child struct {
 	*Process
 	role               string
@@ -96,7 +98,8 @@ type Child struct {
 	decoder            *json.Decoder
 }
 
-// Send sends a message. A paused child finds it when it is resumed.
+// Send sends a message to the child, and fails the test on an error. A paused child can receive the
+// message after it is resumed.
 func (c *Child) Send(tb testing.TB, message any) {
 	tb.Helper()
 	if err := c.TrySend(message); err != nil {
@@ -104,7 +107,7 @@ func (c *Child) Send(tb testing.TB, message any) {
 	}
 }
 
-// TrySend is [Child.Send] that returns its error.
+// TrySend is like [Child.Send], but returns an error instead of failing the test.
 func (c *Child) TrySend(message any) error {
 	_ = c.toChild.SetWriteDeadline(time.Now().Add(childWithin)) // pipes have no deadlines on Windows
 	return json.NewEncoder(c.toChild).Encode(message)
@@ -119,8 +122,8 @@ func (c *Child) Receive(tb testing.TB, message any) {
 	}
 }
 
-// TryReceive is [Child.Receive] that returns its error: [io.EOF] after the last message of
-// a child that has ended.
+// TryReceive is like [Child.Receive], but returns an error instead of failing the test. The error
+// is [io.EOF] if the child has exited and all its messages have been read.
 func (c *Child) TryReceive(message any) error {
 	_ = c.fromChild.SetReadDeadline(time.Now().Add(childWithin))
 	err := c.decoder.Decode(message)
@@ -133,7 +136,8 @@ func (c *Child) TryReceive(message any) error {
 // CloseInput tells the child that no more messages follow.
 func (c *Child) CloseInput() { _ = c.toChild.Close() }
 
-// Parent is the test, as a [Child] sees it. Any goroutine may send, and one at a time may receive.
+// Parent is a child process's connection to the test that started it. Send is safe for concurrent
+// use, but only one goroutine may receive at a time.
 type Parent struct {
 	t       *testing.T
 	decoder *json.Decoder
@@ -160,5 +164,5 @@ func (p *Parent) Receive(message any) bool {
 	return err == nil
 }
 
-// Wait drops the next message, or returns at [Child.CloseInput].
+// Wait blocks until the test sends a message or calls [Child.CloseInput]. It discards the message.
 func (p *Parent) Wait() { p.Receive(new(any)) }

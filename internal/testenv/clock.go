@@ -14,15 +14,15 @@ import (
 //go:embed testdata/clockshim.c
 var clockShim []byte
 
-// Clock is a wall clock that a test can step, for the programs that were
-// started with it. Their monotonic clock goes on as it is.
+// Clock is a fake wall clock that a test can move forward or back. It applies to the servers
+// started by [NewRedisWithClock], and does not affect their monotonic clocks.
 type Clock struct {
 	env  []string
 	file *os.File
 }
 
-// NewClock makes a clock that shows the time of this machine. It needs Linux
-// and a C compiler, cc, and ends the test as missing "clock" without.
+// NewClock returns a Clock set to the system time. It requires Linux and the C compiler cc. Without
+// them, it calls [Missing] for the service "clock".
 func NewClock(tb testing.TB) *Clock {
 	tb.Helper()
 	cc, err := exec.LookPath("cc")
@@ -48,8 +48,7 @@ func NewClock(tb testing.TB) *Clock {
 	return c
 }
 
-// Set steps the clock at once, to the time of this machine plus ahead, which
-// may be negative.
+// Set makes the clock jump to the system time plus ahead, which may be negative.
 func (c *Clock) Set(tb testing.TB, ahead time.Duration) {
 	tb.Helper()
 	var b [8]byte
@@ -62,7 +61,8 @@ func (c *Clock) Set(tb testing.TB, ahead time.Duration) {
 	time.Sleep(2 * time.Millisecond)
 }
 
-// NewRedisWithClock is [NewRedis], always a local one, under a clock.
+// NewRedisWithClock is like [NewRedis], but always starts a local server, which uses c as its wall
+// clock.
 func NewRedisWithClock(tb testing.TB, c *Clock, args ...string) *Redis {
 	tb.Helper()
 	return newNode(tb, c.env, func(int, int) []string { return args })

@@ -11,9 +11,9 @@ import (
 // slots is the number of hash slots of a Redis Cluster.
 const slots = 16384
 
-// NewRedisCluster starts a Redis Cluster of n masters without replicas, which
-// share the slots in order. The nodes announce their proxies, so that clients
-// follow redirections through them.
+// NewRedisCluster starts a Redis Cluster of n masters without replicas. The hash slots are split
+// into n consecutive ranges, in the order of the returned nodes. Each node announces the address of
+// its proxy, so redirected clients also connect through a proxy.
 func NewRedisCluster(tb testing.TB, n int) []*Redis {
 	tb.Helper()
 	nodes := make([]*Redis, n)
@@ -60,8 +60,8 @@ var replication = []string{"--repl-diskless-sync-delay", "0", "--repl-ping-repli
 // second forgets it.
 const meetAgain = 10 * time.Second
 
-// AddReplica starts a replica of nodes[master] and waits until it follows and
-// all nodes know each other.
+// AddReplica starts a replica of nodes[master] in a Redis Cluster. It waits until the replication
+// link is up and all nodes know each other.
 func AddReplica(tb testing.TB, nodes []*Redis, master int) *Redis {
 	tb.Helper()
 	r := newNode(tb, nil, func(port, proxy int) []string { return clusterArgs(proxy, port+busOffset) })
@@ -92,8 +92,9 @@ func AddReplica(tb testing.TB, nodes []*Redis, master int) *Redis {
 	return r
 }
 
-// MoveSlot moves a slot with its keys from one node to another, as resharding
-// does, and calls step after each of its steps.
+// MoveSlot migrates a hash slot and its keys from nodes[from] to nodes[to], as resharding does. It
+// calls step with a description of the progress before the first key moves, and again after each
+// key.
 func MoveSlot(tb testing.TB, nodes []*Redis, slot string, from, to int, step func(what string)) {
 	tb.Helper()
 	src, dst := nodes[from], nodes[to]

@@ -12,9 +12,9 @@ import (
 	"testing"
 )
 
-// Disk is a small file system of a test's own, which can be full.
+// Disk is a small file system that belongs to one test. Use it to simulate a full disk.
 type Disk struct {
-	// Path is a folder in it that belongs to the user that Postgres runs as.
+	// Path is a directory on the disk. Its owner is the user that Postgres runs as.
 	Path string
 
 	ballast string
@@ -23,9 +23,9 @@ type Disk struct {
 // diskMount is where a disk is mounted in its folder.
 const diskMount = "disk"
 
-// NewDisk mounts a file system in memory that holds size bytes, and ends the test
-// as missing "disk" where that is not allowed: it takes root, and Linux. With -short it skips the
-// test, so that make test is complete without root.
+// NewDisk mounts a tmpfs of size bytes. Mounting requires root on Linux. If the mount fails,
+// NewDisk calls [Missing] for the service "disk". With -short it always skips the test, so that
+// make test does not need root.
 func NewDisk(tb testing.TB, size int) *Disk {
 	tb.Helper()
 	SkipIfShort(tb)
@@ -67,7 +67,7 @@ func (d *Disk) open(f *folder, who *account) error {
 	return errors.Join(os.Chmod(f.path, 0o711), os.Chown(d.Path, who.uid, who.gid)) //nolint:gosec // others only pass through
 }
 
-// Fill leaves no room.
+// Fill writes a file that takes up all free space on the disk.
 func (d *Disk) Fill(tb testing.TB) {
 	tb.Helper()
 	file, err := os.Create(d.ballast)
@@ -80,7 +80,7 @@ func (d *Disk) Fill(tb testing.TB) {
 	}
 }
 
-// Free gives back what Fill has taken.
+// Free removes the file that [Disk.Fill] wrote.
 func (d *Disk) Free(tb testing.TB) {
 	tb.Helper()
 	if err := os.Remove(d.ballast); err != nil {
@@ -88,9 +88,9 @@ func (d *Disk) Free(tb testing.TB) {
 	}
 }
 
-// NewPostgresOnDisk is [NewPostgres], always a local one, whose tables and indexes
-// are on a disk unless they name a tablespace. What the server writes ahead (its
-// WAL) is elsewhere: when that disk is full, Postgres stops at once, as killed.
+// NewPostgresOnDisk is like [NewPostgres], but always starts a local server, whose default
+// tablespace for tables and indexes is on d. The write-ahead log (WAL) is not on d, because
+// Postgres crashes if it has no space for the WAL.
 func NewPostgresOnDisk(tb testing.TB, d *Disk) *Postgres {
 	tb.Helper()
 	p := postgresOn(tb, startFrom(tb, "postgres", local{}, func(p Provider) (Server, error) { return p.Postgres(nil) }))

@@ -1,42 +1,46 @@
-// Package testenv gives tests real servers and the harm that a test can do to
-// them: pauses, kills, restarts, and a network that loses, delays and resets.
+// Package testenv provides real servers for tests, and injects faults. A test can pause, kill and
+// restart a server, and make the network lose replies, delay traffic or reset connections.
 //
-// A server comes from the first of these that can serve:
+// A server comes from the first of these providers that is available:
 //
 //	url     the address in FENCED_TEST_REDIS_URL, FENCED_TEST_POSTGRES_URL,
 //	        FENCED_TEST_MYSQL_URL or FENCED_TEST_S3_URL
 //	local   a server binary of this machine, run as a child process
 //	docker  a container; only in a test binary that imports test/containers
 //
-// FENCED_TEST_MODE pins one of them. Where none can serve, the test is skipped
-// and the skip says what to set or install; FENCED_TEST_REQUIRE turns that into
-// a failure. docs/internals/testing.md lists every knob.
+// Set FENCED_TEST_MODE to a provider's name to use only that provider. If no provider is available,
+// the test is skipped with a message that says what to set or install. FENCED_TEST_REQUIRE turns
+// the skip into a failure. docs/internals/testing.md lists all environment variables.
 //
-// # What a test gets
+// # Servers and databases
 //
-// [NewRedis], [NewPostgres] and [NewS3] start a server for one test. [Database] makes an
-// empty database on the one Postgres that the test binary shares, which costs a
-// tenth of a server; a package that uses it calls [Main] from its TestMain. A
-// [Proxy] stands before each server, so that an address stays the same over
-// restarts and the network can fail. [NewPgBouncer] puts a pooler before a
-// database. [NewMySQL] and [MySQLDatabase] give MariaDB or MySQL in the same two
-// ways.
+// [NewRedis], [NewPostgres], [NewMySQL] and [NewS3] start a server for one test. The MySQL helpers
+// also work with MariaDB.
+//
+// [Database] and [MySQLDatabase] create an empty database on a server that all tests in the binary
+// share. For Postgres, a database costs a tenth as much as a new server. A package that uses a
+// shared server must call [Main] from its TestMain.
+//
+// Each of these servers is behind a [Proxy], which injects network faults and keeps its address
+// when the server restarts. [NewPgBouncer] puts a connection pooler in front of Postgres.
 //
 // # Child processes
 //
-// A [Role] runs the test binary as a child that exchanges messages with its test, and can
-// be paused and killed. [RunTest] runs one test in a child, to read its verdict, and
-// [StopChild] to stop it halfway. [Start] runs any other program.
+// A [Role] runs the test binary as a child process. The test can exchange messages with the child,
+// and pause or kill it. [RunTest] runs one test in a child and returns the result. [StopChild]
+// reruns the current test in a child, and pauses the child partway through. [Start] runs any other
+// program.
 //
-// # What it does not do
+// # Safety
 //
-// It uses 127.0.0.1 only; the one exception is an address that the caller put
-// into a knob. It never deletes data that it did not make: a Redis named by URL
-// must be empty when the tests begin.
+// The package uses only 127.0.0.1, unless an environment variable names another address.
+//
+// The Redis server at FENCED_TEST_REDIS_URL must be empty when the tests begin, because the package
+// runs FLUSHALL on it after use. The package refuses a server with keys in database 0, but does not
+// check the other databases. Apart from this flush, it deletes only data that the tests created.
 //
 // # Concurrency
 //
-// Everything here may be called from several goroutines, with the limits that
-// [testing.TB] has: what takes one may end the test and belongs into the
-// goroutine of the test.
+// The package is safe for concurrent use, except where noted. A function that takes a [testing.TB]
+// may fail or skip the test, so it must be called from the test's goroutine.
 package testenv

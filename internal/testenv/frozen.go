@@ -10,9 +10,10 @@ import (
 	"testing"
 )
 
-// Release has the scripts or statements that one release sends. It is safe for concurrent use.
+// Release holds frozen copies of the scripts or SQL statements that one release of fenced sends to
+// a server. It is safe for concurrent use.
 type Release struct {
-	// Number is N of the folder vN.
+	// Number is the N in the name of the release's folder, vN.
 	Number int
 	texts  map[string]string
 }
@@ -20,13 +21,14 @@ type Release struct {
 // String returns the name of the release's folder.
 func (r Release) String() string { return "v" + strconv.Itoa(r.Number) }
 
-// Has reports whether the release sends a text of that name.
+// Has reports whether the release has a script or statement with the given name.
 func (r Release) Has(name string) bool {
 	_, ok := r.texts[name]
 	return ok
 }
 
-// Text returns the text of a file, named without its extension. A missing text ends the test.
+// Text returns a script or statement by its file name, without the extension. It fails the test if
+// the release has no such file.
 func (r Release) Text(tb testing.TB, name string) string {
 	tb.Helper()
 	if !r.Has(name) {
@@ -35,8 +37,9 @@ func (r Release) Text(tb testing.TB, name string) string {
 	return r.texts[name]
 }
 
-// Releases reads the folders v1, v2… of dir, oldest first. A folder has only new and changed
-// texts, and inherits the others. The test ends if there is no such folder.
+// Releases loads one Release from each of the subfolders v1, v2, … of dir, oldest first. A
+// subfolder contains only new and changed files, and its release inherits the other files from
+// earlier releases. Releases fails the test if dir has no such subfolder.
 func Releases(tb testing.TB, dir string) []Release {
 	tb.Helper()
 	var releases []Release

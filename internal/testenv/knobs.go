@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// Allowed says whether FENCED_TEST_MODE lets a provider serve.
+// Allowed reports whether FENCED_TEST_MODE allows the [Provider] with the given name.
 func Allowed(provider string) bool {
 	mode := os.Getenv("FENCED_TEST_MODE")
 	return mode == "" || mode == "auto" || mode == provider
@@ -25,7 +25,8 @@ func checkMode(tb testing.TB) {
 	}
 }
 
-// Soak is how long a stress test runs: FENCED_TEST_SOAK, or else short.
+// Soak returns how long a stress test should run: the duration in FENCED_TEST_SOAK, or short if the
+// variable is not set.
 func Soak(tb testing.TB, short time.Duration) time.Duration {
 	tb.Helper()
 	soak := os.Getenv("FENCED_TEST_SOAK")
@@ -59,8 +60,9 @@ func SkipIfShort(tb testing.TB) {
 	}
 }
 
-// Required says whether FENCED_TEST_REQUIRE demands a service: it names it, or
-// it is "all". What FENCED_TEST_MODE rules out is demanded by its name only.
+// Required reports whether a test must fail, rather than be skipped, if service is unavailable. A
+// service is required if the comma-separated list in FENCED_TEST_REQUIRE contains its name or
+// "all". However, "all" does not include "docker" if FENCED_TEST_MODE excludes Docker.
 func Required(service string) bool {
 	names := strings.Split(os.Getenv("FENCED_TEST_REQUIRE"), ",")
 	if slices.Contains(names, service) {
@@ -69,8 +71,8 @@ func Required(service string) bool {
 	return slices.Contains(names, "all") && (service != "docker" || Allowed("docker"))
 }
 
-// Missing ends a test that cannot have a service: a failure where the service
-// is required, a skip otherwise. Both say why, and what would help.
+// Missing skips the test because service is unavailable, or fails the test if the service is
+// [Required]. The message gives why as the reason, and says how to get the service.
 func Missing(tb testing.TB, service, why string) {
 	tb.Helper()
 	missingWithRemedy(tb, service, why, remedy(service))

@@ -27,11 +27,11 @@ type MySQL struct {
 	admin *url.Userinfo
 }
 
-// NewMySQL starts an empty server with extra options of the server program, such as
-// "--log-bin", and stops it when the test ends. A test that only needs a database of its
-// own takes [MySQLDatabase], which is quicker.
+// NewMySQL starts an empty server, and stops it when the test ends. args are extra command-line
+// options for the server, such as "--log-bin". A test that only needs its own database should use
+// [MySQLDatabase], which is faster.
 //
-// Unless the options say otherwise, commits are durable and there is no binary log.
+// By default, commits are durable and there is no binary log.
 func NewMySQL(tb testing.TB, args ...string) *MySQL {
 	tb.Helper()
 	m := newMySQL(startFirst(tb, "mysql", startMySQL(args)))
@@ -81,21 +81,22 @@ func (m *MySQL) probe() error {
 	return err
 }
 
-// DSN is a database through the proxy, in the driver's form and without parameters, for an
-// account with all rights. It stays the same over restarts. The name "" selects no database.
+// DSN returns a go-sql-driver/mysql DSN that connects to the database db through the proxy. If db
+// is empty, no database is selected. The DSN uses an account with all privileges, has no
+// parameters, and stays the same across restarts.
 func (m *MySQL) DSN(db string) string { return mysqlDSN(m.admin, m.Addr(), db) }
 
-// DirectDSN is [MySQL.DSN] at the server itself, which no fault of the proxy disturbs.
+// DirectDSN is like [MySQL.DSN], but bypasses the proxy and its faults.
 func (m *MySQL) DirectDSN(db string) string { return mysqlDSN(m.admin, m.DirectAddr(), db) }
 
-// Addr is the server through its proxy, host:port.
+// Addr returns the host:port of the server's proxy.
 func (m *MySQL) Addr() string { return m.Proxy.Addr() }
 
-// DirectAddr is the server itself, host:port.
+// DirectAddr returns the server's own host:port, which bypasses the proxy.
 func (m *MySQL) DirectAddr() string { return m.srv.Addr() }
 
-// Do runs statements in a database at the server itself, and returns the rows of the last one
-// that has any as text, NULL as "". An error fails the test.
+// Do runs one or more SQL statements in the database db, bypassing the proxy. It returns the rows
+// of the last result set as strings, with "" for NULL. An error fails the test.
 func (m *MySQL) Do(tb testing.TB, db, sql string) [][]string {
 	tb.Helper()
 	rows, err := mysqlExec(m.DirectDSN(db), sql)
@@ -111,8 +112,8 @@ func (m *MySQL) IsMariaDB(tb testing.TB) bool {
 	return strings.Contains(m.Do(tb, "", "SELECT VERSION()")[0][0], "MariaDB")
 }
 
-// NewDatabase makes an empty database and returns its name. It is dropped when the test ends,
-// with what is connected to it.
+// NewDatabase creates an empty database and returns its name. When the test ends, the connections
+// to the database are killed and the database is dropped.
 func (m *MySQL) NewDatabase(tb testing.TB) string {
 	tb.Helper()
 	name := randomName()
@@ -129,8 +130,9 @@ func (m *MySQL) NewDatabase(tb testing.TB) string {
 	return name
 }
 
-// DropDatabase fails the test unless the database's tables are gone. MariaDB sometimes leaves a
-// backup of a trigger file behind, and then cannot remove the folder.
+// DropDatabase drops the named database if it exists. An error from DROP DATABASE is ignored if no
+// tables remain, and otherwise fails the test. MariaDB sometimes returns such an error because a
+// leftover backup of a trigger file keeps it from removing the database's directory.
 func (m *MySQL) DropDatabase(tb testing.TB, name string) {
 	tb.Helper()
 	_, err := mysqlExec(m.DirectDSN(""), "DROP DATABASE IF EXISTS `"+name+"`")
@@ -142,9 +144,9 @@ func (m *MySQL) DropDatabase(tb testing.TB, name string) {
 	}
 }
 
-// NewAccount makes an account with a password, and returns its DSN for db, directly at the
-// server. Each grant is what stands between GRANT and TO, such as "SELECT ON orders",
-// "ALL ON *" for all of db, or "PROCESS ON *.*". The account is dropped when the test ends.
+// NewAccount creates an account with a password, and drops it when the test ends. It returns a DSN
+// that connects to db as this account, bypassing the proxy. Each grant is the text between GRANT
+// and TO, such as "SELECT ON orders", "ALL ON *" for all of db, or "PROCESS ON *.*".
 func (m *MySQL) NewAccount(tb testing.TB, db string, grants ...string) string {
 	tb.Helper()
 	name, password := randomName(), rand.Text()
@@ -168,8 +170,8 @@ func (m *MySQL) cleanup(tb testing.TB, drop func()) {
 	})
 }
 
-// Client returns the command line of a client program, "mysql" or "mysqldump", with the options that
-// connect it to the server itself.
+// Client returns a command line that runs program, which is "mysql" or "mysqldump". The command
+// connects to the server directly, bypassing the proxy.
 func (m *MySQL) Client(tb testing.TB, program string) []string {
 	tb.Helper()
 	names := map[string][]string{"mysql": {"mariadb", "mysql"}, "mysqldump": {"mariadb-dump", "mysqldump"}}[program]
@@ -196,7 +198,7 @@ func (m *MySQL) Resume(tb testing.TB) {
 	harm(tb, "mysql", "resume", m.srv.Resume)
 }
 
-// Kill is kill -9 of the server.
+// Kill kills the server with SIGKILL.
 func (m *MySQL) Kill(tb testing.TB) {
 	tb.Helper()
 	harm(tb, "mysql", "kill", m.srv.Kill)
@@ -210,8 +212,8 @@ func (m *MySQL) Start(tb testing.TB) {
 	m.ready(tb)
 }
 
-// Restart shuts a local server down in order, and starts it on the same address and data with
-// further options.
+// Restart shuts the server down cleanly, and starts it again with args added to its options. The
+// address and data stay the same. Restart fails the test unless the server is local.
 func (m *MySQL) Restart(tb testing.TB, args ...string) {
 	tb.Helper()
 	c, ok := m.srv.(*child)
@@ -228,10 +230,11 @@ func (m *MySQL) Restart(tb testing.TB, args ...string) {
 	m.Start(tb)
 }
 
-// Log is the end of what the server has printed.
+// Log returns the server's most recent output.
 func (m *MySQL) Log() string { return m.srv.Log() }
 
-// ProxyMySQL puts a proxy for one test before the server of a DSN, and returns the DSN through it.
+// ProxyMySQL starts a [Proxy] in front of the server that dsn names. It returns the proxy and a DSN
+// that connects through it. The proxy is closed when the test ends.
 func ProxyMySQL(tb testing.TB, dsn string) (string, *Proxy) {
 	tb.Helper()
 	account, rest, _ := strings.Cut(dsn, "@tcp(")

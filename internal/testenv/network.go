@@ -31,8 +31,8 @@ func connect(s Server) error {
 	return errNoNetwork
 }
 
-// Disconnect takes the container of the server off its network. Where the server
-// is no container the test ends as missing it.
+// Disconnect detaches the server's container from its network. If the server does not run in a
+// container, Disconnect calls [Missing].
 func (r *Redis) Disconnect(tb testing.TB) {
 	tb.Helper()
 	harm(tb, "redis", "disconnect", func() error { return disconnect(r.srv) })
@@ -45,8 +45,8 @@ func (r *Redis) Connect(tb testing.TB) {
 	r.ready(tb)
 }
 
-// Disconnect takes the container of the server off its network. Where the server
-// is no container the test ends as missing it.
+// Disconnect detaches the server's container from its network. If the server does not run in a
+// container, Disconnect calls [Missing].
 func (p *Postgres) Disconnect(tb testing.TB) {
 	tb.Helper()
 	harm(tb, "postgres", "disconnect", func() error { return disconnect(p.srv) })

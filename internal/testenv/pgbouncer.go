@@ -12,20 +12,22 @@ import (
 	"testing"
 )
 
-// PgBouncer is a connection pooler in transaction mode before a Postgres
-// server: each transaction may run in another server session, and sessions pass
-// from client to client.
+// PgBouncer is a connection pooler in front of a Postgres server. It runs in transaction mode: each
+// transaction of a client may use a different server session, and clients reuse each other's
+// sessions.
 type PgBouncer struct {
 	srv Server
-	// Major and Minor are the version. Prepared statements of clients survive a
-	// change of session from 1.21 on, with the setting max_prepared_statements.
+	// Major and Minor are PgBouncer's version. Since 1.21, the setting max_prepared_statements lets
+	// a client use its prepared statements across server sessions.
 	Major, Minor int
 }
 
-// NewPgBouncer starts a PgBouncer before the server of a database, with more
-// lines for the section [pgbouncer] of its configuration, and stops it when the
-// test ends. It runs on this machine, under the user of Postgres when the tests
-// run as root. It logs in as the user of the URL, whoever connects.
+// NewPgBouncer starts a local PgBouncer, and stops it when the test ends. database is the URL of a
+// database on the Postgres server to connect to. settings are extra lines for the [pgbouncer]
+// section of the configuration file.
+//
+// PgBouncer logs in to Postgres as the user in the URL, whichever user a client names. If the tests
+// run as root, the process runs as the same system user as a local Postgres.
 func NewPgBouncer(tb testing.TB, database string, settings ...string) *PgBouncer {
 	tb.Helper()
 	u, err := url.Parse(database)
@@ -50,7 +52,8 @@ func NewPgBouncer(tb testing.TB, database string, settings ...string) *PgBouncer
 	return b
 }
 
-// URL is a database of the server, through the pooler.
+// URL takes the URL of a database, and returns a URL that connects to the same database through
+// PgBouncer.
 func (b *PgBouncer) URL(tb testing.TB, database string) string {
 	tb.Helper()
 	u, err := b.at(database)
@@ -60,8 +63,8 @@ func (b *PgBouncer) URL(tb testing.TB, database string) string {
 	return u.String()
 }
 
-// Do runs statements in a database through the pooler, and returns the rows of
-// the last one as text, NULL as "". An error fails the test.
+// Do runs one or more SQL statements through PgBouncer. database is a URL, as for [PgBouncer.URL].
+// Do returns the rows of the last result set as strings, with "" for NULL. An error fails the test.
 func (b *PgBouncer) Do(tb testing.TB, database, sql string) [][]string {
 	tb.Helper()
 	u, err := b.at(database)

@@ -13,14 +13,15 @@ import (
 	"testing"
 )
 
-// Pgpool is a Pgpool-II before a primary and its standby.
+// Pgpool is a Pgpool-II server in front of a Postgres primary and its standby.
 type Pgpool struct {
 	srv     Server
 	primary *Postgres
 }
 
-// NewPgpool starts the program in FENCED_TEST_PGPOOL, with more lines for its configuration, and
-// stops it when the test ends. Without that variable it skips the test.
+// NewPgpool starts the Pgpool-II binary that FENCED_TEST_PGPOOL names, and stops it when the test
+// ends. settings are extra lines for the configuration file. If the variable is not set, NewPgpool
+// calls [Missing].
 func NewPgpool(tb testing.TB, standby *Standby, settings ...string) *Pgpool {
 	tb.Helper()
 	backends := []string{standby.primary.DirectAddr(), standby.DirectAddr()}
@@ -37,7 +38,7 @@ func NewPgpool(tb testing.TB, standby *Standby, settings ...string) *Pgpool {
 	return p
 }
 
-// URL is a database of the servers, through pgpool.
+// URL returns a URL that connects to the named database through Pgpool-II.
 func (p *Pgpool) URL(database string) string { return p.at(database).String() }
 
 func (p *Pgpool) at(database string) *url.URL { return p.primary.at(p.srv.Addr(), database) }

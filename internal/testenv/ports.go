@@ -23,15 +23,16 @@ var (
 	nextPort = firstPort + os.Getpid()%(lastPort-firstPort)
 )
 
-// Port is a port of 127.0.0.1 that no other test binary gets before Release or
-// the end of this process.
+// Port is a reserved TCP port on 127.0.0.1. On Linux, no other test binary can reserve the port
+// until Release is called or this process exits. On other systems, a collision is unlikely but
+// possible.
 type Port struct {
 	Number int
 	hold   net.Listener
 }
 
-// NewPort reserves a port on which nothing listens, nor on the port 10000
-// above it.
+// NewPort reserves a free port. It also checks that the port Number+10000 is free, because a Redis
+// Cluster node uses that port for the cluster bus.
 func NewPort() (*Port, error) {
 	portMu.Lock()
 	defer portMu.Unlock()

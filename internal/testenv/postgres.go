@@ -18,19 +18,18 @@ type Postgres struct {
 	idle chan *pgConn
 }
 
-// NewPostgres starts an empty server with extra arguments of the server
-// program, such as "-c", "fsync=on", and stops it when the test ends. A test
-// that only needs a database of its own takes [Database], which is quicker.
+// NewPostgres starts an empty server, and stops it when the test ends. args are extra command-line
+// arguments for postgres, such as "-c", "fsync=on". A test that only needs its own database should
+// use [Database], which is faster.
 //
-// Unless the arguments say otherwise, what is committed survives Kill, and
-// logical decoding is on.
+// By default, committed data survives [Postgres.Kill], and logical decoding is enabled.
 func NewPostgres(tb testing.TB, args ...string) *Postgres {
 	tb.Helper()
 	return postgresOn(tb, startFirst(tb, "postgres", func(p Provider) (Server, error) { return p.Postgres(args) }))
 }
 
-// NewPostgresFrom is [NewPostgres] with the provider given; a mode that rules
-// it out, or a provider that cannot serve, ends the test as missing.
+// NewPostgresFrom is like [NewPostgres], but uses only the provider p. It calls [Missing] if p is
+// unavailable or FENCED_TEST_MODE excludes p.
 func NewPostgresFrom(tb testing.TB, p Provider, args ...string) *Postgres {
 	tb.Helper()
 	return postgresOn(tb, startFrom(tb, p.Name(), p, func(p Provider) (Server, error) { return p.Postgres(args) }))
@@ -78,22 +77,21 @@ func (p *Postgres) at(addr, db string) *url.URL {
 	return &u
 }
 
-// URL is a database through the proxy; it stays the same over restarts. The
-// database must exist; "postgres" always does.
+// URL returns a URL that connects to the database db through the proxy. The URL stays the same
+// across restarts. The database must exist; "postgres" always does.
 func (p *Postgres) URL(db string) string { return p.at(p.Proxy.Addr(), db).String() }
 
-// DirectURL is a database at the server itself, which no fault of the proxy
-// disturbs.
+// DirectURL is like [Postgres.URL], but bypasses the proxy and its faults.
 func (p *Postgres) DirectURL(db string) string { return p.at(p.srv.Addr(), db).String() }
 
-// Addr is the server through its proxy, host:port.
+// Addr returns the host:port of the server's proxy.
 func (p *Postgres) Addr() string { return p.Proxy.Addr() }
 
-// DirectAddr is the server itself, host:port.
+// DirectAddr returns the server's own host:port, which bypasses the proxy.
 func (p *Postgres) DirectAddr() string { return p.srv.Addr() }
 
-// Do runs statements in a database at the server itself, and returns the rows
-// of the last one as text, NULL as "". An error fails the test.
+// Do runs one or more SQL statements in the database db, bypassing the proxy. It returns the rows
+// of the last result set as strings, with "" for NULL. An error fails the test.
 func (p *Postgres) Do(tb testing.TB, db, sql string) [][]string {
 	tb.Helper()
 	rows, err := pgExec(p.at(p.srv.Addr(), db), sql)
@@ -116,7 +114,7 @@ func (p *Postgres) Resume(tb testing.TB) {
 	harm(tb, "postgres", "resume", p.srv.Resume)
 }
 
-// Kill is kill -9 of every process of the server.
+// Kill kills all of the server's processes with SIGKILL.
 func (p *Postgres) Kill(tb testing.TB) {
 	tb.Helper()
 	harm(tb, "postgres", "kill", p.srv.Kill)
@@ -130,7 +128,7 @@ func (p *Postgres) Start(tb testing.TB) {
 	p.ready(tb)
 }
 
-// Log is the end of what the server has printed.
+// Log returns the server's most recent output.
 func (p *Postgres) Log() string { return p.srv.Log() }
 
 // EnableTLS turns TLS on, with a certificate and its key in PEM. The server writes the files

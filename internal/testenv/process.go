@@ -13,8 +13,8 @@ import (
 // endWithin bounds the wait for a killed process to be gone.
 const endWithin = 20 * time.Second
 
-// Process is a child process that ends with the test binary, however that ends
-// (on Linux; elsewhere with the test).
+// Process is a child process that is killed when its test ends. On Linux it is also killed if the
+// test binary exits for any reason, such as a crash.
 type Process struct {
 	cmd  *exec.Cmd
 	done chan struct{}
@@ -22,9 +22,11 @@ type Process struct {
 	out  *tail
 }
 
-// Start runs cmd and kills it, with everything it started, when the test ends.
-// Unless cmd says otherwise, both its outputs go to [Process.Output]. cmd must
-// not have pipes: they are closed when the process ends.
+// Start starts cmd. When the test ends, it kills the process and its descendants. If cmd.Stdout or
+// cmd.Stderr is nil, that stream is captured for [Process.Output].
+//
+// Do not use cmd.StdoutPipe or similar methods, because their pipes are closed as soon as the
+// process exits. Use [Pipe] instead.
 func Start(tb testing.TB, cmd *exec.Cmd) *Process {
 	tb.Helper()
 	p, err := startProcess(cmd)
@@ -64,10 +66,11 @@ func (p *Process) Pid() int { return p.cmd.Process.Pid }
 // Exited is closed once the process has ended.
 func (p *Process) Exited() <-chan struct{} { return p.done }
 
-// Output is the end of what the process has printed, up to a megabyte.
+// Output returns the process's most recent output, up to 1 MiB.
 func (p *Process) Output() string { return p.out.String() }
 
-// ExitCode is how an ended process ended, -1 when by a signal or not yet.
+// ExitCode returns the process's exit code, or -1 if the process is still running or was terminated
+// by a signal.
 func (p *Process) ExitCode() int {
 	if p.running() {
 		return -1
@@ -75,8 +78,8 @@ func (p *Process) ExitCode() int {
 	return p.cmd.ProcessState.ExitCode()
 }
 
-// Wait waits for the process to end by itself and returns what
-// [exec.Cmd.Wait] does. It fails the test when within passes before.
+// Wait waits for the process to exit, and returns the result of [exec.Cmd.Wait]. It fails the test
+// if the process does not exit within the given time.
 func (p *Process) Wait(tb testing.TB, within time.Duration) error {
 	tb.Helper()
 	select {
@@ -88,8 +91,8 @@ func (p *Process) Wait(tb testing.TB, within time.Duration) error {
 	}
 }
 
-// Pause stops the process and all that it started, as SIGSTOP does: like a
-// machine that is suspended, or a very long garbage collection.
+// Pause suspends the process and its descendants with SIGSTOP. It simulates a suspended machine or
+// a very long garbage collection pause.
 func (p *Process) Pause(tb testing.TB) {
 	tb.Helper()
 	harm(tb, "process", "pause", p.pause)
@@ -101,8 +104,8 @@ func (p *Process) Resume(tb testing.TB) {
 	harm(tb, "process", "resume", p.resume)
 }
 
-// Kill is kill -9 of the process and all that it started, and waits until they
-// are gone. A process that has ended already is no error.
+// Kill kills the process and its descendants with SIGKILL, and waits for them to exit. It does
+// nothing if the process has already exited.
 func (p *Process) Kill(tb testing.TB) {
 	tb.Helper()
 	harm(tb, "process", "kill", p.kill)

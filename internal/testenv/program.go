@@ -5,9 +5,9 @@ import (
 	"fmt"
 )
 
-// StartRedis is [NewRedis] for programs that are not tests. It never skips:
-// an error matches [ErrUnavailable] where a test would be skipped. The caller
-// ends the server with [Redis.Stop]; local ones also end with the program.
+// StartRedis is like [NewRedis], but for programs that are not tests. Where NewRedis would skip the
+// test, StartRedis returns an error that matches [ErrUnavailable]. The caller must stop the server
+// with [Redis.Stop]. On Linux, a local server is also killed when the program exits.
 func StartRedis(args ...string) (*Redis, error) {
 	s, err := first(func(p Provider) (Server, error) { return p.Redis(args) })
 	if err != nil {
@@ -20,14 +20,15 @@ func StartRedis(args ...string) (*Redis, error) {
 	return r, nil
 }
 
-// Stop ends a server from [StartRedis] for good, and its proxy.
+// Stop permanently stops a server started by [StartRedis], and closes its proxy.
 func (r *Redis) Stop() error { return errors.Join(r.Proxy.Close(), r.srv.Stop()) }
 
-// Freeze is [Redis.Pause] for programs. Stop ends a frozen server too.
+// Freeze is like [Redis.Pause], but for programs that are not tests. [Redis.Stop] also works on a
+// frozen server.
 func (r *Redis) Freeze() error { return r.srv.Pause() }
 
-// StartPostgres is [NewPostgres] for programs that are not tests, as
-// [StartRedis] is. The caller ends the server with [Postgres.Stop].
+// StartPostgres is like [NewPostgres], but for programs that are not tests; see [StartRedis]. The
+// caller must stop the server with [Postgres.Stop].
 func StartPostgres(args ...string) (*Postgres, error) {
 	s, err := first(func(p Provider) (Server, error) { return p.Postgres(args) })
 	if err != nil {
@@ -40,11 +41,11 @@ func StartPostgres(args ...string) (*Postgres, error) {
 	return p, nil
 }
 
-// Stop ends a server from [StartPostgres] for good, and its proxy.
+// Stop permanently stops a server started by [StartPostgres], and closes its proxy.
 func (p *Postgres) Stop() error { return errors.Join(p.Proxy.Close(), p.srv.Stop()) }
 
-// StartMySQL is [NewMySQL] for programs that are not tests, as [StartRedis] is.
-// The caller ends the server with [MySQL.Stop].
+// StartMySQL is like [NewMySQL], but for programs that are not tests; see [StartRedis]. The caller
+// must stop the server with [MySQL.Stop].
 func StartMySQL(args ...string) (*MySQL, error) {
 	s, err := first(startMySQL(args))
 	if err != nil {
@@ -57,7 +58,7 @@ func StartMySQL(args ...string) (*MySQL, error) {
 	return m, nil
 }
 
-// Stop ends a server from [StartMySQL] for good, and its proxy.
+// Stop permanently stops a server started by [StartMySQL], and closes its proxy.
 func (m *MySQL) Stop() error { return errors.Join(m.Proxy.Close(), m.srv.Stop()) }
 
 // open waits for a started server and puts a proxy before it, or stops it.

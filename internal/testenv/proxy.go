@@ -14,9 +14,9 @@ import (
 	"time"
 )
 
-// Proxy is a TCP relay on 127.0.0.1 with a fixed address. It makes the failures
-// that a network makes: it loses nothing that TCP would not lose, so what waits
-// during a cut arrives after [Proxy.Heal], unless the connection has ended.
+// Proxy is a TCP proxy that injects network faults. It listens on a fixed address on 127.0.0.1.
+// Like TCP, it never drops data from an open connection: data sent during a [Proxy.Cut] is
+// delivered after [Proxy.Heal], unless the connection has ended by then.
 type Proxy struct {
 	port     *Port
 	upstream string
@@ -68,27 +68,29 @@ func NewProxy(upstream string) (*Proxy, error) {
 // Addr is where clients connect.
 func (p *Proxy) Addr() string { return p.port.Addr() }
 
-// Cut silences both directions. Connections stay open and new ones are accepted,
-// as far as a client can tell, but nothing arrives, not even the end of one.
+// Cut simulates a network partition by holding back traffic in both directions. Connections stay
+// open, and clients can still connect to the proxy. Neither side receives data, or learns that its
+// peer has closed the connection.
 func (p *Proxy) Cut() { p.set(fault{holdRequests: true, holdReplies: true}) }
 
-// CutRequests silences the direction to the server only.
+// CutRequests is like [Proxy.Cut], but holds back only the traffic to the server.
 func (p *Proxy) CutRequests() { p.set(fault{holdRequests: true}) }
 
-// CutReplies silences the direction to the client only: commands are executed,
-// their outcome stays unknown.
+// CutReplies is like [Proxy.Cut], but holds back only the traffic to the clients. The server still
+// executes commands, but the clients do not learn the outcome.
 func (p *Proxy) CutReplies() { p.set(fault{holdReplies: true}) }
 
 // Delay adds at least d to everything that is sent, each way.
 func (p *Proxy) Delay(d time.Duration) { p.set(fault{delay: d}) }
 
-// LoseReply loses the reply to the next request that contains text, on any connection. The
-// server gets the request, and the connection is reset when it begins to answer; then the
-// channel is closed. Other connections are not disturbed. A later call replaces one whose
-// request has not come.
+// LoseReply drops the reply to the next request that contains text, on any connection. The server
+// receives the request. When the server begins to reply, the proxy closes the returned channel and
+// resets the connection. Other connections are not affected. If no request has matched yet, another
+// call of LoseReply or [Proxy.CutRepliesAt] replaces this call.
 //
-// The protocol must be unencrypted, and its clients must wait for each reply. The text of a
-// prepared statement is sent before the request that executes it, which has the arguments only.
+// The protocol must be unencrypted, and clients must wait for each reply before they send the next
+// request. The request that executes a prepared statement contains only the arguments, because the
+// SQL is sent in an earlier request.
 func (p *Proxy) LoseReply(text string) (lost <-chan struct{}) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -96,16 +98,17 @@ func (p *Proxy) LoseReply(text string) (lost <-chan struct{}) {
 	return p.loss.done
 }
 
-// CutRepliesAt is [Proxy.CutReplies] from the next request that contains text, as if the server
-// froze then. The limits of [Proxy.LoseReply] apply.
+// CutRepliesAt applies [Proxy.CutReplies] as soon as a request contains text, as if the server
+// froze at that request. It has the same limitations as [Proxy.LoseReply].
 func (p *Proxy) CutRepliesAt(text string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.loss = &loss{text: []byte(text), cut: true}
 }
 
-// OnRequest calls fn before the proxy passes on a piece of a request, on any connection. That connection
-// is silent towards the server until fn returns. fn may call the proxy's methods. Nil ends the calls.
+// OnRequest sets a hook that the proxy calls with each chunk of data from any client, before it
+// forwards the chunk. A chunk may be only part of a request. That connection forwards nothing to
+// the server until fn returns. fn may call the proxy's methods. A nil fn removes the hook.
 func (p *Proxy) OnRequest(fn func(request []byte)) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -119,8 +122,8 @@ func (p *Proxy) Reset() {
 	p.resetAll()
 }
 
-// Refuse resets every connection and closes the port: connecting is refused when it
-// returns.
+// Refuse resets all connections and stops listening. After Refuse returns, new connections are
+// refused.
 func (p *Proxy) Refuse() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -143,7 +146,8 @@ func refuses(addr string) bool {
 	return err != nil && !errors.Is(err, syscall.ECONNRESET)
 }
 
-// Heal ends every fault: what waited is delivered and the port is open again.
+// Heal removes all faults. The proxy delivers the data that it held back, and listens again if
+// [Proxy.Refuse] was called.
 func (p *Proxy) Heal() {
 	p.set(fault{})
 	p.mu.Lock()

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// Redis is a server of one test, behind a [Proxy].
+// Redis is a Redis server that belongs to one test. It is behind a [Proxy].
 type Redis struct {
 	Proxy *Proxy
 	srv   Server
@@ -19,8 +19,8 @@ func NewRedis(tb testing.TB, args ...string) *Redis {
 	return redisOn(tb, startFirst(tb, "redis", func(p Provider) (Server, error) { return p.Redis(args) }))
 }
 
-// NewRedisFrom is [NewRedis] with the provider given; a mode that rules it out, or
-// a provider that cannot serve, ends the test as missing.
+// NewRedisFrom is like [NewRedis], but uses only the provider p. It calls [Missing] if p is
+// unavailable or FENCED_TEST_MODE excludes p.
 func NewRedisFrom(tb testing.TB, p Provider, args ...string) *Redis {
 	tb.Helper()
 	return redisOn(tb, startFrom(tb, p.Name(), p, func(p Provider) (Server, error) { return p.Redis(args) }))
@@ -51,15 +51,15 @@ func (r *Redis) probe() error {
 	return err
 }
 
-// Addr is the server through its proxy; it stays the same over restarts.
+// Addr returns the host:port of the server's proxy. The address stays the same across restarts.
 func (r *Redis) Addr() string { return r.Proxy.Addr() }
 
-// DirectAddr is the server itself: the test's own eye, which no fault of the
-// proxy disturbs.
+// DirectAddr returns the server's own host:port, which bypasses the proxy. Use it to inspect the
+// server during a network fault.
 func (r *Redis) DirectAddr() string { return r.srv.Addr() }
 
-// Do runs one command at the server itself and returns a string, an int64, nil,
-// or a []any of these. An error reply fails the test.
+// Do runs one command, bypassing the proxy. It returns the reply as a string, an int64, nil, or a
+// []any of these types. Any error, including an error reply, fails the test.
 func (r *Redis) Do(tb testing.TB, args ...string) any {
 	tb.Helper()
 	reply, err := r.TryDo(args...)
@@ -69,7 +69,7 @@ func (r *Redis) Do(tb testing.TB, args ...string) any {
 	return reply
 }
 
-// TryDo is [Redis.Do] with the error returned.
+// TryDo is like [Redis.Do], but returns an error instead of failing the test.
 func (r *Redis) TryDo(args ...string) (any, error) { return redisDo(r.srv.Addr(), args...) }
 
 // Pause stops the server as SIGSTOP does: connections stay, nothing answers.
@@ -84,20 +84,19 @@ func (r *Redis) Resume(tb testing.TB) {
 	harm(tb, "redis", "resume", r.srv.Resume)
 }
 
-// Kill is kill -9 of the server.
+// Kill kills the server with SIGKILL.
 func (r *Redis) Kill(tb testing.TB) {
 	tb.Helper()
 	harm(tb, "redis", "kill", r.srv.Kill)
 }
 
-// Start starts a killed server again on the same address and directory, and
-// waits until it has loaded its data. What survives is what it had persisted:
-// nothing by default.
+// Start restarts a killed server with the same address and directory, and waits until the server
+// has loaded its data. Only persisted data survives, and persistence is off by default.
 func (r *Redis) Start(tb testing.TB) {
 	tb.Helper()
 	harm(tb, "redis", "start", r.srv.Start)
 	r.ready(tb)
 }
 
-// Log is the end of what the server has printed.
+// Log returns the server's most recent output.
 func (r *Redis) Log() string { return r.srv.Log() }

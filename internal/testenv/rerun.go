@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// Verdict is how a test ended, in the word of go test.
+// Verdict is the result of a test, as go test prints it.
 type Verdict string
 
 // The verdicts.
@@ -28,7 +28,8 @@ func StartTest(tb testing.TB, name string, env ...string) *Process {
 	return Start(tb, selfCommand(tb, env, "-test.run=^"+name+"$", "-test.v"))
 }
 
-// RunTest is [StartTest] that waits for the verdict. The output is that of go test -v.
+// RunTest is like [StartTest], but waits for the test to finish. It returns the verdict, and the
+// child's output in the format of go test -v.
 func RunTest(tb testing.TB, name string, env ...string) (verdict Verdict, output string) {
 	tb.Helper()
 	p := StartTest(tb, name, env...)
@@ -52,9 +53,12 @@ const (
 	stalledLine = "testenv: stalled\n"
 )
 
-// StopChild runs the current top-level test again in a child process, where [ChildArgs] returns
-// args. It stops the child with SIGSTOP once that calls [Stall]. resume lets the child finish, and
-// fails the test if the child's test fails. Unlike a [Role], the child can use the test's closures.
+// StopChild reruns the current top-level test in a child process, in which [ChildArgs] returns
+// args. It waits until the child calls [Stall], and then suspends the child with SIGSTOP. Unlike a
+// [Role], the child can use the closures that the test defines.
+//
+// The returned function resumes the child and waits for it to exit. If the test fails in the child,
+// it also fails in the parent.
 func StopChild(tb testing.TB, args ...string) (resume func()) {
 	tb.Helper()
 	name, _, _ := strings.Cut(tb.Name(), "/")
@@ -76,7 +80,8 @@ func StopChild(tb testing.TB, args ...string) (resume func()) {
 	}
 }
 
-// ChildArgs returns the arguments of [StopChild] in its child, and nil in other processes.
+// ChildArgs returns the args passed to [StopChild] if StopChild started the current process.
+// Otherwise it returns nil.
 func ChildArgs() []string {
 	if args, ok := os.LookupEnv(childEnv); ok {
 		return strings.Split(args, "\n")
@@ -84,7 +89,8 @@ func ChildArgs() []string {
 	return nil
 }
 
-// Stall blocks a child of [StopChild] until it has been stopped and resumed.
+// Stall marks the point at which [StopChild] suspends its child process. The child calls Stall,
+// which blocks until the parent calls resume.
 func Stall() {
 	_, _ = os.Stdout.WriteString(stalledLine)
 	_, _ = io.Copy(io.Discard, os.Stdin)

@@ -14,8 +14,9 @@ import (
 // S3 is an S3 server with one bucket, behind a [Proxy].
 type S3 struct {
 	Proxy *Proxy
-	// Bucket exists. It is empty when the server was started here; on a given
-	// server other tests use it too, so that a test takes a prefix of its own.
+	// Bucket is the name of an existing bucket. The bucket is empty if this package started the
+	// server. On the server at FENCED_TEST_S3_URL, tests share the bucket, so each test must use
+	// its own key prefix.
 	Bucket string
 	// AccessKey and SecretKey are the credentials, the region is us-east-1 and
 	// buckets are addressed by path.
@@ -38,8 +39,8 @@ func NewS3(tb testing.TB) *S3 {
 	return s.until(tb)
 }
 
-// StartS3 is [NewS3] for programs that are not tests, as [StartRedis] is. The
-// caller ends the server with [S3.Stop].
+// StartS3 is like [NewS3], but for programs that are not tests; see [StartRedis]. The caller must
+// stop the server with [S3.Stop].
 func StartS3() (*S3, error) {
 	var s *S3
 	srv, err := first(func(p Provider) (Server, error) { return s3Of(p, &s) })
@@ -52,7 +53,7 @@ func StartS3() (*S3, error) {
 	return s, nil
 }
 
-// Stop ends a server from [StartS3] for good, and its proxy.
+// Stop permanently stops a server started by [StartS3], and closes its proxy.
 func (s *S3) Stop() error { return errors.Join(s.Proxy.Close(), s.srv.Stop()) }
 
 // s3Of asks a provider for a server.
@@ -68,10 +69,11 @@ func s3Of(p Provider, s **S3) (Server, error) {
 	return (*s).srv, nil
 }
 
-// Given reports whether the server was given by URL: it has no second gateway.
+// Given reports whether s is the external server at FENCED_TEST_S3_URL. An external server does not
+// support [S3.Gateway].
 func (s *S3) Given() bool { return s.dir == "" }
 
-// Gateway starts another gateway to the data of s: two servers, one store.
+// Gateway starts another S3 server that serves the same data as s.
 func (s *S3) Gateway(tb testing.TB) *S3 {
 	tb.Helper()
 	if s.Given() {
@@ -114,7 +116,7 @@ func (s *S3) probe() error {
 // URL is the endpoint through the proxy; it stays the same over restarts.
 func (s *S3) URL() string { return "http://" + s.Proxy.Addr() }
 
-// DirectURL is the endpoint itself.
+// DirectURL returns the server's own endpoint, which bypasses the proxy.
 func (s *S3) DirectURL() string { return "http://" + s.srv.Addr() }
 
 // Pause stops the server as SIGSTOP does: connections stay, nothing answers.
@@ -129,7 +131,7 @@ func (s *S3) Resume(tb testing.TB) {
 	harm(tb, "s3", "resume", s.srv.Resume)
 }
 
-// Kill is kill -9 of the server.
+// Kill kills the server with SIGKILL.
 func (s *S3) Kill(tb testing.TB) {
 	tb.Helper()
 	harm(tb, "s3", "kill", s.srv.Kill)

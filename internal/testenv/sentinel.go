@@ -12,17 +12,18 @@ import (
 // master.
 const SentinelMaster = "fenced"
 
-// Sentinels are a master, its replicas, and the sentinels that watch them. All
-// of them know each other by their proxies: cutting one isolates that node from
-// the others, too, while its DirectAddr still answers.
+// Sentinels is a Redis master, its replicas, and the sentinels that monitor them. The nodes connect
+// to each other through their proxies. Cutting a node's proxy therefore makes the node unreachable
+// for the other nodes as well as for clients. The node still answers at its DirectAddr.
 type Sentinels struct {
 	Master    *Redis
 	Replicas  []*Redis
 	Sentinels []*Redis
 }
 
-// NewSentinels starts a group that notices a dead master after a second,
-// and waits until every sentinel sees everybody.
+// NewSentinels starts a master with the given numbers of replicas and sentinels, and waits until
+// every sentinel has discovered all other nodes. The sentinels consider the master down after one
+// second without a reply.
 func NewSentinels(tb testing.TB, replicas, sentinels int) *Sentinels {
 	tb.Helper()
 	g := &Sentinels{}

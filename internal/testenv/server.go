@@ -9,8 +9,8 @@ import (
 	"testing"
 )
 
-// Server is a running server and the harm that can be done to it. A [Provider]
-// makes it.
+// Server controls a server that a [Provider] has started. Tests use it to pause, kill and restart
+// the server.
 type Server interface {
 	// Addr is where the server itself listens, host:port. It never changes.
 	Addr() string
@@ -20,20 +20,21 @@ type Server interface {
 	Pause() error
 	// Resume ends a pause.
 	Resume() error
-	// Kill is kill -9 of every process of the server, paused or not.
+	// Kill kills all of the server's processes with SIGKILL, even if they are paused.
 	Kill() error
 	// Stop ends the server for good and removes its data.
 	Stop() error
-	// Exited is closed once the server has ended; nil where that is not known.
+	// Exited returns a channel that is closed when the server exits, or nil if the provider cannot
+	// detect the exit.
 	Exited() <-chan struct{}
-	// Log is the end of what the server has printed.
+	// Log returns the server's most recent output.
 	Log() string
 }
 
-// Provider starts servers. Its errors match [ErrUnavailable] when it cannot
-// serve at all here, so that the next provider is asked.
+// Provider starts servers. If a provider cannot supply a server in this environment, it returns an
+// error that matches [ErrUnavailable], and the next provider is tried.
 type Provider interface {
-	// Name is what FENCED_TEST_MODE calls it.
+	// Name returns the value of FENCED_TEST_MODE that selects this provider.
 	Name() string
 	// Redis starts an empty server with extra configuration arguments.
 	Redis(args []string) (Server, error)
@@ -42,19 +43,21 @@ type Provider interface {
 	Postgres(args []string) (Server, error)
 }
 
-// ErrUnavailable is matched by the error of a provider that cannot serve here.
+// ErrUnavailable means that a [Provider] cannot supply a server in this environment, for example
+// because the binary is not installed. Test for it with [errors.Is].
 var ErrUnavailable = errors.New("unavailable")
 
-// RedisArgs are the arguments that a provider gives to redis-server: nothing is
-// written to disk, connections from outside the container's network are taken,
-// DEBUG is allowed; more comes after, and so wins.
+// RedisArgs returns the arguments that a provider passes to redis-server: the defaults, followed by
+// more, which can override them. The defaults disable persistence and allow the DEBUG command. They
+// also disable protected mode, so that clients can connect from outside a container.
 func RedisArgs(more []string) []string {
 	return append([]string{"--save", "", "--protected-mode", "no", "--enable-debug-command", "yes"}, more...)
 }
 
-// PostgresArgs are the arguments that a provider gives to postgres; more comes
-// after, and so wins. They are fast and still lose nothing to kill -9: fsync is
-// for machines that lose power, and the page cache outlives the server.
+// PostgresArgs returns the arguments that a provider passes to postgres: the defaults, followed by
+// more, which can override them. The defaults favor speed, and turn fsync off. Committed data still
+// survives SIGKILL, because the page cache outlives the server; fsync matters only if the whole
+// machine goes down.
 func PostgresArgs(more []string) []string {
 	var args []string
 	for _, setting := range []string{
@@ -75,8 +78,8 @@ var (
 	registered  []Provider
 )
 
-// Register adds a provider, which is asked where no local binary can serve. Packages
-// call it from init.
+// Register adds a provider, which is tried after the built-in providers "url" and "local". Call it
+// from an init function.
 func Register(p Provider) {
 	providersMu.Lock()
 	defer providersMu.Unlock()

@@ -19,7 +19,7 @@ func NewNginx(tb testing.TB, upstreams ...string) string {
 	return NewNginxWith(tb, "", upstreams...)
 }
 
-// NewNginxWith is [NewNginx] with further directives for its location.
+// NewNginxWith is like [NewNginx], but adds directives to the location block of the configuration.
 func NewNginxWith(tb testing.TB, directives string, upstreams ...string) string {
 	tb.Helper()
 	const config = `daemon off; master_process off; pid pid; error_log stderr; events {}

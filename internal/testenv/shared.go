@@ -25,16 +25,20 @@ var shared struct {
 // a server's connections, the disk, and the virtual machine of Docker.
 const maxParallel = 16
 
-// Main runs the tests, two for each CPU at a time up to [maxParallel], stops the servers
-// that they shared, and exits. A package that uses a shared server, as by [Database], calls it:
+// Main runs the tests, stops the shared servers, and exits. A package that uses a shared server,
+// for example through [Database], must call Main from its TestMain:
 //
 //	func TestMain(m *testing.M) { testenv.Main(m) }
 //
-// m is the [testing.M], or a wrapper that uses the shared server around its Run.
+// Main sets the default of -test.parallel to two tests per CPU, up to a total of 16.
+//
+// m is the [testing.M], or a wrapper whose Run method uses a shared server before or after it runs
+// the tests.
 func Main(m interface{ Run() int }) { runAndExit(m, 2) }
 
-// MainWaiting is [Main] for a package whose tests mostly wait for timers. It runs eight tests
-// for each CPU at a time, or two under the race detector, where they are busier.
+// MainWaiting is like [Main], but for a package whose tests mostly wait for timers. It runs eight
+// parallel tests per CPU, with the same limit on the total. Under the race detector, tests need
+// more CPU time, so it runs only two per CPU.
 func MainWaiting(m interface{ Run() int }) {
 	testsPerCPU := 8
 	if Race() {
@@ -87,8 +91,9 @@ func dropTemplates() error {
 	return errors.Join(errs...)
 }
 
-// SharedPostgres is the server that all tests of this binary share, started on
-// first use. A test must not pause or kill it, and heals its proxy.
+// SharedPostgres returns the Postgres server that all tests in this binary share, and starts it on
+// first use. A test must not pause or kill the server. A test that injects a fault into the
+// server's proxy must call [Proxy.Heal] afterwards.
 func SharedPostgres(tb testing.TB) *Postgres {
 	tb.Helper()
 	shared.Lock()
@@ -112,9 +117,9 @@ func SharedPostgres(tb testing.TB) *Postgres {
 
 func (p *Postgres) isShared() bool { return p.idle != nil }
 
-// Database makes an empty database on the shared server and returns its URL,
-// directly at the server. It is dropped when the test ends, with what is
-// connected to it.
+// Database creates an empty database on the [SharedPostgres] server, and returns a URL for it that
+// bypasses the proxy. When the test ends, the connections to the database are terminated and the
+// database is dropped.
 func Database(tb testing.TB) string {
 	tb.Helper()
 	p := SharedPostgres(tb)

@@ -7,25 +7,24 @@ import (
 	"testing"
 )
 
-// Standby is a Postgres that follows another one until it is promoted.
+// Standby is a Postgres server that replicates from a primary until it is promoted.
 type Standby struct {
 	*Postgres
-	// Link is what it hears from its primary through: cut, it lags. It is apart
-	// from the primary's own proxy.
+	// Link is the proxy that carries the replication stream from the primary. Cut it to make the
+	// standby lag. Link is separate from the primary's own Proxy.
 	Link    *Proxy
 	primary *Postgres
 }
 
-// NewPrimary is [NewPostgres] with a server of this machine whatever else can serve:
-// one that a standby can follow.
+// NewPrimary is like [NewPostgres], but always starts a local server, as [NewStandby] requires.
 func NewPrimary(tb testing.TB, args ...string) *Postgres {
 	tb.Helper()
 	return postgresOn(tb, startFrom(tb, "postgres", local{}, func(p Provider) (Server, error) { return p.Postgres(args) }))
 }
 
-// NewStandby copies a server, starts the copy as its standby, named "standby",
-// and stops it when the test ends. It is asynchronous unless the primary's
-// synchronous_standby_names name it. The primary is one of [NewPrimary].
+// NewStandby starts a standby from a base backup of primary, and stops the standby when the test
+// ends. primary must come from [NewPrimary]. The standby's application_name is "standby".
+// Replication is asynchronous unless the primary lists this name in synchronous_standby_names.
 func NewStandby(tb testing.TB, primary *Postgres) *Standby {
 	tb.Helper()
 	if _, ok := primary.srv.(*child); !ok {
@@ -66,7 +65,8 @@ func (s *Standby) CatchUp(tb testing.TB) {
 	})
 }
 
-// Promote makes the standby a primary of its own, with what it has heard so far.
+// Promote promotes the standby to an independent primary. The new primary has only the changes that
+// it has received so far.
 func (s *Standby) Promote(tb testing.TB) {
 	tb.Helper()
 	if s.Do(tb, "", "SELECT pg_promote(true, 60)")[0][0] != "t" {

@@ -5,27 +5,27 @@ import (
 	"testing"
 )
 
-// Template is a database that is prepared once in a test binary, and copied for each
-// test that wants one like it: much quicker than to prepare each.
+// Template is a Postgres database that is prepared once per test binary, and then copied for each
+// test. Copying is much faster than preparing each test's database.
 type Template struct {
-	// Prepare fills the empty database at the URL, and leaves no connection to it.
-	// An error fails the test that is in need of the database, and the next one
-	// tries again.
+	// Prepare populates the empty database at url. It must close its connections before it returns.
+	// An error fails the test that asked for the database, and the next test calls Prepare again.
 	Prepare func(url string) error
 
 	mu   sync.Mutex
 	name string // "" until it is prepared
 }
 
-// Database copies the template; otherwise it is as the function [Database].
+// Database is like the function [Database], but the new database is a copy of the template.
 func (t *Template) Database(tb testing.TB) string {
 	tb.Helper()
 	p := SharedPostgres(tb)
 	return p.DirectURL(t.NewDatabase(tb, p))
 }
 
-// NewDatabase is [Postgres.NewDatabase] with the template's contents. Only the shared server has a
-// copy to begin with.
+// NewDatabase is like [Postgres.NewDatabase], but the new database has the template's contents. If
+// p is the shared server, NewDatabase copies the template. On any other server, it calls Prepare
+// for each new database.
 func (t *Template) NewDatabase(tb testing.TB, p *Postgres) string {
 	tb.Helper()
 	if p.isShared() {

@@ -13,8 +13,9 @@ const pollEvery = 2 * time.Millisecond
 // readyWithin bounds the start of a server on a loaded machine.
 const readyWithin = 3 * time.Minute
 
-// Eventually polls ok until it says true, and fails the test when within has
-// passed before. what completes the sentence "not within 5s: …".
+// Eventually polls ok until it returns true, and fails the test if ok does not do so within the
+// given time. what describes the condition for the failure message, as in "not within 5s: the
+// standby has caught up".
 func Eventually(tb testing.TB, within time.Duration, what string, ok func() bool) {
 	tb.Helper()
 	if !poll(within, ok) {

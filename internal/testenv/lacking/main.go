@@ -1,4 +1,5 @@
-// Lacking prints "postgres" and "redis", each if only a container can serve the tests.
+// Lacking prints the services, out of "postgres" and "redis", for which the tests need a container
+// on this machine.
 package main
 
 import (

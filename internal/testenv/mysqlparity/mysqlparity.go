@@ -14,7 +14,8 @@ import (
 	migrations "github.com/fenced-go/fenced/migrations/mysql"
 )
 
-// Params are the options that change the driver's path, the defaults first.
+// Params lists sets of DSN parameters that select different code paths in the driver. The first set
+// is empty, for the driver's defaults.
 var Params = []string{
 	"", "interpolateParams=true", "parseTime=true&clientFoundRows=true&columnsWithAlias=true",
 	"multiStatements=true", "multiStatements=true&interpolateParams=true&parseTime=true",
@@ -49,7 +50,9 @@ var database = parity.Database{
 	}},
 }
 
-// NewComparison makes three databases on server. The fenced side holds fence 1 on "r".
+// NewComparison returns a Comparison whose bare, fenced and unfenced sides each have a new database
+// on server. Their handles use the DSN parameters params. The fenced side holds fence 1 on the
+// resource "r".
 func NewComparison(t *testing.T, server *testenv.MySQL, params string) *parity.Comparison {
 	t.Helper()
 	keep := func(db *sql.DB, err error) *sql.DB {

@@ -1,9 +1,11 @@
-// Package parity runs the same calls on a bare and a wrapped database handle, and compares all
-// that a caller can see. The rule: for a holder that has not been overtaken, a wrapped handle does
-// what the bare one does. Each database brings its schema, its own operations and its deliberate
-// differences. To cover another use in plain SQL, add a row to operations.go.
+// Package parity runs the same calls on a bare database handle and on a handle wrapped by fenced,
+// and compares everything that a caller can observe. The two handles must behave the same as long
+// as no newer holder has claimed the resource.
 //
-// Nothing here may be used concurrently.
+// Each database system supplies its schema, its own operations, and a list of intended differences.
+// To cover another use of portable SQL, add an operation to operations.go.
+//
+// Nothing in this package is safe for concurrent use.
 package parity
 
 import (
@@ -22,28 +24,42 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
-// Database is what the comparison knows of one kind of database. It has the table of [Items].
+// Database configures a [Comparison] for one database system. The schema must include the table
+// item; see [Items].
 type Database struct {
-	Runs          int    // of an operation on one connection: more than one where statements are cached
-	Reset         string // restores the rows of all tables
-	Dump          string // reads them
-	Widen, Narrow string // change the type of item.qty, and change it back; may be empty
-	QuestionMarks bool   // $1, $2 and so on are sent as ?
+	// Runs is how many times an operation runs on the same connection. Set it above 1 if the driver
+	// caches statements.
+	Runs int
+	// Reset is SQL that restores the initial rows of all tables.
+	Reset string
+	// Dump is SQL that reads the rows of all tables.
+	Dump string
+	// Widen is SQL that changes the type of item.qty, and Narrow changes the type back. Both may be
+	// empty.
+	Widen, Narrow string
+	// QuestionMarks is true if the placeholders $1, $2 and so on must be sent as ?.
+	QuestionMarks bool
 	Sentinels     []error
-	ErrorDetail   func(err error) string // what is compared besides the type and the sentinels
-	Differences   []Difference
+	// ErrorDetail returns the details of err to compare, in addition to its type and the sentinel
+	// errors that it matches.
+	ErrorDetail func(err error) string
+	Differences []Difference
 }
 
-// Side is one of several equal databases, and the handle under test on it.
+// Side is one of the handles in a [Comparison]. Each side has its own, identical database.
 type Side struct {
 	Session
-	Ctx   context.Context
-	Admin *sql.DB // bare, and takes several statements in one text
-	Name  string  // of the database, if results or error details can contain it
+	Ctx context.Context
+	// Admin is a bare handle on the same database. It must accept multi-statement queries.
+	Admin *sql.DB
+	// Name is the database's name, which is masked before the sides are compared. Set it if results
+	// or error details can contain the name.
+	Name string
 }
 
-// Comparison is a bare handle, a wrapped one under a healthy lease, and optionally a wrapped one
-// without a fence, on which nothing may differ.
+// Comparison compares wrapped handles with the unwrapped handle Bare. Fenced is a wrapped handle
+// whose context has a fence with a healthy lease. It may differ from Bare only as Differences
+// allows. Unfenced is an optional wrapped handle without a fence, and must not differ at all.
 type Comparison struct {
 	Database
 	Driver                 string

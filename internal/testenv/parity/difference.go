@@ -11,20 +11,24 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
-// Difference is a deliberate exception under a fence. The database's page in docs/ lists each.
+// Difference is an intended difference between a bare handle and a wrapped handle with a fence.
+// Each Difference is listed on the database's page in docs/.
 type Difference struct {
 	Reason string
-	// Explains excuses a mismatch in an operation or a random sequence. Nil excuses none.
+	// Explains reports whether this difference accounts for m, a mismatch found in an operation or
+	// a random sequence. If Explains is nil, the difference accounts for no mismatch.
 	Explains func(m Mismatch) bool
-	// Diverges says that the sessions or the data differ afterwards, which ends the comparison.
+	// Diverges is true if the difference leaves the sides with different session state or data. The
+	// remaining steps are then skipped.
 	Diverges bool
-	// Example shows the difference: Bare is only in the transcript of the bare handle, and Fenced
-	// only in the transcript under a fence.
+	// Example is a sequence of steps that shows the difference. The string Bare must appear only in
+	// the bare side's transcript, and the string Fenced only in the fenced side's transcript.
 	Example      []Step
 	Bare, Fenced string
 }
 
-// Mismatch is the first observation of a step in which the fenced handle differs from the bare one.
+// Mismatch describes the first [Observation] in a step that differs between the wrapped handle and
+// the bare handle.
 type Mismatch struct {
 	Driver              string
 	Step                Step

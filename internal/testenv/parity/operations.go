@@ -5,7 +5,7 @@ import (
 	"slices"
 )
 
-// Operation is a row of a table that all sides run.
+// Operation is a test case: a named sequence of steps that runs on every [Side].
 type Operation struct {
 	Name    string
 	Steps   []Step
@@ -14,26 +14,34 @@ type Operation struct {
 	isOnce, reconnects bool
 }
 
-// Op runs repeatedly, and in random sequences. There it may be inside a transaction.
+// Op returns an operation that is repeated Database.Runs times. The operation is also used in
+// random sequences, where it may run inside a transaction.
 func Op(name string, steps ...Step) Operation { return Operation{Name: name, Steps: steps} }
 
-// Alone stays out of random sequences: it changes the session, uses Elsewhere or the pinned
-// sql.Conn itself, is large, or differs deliberately. The connection is closed afterwards.
+// Alone is like [Op], but the operation is excluded from random sequences, and the connection is
+// closed afterwards. Use Alone for an operation that:
+//
+//   - changes the session's state
+//   - uses [Elsewhere], or uses the pinned sql.Conn directly
+//   - is large
+//   - shows an intended [Difference]
 func Alone(name string, steps ...Step) Operation {
 	return Operation{Name: name, Steps: steps, IsAlone: true, reconnects: true}
 }
 
-// Once is Alone without repetition.
+// Once is like [Alone], but the operation runs only once.
 func Once(name string, steps ...Step) Operation {
 	return Operation{Name: name, Steps: steps, IsAlone: true, isOnce: true, reconnects: true}
 }
 
-// Script is Once for steps that leave the session as it was, so the connection is kept.
+// Script is like [Once], but keeps the connection open. The steps must leave the session's state
+// unchanged.
 func Script(name string, steps ...Step) Operation {
 	return Operation{Name: name, Steps: steps, IsAlone: true, isOnce: true}
 }
 
-// EveryWay sends statements as Exec and as Query, each also prepared, outside and in a transaction.
+// EveryWay returns a [Script] that runs each statement in all the variants of [Step.Ways], first
+// outside a transaction and then inside a transaction.
 func EveryWay(name string, statements ...Step) Operation {
 	var steps []Step
 	for _, s := range statements {
@@ -42,7 +50,8 @@ func EveryWay(name string, statements ...Step) Operation {
 	return Script(name, slices.Concat(steps, []Step{Begin, AddOne}, steps, []Step{Commit})...)
 }
 
-// Items fills the table item (id primary key, qty not negative, note, mood 'sad' or 'glad').
+// Items is SQL that resets the table item to three rows. The table's columns are id (the primary
+// key), qty (not negative), note, and mood ('sad' or 'glad').
 const Items = "DELETE FROM item; INSERT INTO item VALUES (1, 10, 'one', 'glad'), (2, 20, NULL, NULL), (3, 0, '', 'sad')"
 
 // Statements on item.
@@ -57,7 +66,8 @@ var (
 
 var levels = []sql.IsolationLevel{sql.LevelReadUncommitted, sql.LevelReadCommitted, sql.LevelRepeatableRead, sql.LevelSerializable}
 
-// Operations are plain SQL, and run on every database. Their placeholders are in ascending order.
+// Operations lists the operations that use only portable SQL, and run on every database system. The
+// placeholders of each statement must be in ascending order, because they may be replaced with ?.
 var Operations = slices.Concat(statementOperations, errorOperations, transactionOperations, levelOperations())
 
 var statementOperations = []Operation{

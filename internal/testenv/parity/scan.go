@@ -46,7 +46,7 @@ var Destinations = append([]any{
 	new(map[string]any), new(map[string]string), new([]map[string]any), new(pair), new(*pair), new([]pair),
 }, newerDestinations...)
 
-// Cell names one scan: of the value in a row, into a type.
+// Cell identifies one scan by its zero-based row number and its destination type.
 type Cell struct {
 	Row  int
 	Into reflect.Type
@@ -55,8 +55,9 @@ type Cell struct {
 // Scans has the values of the scans that succeeded.
 type Scans map[Cell]any
 
-// ScanAll scans each row of a query with one column into the type of each destination. A type keeps
-// its variable from row to row, as in a caller's loop, and drops out at its first error.
+// ScanAll runs a single-column query, and scans every row into each of the types that destinations
+// point to. It reuses one variable per type for all rows, as a caller's loop would. After a scan
+// into a type fails, that type is skipped for the remaining rows.
 func ScanAll(ctx context.Context, tb testing.TB, q Querier, destinations []any, query string, args ...any) Scans {
 	tb.Helper()
 	rows, err := q.QueryContext(ctx, query, args...)
@@ -85,7 +86,7 @@ func ScanAll(ctx context.Context, tb testing.TB, q Querier, destinations []any, 
 	return scans
 }
 
-// Want fails the test unless s has just the scans of want, with the same values.
+// Want fails the test unless s and want have the same cells with equal values.
 func (s Scans) Want(tb testing.TB, what string, want Scans) {
 	tb.Helper()
 	for cell, wanted := range want {

@@ -22,7 +22,8 @@ type Handle interface {
 	PrepareContext(ctx context.Context, query string) (*sql.Stmt, error)
 }
 
-// SQLSession is a Session of database/sql. It nests transactions by savepoints, as ORMs do.
+// SQLSession implements [Session] for database/sql. It uses savepoints for nested transactions, as
+// ORMs do.
 type SQLSession struct {
 	DB    *sql.DB
 	Conn  *sql.Conn // between Pin and Unpin
@@ -31,7 +32,7 @@ type SQLSession struct {
 	stmts map[string]*sql.Stmt // of DB, by their text
 }
 
-// NewSQLSession limits db to one connection.
+// NewSQLSession returns a session that runs on db. It limits db to one open connection.
 func NewSQLSession(db *sql.DB) *SQLSession {
 	db.SetMaxOpenConns(1)
 	return &SQLSession{DB: db, stmts: map[string]*sql.Stmt{}}

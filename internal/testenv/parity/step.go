@@ -16,31 +16,34 @@ type Kind string
 const (
 	ExecStep     Kind = "Exec"
 	QueryStep    Kind = "Query"
-	RowStep      Kind = "QueryRow" // into one int64
-	BeginStep    Kind = "Begin"    // inside a transaction, a nested one
+	RowStep      Kind = "QueryRow" // scans one int64
+	BeginStep    Kind = "Begin"    // begins a nested transaction if a transaction is open
 	CommitStep   Kind = "Commit"
 	RollbackStep Kind = "Rollback"
 	PinStep      Kind = "take a sql.Conn"
 	UnpinStep    Kind = "close the sql.Conn"
 )
 
-// Step is one call on the open transaction, or else on the pinned sql.Conn, or else on the handle.
+// Step is one database call. It runs in the open transaction, if any. Otherwise it runs on the
+// sql.Conn that [Pin] has reserved, if any, or else on the pool.
 type Step struct {
 	Kind    Kind
 	SQL     string
 	Args    []any
-	Opts    sql.TxOptions // of BeginStep
-	Batch   []Step        // of a kind that sends several statements
-	MaxRows int           // to read of each result set; zero means all
-	OneSet  bool          // Close follows the first result set
-	Timeout time.Duration // zero means that the step must not block
+	Opts    sql.TxOptions // the options for a BeginStep
+	Batch   []Step        // the statements, if Kind sends a batch
+	MaxRows int           // the most rows to read from each result set; zero means all
+	OneSet  bool          // whether to close the rows after the first result set
+	Timeout time.Duration // zero means 20 seconds, for a step that should not block
 
 	IsPrepared, IsCanceled, IsElsewhere bool
 	isTwice, isUnfenced                 bool
 	fn                                  func(ctx context.Context, c Call)
 }
 
-// Outside a transaction, Commit and Rollback do nothing. Inside one, Pin and Unpin do nothing.
+// Steps that control the transaction and the connection. Pin reserves a sql.Conn for the following
+// steps, and Unpin returns it to the pool. Commit and Rollback do nothing outside a transaction.
+// Pin and Unpin do nothing inside a transaction.
 var (
 	Begin    = Step{Kind: BeginStep}
 	Commit   = Step{Kind: CommitStep}
@@ -55,7 +58,7 @@ func Exec(text string, args ...any) Step { return Step{Kind: ExecStep, SQL: text
 // Query reads all rows of all result sets.
 func Query(text string, args ...any) Step { return Step{Kind: QueryStep, SQL: text, Args: args} }
 
-// Peek reads one row, and closes the rest.
+// Peek returns a step that runs a query, reads only the first row, and closes the rows.
 func Peek(text string) Step { return Step{Kind: QueryStep, SQL: text, MaxRows: 1, OneSet: true} }
 
 // QueryRow scans one int64.
@@ -69,12 +72,14 @@ func BeginAt(level sql.IsolationLevel, readOnly bool) Step {
 	return Step{Kind: BeginStep, Opts: sql.TxOptions{Isolation: level, ReadOnly: readOnly}}
 }
 
-// Do runs fn on one side after the other. What fn records in c.Out is compared.
+// Do returns a step that calls fn for each side in turn. The results that fn records in c.Out are
+// compared between the sides.
 func Do(name string, fn func(ctx context.Context, c Call)) Step {
 	return Step{Kind: Kind(name), fn: fn}
 }
 
-// RawExec runs a statement through Raw of the pinned sql.Conn, and compares the driver's own result.
+// RawExec returns a step that executes a statement on the driver's connection through
+// [sql.Conn.Raw], and records the driver's own result. The step must come after [Pin].
 func RawExec(text string) Step {
 	return Do("Raw "+text, func(ctx context.Context, c Call) {
 		c.Out.OK("Raw", c.SQL().Conn.Raw(func(raw any) error {
@@ -89,14 +94,16 @@ func RawExec(text string) Step {
 	})
 }
 
-// Call is what the function of [Do] works with.
+// Call is the argument to the callback of [Do]. It holds the current side, the test, and the
+// transcript in which to record results.
 type Call struct {
 	*Side
 	T   *testing.T
 	Out *Transcript
 }
 
-// SQL returns the session of database/sql, and fails the test if the side has none.
+// SQL returns the side's Session as a [SQLSession]. It fails the test if the Session has another
+// type.
 func (c Call) SQL() *SQLSession {
 	s, ok := c.Session.(*SQLSession)
 	if !ok {
@@ -117,10 +124,11 @@ func (s Step) Unfenced() Step { s.isUnfenced = true; return s }
 // Canceled gives the step a context that has ended.
 func (s Step) Canceled() Step { s.IsCanceled = true; return s }
 
-// Timed gives the step a deadline that its statement outlasts.
+// Timed returns a copy of s with a timeout of 300 ms. Use it for a statement that runs longer and
+// is meant to time out.
 func (s Step) Timed() Step { s.Timeout = 300 * time.Millisecond; return s }
 
-// Ways returns the statement as Exec and as Query, each also prepared.
+// Ways returns four variants of s: an Exec, a Query, and each of the two with [Step.PreparedTwice].
 func (s Step) Ways() []Step {
 	exec, query := s, s
 	exec.Kind, query.Kind = ExecStep, QueryStep

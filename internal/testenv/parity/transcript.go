@@ -19,7 +19,8 @@ var sentinels = []error{
 	fencedstore.ErrUnknownOutcome, fencedstore.ErrInvalidArgument, fencedstore.ErrStale, fencedstore.ErrNotClaimed, fencedstore.ErrNoFence,
 }
 
-// Observation is what one call returned. Call and Value are compared.
+// Observation is the recorded result of one call. Only the fields Call and Value are compared
+// between the sides.
 type Observation struct {
 	Call, Value string
 	Err         error
@@ -33,7 +34,7 @@ func (o Observation) String() string {
 	return fmt.Sprintf("%s: %.200s", o.Call, o.Value)
 }
 
-// Transcript is all that a caller can see of one step.
+// Transcript records everything that a caller can observe during one step.
 type Transcript struct {
 	db   *Database
 	name string // see Side.Name
@@ -63,8 +64,8 @@ func (t *Transcript) add(o Observation) {
 	t.seen = append(t.seen, o)
 }
 
-// Rows reads and records a result set, up to maxRows unless that is zero. Later rows and long
-// values are recorded as digests.
+// Rows reads and records up to maxRows rows of a result set, or all rows if maxRows is zero. Rows
+// after the first 20, and byte slices longer than 100 bytes, are recorded as hashes.
 func (t *Transcript) Rows(maxRows int, next func() bool, scan func() ([]any, error)) {
 	const shownRows, shownBytes = 20, 100
 	n, digest := 0, sha256.New()

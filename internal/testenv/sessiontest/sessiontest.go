@@ -14,7 +14,7 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// Database is a kind of database with one of its drivers.
+// Database describes the database system and the driver under test.
 type Database struct {
 	// Driver is the name for sql.Open.
 	Driver string
@@ -29,26 +29,31 @@ type Database struct {
 	// NewStore is the store's NewSQL.
 	NewStore func(db *sql.DB) (fencedstore.Claimer, error)
 
-	// Setup runs after the table wallet is created.
+	// Setup lists statements to run after the table wallet is created.
 	Setup []string
-	// LeaveOpen are statements that run [Pay] and leave their transaction open. FailOpen do so and fail.
+	// LeaveOpen lists statements that run [Pay] and leave a transaction open. The statements in
+	// FailOpen do the same, but then return an error.
 	LeaveOpen, FailOpen []string
 	// DropsOpen says that the driver's own pool closes a connection with an open transaction.
 	DropsOpen bool
-	// SetTenant, ResetTenant and ReadTenant set a variable of the session to "a", reset it and read it.
+	// SetTenant is a statement that sets a session variable to "a". ResetTenant resets the
+	// variable, and ReadTenant selects its value.
 	SetTenant, ResetTenant, ReadTenant string
-	// SessionID returns the server's number of the connection.
+	// SessionID is a query that returns the server's ID for the current connection.
 	SessionID string
-	// Echo returns its one argument, an integer.
+	// Echo is a query that returns its only argument, an integer.
 	Echo string
-	// Impatient makes the server end a session that keeps it waiting for a second.
+	// Impatient is a statement that sets a session timeout of at most one second. The server then
+	// ends the session if it has to wait longer for the client.
 	Impatient string
-	// LargeReads return LargeRows rows each, which the wrapper cannot buffer at once.
+	// LargeReads lists queries that each return LargeRows rows, more than the wrapper can buffer at
+	// once.
 	LargeReads []string
-	// OwnStatements are parts of the requests that the wrapper adds to a lone statement. Leave them
-	// out for a driver that does not return at a deadline itself.
+	// OwnStatements has a substring of each request, such as BEGIN, that the wrapper adds around a
+	// statement outside a transaction. List them in the order in which they are sent. Leave
+	// OwnStatements empty if the driver itself does not return at a context's deadline.
 	OwnStatements []string
-	// Commit is the text with which the wrapper commits.
+	// Commit is the exact SQL that the wrapper sends to commit a transaction.
 	Commit string
 }
 

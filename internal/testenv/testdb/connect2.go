@@ -12,8 +12,9 @@ var clientParams = []string{
 	"pool_max_conns", "pool_min_conns", "pool_min_idle_conns",
 }
 
-// Connect2URL moves the server's settings in a URL into the parameter options. pgx.Connect2 and
-// the constructors that build on it accept them only there.
+// Connect2URL returns dbURL with its server settings, such as statement_timeout, moved into the
+// query parameter "options". pgx.Connect2 and the constructors built on it accept server settings
+// only in that parameter.
 func Connect2URL(dbURL string) string {
 	base, query, _ := strings.Cut(dbURL, "?")
 	var params, options []string

@@ -1,5 +1,5 @@
-// Package testdb gives whole-system tests databases with the guard's schema. It is separate
-// from testenv, which imports the standard library only.
+// Package testdb creates Postgres databases with fenced's migrations applied, for whole-system
+// tests. It is separate from testenv, which imports only the standard library.
 package testdb
 
 import (
@@ -34,7 +34,9 @@ func Migrate(tb testing.TB, url string) {
 
 func migrateUp(url string) error { return MigrateAndRun(url, 2*time.Minute) }
 
-// MigrateAndRun is [Migrate] for a [testenv.Template]. It then runs the scripts.
+// MigrateAndRun applies all pending migrations to the database at url, and then runs the SQL
+// scripts. Unlike [Migrate], it returns an error, so it suits the Prepare function of a
+// [testenv.Template].
 func MigrateAndRun(url string, timeout time.Duration, scripts ...string) error {
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()

@@ -14,7 +14,7 @@ import (
 	fencedpg "github.com/fenced-go/fenced/fencedstore/postgres"
 )
 
-// Handle is a Repo or a wrapped sql.DB, or a transaction of one.
+// Handle is a common API for running statements on a Repo, a sql.DB, or a transaction of either.
 type Handle struct {
 	Exec  func(ctx context.Context, sql string, args ...any) error
 	Scan  func(ctx context.Context, sql string, dest any) error
@@ -151,7 +151,8 @@ func sqlHandle(db *sql.DB) Handle {
 	return h
 }
 
-// InTx runs fn in a transaction of ctx.
+// InTx begins a transaction with ctx, and calls fn. It commits if fn returns nil, and otherwise
+// rolls back.
 func (h Handle) InTx(ctx context.Context, fn func(tx Handle) error) error {
 	return h.inTxOptions(ctx, sql.TxOptions{}, fn)
 }
@@ -168,7 +169,7 @@ func (h Handle) inTxOptions(ctx context.Context, opts sql.TxOptions, fn func(tx 
 	return tx.commit()
 }
 
-// Client is a database behind one of the wrappers.
+// Client gives a test access to a database through one of the wrappers under test.
 type Client struct {
 	Handle
 	T      *testing.T
@@ -178,7 +179,8 @@ type Client struct {
 	Store  fencedstore.Claimer
 }
 
-// Open wraps the database at url until the test ends. If strict, calls without a fence are refused.
+// Open returns a Client for the database at url, and closes its connections when the test ends. If
+// strict is true, the wrapper refuses calls without a fence.
 func Open(t *testing.T, d Driver, url string, strict bool) Client {
 	t.Helper()
 	if d.isRepo() {

@@ -26,7 +26,7 @@ var accounts = testenv.Template{Prepare: func(url string) error {
 
 func migrateAndRun(url, script string) error { return testdb.MigrateAndRun(url, time.Minute, script) }
 
-// Database returns the URL of a migrated database in which account 7 has 100.
+// Database returns the URL of a new, migrated database in which account 7 has a balance of 100.
 func Database(tb testing.TB) string {
 	tb.Helper()
 	return accounts.Database(tb)

@@ -70,8 +70,9 @@ func newComparison(t *testing.T, d Driver, urls [2]string, params string) *parit
 	return &parity.Comparison{Database: parityPostgres, Driver: d.Name, Bare: bare, Fenced: fenced}
 }
 
-// ForComparisons runs test for the driver, and in each execution mode if that is pgx. The
-// further modes are brief.
+// ForComparisons calls test with a Comparison of a bare and a wrapped handle of d. If d is based on
+// pgx, it calls test in a subtest for each of pgx's query execution modes. brief is true in all
+// modes but the default, and asks test to run fewer cases.
 func ForComparisons(t *testing.T, d Driver, test func(t *testing.T, c *parity.Comparison, brief bool)) {
 	t.Helper()
 	urls := [2]string{parityDatabases.Database(t), parityDatabases.Database(t)}

@@ -7,8 +7,8 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
-// PayPrepared withdraws 1 from account 7. It prepares without the fence, as a repository does
-// at start-up.
+// PayPrepared withdraws 1 from account 7 with a prepared statement. It prepares the statement
+// without a fence, as a repository does at start-up, and executes it with ctx.
 func PayPrepared(ctx context.Context, db *sql.DB) error {
 	stmt, err := db.PrepareContext(fencedstore.WithoutFences(ctx), "UPDATE account SET balance = balance - $1 WHERE id = 7")
 	if err != nil {
@@ -18,8 +18,12 @@ func PayPrepared(ctx context.Context, db *sql.DB) error {
 	return errorOf(stmt.ExecContext(ctx, 1))
 }
 
-// WantPaymentsGuarded calls pay under no fence, refused fences and a held one. pay withdraws 1
-// from account 7 in each of its ways, and returns their results by name.
+// WantPaymentsGuarded checks that the wrapper guards the writes of pay. It calls pay without a
+// fence, with fences that must be refused, and with a valid fence. After each call, it checks the
+// errors and the balance.
+//
+// pay must withdraw 1 from account 7 through each API that it tests, and return each API's error by
+// name.
 func (w Client) WantPaymentsGuarded(pay func(ctx context.Context) map[string]error) {
 	balance := int64(100)
 	try := func(ctx context.Context, want error) {

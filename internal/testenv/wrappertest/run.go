@@ -6,9 +6,9 @@
 // [Client.Bare] gives the same driver without the wrapper. A case that needs a Locker or an ORM
 // belongs in test/drivers.
 //
-// The files parity*.go have what Postgres adds to the comparison of wrapped and bare handles in
-// package parity. To cover a use that is not plain SQL, add a row to parity_operations.go. The
-// deliberate exceptions are in parity_differences.go.
+// Package parity compares wrapped and bare handles. The files parity*.go contain the
+// Postgres-specific part of that comparison. To cover a use that is not portable SQL, add an
+// operation to parity_operations.go. The intended differences are in parity_differences.go.
 package wrappertest
 
 import (
@@ -23,7 +23,8 @@ import (
 type Driver struct {
 	// Name is the name for sql.Open. The caller imports the driver.
 	Name string
-	// MultipleResultSets says that a query of several statements returns the rows of each.
+	// MultipleResultSets is true if the driver returns a result set for each statement of a
+	// multi-statement query.
 	MultipleResultSets bool
 	// PoolerParams is appended to a URL that leads through PgBouncer.
 	PoolerParams string
