@@ -124,7 +124,7 @@ func TestOrderIsShippedOnceWhileItsSenderIsPaused(t *testing.T) {
 		dead := reader{rdb: s.rdb, consumer: "dead", redeliverAfter: time.Minute, cursor: firstID}
 		received, err := dead.receive(ctx)
 		if err != nil || len(received) != 1 {
-			t.Fatalf("got %d messages, %v", len(received), err)
+			t.Fatalf("got %d messages, %v; want 1 message and no error", len(received), err)
 		}
 		if err := s.rdb.XAdd(ctx, &redis.XAddArgs{Stream: stream, Values: received[0].Values}).Err(); err != nil {
 			t.Fatal(err)

@@ -36,7 +36,7 @@ func TestWhatAKilledTestBinaryLeftIsSwept(t *testing.T) {
 	inUse := held()
 	testenv.Eventually(t, readyWithin, "it is old", func() bool { return os.Chtimes(inUse, old, old) == nil })
 	if how, output := outcome(t, "TestKilledRedisForgetsWithoutPersistence", "TMPDIR="+tmp); how != "PASS" {
-		t.Fatalf("%s: %s", how, output)
+		t.Fatalf("got verdict %s, want PASS: %s", how, output)
 	}
 	for path, want := range map[string]bool{stale: false, fresh: true, other: true, inUse: true} {
 		if _, err := os.Stat(path); (err == nil) != want {

@@ -134,7 +134,7 @@ func TestGivenPostgresWithAPassword(t *testing.T) {
 	testenv.Eventually(t, soon, "the reload", func() bool { return len(p.Do(t, "", "SELECT 1 FROM pg_hba_file_rules")) == 2 })
 	for _, test := range []string{"TestDatabasesAreEmptyAndApart", "TestDatabaseIsDroppedWithItsTest"} {
 		if how, output := outcome(t, test, "FENCED_TEST_MODE=url", knob("two%20words")); how != "PASS" {
-			t.Errorf("%s: %s: %s", test, how, output)
+			t.Errorf("%s: got verdict %s, want PASS: %s", test, how, output)
 		}
 	}
 	how, output := outcome(t, "TestDatabaseIsDroppedWithItsTest", "FENCED_TEST_MODE=url", knob("hunter2"))

@@ -18,7 +18,7 @@ func TestDatabasesAreEmptyAndApart(t *testing.T) {
 	}
 	p.Do(t, a, "CREATE TABLE t (n int); INSERT INTO t VALUES (1), (NULL)")
 	if rows := p.Do(t, a, "SELECT n, n IS NULL FROM t ORDER BY n"); len(rows) != 2 || rows[0][0] != "1" || rows[1][1] != "t" {
-		t.Errorf("got rows %v", rows)
+		t.Errorf("got rows %q, want 2 rows: 1, then NULL", rows)
 	}
 	if rows := p.Do(t, b, "SELECT to_regclass('t') IS NULL"); rows[0][0] != "t" {
 		t.Error("the second database has the first one's table")

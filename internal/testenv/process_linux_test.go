@@ -78,7 +78,7 @@ func TestWaitReturnsHowAProcessEnded(t *testing.T) {
 		t.Errorf("got exit code %d, %v; want 3", code, err)
 	}
 	if got := p.Output(); got != "out\nerr\n" {
-		t.Errorf("got output %q", got)
+		t.Errorf("got output %q, want %q", got, "out\nerr\n")
 	}
 }
 

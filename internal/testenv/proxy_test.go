@@ -69,7 +69,7 @@ func TestProxyCutRequestsExecutesNothing(t *testing.T) {
 	send(t, c, "SUBSCRIBE more")
 	r.Do(t, "PUBLISH", "news", "x")
 	if got := receive(t, c); !strings.HasPrefix(got, "*3") {
-		t.Errorf("replies must still arrive: got %q", got)
+		t.Errorf("replies must still arrive: got %q, want a message that starts with *3", got)
 	}
 	if got := r.Do(t, "PUBSUB", "NUMSUB", "more"); fmt.Sprint(got) != "[more 0]" {
 		t.Errorf("the cut request arrived: %v", got)
@@ -120,7 +120,7 @@ func TestProxyResetBreaksConnectionsAndTakesNewOnes(t *testing.T) {
 		t.Errorf("got %v, want a reset", err)
 	}
 	if got := ask(t, dial(t, r.Addr()), "PING"); got != "PONG" {
-		t.Errorf("a new connection: got %q", got)
+		t.Errorf("a new connection: got %q, want PONG", got)
 	}
 }
 
@@ -140,7 +140,7 @@ func TestProxyRefusesUntilHealed(t *testing.T) {
 		r.Proxy.Heal()
 		c = dial(t, r.Addr())
 		if got := ask(t, c, "PING"); got != "PONG" {
-			t.Errorf("healed: got %q", got)
+			t.Errorf("healed: got %q, want PONG", got)
 		}
 	}
 }
@@ -161,7 +161,7 @@ func TestProxyResetsClientsOfADeadServer(t *testing.T) {
 	}
 	r.Start(t)
 	if got := ask(t, dial(t, r.Addr()), "PING"); got != "PONG" {
-		t.Errorf("restarted: got %q", got)
+		t.Errorf("restarted: got %q, want PONG", got)
 	}
 }
 

@@ -40,10 +40,10 @@ func TestRedisRepliesKeepTheirKind(t *testing.T) {
 	}
 	list, ok := r.Do(t, "EVAL", "return {1,{'x'},{}}", "0").([]any)
 	if !ok || len(list) != 3 || list[0] != int64(1) {
-		t.Errorf("nested list: got %#v", list)
+		t.Errorf("nested list: got %#v, want 3 elements starting with int64(1)", list)
 	}
 	if _, err := r.TryDo("EVAL", "return redis.error_reply('NO way')", "0"); err == nil || err.Error() != "NO way" {
-		t.Errorf("error reply: got %v", err)
+		t.Errorf("error reply: got %v, want the error %q", err, "NO way")
 	}
 }
 

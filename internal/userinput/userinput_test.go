@@ -85,7 +85,7 @@ func FuzzPassword(f *testing.F) {
 			shown += fmt.Sprint(config.Host, config.User, config.Database, config.RuntimeParams)
 		}
 		if strings.Contains(shown, "sesame") {
-			t.Errorf("%q: got %s", text, shown)
+			t.Errorf("%q: got %s, want the password sesame hidden", text, shown)
 		}
 	})
 }
@@ -135,7 +135,7 @@ func FuzzInput(f *testing.F) {
 		_, redisErr := userinput.Redis("u:"+text+"sesame@h", quote)
 		_, postgresErr := userinput.Postgres(text+" password=sesame", quote)
 		if got := fmt.Sprint(redisErr, postgresErr); strings.Contains(got, "sesame") {
-			t.Errorf("got %s", got)
+			t.Errorf("got %s, want the password sesame hidden", got)
 		}
 		var d, again userinput.Duration
 		if d.Set(text) == nil && (again.Set(d.String()) != nil || again != d) {

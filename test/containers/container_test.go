@@ -77,13 +77,13 @@ func TestContainerModeServesWhateverIsAsked(t *testing.T) {
 	t.Setenv("FENCED_TEST_MODE", "docker")
 	r := testenv.NewRedis(t)
 	if got := r.Do(t, "PING"); got != "PONG" {
-		t.Errorf("got %v", got)
+		t.Errorf("PING = %v, want PONG", got)
 	}
 	if !strings.Contains(r.Log(), "Ready to accept connections") {
 		t.Errorf("the log does not say that it is ready: %s", r.Log())
 	}
 	if rows := testenv.SharedPostgres(t).Do(t, "", "SELECT 1"); len(rows) != 1 {
-		t.Errorf("got %v", rows)
+		t.Errorf("SELECT 1 returned %v, want 1 row", rows)
 	}
 }
 

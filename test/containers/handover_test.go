@@ -59,13 +59,13 @@ func TestPlainGoTestRunsTheIntegrationTestOnContainers(t *testing.T) {
 
 	events, err := withoutLocalServers(t, root, nil, goTest("-json", ".")...)
 	if got := passedTests(events); err != nil || !slices.Equal(got, want) {
-		t.Errorf("got %v, and %d of %d tests have passed:\n%s", err, len(got), len(want), events)
+		t.Errorf("got error %v and the passed tests %q, want no error and %q:\n%s", err, got, want, events)
 	}
 
 	const one = "TestRecipeForAStaleHolderIsRefused"
 	events, err = withoutLocalServers(t, root, nil, goTest("-json", "-run", one, ".")...)
 	if got := passedTests(events); err != nil || !slices.Equal(got, []string{one}) {
-		t.Errorf("with -run: got %v and the tests %q:\n%s", err, got, events)
+		t.Errorf("with -run: got error %v and the passed tests %q, want no error and only %s:\n%s", err, got, one, events)
 	}
 }
 
@@ -104,7 +104,7 @@ func TestSkipForWantOfAContainerIsNotCached(t *testing.T) {
 	for range 2 {
 		output, err := withoutLocalServers(t, root, []string{"DOCKER_HOST=unix:///nowhere/docker.sock"}, goTest(".")...)
 		if err != nil || strings.Contains(output, "(cached)") {
-			t.Errorf("got %v: %s", err, output)
+			t.Errorf("got error %v, want no error and no cached result: %s", err, output)
 		}
 	}
 }

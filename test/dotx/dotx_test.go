@@ -153,13 +153,13 @@ func TestContextIsRefusedBesideTheTransaction(t *testing.T) {
 			for _, names := range [][]string{one, two} {
 				err := c.doTx(t.Context(), names, func(ctx context.Context, _ handle) error { return beside(ctx) })
 				if !errors.Is(err, fencedstore.ErrInvalidArgument) || !errors.Is(err, fencedstore.ErrFenceReused) || !strings.Contains(err.Error(), "use the tx") {
-					t.Errorf("%s under %v: got %v", name, names, err)
+					t.Errorf("%s under %v: got %v, want ErrInvalidArgument and ErrFenceReused with %q", name, names, err, "use the tx")
 				}
 			}
 		}
 		err := c.doTx(t.Context(), one, func(ctx context.Context, _ handle) error { return c.doTx(ctx, one, statements(deposit)) })
 		if !errors.Is(err, fencedlock.ErrReentrant) {
-			t.Errorf("the same name again: got %v", err)
+			t.Errorf("the same name again: got %v, want ErrReentrant", err)
 		}
 		s.wantBalance(t, "100")
 	})
@@ -189,7 +189,7 @@ func TestProtectedTableAcceptsTheTransaction(t *testing.T) {
 		c := s.open(t, w, config{})
 		must(t, c.doTx(t.Context(), two, statements(deposit)))
 		if err := c.doTx(t.Context(), []string{"account/2"}, statements(deposit)); !errors.Is(err, fencedstore.ErrNoFence) {
-			t.Errorf("under another name: got %v", err)
+			t.Errorf("under another name: got %v, want ErrNoFence", err)
 		}
 		s.wantBalance(t, "101")
 	})
@@ -323,7 +323,7 @@ func TestHookThatPanicsLeavesNoTransactionOpen(t *testing.T) {
 		}}})
 		armed.Store(true)
 		if got := outcome(func() error { return c.doTx(t.Context(), one, statements(deposit)) }); got != "panic: boom" {
-			t.Fatalf("got %s", got)
+			t.Fatalf("got %q, want %q", got, "panic: boom")
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), patience)
 		defer cancel()
@@ -356,7 +356,7 @@ func TestBadArgumentsAreRefusedBeforeTheFunction(t *testing.T) {
 		"two stores, a database": fencedlock.DoTx(ctx, c.locker, twin.sqlStore, one, nil, fn),
 	} {
 		if !errors.Is(err, fencedstore.ErrInvalidArgument) || strings.Contains(err.Error(), "use the tx") {
-			t.Errorf("%s: got %v", name, err)
+			t.Errorf("%s: got %v, want ErrInvalidArgument without %q", name, err, "use the tx")
 		}
 	}
 	s.wantBalance(t, "100")
@@ -433,7 +433,7 @@ func TestLockCannotBeHandedOverBeforeTheCommit(t *testing.T) {
 		must(t, c.doTx(t.Context(), one, afterDeposit(func(ctx context.Context, _ handle) error {
 			err := fencedlock.HandOver(ctx, time.Minute, func(context.Context, fencedlock.Ticket) error { return errWork })
 			if !errors.Is(err, fencedstore.ErrInvalidArgument) {
-				t.Errorf("got %v", err)
+				t.Errorf("HandOver = %v, want ErrInvalidArgument", err)
 			}
 			return nil
 		})))
@@ -501,7 +501,7 @@ func TestFunctionThatRollsBackIsToldSo(t *testing.T) {
 		err := newSite(t).open(t, w, config{}).doTx(t.Context(), one, func(ctx context.Context, tx handle) error { return tx.rollback(ctx) })
 		closed := errors.Is(err, sql.ErrTxDone) || errors.Is(err, pgx.ErrTxClosed)
 		if !closed || !strings.Contains(err.Error(), "rolled the transaction back") {
-			t.Errorf("got %v", err)
+			t.Errorf("got %v, want sql.ErrTxDone or pgx.ErrTxClosed with %q", err, "rolled the transaction back")
 		}
 	})
 }

@@ -190,7 +190,7 @@ func TestReadOnlyTransactionWorksAtEveryLevel(t *testing.T) {
 				return tx.scan(ctx, &got, "SELECT current_setting('transaction_isolation')")
 			})
 			if err != nil || got != string(name) {
-				t.Errorf("%s: got %q, %v", name, got, err)
+				t.Errorf("got isolation level %q, %v; want %q and no error", got, err, name)
 			}
 			var refusal interface{ SQLState() string }
 			if err := readOnly(statements(deposit)); !errors.As(err, &refusal) || refusal.SQLState() != "25006" || errors.Is(err, postgres.ErrReadOnly) {

@@ -106,7 +106,7 @@ func TestCrashThatUndoesTheClaimAlsoEndsTheJob(t *testing.T) {
 			must(t, after.doTx(t.Context(), one, statements(deposit)))
 			s.crash(t)
 			if err := s.open(t, w, config{}).db.exec(older, deposit); !errors.Is(err, fencedstore.ErrStale) {
-				t.Errorf("after a commit and a crash the older holder got %v", err)
+				t.Errorf("after a commit and a crash the older holder got %v, want ErrStale", err)
 			}
 			s.wantBalance(t, "102")
 			return
@@ -153,7 +153,7 @@ func TestLostReplyToTheCommitIsAnUnknownOutcome(t *testing.T) {
 				return then(ctx, tx)
 			}))
 			if !errors.Is(err, fencedstore.ErrUnknownOutcome) {
-				t.Errorf("got %v", err)
+				t.Errorf("got %v, want ErrUnknownOutcome", err)
 			}
 		}
 		s.wantBalance(t, "102")
@@ -168,7 +168,7 @@ func TestSilentDatabaseEndsTheCallAtTheClaimTimeout(t *testing.T) {
 		proxy.CutReplies()
 		err := c.doTx(t.Context(), one, func(context.Context, handle) error { return errWork })
 		if !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("got %v", err)
+			t.Errorf("got %v, want DeadlineExceeded", err)
 		}
 		proxy.Reset()
 		proxy.Heal()

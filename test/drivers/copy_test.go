@@ -31,7 +31,7 @@ func TestCopyOfPgdriverIsGuardedByHand(t *testing.T) {
 	}
 	stale, held := claimed(t, store, 1), claimed(t, store, 2)
 	if err := copyIn(stale, "8\t1\n"); !errors.Is(err, fencedstore.ErrStale) {
-		t.Errorf("stale: got %v", err)
+		t.Errorf("stale: got %v, want ErrStale", err)
 	}
 	check(t, copyIn(held, "9\t1\n"))
 	var sum int64

@@ -124,10 +124,10 @@ func TestCopyInsideAGuardedTransaction(t *testing.T) {
 		})
 	}
 	if err := copyIn(stale, nil); !errors.Is(err, fencedstore.ErrStale) {
-		t.Errorf("stale: got %v", err)
+		t.Errorf("stale: got %v, want ErrStale", err)
 	}
 	if err := copyIn(f, errUndo); !errors.Is(err, errUndo) {
-		t.Errorf("undone: got %v", err)
+		t.Errorf("undone: got %v, want %v", err, errUndo)
 	}
 	if err := copyIn(f, nil); err != nil {
 		t.Errorf("the holder: %v", err)

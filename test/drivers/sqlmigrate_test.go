@@ -45,7 +45,7 @@ func TestSQLMigrateInstallsTheSchema(t *testing.T) {
 		// Going down only forgets the record, so the second Up meets an installed schema.
 		for _, direction := range []sqlmigrate.MigrationDirection{sqlmigrate.Up, sqlmigrate.Down, sqlmigrate.Up} {
 			if n, err := set.ExecContext(t.Context(), db, "postgres", source, direction); n == 0 || err != nil {
-				t.Fatalf("%s: got %d migrations, %v", name, n, err)
+				t.Fatalf("%s: got %d migrations, %v; want at least 1 and no error", name, n, err)
 			}
 			if functionsOf(t, db) != functionsOf(t, reference) {
 				t.Errorf("%s: the functions differ from those of migrate.Up", name)

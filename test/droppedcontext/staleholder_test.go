@@ -73,7 +73,7 @@ func TestStaleHolderIsRefused(t *testing.T) {
 		t.Errorf("a stale holder got %v, want ErrStale", err)
 	}
 	if err := saveInvoice(current, db); err != nil {
-		t.Errorf("the successor got %v", err)
+		t.Errorf("the successor got %v, want no error", err)
 	}
 }
 

@@ -63,7 +63,7 @@ func stoppedLeaderIsRefused(t *testing.T, start func(testing.TB) string, lead fu
 	}
 	if args := testenv.ChildArgs(); args != nil {
 		if got := run(args[0], args[1], "stale", testenv.Stall); len(got) != 2 || !errors.Is(got[1], fencedstore.ErrStale) {
-			t.Errorf("the stopped leader got %v", got)
+			t.Errorf("the stopped leader got %v, want the result of one write and then ErrStale", got)
 		}
 		return
 	}
@@ -72,7 +72,7 @@ func stoppedLeaderIsRefused(t *testing.T, start func(testing.TB) string, lead fu
 	server.Do(t, db, "create table log (name text)")
 	resume := testenv.StopChild(t, elector, server.DirectURL(db))
 	if got := run(elector, server.DirectURL(db), "successor", resume); len(got) != 2 || got[1] != nil {
-		t.Errorf("the successor got %v", got)
+		t.Errorf("the successor got %v, want the result of one write and then nil", got)
 	}
 	if got := server.Do(t, db, "select string_agg(name, ' ') from log")[0][0]; got != "successor" {
 		t.Errorf("writers: %s", got)
@@ -89,7 +89,7 @@ func TestRawRevisionIsStaleAfterForget(t *testing.T) {
 	_, err := store.Forget(ctx, time.Hour, nil)
 	must(t, err)
 	if err := store.Claim(ctx, fencedstore.Fence{Resource: "scheduler", ID: 4711, Holder: "h"}); !errors.Is(err, fencedstore.ErrStale) {
-		t.Errorf("a revision as ID: got %v", err)
+		t.Errorf("a revision as ID: got %v, want ErrStale", err)
 	}
 	_, err = fencer.Claim(ctx, func(context.Context) (bool, error) { return true, nil })
 	must(t, err)

@@ -141,7 +141,7 @@ func TestRegainedLeaseIsAnotherTerm(t *testing.T) {
 	for i, acquire := range []func(context.Context, resourcelock.LeaderElectionRecord) error{lock.Create, lock.Update} {
 		must(t, acquire(t.Context(), resourcelock.LeaderElectionRecord{HolderIdentity: lock.Identity(), AcquireTime: meta.Now()}))
 		if leading, err := confirm(t.Context()); err != nil || leading != (i == 0) {
-			t.Errorf("term %d: got %v, %v", i, leading, err)
+			t.Errorf("term %d: got leading %t, %v; want %t and no error", i, leading, err, i == 0)
 		}
 	}
 }

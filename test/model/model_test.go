@@ -93,7 +93,7 @@ func TestFirstStateMayBreakARule(t *testing.T) {
 	m := ring(3)
 	m.Lacks = func(int) model.Rule { return model.Served }
 	if got := explore(t, m, 0).Broken[model.Served].String(); !strings.Contains(got, "not Served") {
-		t.Errorf("got %q", got)
+		t.Errorf("got %q, want it to contain %q", got, "not Served")
 	}
 }
 

@@ -218,7 +218,8 @@ func TestStagesOfAJobStayTogetherThroughRetries(t *testing.T) {
 			steps, retried := sender.count(t, "step"), sender.count(t, "river_job where attempt = 3")
 			mixed := sender.count(t, "(select from step group by job having max(seq) - min(seq) <> 2) as jobs")
 			if steps != 3*jobs || retried != 2*jobs || mixed > 0 {
-				t.Errorf("got %d steps of %d jobs, %d messages with three attempts, and %d jobs that others interrupted", steps, jobs, retried, mixed)
+				t.Errorf("got %d steps of %d jobs, %d messages with three attempts, and %d jobs that others interrupted; "+
+					"want %d steps, %d messages and no interrupted job", steps, jobs, retried, mixed, 3*jobs, 2*jobs)
 			}
 		})
 	}

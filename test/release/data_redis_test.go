@@ -43,7 +43,7 @@ func checkRedis(t *testing.T, w writer) {
 		lock, err := locker.Acquire(ctx, fences[name].Resource, nil)
 		check(t, err)
 		if got, old := lock.Fence().ID, fences[name].ID; got <= old {
-			t.Errorf("%s lock: got fence %d after %d", name, got, old)
+			t.Errorf("%s lock: got fence %d, want a fence above %d", name, got, old)
 		}
 	}
 }

@@ -137,7 +137,8 @@ func checkObjects(t *testing.T, store *s3compat.Store, f fencedstore.Fence, entr
 		o, err := store.Get(t.Context(), f.Resource, key, nil)
 		check(t, err)
 		if got := readAll(t, o.Body); got != want || o.FenceID != f.ID || o.ContentType != "text/plain" || o.Metadata["by"] != "released" {
-			t.Errorf("%s: got %.20q with %+v", key, got, o.Info)
+			t.Errorf("%s: got %.20q (%d bytes) with %+v; want %.20q (%d bytes) with fence %d, type text/plain and metadata by=released",
+				key, got, len(got), o.Info, want, len(want), f.ID)
 		}
 	}
 	list, err := store.List(t.Context(), f.Resource, "entry/")

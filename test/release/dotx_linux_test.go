@@ -47,7 +47,7 @@ func TestDoTxSharesNamesWithReleasedHolders(t *testing.T) {
 		err = doTx(func() error {
 			_, err := released("--no-wait", "--", "true")
 			if exit, ok := errors.AsType[*exec.ExitError](err); !ok || exit.ExitCode() != 75 {
-				t.Errorf("while DoTx has the lock, the release got %v", err)
+				t.Errorf("while DoTx has the lock, the release got %v, want exit status 75", err)
 			}
 			lock.Do(t, "FLUSHALL")
 			_, err = released("--", "true")

@@ -130,7 +130,7 @@ func TestHabitOfReadingBeforeTheLockStillLosesUpdates(t *testing.T) {
 	must(t, s.Withdraw(ctx, "7", 30))
 	must(t, s.locker.Do(ctx, "account/7", nil, debit))
 	if got := s.balance(ctx); got != 99 {
-		t.Errorf("got %d: the page says that the first withdrawal is lost", got)
+		t.Errorf("got a balance of %d, want 99: the page says that the first withdrawal is lost", got)
 	}
 }
 

@@ -123,7 +123,7 @@ func TestWithoutLegacyBothLibrariesHoldOneName(t *testing.T) {
 			t.Fatalf("the old lock was not taken: %v", err)
 		}
 		if _, err := newLocker(t, servers[0], nil).TryAcquire(t.Context(), name, nil); err != nil {
-			t.Errorf("got %v: docs/moving.md says that both hold the name", err)
+			t.Errorf("got %v, want no error: docs/moving.md says that both hold the name", err)
 		}
 	})
 }

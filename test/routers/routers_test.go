@@ -116,7 +116,7 @@ func TestRefusalAfterAResponseReachesTheDecoder(t *testing.T) {
 				for _, size := range []int{10, 20_000, 1 << 20} {
 					url := fmt.Sprintf("%s?size=%d", server.URL, size)
 					if got, err := decode(t, client, url); err != nil || len(got) != 1 || len(got[0]) != size {
-						t.Errorf("%d bytes: got %.20q, %v", size, got, err)
+						t.Errorf("%d bytes: got %.20q, %v; want 1 value of that size and no error", size, got, err)
 					}
 					_, err := decode(t, client, url+"&refuse=true")
 					if !errors.Is(err, fencedstore.ErrStale) && !errors.Is(err, fencedstore.ErrUnknownOutcome) {

@@ -126,7 +126,7 @@ func (s site) pointsOf(t *testing.T, k kind, j job) (points []point) {
 		name := rand.Text()
 		err := j.run(withPatience(t), c, name)
 		if written := s.hasWrite(t, name); written != (err == nil) || (err != nil && !errors.Is(err, errChangedMind)) {
-			t.Fatalf("got %v, and the row is written: %t", err, written)
+			t.Fatalf("got error %v, row written %t; want no error and the row, or errChangedMind and no row", err, written)
 		}
 	}
 	t.Run(k.name+"/"+j.name, count)

@@ -114,7 +114,7 @@ func TestStalledReplicaNeitherWritesNorBlocks(t *testing.T) {
 			must(t, errors.Join(claimer.Claim(ctx, next), write(ctx, next, "successor", func() {})))
 			resume()
 			if err, got := <-result, storedValue(t, pool); !errors.Is(err, want) || got != "successor" {
-				t.Errorf("got %q, and from the stalled replica %v", got, err)
+				t.Errorf("got %q, and from the stalled replica %v; want %q and %v", got, err, "successor", want)
 			}
 		})
 	}
@@ -135,7 +135,7 @@ func TestReplicaThatDiesAfterItsCommitIsAnUnknownOutcome(t *testing.T) {
 	l := newLocker(t, testenv.NewRedis(t).Addr(), claimer, fencedlock.Options{})
 	err := l.DoMany(t.Context(), names, nil, func(ctx context.Context, fs []fencedstore.Fence) error { return write(ctx, fs[0], "done", func() {}) })
 	if got := storedValue(t, pool); !errors.Is(err, fencedstore.ErrUnknownOutcome) || got != "done" {
-		t.Errorf("got %q, %v", got, err)
+		t.Errorf("got stored value %q, %v; want %q and ErrUnknownOutcome", got, err, "done")
 	}
 }
 
@@ -216,7 +216,7 @@ func TestLargeSetsPassNginx(t *testing.T) {
 			return errors.Join(err, write(ctx, fs[0], value, func() {}))
 		})
 		if got := storedValue(t, pool); err != nil || got != value {
-			t.Errorf("%d names: got %q, %v", n, got, err)
+			t.Errorf("%d names: got stored value %q, %v; want %q and no error", n, got, err, value)
 		}
 	}
 }

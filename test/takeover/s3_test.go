@@ -221,7 +221,7 @@ func lostEntries(t *testing.T, bare bool) int {
 		}
 		var err error
 		if entries, err = x.read(t.Context(), reader); err != nil {
-			t.Errorf("a plain reader got %v", err)
+			t.Errorf("a plain reader got %v, want no error", err)
 		}
 	}
 	return processes*entriesEach - len(entries)

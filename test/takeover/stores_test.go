@@ -36,7 +36,7 @@ func stoppedHolderIsRefused(t *testing.T, start func() (addr string, read func()
 	}
 	if args := testenv.ChildArgs(); args != nil {
 		if err := hold(args[0], args[1], "stale", testenv.Stall); !errors.Is(err, fencedstore.ErrStale) {
-			t.Errorf("the stopped holder got %v", err)
+			t.Errorf("the stopped holder got %v, want ErrStale", err)
 		}
 		return
 	}

@@ -141,7 +141,7 @@ func TestSuccessorTakesOverFromAStoppedProcess(t *testing.T) {
 			holder.CloseInput()
 			err := holder.Wait(t, within)
 			if got := storedValue(t, pool); err != nil || got != "successor" {
-				t.Errorf("got %q, and from the holder %v", got, err)
+				t.Errorf("got %q, and from the holder %v; want %q and no error", got, err, "successor")
 			}
 		})
 	}

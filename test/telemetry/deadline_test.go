@@ -62,13 +62,13 @@ func TestIncidentsUnderShortDeadlines(t *testing.T) {
 
 	contend(40)
 	if got := counters(t, reader); got["fenced.lock.acquire_errors"]+got["fenced.unknown_outcomes"] > 0 {
-		t.Errorf("on healthy servers, got %v", got)
+		t.Errorf("on healthy servers, got %v, want no acquire errors and no unknown outcomes", got)
 	}
 	server.Proxy.Cut()
 	defer server.Proxy.Heal()
 	contend(12)
 	if got := counters(t, reader); got["fenced.lock.acquire_errors"] == 0 {
-		t.Errorf("with a silent Postgres, got %v", got)
+		t.Errorf("with a silent Postgres, got %v, want at least 1 acquire error", got)
 	}
 }
 

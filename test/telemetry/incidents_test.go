@@ -94,7 +94,7 @@ func TestIncidents(t *testing.T) {
 	t.Run("workers and leaders fire no alert", func(t *testing.T) {
 		m.await(t, within, `max(fenced_lock_hold_age_seconds{job="healthy"}) > 120 and max(fenced_lock_wait_age_seconds{job="healthy"}) > 120`, true)
 		if fired := m.history(t, `ALERTS{alertstate="firing", job="healthy"}`); len(fired) > 0 {
-			t.Errorf("got %v", fired)
+			t.Errorf("got the alerts %v, want none", fired)
 		}
 	})
 	t.Run("every rule is evaluated", func(t *testing.T) { checkRules(t, m) })
@@ -138,7 +138,7 @@ func (s stage) beginRestarts(t *testing.T) (check func(*testing.T)) {
 		restartRedis(t, m, flaky)
 		m.await(t, within, `fenced:redis_answer:time{job="restarts", instance=""} > fenced:redis_failure:time`, true)
 		if fired := m.history(t, firing("FencedRedisUnavailable", "restarts")); len(fired) > 0 {
-			t.Errorf("got %v", fired)
+			t.Errorf("got the alerts %v, want no FencedRedisUnavailable", fired)
 		}
 	}
 }

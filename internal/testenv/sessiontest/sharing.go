@@ -83,7 +83,7 @@ func transactionAsTextWorksWithoutAFence(s *service) {
 		balances = append(balances, s.read(ctx, s.admin, "SELECT balance FROM wallet"))
 	}
 	if balances[0] != balances[1] {
-		s.t.Errorf("got a balance of %s, and %s with the bare handle", balances[1], balances[0])
+		s.t.Errorf("got a balance of %s, want %s as with the bare handle", balances[1], balances[0])
 	}
 }
 

@@ -93,7 +93,7 @@ func transactionModesWorkUnderTheGuard(w Client) {
 		w.wantGuarded("r")
 		err = tx.Scan(ctx, "SELECT current_setting('transaction_isolation') || ' ' || current_setting('transaction_read_only')", &mode)
 		if err := errors.Join(err, tx.commit()); err != nil || mode != "serializable on" {
-			w.T.Errorf("%s: got %q, %v", first, mode, err)
+			w.T.Errorf("%s: got mode %q, %v; want %q and no error", first, mode, err, "serializable on")
 		}
 	}
 }
@@ -110,7 +110,7 @@ func commitSaysWhetherTheTransactionHadFailed(w Client) {
 			return nil
 		}))
 		if (err == nil) != recovers || errors.Is(err, fencedstore.ErrUnknownOutcome) {
-			w.T.Errorf("recovers %v: got %v", recovers, err)
+			w.T.Errorf("recovers %t: got %v; want nil if the transaction recovers, else an error other than ErrUnknownOutcome", recovers, err)
 		}
 	}
 	w.WantBalance(99)

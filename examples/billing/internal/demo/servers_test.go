@@ -175,7 +175,8 @@ func TestBucketRefusesAStoppedProcess(t *testing.T) {
 		checkSafe(t, out, "12")
 		refused := refusedTwice.FindStringSubmatch(out)
 		if !where || !audit || stderr != "" || refused == nil || refused[1] != refused[3] || refused[2] != refused[4] {
-			t.Errorf("got %s%s", out, stderr)
+			t.Errorf("got bucket line %t, audit line %t, stderr %q; want both lines, no stderr, "+
+				"and refusals by the bucket and the store for the same account and newer fence:\n%s", where, audit, stderr, out)
 		}
 	}
 	statements, err := openFiles(t.Context(), addr, false)
@@ -184,7 +185,7 @@ func TestBucketRefusesAStoppedProcess(t *testing.T) {
 	}
 	fenced, ok := statements.(fencedFiles)
 	if !ok {
-		t.Fatalf("got %T", statements)
+		t.Fatalf("openFiles returned a %T, want a fencedFiles", statements)
 	}
 	list, err := fenced.store.List(t.Context(), ledgerResource, "statements/")
 	if err != nil || len(list) != 12 || list[3].FenceID >= list[4].FenceID || list[4].FenceID > list[11].FenceID {
@@ -207,7 +208,7 @@ func TestUnsafeStoryLeavesWrongStatements(t *testing.T) {
 	out, audit := without(out, "statements: 4 agree with the invoices, 8 do not, 0 stale ones refused")
 	checkUnsafe(t, out)
 	if !where || !audit {
-		t.Errorf("got %s", out)
+		t.Errorf("got bucket line %t, audit line with 8 wrong statements %t; want both lines. Other output:\n%s", where, audit, out)
 	}
 }
 

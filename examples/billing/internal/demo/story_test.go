@@ -21,7 +21,7 @@ func TestFirstWorkerIsOvertakenByOneThatBilled(t *testing.T) {
 	} {
 		s := &story{running: test.running}
 		if got := s.overtaken(test.event); got != test.want {
-			t.Errorf("%s: got %t", name, got)
+			t.Errorf("%s: overtaken = %t, want %t", name, got, test.want)
 		}
 	}
 }
