@@ -239,7 +239,7 @@ func TestRequestThatQueuesAtANodeAfterItsReleaseIsWithdrawn(t *testing.T) {
 		d := deployment(fakeQuorum(3))
 		holdSlots(t, d, []string{"r"})
 		d[2].Fault(func(_ context.Context, c *backendtest.Call) error {
-			if c.Op == backendtest.Propose && c.Ticket != 0 {
+			if c.Op == backendtest.Propose && c.Rank != 0 {
 				pass(30 * time.Millisecond)
 			}
 			return nil

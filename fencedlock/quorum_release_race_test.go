@@ -18,7 +18,7 @@ func holdWithAReplyOwed(t *testing.T, nodes []*backendtest.Memory, s *skewed, qu
 	t.Helper()
 	var armed atomic.Bool
 	nodes[0].After = func(_ context.Context, c *backendtest.Call) error {
-		matches := c.Op == backendtest.Propose && (c.Ticket != 0) == queued
+		matches := c.Op == backendtest.Propose && (c.Rank != 0) == queued
 		if matches && armed.Swap(false) {
 			<-answer
 		}

@@ -95,7 +95,7 @@ func TestStoppedWaiterOfAQuorumCostsOneFirstLease(t *testing.T) {
 		d.each(func(m *backendtest.Memory) {
 			m.Edit(func(model *backendtest.Model) { model.Listeners[DefaultPrefix+"wake:stopped"] = make(chan string, 10) })
 			for holder, waker := range map[string]string{"a": "!dead", "b": "!stopped"} {
-				m.Do(t.Context(), &backendtest.Call{Op: backendtest.Propose, Keys: backendtest.Keys("r"), Holder: holder, Ticket: 1, Waker: waker})
+				m.Do(t.Context(), &backendtest.Call{Op: backendtest.Propose, Keys: backendtest.Keys("r"), Holder: holder, Rank: 1, Waker: waker})
 			}
 		})
 		got := standbys(t, d, 1)[0]

@@ -37,7 +37,7 @@ type Call struct {
 	MinFence      int64
 	LastID        int64 // for Withdraw, the upper bound
 	Entry         *backend.QueueEntry
-	Ticket        int64 // of a proposal that waits
+	Rank          int64 // of a proposal that waits
 	Waker         string
 	From          string // for Pass, the old holder
 	Vote          bool   // for Pass: it goes to a node of a quorum
@@ -71,7 +71,7 @@ func (c *Call) Send(ctx context.Context, s Server) {
 	case Force:
 		c.Reply, c.Err = s.Force(ctx, backend.ForceRequest{Owner: ref.Owner, TTL: c.TTL, FenceID: c.FenceID})
 	case Propose:
-		grant(s.Propose(ctx, []backend.ProposeRequest{{Owner: ref.Owner, TTL: c.TTL, FenceID: c.Proposal, LastID: c.LastID, Rank: c.Ticket, Waker: c.Waker}}))
+		grant(s.Propose(ctx, []backend.ProposeRequest{{Owner: ref.Owner, TTL: c.TTL, FenceID: c.Proposal, LastID: c.LastID, Rank: c.Rank, Waker: c.Waker}}))
 	case Pass:
 		if c.Vote {
 			grant(s.Propose(ctx, []backend.ProposeRequest{{Owner: ref.Owner, TTL: c.TTL, FenceID: c.Proposal, From: &backend.Owner{Holder: c.From}}}))

@@ -36,7 +36,7 @@ func (l *Line) remove(i int) {
 }
 
 func (l *Line) join(c *Call) {
-	if c.Ticket == 0 {
+	if c.Rank == 0 {
 		return
 	}
 	if i := l.find(c.Holder); i >= 0 {
@@ -44,16 +44,16 @@ func (l *Line) join(c *Call) {
 		return
 	}
 	i, _ := slices.BinarySearchFunc(l.Waiters, c, func(w Waiter, c *Call) int {
-		return cmp.Or(cmp.Compare(w.Ticket, c.Ticket), cmp.Compare(w.Holder, c.Holder))
+		return cmp.Or(cmp.Compare(w.Rank, c.Rank), cmp.Compare(w.Holder, c.Holder))
 	})
-	l.Waiters = slices.Insert(l.Waiters, i, Waiter{Holder: c.Holder, Waker: c.Waker, Label: c.Label, Ticket: c.Ticket})
+	l.Waiters = slices.Insert(l.Waiters, i, Waiter{Holder: c.Holder, Waker: c.Waker, Label: c.Label, Rank: c.Rank})
 	l.Offered = l.Offered && i > 0
 }
 
 // reply refuses c because of current, and drops the waiters that do not fit.
 func (l *Line) reply(c *Call, current backend.LockInfo) backend.AcquireReply {
 	reply := backend.AcquireReply{Status: backend.Held, Current: current}
-	if c.Ticket != 0 {
+	if c.Rank != 0 {
 		reply.Status, reply.Position = backend.Queued, l.find(c.Holder)
 	}
 	l.Waiters = l.Waiters[:min(len(l.Waiters), maxLine)]
@@ -64,7 +64,7 @@ func (l *Line) reply(c *Call, current backend.LockInfo) backend.AcquireReply {
 func (m *Model) refuse(c *Call, current backend.LockInfo) backend.AcquireReply {
 	l := m.line(c.Keys)
 	l.join(c)
-	l.Offered = l.Offered && c.Ticket == 0
+	l.Offered = l.Offered && c.Rank == 0
 	return l.reply(c, current)
 }
 
@@ -74,7 +74,7 @@ func (m *Model) takeTurn(now time.Duration, c *Call) (reply backend.AcquireReply
 	l.join(c)
 	if m.offer(now, c.Keys, c.Holder) {
 		first := l.Waiters[0]
-		return l.reply(c, backend.LockInfo{FenceID: first.Ticket, Label: first.Label, TTL: l.OfferedAt + backend.FirstLease - now}), true
+		return l.reply(c, backend.LockInfo{FenceID: first.Rank, Label: first.Label, TTL: l.OfferedAt + backend.FirstLease - now}), true
 	}
 	l.remove(l.find(c.Holder))
 	return reply, false

@@ -32,7 +32,7 @@ type Lock struct {
 type Waiter struct {
 	Holder, Waker, Label string
 	TTL                  time.Duration // in a Queue
-	Ticket               int64         // in a Line
+	Rank                 int64         // in a Line
 }
 
 // NewModel returns an empty server.

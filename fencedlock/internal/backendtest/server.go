@@ -74,7 +74,7 @@ func (m *Memory) Propose(ctx context.Context, reqs []backend.ProposeRequest) []b
 		if r.From != nil {
 			return Call{Op: Pass, TTL: r.TTL, Proposal: r.FenceID, From: r.From.Holder, Vote: true}.by(r.Owner)
 		}
-		return Call{Op: Propose, TTL: r.TTL, Proposal: r.FenceID, LastID: r.LastID, Ticket: r.Rank, Waker: r.Waker}.by(r.Owner)
+		return Call{Op: Propose, TTL: r.TTL, Proposal: r.FenceID, LastID: r.LastID, Rank: r.Rank, Waker: r.Waker}.by(r.Owner)
 	})
 }
 

@@ -89,8 +89,8 @@ func (r frozen) ask(t *testing.T, c backendtest.Call) (string, int64) {
 	case backendtest.Propose:
 		keys = append([]string{lock, counter}, waiters...)
 		args = append([]string{c.Holder, c.Label, ttl, fmt.Sprint(c.Proposal), fmt.Sprint(c.LastID)}, counterTTL...)
-		if c.Ticket != 0 {
-			args = append(args, fmt.Sprint(c.Ticket), c.Waker)
+		if c.Rank != 0 {
+			args = append(args, fmt.Sprint(c.Rank), c.Waker)
 		}
 	case backendtest.Withdraw:
 		keys, args = []string{lock}, []string{c.Holder, fmt.Sprint(c.LastID)}
@@ -260,8 +260,8 @@ func TestWaitersOfAQuorumGetHintsFromAnotherRelease(t *testing.T) {
 			m.Fatal(err)
 		}
 		m.want("granted", one, backendtest.Call{Op: backendtest.Propose, Holder: "a"})
-		m.want("queued", one, backendtest.Call{Op: backendtest.Propose, Holder: "second", Ticket: 20, Waker: "ear"})
-		m.want("queued", other, backendtest.Call{Op: backendtest.Propose, Holder: "first", Ticket: 10, Waker: "ear"})
+		m.want("queued", one, backendtest.Call{Op: backendtest.Propose, Holder: "second", Rank: 20, Waker: "ear"})
+		m.want("queued", other, backendtest.Call{Op: backendtest.Propose, Holder: "first", Rank: 10, Waker: "ear"})
 		m.want("released", one, backendtest.Call{Op: backendtest.Withdraw, Holder: "a"})
 		for _, want := range []string{":now first", ":soon second"} {
 			got, err := sub.ReceiveTimeout(m.Context(), time.Minute)
@@ -269,7 +269,7 @@ func TestWaitersOfAQuorumGetHintsFromAnotherRelease(t *testing.T) {
 				m.Fatalf("%T sent %v, %v, want %q", one, got, err, want)
 			}
 		}
-		m.want("granted", other, backendtest.Call{Op: backendtest.Propose, Holder: "first", Ticket: 10, Waker: "ear"})
+		m.want("granted", other, backendtest.Call{Op: backendtest.Propose, Holder: "first", Rank: 10, Waker: "ear"})
 	})
 }
 

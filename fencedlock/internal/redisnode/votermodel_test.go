@@ -100,7 +100,7 @@ func (w *nodeWalk) compareLine(n int, key backend.Keys) {
 			want = "*"
 		}
 		for _, e := range line.Waiters {
-			want += fmt.Sprintf("%d:%s:%s:%s\n", e.Ticket, e.Holder, e.Waker, e.Label)
+			want += fmt.Sprintf("%d:%s:%s:%s\n", e.Rank, e.Holder, e.Waker, e.Label)
 		}
 	}
 	if got := w.rdb.Get(w.t.Context(), key.Waiters()).Val(); got != strings.TrimSuffix(want, "\n") {
@@ -124,7 +124,7 @@ func (w *nodeWalk) proposal(key backend.Keys) *backendtest.Call {
 		c.LastID = c.Proposal + 7*w.rnd.Int64N(2)
 	}
 	if w.rnd.IntN(2) == 0 {
-		c.Ticket, c.Waker = 9+w.rnd.Int64N(3), []string{"", "!alive", "!alive", "!dead", "dead"}[w.rnd.IntN(5)]
+		c.Rank, c.Waker = 9+w.rnd.Int64N(3), []string{"", "!alive", "!alive", "!dead", "dead"}[w.rnd.IntN(5)]
 	}
 	switch w.rnd.IntN(5) {
 	case 0:
@@ -136,7 +136,7 @@ func (w *nodeWalk) proposal(key backend.Keys) *backendtest.Call {
 		c.Op, c.FenceID = backendtest.Repair, c.Proposal
 		c.LastID = min(c.LastID, backend.MaxFence-1)
 	case 2:
-		c.Op, c.From, c.Ticket, c.Vote = backendtest.Pass, string("abc"[w.rnd.IntN(3)]), 0, true
+		c.Op, c.From, c.Rank, c.Vote = backendtest.Pass, string("abc"[w.rnd.IntN(3)]), 0, true
 	}
 	return c
 }
