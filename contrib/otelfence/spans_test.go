@@ -102,8 +102,12 @@ func TestSpansOfASetAreBounded(t *testing.T) {
 	}
 	wantErr(t, s.DoMany(t.Context(), names, nil, func(context.Context, []fencedstore.Fence) error { return nil }), nil)
 	s.wantMetrics(t, "lock.hold.duration{} 1000", "lock.wait.duration{fenced.outcome=acquired} 1000")
-	if spans := s.spans.Ended(); len(spans) != 3*16 || !slices.Contains(spans[0].Attributes(), attribute.Int("fenced.set.size", 1000)) {
-		t.Fatalf("got %d spans, the first with %v; want %d, the first with fenced.set.size 1000", len(spans), spans[0].Attributes(), 3*16)
+	ended := s.spans.Ended()
+	if len(ended) != 3*16 {
+		t.Fatalf("got %d spans, want %d", len(ended), 3*16)
+	}
+	if got := ended[0].Attributes(); !slices.Contains(got, attribute.Int("fenced.set.size", 1000)) {
+		t.Fatalf("the first span has %v, want fenced.set.size 1000", got)
 	}
 
 	_, err := s.Acquire(t.Context(), "999", nil)

@@ -63,7 +63,7 @@ func TestMissingRulesAreFound(t *testing.T) {
 		}
 		var empty = storetest.Harness{}`)
 	if len(got) != 2 || !slices.Equal(got[0], []string{"Check", "Forget", "NilContext"}) || len(got[1]) != len(sharedRules) {
-		t.Errorf("got %v", got)
+		t.Errorf("got %v, want [Check Forget NilContext] and then all %d rules", got, len(sharedRules))
 	}
 }
 

@@ -69,12 +69,12 @@ func TestManyCallersShareRoundTrips(t *testing.T) {
 			c := acquireCall(i)
 			c.Send(deadline.Within(t.Context(), time.Minute), &Voter{Node: b})
 			if want := (backend.AcquireReply{Status: backend.Granted, Grant: backend.Grant{FenceID: 100}}); c.Err != nil || c.Reply != want {
-				t.Errorf("%d: got %+v, %v", i, c.Reply, c.Err)
+				t.Errorf("%d: got %+v, %v; want %+v and no error", i, c.Reply, c.Err, want)
 			}
 			c.Op = backendtest.Release
 			c.Send(deadline.Within(t.Context(), time.Minute), &Voter{Node: b})
 			if c.Err != nil || c.Reply.Status != backend.Released {
-				t.Errorf("%d: got %+v, %v", i, c.Reply, c.Err)
+				t.Errorf("%d: got %+v, %v; want Released and no error", i, c.Reply, c.Err)
 			}
 		})
 	}
@@ -221,7 +221,7 @@ func TestManyCallersShareRoundTripsToEachNode(t *testing.T) {
 				c.Op = o
 				c.Send(deadline.Within(t.Context(), time.Minute), &Voter{Node: b})
 				if c.Err != nil || c.Reply.Status != backend.Granted && c.Reply.Status != backend.Released {
-					t.Errorf("%d: %v: got %+v, %v", i, o, c.Reply, c.Err)
+					t.Errorf("%d: %v: got %+v, %v; want Granted or Released, and no error", i, o, c.Reply, c.Err)
 				}
 			}
 		})

@@ -20,7 +20,7 @@ func TestBackendsDecodeTheSameGrant(t *testing.T) {
 		"queued 7 1500 3 a b": {Status: backend.Queued, Current: current, Position: 3},
 	} {
 		if got, err := parseAcquire(backend.AcquireRequest{Entry: new(backend.QueueEntry)}, text); err != nil || got != want {
-			t.Errorf("%q: got %+v, %v", text, got, err)
+			t.Errorf("%q: got %+v, %v; want %+v and no error", text, got, err, want)
 		}
 	}
 }

@@ -331,7 +331,7 @@ func shareLock(t *testing.T, r testenv.Release) {
 		t.Errorf("the old release is told %q", word)
 	}
 	if id := <-next; id <= fence {
-		t.Errorf("the new release got fence %d after %d", id, fence)
+		t.Errorf("the new release got fence %d after %d, want a higher one", id, fence)
 	}
 }
 
