@@ -296,9 +296,11 @@ func TestNewQueueRefusesBadArguments(t *testing.T) {
 	_, noTable := postgres.NewQueue(pgtest.UnusedDB{TB: t}, nil, nil)
 	_, empty := postgres.NewQueue(pgtest.UnusedDB{TB: t}, pgx.Identifier{"public", ""}, nil)
 	_, negative := postgres.NewQueue(pgtest.UnusedDB{TB: t}, table, &postgres.QueueOptions{MaxAttempts: -1})
-	for name, err := range map[string]error{"db": noDB, "table": errors.Join(noTable, empty), "MaxAttempts": negative} {
-		if !pgtest.IsArgumentError(err, name) && name != "table" || err == nil {
-			t.Errorf("%s: got %v, want an ArgumentError of that name (for table, any error)", name, err)
+	for name, errs := range map[string][]error{"db": {noDB}, "table": {noTable, empty}, "MaxAttempts": {negative}} {
+		for _, err := range errs {
+			if !pgtest.IsArgumentError(err, name) {
+				t.Errorf("got %v, want an ArgumentError for %s", err, name)
+			}
 		}
 	}
 	ctx, cancel := context.WithCancelCause(t.Context())
