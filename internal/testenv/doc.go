@@ -36,8 +36,8 @@
 // The package uses only 127.0.0.1, unless an environment variable names another address.
 //
 // The Redis server at FENCED_TEST_REDIS_URL must be empty when the tests begin, because the package
-// runs FLUSHALL on it after use. The package refuses a server with keys in database 0, but does not
-// check the other databases. Apart from this flush, it deletes only data that the tests created.
+// runs FLUSHALL on it after use. The package refuses a server with keys in any database. Apart from
+// this flush, it deletes only data that the tests created.
 //
 // # Concurrency
 //

@@ -93,14 +93,18 @@ func (foreign) Redis(args []string) (Server, error) {
 	}}, nil
 }
 
-// mustBeEmpty keeps us from flushing what tests did not write.
+// mustBeEmpty keeps us from flushing what tests did not write. FLUSHALL empties every database, so
+// it checks them all: INFO has a line such as "db3:keys=1,expires=0" for each that has keys.
 func mustBeEmpty(addr, knob string) error {
-	keys, err := redisDo(addr, "DBSIZE")
+	keyspace, err := redisDo(addr, "INFO", "keyspace")
 	if err != nil {
 		return fmt.Errorf("%s: %w", knob, err)
 	}
-	if keys != int64(0) {
-		return fmt.Errorf("%s: the server holds %v keys; tests flush it, so it must be empty and nobody else's", knob, keys)
+	for line := range strings.Lines(fmt.Sprint(keyspace)) {
+		database, counts, ok := strings.Cut(line, ":keys=")
+		if ok && !strings.HasPrefix(counts, "0,") {
+			return fmt.Errorf("%s: the server has keys in %s; tests flush it, so it must be empty and nobody else's", knob, database)
+		}
 	}
 	return nil
 }

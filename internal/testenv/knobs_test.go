@@ -119,6 +119,14 @@ func TestGivenRedis(t *testing.T) {
 	if got := r.Do(t, "GET", "precious"); got != "data" {
 		t.Errorf("precious is %v, want data", got)
 	}
+	r.Do(t, "SWAPDB", "0", "3")
+	if how, output := outcome(t, "TestRedisRepliesKeepTheirKind", knobs...); how != "FAIL" || !strings.Contains(output, "empty") {
+		t.Errorf("data in database 3: got %s, want a failure that asks for an empty server: %s", how, output)
+	}
+	r.Do(t, "SWAPDB", "0", "3")
+	if got := r.Do(t, "GET", "precious"); got != "data" {
+		t.Errorf("precious of database 3 is %v, want data", got)
+	}
 }
 
 func TestGivenPostgresWithAPassword(t *testing.T) {
