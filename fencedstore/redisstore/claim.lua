@@ -8,8 +8,9 @@
 -- Replies:
 --   "0000000000000000041:9b74..."  The mark after the call. The claim holds if this is ARGV[1].
 --   {"0000000000000000041"}        The floor, which has refused the claim.
+--   an error from reject           Nothing has changed.
 --
--- A malformed mark or floor refuses every claim, and is returned unchanged.
+-- If the script reads a malformed mark or floor, it refuses the claim, and returns that value.
 local id = string.sub(ARGV[1], 1, 19)
 local mark = redis.pcall('HGET', KEYS[1], 'mark')
 if isError(mark) then return reject(mark.err) end

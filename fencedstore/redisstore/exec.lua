@@ -1,4 +1,4 @@
--- Runs a batch of commands at most once, and only if no fence of the caller is stale. See
+-- Runs a batch of commands at most once, and only if the marks accept the caller's fences. See
 -- prelude.lua for the terms.
 --
 -- A call is identified by a lane, which is a random ID such as "K7QX", and a sequence number. A
@@ -8,6 +8,7 @@
 --   7:[{"ok":"OK"},3]  Call 7 has run, with the replies OK and 3.
 --   7:                 Call 7 has run. The whole receipt is too long for the hash, and is in the
 --                      replies key, fencedstore:{job}replies:K7QX, until that key expires.
+--                      A script that fails midway also leaves this receipt.
 --
 -- KEYS       the hash of each fence, then the keys of the batch, then the replies key, if any
 -- ARGV[1]    the lane
@@ -16,16 +17,17 @@
 -- ARGV[4]    1 if a command needs memory, or else 0
 -- ARGV[5]    1 to stop at the first failed command, or else 0
 -- ARGV[6]    the number of fences
--- ARGV[7]    the number of required fences, which come first. The others belong to enclosing
---            locks, which need not have claimed at this store.
--- ARGV[8..]  the mark of each fence; then each command after its number of words, as in
---            3 set k v 2 incr n; then an unused empty argument (see delivery.go)
+-- ARGV[7]    the number of required fences, which come first. If locks are nested, the others are
+--            those of the outer locks, which need not have claimed at this store.
+-- ARGV[8..]  the mark of each fence, and then the commands. Each command begins with its length:
+--            3 set k v 2 incr n. The last argument is empty; delivery.go uses it to count retries.
 --
 -- Replies:
 --   {OK, 3}                          The reply of each command that has run.
---   0                                The call has run before, but its replies have expired.
+--   0                                The call has run before, but its replies are gone.
 --   "0:0000000000000000042:e1c8..."  The fence at index 0 is refused. Its resource has this mark.
 --   "0:"                             The fence at index 0 is refused. Its resource has no mark.
+--   an error from reject             This attempt has changed nothing.
 local lane, seq, receiptTTL = ARGV[1], ARGV[2], ARGV[3]
 local needsMemory, stopAtError = ARGV[4] == '1', ARGV[5] == '1'
 local numFences, numRequired = tonumber(ARGV[6]), ARGV[7]
@@ -34,7 +36,8 @@ local numSettings, repliesKey = 7, receiptTTL ~= '0' and KEYS[#KEYS]
 local stored = redis.pcall('HMGET', KEYS[1], 'mark', lane)
 if stored.err then return reject(stored.err) end
 
--- Step 1: if the call is a retry of one that has run, return the saved replies.
+-- Step 1: if the call is a retry of one that has run, return the saved replies. A newer claim
+-- deletes the receipts, so a retry that step 2 refuses may have run before.
 local seqPrefix = seq .. ':'
 if stored[2] then
   local receipt = stored[2]
@@ -66,9 +69,9 @@ end
 local newerCommands = [[ delex delifeq expiretime hexpire hexpireat hgetdel hgetex hpersist hpexpire
   hpexpireat hsetex lmpop msetex pexpiretime spublish xackdel xcfgset xdelex zmpop ]]
 
--- isKnown reports whether a server without acl_check_cmd has a command. That server need not be
--- Redis 6.2, so isKnown calls a newer command without arguments. The call always fails, and the
--- error tells whether the command exists.
+-- isKnown reports whether a server without acl_check_cmd has a command. Redis 6.2 is not the only
+-- such server, so isKnown tests a newer command by calling it without arguments. The call always
+-- fails, and the error tells whether the command exists.
 local function isKnown(name)
   if not string.find(newerCommands, '%s' .. name .. '%s') then return true end
   local reply = redis.pcall(name)
@@ -140,7 +143,7 @@ while i < #ARGV do
 end
 
 -- Step 6: save the replies. By default, Redis stores a hash compactly only while no value exceeds
--- 64 bytes. So a longer receipt goes to the replies key, unless there is none or the SET fails.
+-- 64 bytes. So a longer receipt goes to the replies key, unless there is none or the ACL denies SET.
 local receipt = seqPrefix .. cjson.encode(replies)
 if #receipt <= 64 or not repliesKey or isError(redis.pcall('SET', repliesKey, receipt, 'PX', receiptTTL)) then
   redis.call('HSET', KEYS[1], lane, receipt)

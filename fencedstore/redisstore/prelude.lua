@@ -1,15 +1,16 @@
 -- This file precedes each script of the package.
 --
--- Each resource has a hash, such as fencedstore:{job}:job, with these fields:
+-- A fence identifies one holder of a resource's lock, by a rising ID and the holder's secret. Each
+-- resource has a hash fencedstore:{HASH TAG}:RESOURCE, such as fencedstore:{job}:job. Its fields are:
 --   mark     The newest claim, "0000000000000000041:9b74...": the fence ID in 19 digits, a colon,
 --            and a digest of the holder's secret in 32 hex digits. Only that fence may write.
 --   claimed  The server's time of that claim or of its last write, in seconds: "1796115600".
 --            Store.Forget uses it to find idle resources.
---   others   The receipts of recent calls; see exec.lua.
+-- All other fields are receipts of recent calls; see exec.lua.
 --
 -- The floor, such as fencedstore:{3560}floor, is the highest ID that forget.lua has deleted:
 -- "0000000000000000041". It keeps old holders from claiming a resource whose hash is gone. A
--- Cluster has one floor for each hash slot.
+-- Cluster has one floor for each hash slot, and the number in braces hashes to that slot.
 --
 -- IDs are padded and compared as text, because Lua's numbers are exact only up to 2^53. In the
 -- pattern '^%d+()', the parentheses capture the position after the digits, so 20 means 19 digits.

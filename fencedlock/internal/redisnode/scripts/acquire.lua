@@ -5,22 +5,24 @@
 --   - Held by the caller: the lease is extended, and the fence is raised if it is below ARGV[5].
 --
 -- All scripts use these terms. The examples shorten the IDs and the fences.
---   holder  a caller's random secret ID, which proves that a lock is its own: "3f9c"
+--   holder  the random secret ID of a caller that holds or wants the lock: "3f9c"
 --   label   a caller's public name, by default host/pid: "web-1/812"
---   fence   a number that rises with each new holder, so that stores can refuse older ones: "41"
+--   fence   a number that rises with each new holder: "41". A real fence is at least the caller's
+--           clock in microseconds since 1970, such as 1796115600000000.
+--   store   a database or service that the lock protects. It refuses writes with an old fence.
 --   lease   the lock's TTL, which its holder renews
 --
 -- KEYS[1]  the lock, fenced:{job}:lock. Its value is holder:fence:label, "3f9c:41:web-1/812".
 -- KEYS[2]  the counter, fenced:{job}:fence. Its value is the highest fence issued or reserved,
---          "41". The counter may expire once the clock has passed it, because the next fence
---          then comes from the clock.
+--          "41". The counter may expire once the callers' clocks have passed it, because the next
+--          fence then comes from a clock.
 -- KEYS[3]  the queue, fenced:{job}:queue. It lists the waiters in order of arrival; see grant.lua.
 -- ARGV[1]  the caller's holder
 -- ARGV[2]  the caller's label
 -- ARGV[3]  the lease, in ms
--- ARGV[4]  the proposed fence: the caller's clock, in microseconds since 1970
+-- ARGV[4]  the proposed fence: the caller's clock
 -- ARGV[5]  the minimum fence, such as the lowest that the stores still accept; or 0
--- ARGV[6]  the counter's TTL, in ms
+-- ARGV[6]  how long the counter stays after the clock has passed it, in ms
 -- ARGV[7]  the caller's waker (see grant.lua); absent if the caller does not wait
 -- ARGV[8]  the caller's previous queue entry, if its waker or lease has changed; or absent
 --
@@ -38,7 +40,8 @@
 --   - Redis does not roll back a failed script. So a script checks its input before it replaces a
 --     value, and writes the counter before the lock.
 --   - At maxmemory, Redis rejects a script only if its first write needs memory. PEXPIRE needs
---     none, so a PEXPIRE marked "for maxmemory" lets the following writes through.
+--     none, so a PEXPIRE marked "for maxmemory" lets the following writes through. Taking a free
+--     lock or joining the queue fails with OOM.
 local lock = redis.call('GET', KEYS[1])
 
 -- Fast path: the lock is free, nobody waits, and the clock is ahead of the counter. A proposal of

@@ -6,25 +6,30 @@
 -- that the waiter wants. The waker says how to wake the waiter's process. It consists of an
 -- optional mode, "!" or "#", and the ID of a Pub/Sub channel:
 --
---   waker    channel                 used on                         without a subscriber
---   "!5d02"  fenced:wake:5d02        one server                      the waiter is dead
---   "#5d02"  fenced:{job}:wake:5d02  a Cluster with sharded Pub/Sub  the waiter is dead
---   "5d02"   fenced:wake:5d02        any other Cluster               it may be on another node
---   ""       none                    any, while a waiter only polls
+--   waker    channel                 used on
+--   "!5d02"  fenced:wake:5d02        one server
+--   "#5d02"  fenced:{job}:wake:5d02  a Cluster with sharded Pub/Sub
+--   "5d02"   fenced:wake:5d02        any other Cluster
+--   ""       none                    any deployment, while the waiter only polls
 --
--- The messages on that channel are:
+-- With either mode, a channel without a subscriber means that the waiter is dead. Without a mode,
+-- the waiter may be subscribed on another node of the Cluster, where PUBLISH does not count it.
+--
+-- The messages on a waiter's channel are:
 --   "?"           The presence check, which only counts the subscribers.
 --   "a71e 42 7"   Holder a71e now has the lock with fence 42. The next 7 fences are reserved, so
 --                 that its process can pass the lock among its own waiters without asking Redis.
---   ":soon c4b8"  Holder c4b8 is now first in the queue, and should poll within 500 ms.
+--                 Meanwhile the lock's value keeps showing a71e and 42.
+--   ":soon c4b8"  Waiter c4b8 is now first in the queue. It should poll in 500 ms, when the new
+--                 holder's first lease ends.
 --
 -- Every waiter also polls, so a message may be lost or denied by the ACL.
 
 -- include below.lua
 
--- counterTTLAt returns the TTL in ms for a counter that is set to fence, like its namesake in
--- command.go. If the counter expired while it was ahead of the clock, the next fence would be
--- lower. So the TTL includes the time that the clock needs to catch up.
+-- counterTTLAt returns the TTL in ms for a counter that is set to fence. If the counter expired
+-- while it was ahead of the clock, the next fence would be lower. So the TTL includes the time that
+-- the clock needs to catch up. command.go computes the same TTL for the other scripts.
 local function counterTTLAt(fence)
   local lead = math.floor((tonumber(fence) - tonumber(clock)) / 1000)
   if lead <= 0 then return counterTTL end
@@ -94,9 +99,9 @@ local function grant(fence, reserved, caller)
     if not holder then
       subscribers = 0 -- skip an entry of an unknown format
     elseif channelID ~= '' then
-      -- Count the subscribers before we publish the fence. After a failover, a waiter may be
-      -- subscribed on a replica, where it receives our messages but is not counted. We skip that
-      -- waiter, so it must not be told that it has the lock.
+      -- Count the subscribers with a message of its own. After a failover, a waiter may be
+      -- subscribed on a replica, which forwards our messages but is not counted. If we counted with
+      -- the grant itself, that waiter would hear of a lock that we then give to the next waiter.
       if mode ~= '' then subscribers = publish(mode, channelID, '?') end
       if type(subscribers) ~= 'number' then subscribers = 1 end
       if subscribers > 0 then publish(mode, channelID, holder .. ' ' .. fence .. reserved) end
@@ -104,7 +109,7 @@ local function grant(fence, reserved, caller)
 
     if subscribers > 0 then
       -- The first lease is at most 500 ms (backend.FirstLease), so that a stalled waiter delays the
-      -- queue only briefly. The waiter gets its full lease by running acquire.lua again.
+      -- queue only briefly. Before it starts work, the waiter runs acquire.lua for its full lease.
       if tonumber(ttl) > 500 then ttl = '500' end
       redis.call('SET', KEYS[1], holder .. ':' .. fence .. ':' .. label, 'PX', ttl)
       hintSoon()

@@ -2,7 +2,7 @@
 --
 -- KEYS[1]  the lock
 -- KEYS[2]  the counter, which is reported as 0 if it is missing
--- KEYS[3]  the queue
+-- KEYS[3]  the queue. A node of a quorum has none, and reports 0 entries.
 --
 -- Replies:
 --   held 41 9500 2 48 web-1/812  web-1/812 has the lock with fence 41, for another 9500 ms.

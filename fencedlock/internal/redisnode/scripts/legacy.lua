@@ -1,5 +1,5 @@
 -- Takes the key of another lock library, to exclude that library's users during a migration. It
--- works like SET NX PX, but is safe to retry. See acquire.lua for the terms.
+-- works like that library's SET NX PX, but is safe to retry. See acquire.lua for the terms.
 --
 -- KEYS[1]  the other library's key. We store the same text as in our own locks,
 --          "3f9c:41:web-1/812", so that renew.lua, keep.lua and withdraw.lua work on the key.
@@ -17,8 +17,8 @@ if lock and lock ~= value then
   local holder, fence = string.match(lock, '^([^:]+):([1-9]%d*):')
   -- include below.lua
 
-  -- The caller may replace its own value, but only with a higher fence. A delayed request thus
-  -- undoes neither a newer proposal nor a release by keep.lua.
+  -- The caller may replace its own value, but only with a higher fence. A delayed copy of an
+  -- earlier request thus undoes neither a newer proposal nor a release by keep.lua.
   if holder ~= ARGV[1] or not below(fence, ARGV[2]) then
     return 'held ' .. string.format('%d', redis.call('PTTL', KEYS[1]))
   end

@@ -9,7 +9,8 @@
 -- KEYS[1]  the lock
 -- KEYS[2]  the counter
 -- KEYS[3]  only on a quorum: fenced:{job}:passed, which receives the old holder's fence, "41". If
---          another node has missed the pass, this key proves that the ticket there is used up.
+--          another node has missed the pass and still has a ticket with that fence, a client can
+--          tell that the ticket is used, and removes it; see quorum/spent.go.
 -- ARGV[1]  the new holder
 -- ARGV[2]  the new label
 -- ARGV[3]  the lease, in ms

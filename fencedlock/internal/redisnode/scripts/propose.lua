@@ -3,13 +3,16 @@
 -- The client chooses a fence, and proposes it to all nodes. A node votes for the caller by storing
 -- the lock and raising its counter. It does so only if all of these hold:
 --   - The lock is free on this node, or is the caller's.
---   - The fence is above this node's counter.
+--   - The fence is above this node's counter, or the request repeats the node's current vote.
 --   - A free lock is not on offer to an earlier waiter; see waiters.lua.
 --
 -- The caller has the lock once a majority has voted for the same proposal. Any two majorities
 -- share a node, and a node accepts fences only in rising order. So each winner's fence is above
 -- those of all earlier winners. A caller without a majority either proposes a higher fence, or
 -- takes its votes back with withdraw.lua.
+--
+-- Once the counters have expired, or are lost in a restart, the order rests on the callers' clocks.
+-- If a fence is then too low, the stores refuse it, and the caller proposes a higher one.
 --
 -- KEYS[1]  the lock, "3f9c:41:web-1/812"
 -- KEYS[2]  the counter: the highest fence that this node has accepted or reserved, "48"
@@ -29,6 +32,9 @@
 --   held 41 9500 web-1/812      web-1/812 has this node's vote with fence 41, for another 9500 ms.
 --   queued 41 9500 2 web-1/812  The same, and the caller waits behind 2 others.
 --   broken lock|counter|fence   As in acquire.lua.
+--
+-- A free lock that is on offer to an earlier waiter is reported as held by that waiter, until the
+-- offer ends. The waiter has no fence yet, so the reply shows its rank instead.
 local lock, ttl = redis.call('GET', KEYS[1]), ARGV[3]
 local rivalFence, ttlLeft, label -- rivalFence is set if another caller has the lock or the offer
 if lock then
@@ -77,8 +83,7 @@ if rivalFence and ARGV[7] or not lock and redis.call('GET', KEYS[3]) then
   end
   local earlierWaiter = not lock and offerLock(waiters, ARGV[1])
   if earlierWaiter then
-    -- Reply as if that waiter held the lock for the rest of its 500 ms. It has no fence yet, so
-    -- the reply shows its rank.
+    -- Reply as if that waiter held the lock for the rest of its 500 ms.
     rivalFence, ttlLeft, label = earlierWaiter.rank, 500 - waiters.offerAge, earlierWaiter.label
   else
     waiters.offerAge = nil -- the lock is held, or goes to the caller now

@@ -12,7 +12,7 @@
 -- KEYS[3]    the queue
 -- ARGV[1]    the caller's holder
 -- ARGV[2]    the proposed fence for the next holder: the caller's clock, in microseconds since 1970
--- ARGV[3]    the counter's TTL, in ms
+-- ARGV[3]    how long the counter stays after the clock has passed it, in ms
 -- ARGV[4..]  the caller's own queue entries to remove, if any
 --
 -- Replies:

@@ -3,7 +3,8 @@
 --
 -- A node cannot grant the lock to a waiter, because that takes a majority. Instead it offers the
 -- free lock to the first waiter: it wakes that waiter, and refuses later callers for 500 ms
--- (backend.FirstLease). A waiter that does not take the lock in that time is dropped.
+-- (backend.FirstLease). A waiter that does not take the lock in that time is dropped, until it
+-- polls again.
 --
 -- KEYS[3], fenced:{job}:waiters, is a string with a line rank:holder:waker:label for each waiter:
 --
@@ -19,8 +20,8 @@
 -- servers refuse in scripts.
 --
 -- The messages on a waiter's channel are:
---   ":now a71e"   The lock is on offer to holder a71e, which should run propose.lua now.
---   ":soon c4b8"  Holder c4b8 is second, and should poll within 500 ms in case the offer lapses.
+--   ":now a71e"   The lock is on offer to waiter a71e, which should run propose.lua now.
+--   ":soon c4b8"  Waiter c4b8 is second. It should poll in 500 ms, in case the offer lapses.
 
 -- readWaiters returns the list of waiters. The list's field offerAge is the age of the offer in ms,
 -- or nil if there is no offer.
@@ -35,7 +36,7 @@ local function readWaiters()
   return waiters
 end
 
--- writeWaiters stores the first 32 waiters. The others keep their rank, and send it with each poll.
+-- writeWaiters stores the first 32 waiters. A later one is stored when it polls and there is room.
 -- A failed SET, as at maxmemory, is ignored: it affects only the order in which waiters are served.
 local function writeWaiters(waiters)
   if #waiters == 0 then return redis.call('DEL', KEYS[3]) end
@@ -92,7 +93,8 @@ local function sendHint(waiter, hint)
 end
 
 -- offerLock starts or continues the offer of a free lock, and returns the waiter that has the offer.
--- It returns nil if no waiter is left, or if the first one is the optional holder caller.
+-- caller is the holder that runs propose.lua, if any. The result is nil if no waiter is left, or if
+-- the caller itself is first.
 local function offerLock(waiters, caller)
   while waiters[1] and waiters[1].holder ~= caller do
     if not waiters.offerAge and sendHint(waiters[1], ':now ') then

@@ -2,9 +2,9 @@
 -- It serves to release a lock, to stop waiting, and to take back the vote for a proposal that won
 -- no majority. The counter is never lowered. See acquire.lua for the terms.
 --
--- KEYS[1]  the lock, or another library's key (see legacy.lua), which comes without further keys
--- KEYS[2]  the counter; unused
--- KEYS[3]  the waiters; see waiters.lua
+-- KEYS[1]  the lock, or another library's key; see legacy.lua
+-- KEYS[2]  the counter, which is unused; absent for another library's key
+-- KEYS[3]  the waiters (see waiters.lua); absent for another library's key
 -- ARGV[1]  the caller's holder
 -- ARGV[2]  the highest fence to withdraw, so that a delayed request cannot delete the caller's
 --          newer lock. 2^63 - 1 (backend.AllFences) withdraws any fence, and also removes the
