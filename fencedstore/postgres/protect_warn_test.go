@@ -71,7 +71,7 @@ func TestWarnOnlyLetsEverythingThroughAndRecordsIt(t *testing.T) {
 		}
 		for i, w := range got {
 			if w.Role != role || w.PID == 0 || w.Last.Before(w.First) || time.Since(w.First) > time.Hour {
-				t.Errorf("%s: got %+v", where, w)
+				t.Errorf("%s: got %+v, want the role %s, a PID, and First <= Last within the past hour", where, w, role)
 			}
 			w.Role, w.Table, w.PID, w.First, w.Last = "", "", 0, time.Time{}, time.Time{}
 			if w != want[i] {
