@@ -23,7 +23,7 @@
 --   ":soon c4b8"  Waiter c4b8 is now first in the queue. It should poll in 500 ms, when the new
 --                 holder's first lease ends.
 --
--- Every waiter also polls, so a message may be lost or denied by the ACL.
+-- A message may be lost, or denied by the ACL. Every waiter therefore also polls.
 
 -- include below.lua
 
@@ -99,7 +99,7 @@ local function grant(fence, reserved, caller)
     if not holder then
       subscribers = 0 -- skip an entry of an unknown format
     elseif channelID ~= '' then
-      -- Count the subscribers with a message of its own. After a failover, a waiter may be
+      -- Count the subscribers with a separate message. After a failover, a waiter may be
       -- subscribed on a replica, which forwards our messages but is not counted. If we counted with
       -- the grant itself, that waiter would hear of a lock that we then give to the next waiter.
       if mode ~= '' then subscribers = publish(mode, channelID, '?') end
