@@ -58,6 +58,7 @@ func sent() map[string]string {
 		return pgsql.Guard(txguard.Fences{All: make([]fencedstore.Fence, fences), Optional: optional}, 0)
 	}
 	row := pgsql.Row{Table: `"account"`, KeyColumns: []string{"id"}, Key: []any{7}, Columns: []string{"balance"}}
+	lookUp, lookUpResult := pgsql.LookUp([]fencedstore.Fence{f})
 	texts := map[string]string{
 		"can_evict": pgsql.CanEvict, "signal": pgsql.UnreachableRoles, "protected": pgsql.ProtectedTables, "same_tx": pgsql.SameTx, "check": pgsql.Catalogue, "version": pgsql.Version,
 	}
@@ -66,6 +67,8 @@ func sent() map[string]string {
 		"claim_unflushed": pgsql.ClaimUnflushed(f, 0), "claim_many_unflushed": pgsql.ClaimManyUnflushed(nil),
 		"guard": guard(1, 0)[0], "guard_caller": pgsql.GuardOutsideSavepoints(txguard.Fences{All: []fencedstore.Fence{f}}, 0)[0], "guard_many": guard(2, 0)[0],
 		"guard_optional_args": guard(2, 1)[0], "guard_optional": guard(2, 1)[1], "guard_optional_large": guard(100, 1)[1],
+		"guard_as_login_role": guard(1, 1)[1], "guard_if_permitted": pgsql.GuardIfPermitted(txguard.Fences{All: []fencedstore.Fence{f}})[1],
+		"look_up": lookUp[1], "look_up_result": lookUpResult,
 		"evict": pgsql.Evict(""), "forget": pgsql.Forget(0, 0, false), "raise": pgsql.Raise(0), "marks": pgsql.Marks(nil), "once": pgsql.Once("", 0, 0),
 		"protect": pgsql.Protect("", "", pgsql.Protection{}, 0), "protect_by": pgsql.ProtectBy("", "", "", pgsql.Protection{}, 0),
 		"protect_by_except_inserts": pgsql.ProtectBy("", "", "", pgsql.Protection{ExemptInserts: true}, 0),
@@ -488,7 +491,7 @@ func seeAndEvict(t *testing.T, texts testenv.Release) {
 func TestOptionalGuardOfEachReleaseSkipsOnlyUnclaimedFences(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)
-	for _, block := range []string{"guard_optional", "guard_optional_large"} {
+	for _, block := range []string{"guard_optional", "guard_optional_large", "guard_as_login_role", "guard_if_permitted"} {
 		t.Run(block, func(t *testing.T) {
 			t.Parallel()
 			eachRelease(t, func(t *testing.T, texts testenv.Release) {
@@ -528,6 +531,32 @@ func guardOptional(t *testing.T, texts testenv.Release, block string) {
 		if err = old.refused(c.optional, err); !errors.Is(err, c.want) || guarded != (c.want == nil) {
 			t.Errorf("%s: got %v, guarded: %v, want %v", name, err, guarded, c.want)
 		}
+	}
+}
+
+func TestLookUpOfEachReleaseFindsTheClaimsOfToday(t *testing.T) {
+	t.Parallel()
+	eachRelease(t, lookUpClaims, "look_up")
+}
+
+func lookUpClaims(t *testing.T, texts testenv.Release) {
+	t.Helper()
+	s, pool := pgtest.SetUp(t)
+	old := frozen{t, pool, texts, ""}
+	old.scan("raise", []any{10}, nil) // leaves a floor
+	claimed := pgtest.Claim(t, s, "r", 20)
+	stale := pgtest.NewFence("r", 19)
+	unclaimed := pgtest.NewFence("r", 21)
+	belowFloor := pgtest.NewFence("unknown", 5)
+
+	var got string
+	b := &pgx.Batch{}
+	b.Queue(old.text("guard_optional_args"), append(frozenArrays(claimed, stale, unclaimed, belowFloor), nil, 4)...)
+	b.Queue(old.text("look_up"))
+	b.Queue(old.text("look_up_result")).QueryRow(func(row pgx.Row) error { return row.Scan(&got) })
+	err := pool.SendBatch(t.Context(), b).Close()
+	if want := "[true,true,false,false]"; got != want || err != nil {
+		t.Errorf("got %s, %v; want %s", got, err, want)
 	}
 }
 
