@@ -200,4 +200,12 @@ func (s *Server) Steal(tb testing.TB, resource string) fencedstore.Fence {
 
 // Wipe deletes all data, like a restart of a Redis without persistence. It may block for half a
 // second; [Server.Steal] explains why.
-func (s *Server) Wipe() { s.endLocks(s.mini.Keys(), s.mini.FlushAll) }
+func (s *Server) Wipe() {
+	// Without its counter, the next fence comes from the clock alone. On Windows, the clock can stand
+	// still for 15.6 ms, so wait for its next tick.
+	start := time.Now().UnixMicro()
+	for time.Now().UnixMicro() == start {
+		time.Sleep(time.Millisecond)
+	}
+	s.endLocks(s.mini.Keys(), s.mini.FlushAll)
+}

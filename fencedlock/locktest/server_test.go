@@ -5,6 +5,7 @@ import (
 	"errors"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -238,4 +239,18 @@ func TestServerWorksWithOnlyFIPSAlgorithms(t *testing.T) {
 	if verdict, output := testenv.RunTest(t, "TestStealTakesTheLockWithAHigherFence", "GODEBUG=fips140=only"); verdict == testenv.Fail {
 		t.Error(output)
 	}
+}
+
+// The clock of a bubble stands still while code runs, as that of Windows does between its ticks.
+func TestFencesRiseAfterWipeOnACoarseClock(t *testing.T) {
+	t.Parallel()
+	s := locktest.Start(t) // outside the bubble, whose clock the server's connections would block
+	synctest.Test(t, func(t *testing.T) {
+		first := acquire(t, s.Locker(t, nil), resource).Fence()
+		s.Wipe()
+		second := acquire(t, s.Locker(t, nil), resource).Fence()
+		if second.ID <= first.ID {
+			t.Errorf("got %v after %v, want a higher one", second, first)
+		}
+	})
 }

@@ -9,8 +9,10 @@ import (
 	"os"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/memstore"
 	fencedpg "github.com/fenced-go/fenced/fencedstore/postgres"
 	"github.com/fenced-go/fenced/internal/testenv"
 	"github.com/fenced-go/fenced/migrations/migrate"
@@ -80,4 +82,20 @@ func TestStaleHolderIsRefused(t *testing.T) {
 func saveInvoice(ctx context.Context, db *sql.DB) error {
 	_, err := db.ExecContext(ctx, "INSERT INTO invoice VALUES (1)")
 	return err
+}
+
+// The clock of a bubble stands still while code runs, as that of Windows does between its ticks.
+func TestLockContextsRiseOnACoarseClock(t *testing.T) {
+	t.Parallel()
+	const microsecondsPerTick = 15_625
+	synctest.Test(t, func(t *testing.T) {
+		store := memstore.New()
+		first, err := fencedstore.FromContext(lockContext(t, store, "ledger"))
+		want(t, err, nil)
+		second, err := fencedstore.FromContext(lockContext(t, store, "ledger"))
+		want(t, err, nil)
+		if second.ID-first.ID < microsecondsPerTick {
+			t.Errorf("got %v after %v, want at least a tick between them", second, first)
+		}
+	})
 }
