@@ -2,10 +2,12 @@
 
 package demo
 
-import "os"
+import (
+	"errors"
+	"os"
+)
 
-func stop(*os.Process) error {
-	return unusable("a process cannot be stopped on this system; leave -redis and -postgres out")
-}
+const canStopProcesses = false
 
-func resume(*os.Process) error { return nil }
+func stop(*os.Process) error   { return errors.ErrUnsupported }
+func resume(*os.Process) error { return errors.ErrUnsupported }

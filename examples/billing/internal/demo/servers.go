@@ -32,6 +32,9 @@ type servers struct {
 }
 
 func newServers(ctx context.Context, cfg config, mailURL string) (_ *servers, err error) {
+	if !canStopProcesses {
+		return nil, unusable("on real servers, the demo needs SIGSTOP, which this system lacks; run it in WSL, or without flags")
+	}
 	s := &servers{cfg: cfg, mailURL: mailURL}
 	if cfg.mode == modeLock {
 		if s.redisAddr, err = reachRedis(ctx, cfg.redis); err != nil {
