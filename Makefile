@@ -2,6 +2,9 @@
 .DEFAULT_GOAL := help
 .PHONY: help demo check test test-full flakes compat model lint outdated vulncheck cross fmt bench bench-job bench-lock bench-quorum bench-postgres bench-mysql bench-s3 bench-stores compare load faults sabotage soak cover fuzz
 
+# A go.work above the clone would hide our modules, or change their versions.
+export GOWORK := off
+
 SUITES ?= short
 SOAK ?= 60s
 FUZZTIME ?= 30s

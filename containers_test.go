@@ -111,6 +111,7 @@ func run(ctx context.Context, within time.Duration, program string, args ...stri
 	ctx, cancel := context.WithTimeout(ctx, within)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, program, args...)
+	cmd.Env = append(os.Environ(), "GOWORK=off") // a user's workspace lacks the module test
 	cmd.WaitDelay = time.Second
 	output, err := cmd.CombinedOutput()
 	output = bytes.TrimSpace(output)

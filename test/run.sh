@@ -212,9 +212,9 @@ suite_integration() {
 suite_system() {
 	internal/testenv/install.sh services
 	need_engine
-	RACE='' go_test test ./model # it starts no goroutine
+	RACE='' go_test test ./model ./platforms # they have no races to find
 	# shellcheck disable=SC2046 # several packages
-	FENCED_TEST_SEED=${FENCED_TEST_SEED:-1} go_test test $(go list -C test ./... | grep -vx "$module/test/model")
+	FENCED_TEST_SEED=${FENCED_TEST_SEED:-1} go_test test $(go list -C test ./... | grep -vx -e "$module/test/model" -e "$module/test/platforms")
 }
 
 # go.mod has the oldest supported clients, test/go.mod the newest.

@@ -5,6 +5,7 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
+	"runtime"
 	"testing"
 	"time"
 
@@ -97,10 +98,14 @@ func TestLateLockOfAnotherDatabaseBlocksNoClaimBesideAClaimHandle(t *testing.T) 
 
 // It is not parallel, because other tests claim by hand.
 func TestLateLockWithoutAMySQLStoreCostsNoSecondRead(t *testing.T) {
-	for name, stores := range map[string][]fencedstore.Claimer{
+	cases := map[string][]fencedstore.Claimer{
 		"no store":     nil,
-		"other stores": {memstore.New(), must(filestore.Open(t.TempDir(), nil))(t)},
-	} {
+		"other stores": {memstore.New()},
+	}
+	if runtime.GOOS == "linux" { // filestore runs nowhere else
+		cases["other stores"] = append(cases["other stores"], must(filestore.Open(t.TempDir(), nil))(t))
+	}
+	for name, stores := range cases {
 		t.Run(name, func(t *testing.T) {
 			s := newService(t)
 			limited := s.withOneConnection(mysql.Options{})
