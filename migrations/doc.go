@@ -1,6 +1,6 @@
 // Package migrations has the SQL that package fencedstore/postgres needs in a database. The SQL
 // creates the schema fencedstore, with its functions and the table of marks (each resource's newest
-// fence). This package imports only the standard library. For MySQL, use package migrations/mysql.
+// fence). This package depends on no other module. For MySQL, use package migrations/mysql.
 //
 // You can apply the migrations in several ways. They all produce the same schema, so you can switch
 // between them.

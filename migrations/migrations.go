@@ -6,7 +6,8 @@ import "embed"
 // each with an Up and a Down part.
 //
 // A comment in migration 2 is not ASCII, so a database in an encoding such as LATIN1 may refuse
-// that file. For such a database, use package migrations/migrate.
+// that file. So may psql with a Chinese or Korean client encoding. In both cases, use package
+// migrations/migrate.
 //
 //go:embed *.sql
 var FS embed.FS

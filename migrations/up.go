@@ -6,6 +6,8 @@ import (
 	"iter"
 	"strings"
 	"testing/fstest"
+
+	"github.com/fenced-go/fenced/internal/embedded"
 )
 
 // UpFS returns the migrations without their Down parts, as files NNNNN_name.up.sql for
@@ -46,9 +48,10 @@ func upOnly() iter.Seq2[string, string] {
 	return func(yield func(name, sql string) bool) {
 		entries, _ := FS.ReadDir(".") // embedded files can always be read
 		for _, entry := range entries {
-			data, _ := FS.ReadFile(entry.Name())
-			_, up, _ := strings.Cut(string(data), "-- +goose StatementBegin\n")
-			up, _, _ = strings.Cut(up, "-- +goose StatementEnd\n")
+			text := embedded.Read(FS, entry.Name())
+			up, _ := embedded.Cut(entry.Name(), text, "-- +goose Down\n") // the Down part has the same markers
+			_, up = embedded.Cut(entry.Name(), up, "-- +goose StatementBegin\n")
+			up, _ = embedded.Cut(entry.Name(), up, "-- +goose StatementEnd\n")
 			name := strings.TrimSuffix(entry.Name(), ".sql")
 			version, _, _ := strings.Cut(strings.TrimLeft(name, "0"), "_")
 			if !yield(name+".up.sql", fmt.Sprintf(upTemplate, name, up, version)) {

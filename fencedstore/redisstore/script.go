@@ -7,6 +7,7 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
+	"github.com/fenced-go/fenced/internal/embedded"
 	"github.com/fenced-go/fenced/internal/redisscript"
 )
 
@@ -28,7 +29,7 @@ var (
 type script struct{ source, digest string }
 
 func newScript(body string) script {
-	source := preludeSource + body
+	source := embedded.WithLF(preludeSource + body)
 	return script{source, redisscript.New(source).Hash()}
 }
 

@@ -12,6 +12,7 @@ import (
 
 	"github.com/pressly/goose/v3"
 
+	"github.com/fenced-go/fenced/internal/embedded"
 	"github.com/fenced-go/fenced/migrations"
 )
 
@@ -76,8 +77,9 @@ func withLock(name string, data []byte) ([]byte, error) {
 		return nil, err
 	}
 	const up = "-- +goose Up\n"
+	text := embedded.WithLF(string(data))
 	// A comment in migration 2 has an ellipsis, which databases in encodings such as LATIN1 refuse.
-	text := strings.ReplaceAll(string(data), "…", "...")
+	text = strings.ReplaceAll(text, "…", "...")
 	if !strings.Contains(text, up) || strings.Contains(text, "NO TRANSACTION") {
 		return nil, errors.New("it has no Up part, or one without a transaction to lock in")
 	}

@@ -6,6 +6,8 @@ import (
 	"iter"
 	"strings"
 	"testing/fstest"
+
+	"github.com/fenced-go/fenced/internal/embedded"
 )
 
 // FS holds the migrations as goose reads them: NNNNN_name.sql at its root.
@@ -41,8 +43,8 @@ func upOnly() iter.Seq2[string, string] {
 	return func(yield func(name, sql string) bool) {
 		entries, _ := FS.ReadDir(".") // embedded files can always be read
 		for _, entry := range entries {
-			data, _ := FS.ReadFile(entry.Name())
-			_, up, _ := strings.Cut(string(data), "-- +goose Up\n")
+			text := embedded.Read(FS, entry.Name())
+			_, up := embedded.Cut(entry.Name(), text, "-- +goose Up\n")
 			if !yield(strings.TrimSuffix(entry.Name(), ".sql")+".up.sql", strings.TrimSpace(up)+"\n") {
 				return
 			}

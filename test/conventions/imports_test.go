@@ -216,6 +216,7 @@ var layers = []layer{
 	{pkg: "internal/phrase", only: []string{}, why: "the library and the command share it"},
 	{pkg: "internal/remedy", only: []string{}, why: "the lock, the stores and the command share it"},
 	{pkg: "internal/redisscript", ours: []string{}, why: "the lock, a store and the command share it"},
+	{pkg: "internal/embedded", only: []string{}, why: "the lock, a store and the migrations share it"},
 	{pkg: "internal/lockerr", only: []string{}, why: "the lock and the command share it"},
 	{pkg: "internal/userinput", only: []string{}, why: "its callers bring their parsers"},
 	{pkg: "internal/completion", only: []string{}, why: "s3compat and the model share it"},
@@ -337,7 +338,7 @@ func TestEveryPackageHasARule(t *testing.T) {
 // inContract is what the lock and the stores share beside fencedstore. Any package may import it.
 var inContract = []string{
 	module + "/internal/bridge", module + "/internal/onetx", module + "/internal/panics", module + "/internal/phrase",
-	module + "/internal/redisscript", module + "/internal/refusals", module + "/internal/remedy",
+	module + "/internal/redisscript", module + "/internal/refusals", module + "/internal/remedy", module + "/internal/embedded",
 }
 
 func TestImportsPointDownwards(t *testing.T) {

@@ -4,6 +4,7 @@ import (
 	"embed"
 	"strings"
 
+	"github.com/fenced-go/fenced/internal/embedded"
 	"github.com/fenced-go/fenced/internal/redisscript"
 )
 
@@ -38,11 +39,23 @@ var scriptNamesByText = map[string]string{}
 // ScriptName returns the name of the script with the given digest or source, or "".
 func ScriptName(text string) string { return scriptNamesByText[text] }
 
+// includes has the files that each script includes, directly or through an earlier one in its list.
+var includes = map[string][]string{
+	"acquire":  {"grant", "below"},
+	"release":  {"grant", "below"},
+	"propose":  {"waiters", "below"},
+	"withdraw": {"waiters", "below"},
+	"mend":     {"below"},
+	"pass":     {"below"},
+	"legacy":   {"below"},
+}
+
 // loadScript reads a script, and replaces each line "-- include NAME.lua" with that file.
 func loadScript(name string) *script {
 	source := readScript(name)
-	for _, include := range []string{"grant", "waiters", "below"} {
-		source = strings.Replace(source, "-- include "+include+".lua\n", readScript(include), 1)
+	for _, include := range includes[name] {
+		before, after := embedded.Cut(name+".lua", source, "-- include "+include+".lua\n")
+		source = before + readScript(include) + after
 	}
 	source = blankComments(source)
 	sha := redisscript.New(source).Hash()
@@ -63,10 +76,4 @@ func blankComments(source string) string {
 	return strings.Join(lines, "\n")
 }
 
-func readScript(name string) string {
-	source, err := scriptFiles.ReadFile("scripts/" + name + ".lua")
-	if err != nil {
-		panic(err) // the files are embedded
-	}
-	return string(source)
-}
+func readScript(name string) string { return embedded.Read(scriptFiles, "scripts/"+name+".lua") }

@@ -45,6 +45,21 @@ func TestScriptsAreSentWithoutCommentLines(t *testing.T) {
 	}
 }
 
+// An include line that is not listed would be dropped as a comment.
+func TestEveryIncludeIsListed(t *testing.T) {
+	t.Parallel()
+	includeLine := regexp.MustCompile(`-- include (\w+)\.lua`)
+	for _, name := range scriptNames {
+		for _, file := range append([]string{name}, includes[name]...) {
+			for _, m := range includeLine.FindAllStringSubmatch(readScript(file), -1) {
+				if !slices.Contains(includes[name], m[1]) {
+					t.Errorf("includes[%q] is %q, want %s in it", name, includes[name], m[1])
+				}
+			}
+		}
+	}
+}
+
 func TestBlankCommentsKeepsCodeAndLineNumbers(t *testing.T) {
 	t.Parallel()
 	got := blankComments("-- header\nlocal a = '--' -- why\n  -- step\nreturn a\n")
