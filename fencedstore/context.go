@@ -74,7 +74,7 @@ func WithTenures(ctx context.Context, added ...Tenure) context.Context {
 	if len(added) == 0 {
 		return ctx
 	}
-	return context.WithValue(ctx, contextKey{}, &tenures{inner: slices.Clone(added), parent: fromContext(ctx)})
+	return context.WithValue(ctx, contextKey{}, newTenures(added, fromContext(ctx)))
 }
 
 // WithoutFences returns a child of ctx that carries no fence. Use it for work that starts

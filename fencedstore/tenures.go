@@ -11,14 +11,28 @@ const maxLinearSearch = 16
 // tenures holds the fences of a context, as a linked list with one node per nested lock or set.
 // Adding a fence therefore never copies the enclosing fences. It is safe for concurrent use.
 type tenures struct {
-	inner  []Tenure // the innermost lock or set; never empty
-	parent *tenures // nil for the outermost
+	inner  []Tenure  // the innermost lock or set; never empty
+	parent *tenures  // nil for the outermost
+	single [1]Tenure // storage for inner if it has one lock, to save an allocation
 
 	flattenOnce sync.Once
 	flattened   []Tenure
 
 	indexOnce  sync.Once
 	byResource map[string][]Tenure // index of inner; built on first use
+}
+
+// newTenures copies inner with the strings of its fences, because the caller may reuse their memory.
+func newTenures(inner []Tenure, parent *tenures) *tenures {
+	ts := &tenures{parent: parent}
+	ts.inner = append(ts.single[:0], inner...)
+	for i := range ts.inner {
+		f := &ts.inner[i].Fence
+		both := f.Resource + f.Holder // one allocation for two copies
+		f.Resource = both[:len(f.Resource)]
+		f.Holder = both[len(f.Resource):]
+	}
+	return ts
 }
 
 // outer returns the fences of all but the innermost level of nested locks, outermost first. An

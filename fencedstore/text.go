@@ -54,7 +54,7 @@ func ParseFence(s string) (Fence, error) {
 	if len(s) > maxText {
 		return Fence{}, &InvalidFenceError{Field: "text", Reason: "is longer than any fence"}
 	}
-	f, err := parseFields(s)
+	f, err := parseFields(strings.Clone(s)) // the fence keeps parts of the text, which the caller may reuse
 	if err != nil && strings.ContainsFunc(s, unicode.IsSpace) {
 		return Fence{}, &InvalidFenceError{Field: "text", Reason: "contains whitespace, such as a line ending: trim it"}
 	}
