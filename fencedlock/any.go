@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/fenced-go/fenced/fencedlock/internal/backend"
@@ -130,11 +131,21 @@ func (l *Locker) acquireAny(ctx context.Context, resources []string, opts *Acqui
 	if err != nil {
 		return nil, err
 	}
-	a.slots = names
+	a.slots = cloneNames(names) // the slots' queue may serve other callers after this call has returned
 	if err := a.run(ctx); err != nil {
 		return nil, err
 	}
 	return a.members[0].lock, nil
+}
+
+// cloneNames replaces each of at least two names by a copy. All copies share one allocation.
+func cloneNames(names []string) []string {
+	all := strings.Join(names, "")
+	for i, name := range names {
+		names[i] = all[:len(name)]
+		all = all[len(name):]
+	}
+	return names
 }
 
 // takeAny acquires one of the call's slots. If none is free, TryAcquireAny fails, and AcquireAny

@@ -154,6 +154,9 @@ func (m *member) claimAll(ctx context.Context, a *acquisition) (mark int64, err 
 // claimEach claims k's fence at its stores in parallel, and returns each store's result. A store's
 // panic is re-raised on the caller's goroutine.
 func claimEach(ctx context.Context, k *Lock) []error {
+	if len(k.stores) == 1 { // the usual case needs no goroutines, and saves an allocation
+		return []error{claimOne(ctx, k, 0, k.stores[0])}
+	}
 	errs := make([]error, len(k.stores))
 	var others struct { // grouped to save an allocation
 		sync.WaitGroup

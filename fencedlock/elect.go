@@ -9,6 +9,7 @@ import (
 
 	"github.com/fenced-go/fenced/fencedlock/internal/retry"
 	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/internal/bridge"
 	"github.com/fenced-go/fenced/internal/refusals"
 )
 
@@ -131,6 +132,7 @@ func (w *termWatcher) add(ctx context.Context, f fencedstore.Fence, refusal erro
 	if f != own && fencedstore.LeaseOf(ctx, own) == nil {
 		return
 	}
+	refusal = bridge.CloneRefusal(refusal) // it is read after the refused call has returned
 	if _, mark, _ := refusals.As(refusal); mark == own.ID {
 		w.sameID.Store(new(refusal))
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"iter"
+	"strings"
 	"time"
 
 	"github.com/fenced-go/fenced/fencedlock/internal/backend"
@@ -92,7 +93,7 @@ func (l *Locker) Inspect(ctx context.Context, resource string) (Status, error) {
 	if err != nil {
 		return Status{}, err
 	}
-	return publicStatus(resource, result.Reply), nil
+	return publicStatus(strings.Clone(resource), result.Reply), nil
 }
 
 // List yields the status of every held resource whose name begins with start, which may be empty.
@@ -104,6 +105,7 @@ func (l *Locker) Inspect(ctx context.Context, resource string) (Status, error) {
 // An error ends the sequence. Errors are those of [Locker.Inspect], plus [ErrConfig] if a Cluster's
 // client is wrapped, for example in an AutoPipeliner.
 func (l *Locker) List(ctx context.Context, start string) iter.Seq2[Status, error] {
+	start = strings.Clone(start) // the iterator may run after the caller has reused the memory
 	return func(yield func(Status, error) bool) {
 		if err := l.list(ctx, start, func(s Status) bool { return yield(s, nil) }); err != nil {
 			yield(Status{}, err)

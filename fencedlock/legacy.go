@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -76,7 +77,8 @@ func (o *Legacy) validate() error {
 
 // withLegacy wraps b and checker, so that both also cover the old library's key (Options.Legacy).
 func (o *Options) withLegacy(b backend.Backend, checker health.Checker, now clock.Clock) (*legacy.Backend, health.Checker) {
-	check := health.Legacy{Checker: checker, Prefix: o.Legacy.Prefix}
+	prefix := strings.Clone(o.Legacy.Prefix)
+	check := health.Legacy{Checker: checker, Prefix: prefix}
 	var members []quorum.Member
 	for i, rdb := range o.Legacy.Servers {
 		voter := redisnode.NewLegacyVoter(rdb, o.timeouts())
@@ -89,7 +91,7 @@ func (o *Options) withLegacy(b backend.Backend, checker health.Checker, now cloc
 	}
 	// NodesPersist lets a restarted server vote at once, as it does with the old library.
 	check.Quorum = quorum.New(members, quorum.Config{TTL: o.TTL, NodesPersist: true, Timeouts: o.timeouts(), Clock: now, Logger: o.Logger})
-	return legacy.New(b, o.Prefix, check.Quorum, o.Legacy.Prefix, now), check
+	return legacy.New(b, o.Prefix, check.Quorum, prefix, now), check
 }
 
 // requestLegacy tries once to take the old library's key (Options.Legacy) for each resource in

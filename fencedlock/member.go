@@ -38,7 +38,9 @@ func (l *Locker) newMember(o observer, resource string, t terms, mode waitMode) 
 	owner.Label = t.label
 	owner.Session = l.backend.NewSession()
 	owner.CounterTTL = l.opts.CounterTTL
-	state := &lockState{locker: l, fence: fencedstore.Fence{Resource: resource, Holder: owner.Holder}, label: t.label, stores: t.stores, observer: o}
+	// The lock outlives the call, whose caller may reuse the memory of resource.
+	fence := fencedstore.Fence{Resource: owner.Keys.CloneResource(resource), Holder: owner.Holder}
+	state := &lockState{locker: l, fence: fence, label: t.label, stores: t.stores, observer: o}
 	state.own = Lock{state}
 	k := &state.own
 	k.leaseValue = *l.leases.NewLease(owner, t.Terms, k.events())

@@ -296,6 +296,8 @@ func (o *Options) complete() (Options, error) {
 	hooks := *c.Hooks
 	c.Hooks = &hooks
 	c.Stores = slices.Clone(c.Stores)
+	c.Prefix = strings.Clone(c.Prefix)
+	c.Label = strings.Clone(c.Label)
 	if c.Logger == nil {
 		c.Logger = noLogger
 	}
@@ -405,13 +407,13 @@ func (t *terms) merge(a *AcquireOptions) error {
 	}
 	t.maxWait = cmp.Or(a.MaxWait, t.maxWait)
 	if label := strings.TrimRight(a.Label, " "); label != "" {
-		t.label = label
+		t.label = strings.Clone(label)
 		if err := checkLabel("AcquireOptions.Label", t.label); err != nil {
 			return err
 		}
 	}
 	if a.Stores != nil {
-		t.stores = a.Stores
+		t.stores = slices.Clone(a.Stores)
 		return checkStores("AcquireOptions.Stores", t.stores)
 	}
 	return nil

@@ -15,7 +15,7 @@ var recentRefusals refusalCache
 // through [LastRefusal], and logs a warning.
 func ReportRefusal(err error) {
 	if f, _, refused := refusals.As(err); refused {
-		recentRefusals.add(f, err)
+		recentRefusals.add(CloneFence(f), CloneRefusal(err))
 	}
 }
 

@@ -176,6 +176,21 @@ func TestRowModeNeedsNoRightToGuard(t *testing.T) {
 	}
 }
 
+func TestRowModeChecksALockWhoseOptionsWereReused(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, "pgxpool")
+	opts := listing(s.store)
+	outer := must(s.locker.Acquire(t.Context(), newName(), opts))(t)
+	opts.Stores = append(opts.Stores[:0], memstore.New())
+	ctx, cancel := outer.Context(t.Context())
+	defer cancel()
+	successor := fencedstore.Fence{Resource: outer.Fence().Resource, ID: outer.Fence().ID + 1, Holder: "successor"}
+	check(t, s.store.Claim(t.Context(), successor))
+	s.want(t, "under a stale outer lock", fencedstore.ErrStale, func(id int64) error {
+		return s.lock(ctx, nil, func(ctx context.Context, f fencedstore.Fence) error { return upsert(t, s.pgx).write(ctx, f, id) })
+	})
+}
+
 func TestLookupReplacesADeadConnection(t *testing.T) {
 	forEach(t, postgresClients, func(t *testing.T, s *site) {
 		t.Helper()

@@ -47,6 +47,15 @@ func newOwner(prefix, resource, holder string) Owner {
 	}
 }
 
+// CloneResource returns a copy of the name from which k was made. The copy is a part of the lock's
+// key, so only a name with escaped characters costs an allocation.
+func (k Keys) CloneResource(resource string) string {
+	if i := strings.Index(k.Lock, resource); i >= 0 {
+		return k.Lock[i : i+len(resource)]
+	}
+	return strings.Clone(resource)
+}
+
 // Forced is the key that records a forced release.
 func (k Keys) Forced() string { return strings.TrimSuffix(k.Lock, "lock") + "forced" }
 

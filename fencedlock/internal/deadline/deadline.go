@@ -81,7 +81,14 @@ func (c *lazyContext) Done() <-chan struct{} {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.polled && c.timer == nil {
-		ctx, cancel := context.WithDeadline(c.source(), c.deadline.Add(-1))
+		parent := c.source()
+		if parent.Done() == nil {
+			// The timer outlives the call, and reads its parent when it fires. By then, gin or Fiber
+			// may have reused their context for another request. Their contexts never end, so the
+			// timer does not need them.
+			parent = context.Background()
+		}
+		ctx, cancel := context.WithDeadline(parent, c.deadline.Add(-1))
 		_ = cancel // no leak: the context is freed at its deadline
 		c.timer = ctx
 	}
