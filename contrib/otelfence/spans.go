@@ -83,7 +83,8 @@ func markError(span trace.Span, err error) {
 // spanAttributes returns f's resource and ID as attributes, but not the holder's secret. It
 // replaces invalid UTF-8, which would fail a whole OTLP export.
 func spanAttributes(f fencedstore.Fence, more ...attribute.KeyValue) trace.SpanStartEventOption {
-	resource := attribute.String("fenced.resource", strings.ToValidUTF8(f.Resource, "\uFFFD"))
+	name := strings.Clone(f.Resource) // the span outlives the call, whose caller may reuse the memory
+	resource := attribute.String("fenced.resource", strings.ToValidUTF8(name, "\uFFFD"))
 	if f.ID != 0 {
 		more = append(more, attribute.Int64("fenced.fence_id", f.ID))
 	}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strings"
 	"time"
 
 	"go.opentelemetry.io/otel"
@@ -69,6 +70,9 @@ func New(opts *Options) (*Telemetry, error) {
 		tracer: cmp.Or(opts.TracerProvider, otel.GetTracerProvider()).Tracer(scope),
 		groups: slices.SortedFunc(slices.Values(opts.Groups), func(a, b string) int { return len(prefixOf(b)) - len(prefixOf(a)) }),
 		stalls: stallDetector{remaining: map[string]time.Duration{}},
+	}
+	for i, group := range t.groups {
+		t.groups[i] = strings.Clone(group)
 	}
 	meter := cmp.Or(opts.MeterProvider, otel.GetMeterProvider()).Meter(scope)
 	if err := t.createInstruments(meter); err != nil {
