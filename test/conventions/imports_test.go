@@ -226,6 +226,10 @@ var layers = []layer{
 		why: "every package's tests import it, and what tests import gets into the go.sum of users",
 	},
 	{pkg: "internal/testenv/sessiontest", only: []string{module + "/internal/testenv", module + "/fencedstore"}, testing: true, why: "it serves every SQL store"},
+	{
+		pkg: "internal/testenv/reusetest", only: []string{module + "/internal/testenv", module + "/fencedstore", module + "/fencedstore/storetest"}, testing: true,
+		why: "it serves every store",
+	},
 	{pkg: "internal/testenv/testdb", deny: []string{goRedis, aws}, testing: true, why: "it prepares databases only"},
 	{pkg: "internal/testenv/lacking", only: []string{module + "/internal/testenv"}, testing: true, why: "it only asks testenv"},
 	{pkg: "test/faults", only: []string{}, why: "what judges the lock and the stores uses neither"},
