@@ -14,8 +14,8 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// Run tests a store of h in the subtest "caller-reuses-its-memory". It overwrites every fence, key
-// and value after the call that was given them.
+// Run tests a store of h in the subtest "caller-reuses-its-memory". It overwrites fences, keys and
+// values after the call that was given them.
 func Run(t *testing.T, h storetest.Harness) {
 	t.Helper()
 	t.Run("caller-reuses-its-memory", func(t *testing.T) {
@@ -24,12 +24,13 @@ func Run(t *testing.T, h storetest.Harness) {
 		}
 		store := h.New(t)
 		want := map[string][]byte{}
-		for _, resource := range []string{"reuse-a", "reuse-b"} {
-			writeAsTwoHolders(t, reusingCaller{store}, resource, want)
-		}
-		checkValues(t, reusingCaller{store}, want)
+		writeAsTwoHolders(t, reusingCaller{store: store}, "reuse-a", want)
+		// If a store caches by resource, an overwritten fence causes a cache miss, which hides the
+		// overwritten keys in the cache. So also write under fences that stay intact.
+		writeAsTwoHolders(t, reusingCaller{store: store, keepsFences: true}, "reuse-b", want)
+		checkValues(t, reusingCaller{store: store}, want)
 		if h.Reopen != nil {
-			checkValues(t, reusingCaller{h.Reopen(t, store)}, want)
+			checkValues(t, reusingCaller{store: h.Reopen(t, store)}, want)
 		}
 	})
 }
@@ -85,13 +86,23 @@ func checkValues(t *testing.T, s fencedstore.Store, want map[string][]byte) {
 }
 
 // reusingCaller passes copies of its arguments to store, and overwrites the copies after each call.
-type reusingCaller struct{ store fencedstore.Store }
+type reusingCaller struct {
+	store       fencedstore.Store
+	keepsFences bool // overwrite only keys and values
+}
+
+func (c reusingCaller) lendFence(buf *testenv.Buffer, f fencedstore.Fence) fencedstore.Fence {
+	if c.keepsFences {
+		return f
+	}
+	return LendFence(buf, f)
+}
 
 // Claim implements [fencedstore.Store].
 func (c reusingCaller) Claim(ctx context.Context, f fencedstore.Fence) error {
 	var buf testenv.Buffer
 	defer buf.Overwrite()
-	return c.store.Claim(ctx, LendFence(&buf, f))
+	return c.store.Claim(ctx, c.lendFence(&buf, f))
 }
 
 // Write implements [fencedstore.Store].
@@ -100,7 +111,7 @@ func (c reusingCaller) Write(ctx context.Context, f fencedstore.Fence, key strin
 	defer buf.Overwrite()
 	value = bytes.Clone(value)
 	defer clear(value)
-	return c.store.Write(ctx, LendFence(&buf, f), buf.Lend(key), value)
+	return c.store.Write(ctx, c.lendFence(&buf, f), buf.Lend(key), value)
 }
 
 // Read implements [fencedstore.Store].
