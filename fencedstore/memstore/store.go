@@ -70,7 +70,7 @@ func (st *state) claim(f fencedstore.Fence) error {
 	case claim.id == newest.id && claim != newest:
 		return &fencedstore.FenceReusedError{Fence: f}
 	}
-	st.marks[f.Resource] = claim
+	st.marks[strings.Clone(f.Resource)] = claim // the caller may reuse the name's memory
 	return nil
 }
 
@@ -89,8 +89,8 @@ func (st *state) guard(f fencedstore.Fence) error {
 	return nil
 }
 
-// Write implements [fencedstore.Store]. It copies val. It returns [ErrInvalidKey] if key is empty
-// or longer than MaxKey.
+// Write implements [fencedstore.Store]. It copies key and val. It returns [ErrInvalidKey] if key is
+// empty or longer than MaxKey.
 func (s *Store) Write(ctx context.Context, f fencedstore.Fence, key string, val []byte) error {
 	if err := checkCall(ctx, "write", f); err != nil {
 		return err
@@ -103,7 +103,7 @@ func (s *Store) Write(ctx context.Context, f fencedstore.Fence, key string, val 
 	if err := s.st.guard(f); err != nil {
 		return fencedstore.ReportWrite(ctx, err)
 	}
-	s.st.set(key, val)
+	s.st.set(strings.Clone(key), val)
 	return nil
 }
 

@@ -12,6 +12,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/memstore"
 	"github.com/fenced-go/fenced/fencedstore/storetest"
+	"github.com/fenced-go/fenced/internal/testenv/reusetest"
 )
 
 var harness = storetest.Harness{
@@ -66,6 +67,7 @@ func (s *lossy) Write(ctx context.Context, f fencedstore.Fence, key string, valu
 func TestConformance(t *testing.T) {
 	t.Parallel()
 	storetest.Run(t, harness)
+	reusetest.Run(t, harness)
 }
 
 func BenchmarkStore(b *testing.B) { storetest.Bench(b, harness) }

@@ -3,6 +3,7 @@ package memstore
 import (
 	"bytes"
 	"context"
+	"strings"
 
 	"github.com/fenced-go/fenced/fencedstore"
 )
@@ -77,18 +78,18 @@ func (tx *Tx) Read(key string) ([]byte, error) {
 	val, again := tx.reads[key]
 	if !again {
 		val = tx.st.values[key]
-		tx.reads[key] = val
+		tx.reads[strings.Clone(key)] = val // the caller may reuse the key's memory
 	}
 	return val.get()
 }
 
 // Write sets key to val, or deletes it when val is nil, at the end of the
-// transaction. It copies val. ErrTxDone and ErrInvalidKey are as for [Tx.Read].
+// transaction. It copies key and val. ErrTxDone and ErrInvalidKey are as for [Tx.Read].
 func (tx *Tx) Write(key string, val []byte) error {
 	if err := tx.checkUse(key); err != nil {
 		return err
 	}
-	tx.writes[key] = bytes.Clone(val)
+	tx.writes[strings.Clone(key)] = bytes.Clone(val)
 	return nil
 }
 
