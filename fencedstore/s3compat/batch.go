@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"strings"
 
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
@@ -120,6 +121,7 @@ func (b *Batch) Put(ctx context.Context, key string, body io.Reader, opts *PutOp
 	if err := b.checkCall(key); err != nil {
 		return err
 	}
+	key = strings.Clone(key) // the cached register keeps the key
 	en, err := b.stage(ctx, key, body, opts)
 	if err != nil {
 		b.err = err
@@ -137,6 +139,7 @@ func (b *Batch) Delete(key string) error {
 	if err := b.checkCall(key); err != nil {
 		return err
 	}
+	key = strings.Clone(key) // the cached register keeps the key
 	b.write.Changes = append(b.write.Changes, func(_ context.Context, d *register.Draft) error {
 		d.Delete(key)
 		return nil
@@ -161,6 +164,9 @@ func (b *Batch) Copy(from, to string) error {
 	if err := b.checkCall(from, to); err != nil {
 		return err
 	}
+	// The change runs later, when the caller may have reused the keys' memory.
+	from = strings.Clone(from)
+	to = strings.Clone(to)
 	b.write.Changes = append(b.write.Changes, func(ctx context.Context, d *register.Draft) error {
 		source, err := d.Get(ctx, from)
 		if source == nil {

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"io"
 	"net/http"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -15,6 +16,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/s3test"
 	"github.com/fenced-go/fenced/fencedstore/storetest"
 	"github.com/fenced-go/fenced/internal/testenv"
+	"github.com/fenced-go/fenced/internal/testenv/reusetest"
 )
 
 // values drives a Store through the small interface of the contract. There a
@@ -38,7 +40,7 @@ func (v *values) Write(ctx context.Context, f fencedstore.Fence, key string, val
 	ctx, healed := v.lose(ctx)
 	defer healed()
 	if fencedstore.ValidateResource(f.Resource) == nil {
-		v.owner.LoadOrStore(key, f.Resource) // others may read it before this write returns
+		v.owner.LoadOrStore(strings.Clone(key), strings.Clone(f.Resource)) // others may read it before this write returns
 	}
 	var err error
 	if value == nil {
@@ -47,7 +49,7 @@ func (v *values) Write(ctx context.Context, f fencedstore.Fence, key string, val
 		err = v.Put(ctx, f, key, bytes.NewReader(value), nil)
 	}
 	if err == nil {
-		v.owner.Store(key, f.Resource)
+		v.owner.Store(strings.Clone(key), strings.Clone(f.Resource))
 	}
 	return err
 }
@@ -186,7 +188,9 @@ func harness(opts s3compat.Options, servers ...s3test.Server) storetest.Harness 
 func TestConformanceOnAFakeWithEveryValueAsAnObject(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)
-	storetest.Run(t, harness(s3compat.Options{InlineLimit: -1}, s3test.NewFake(t)))
+	h := harness(s3compat.Options{InlineLimit: -1}, s3test.NewFake(t))
+	storetest.Run(t, h)
+	reusetest.Run(t, h)
 }
 
 // The second handle of each case goes through the second gateway, where there is
@@ -194,5 +198,7 @@ func TestConformanceOnAFakeWithEveryValueAsAnObject(t *testing.T) {
 func TestConformanceOnARealServer(t *testing.T) {
 	t.Parallel()
 	one, two := s3test.NewGateways(t)
-	storetest.Run(t, harness(s3compat.Options{}, one, two))
+	h := harness(s3compat.Options{}, one, two)
+	storetest.Run(t, h)
+	reusetest.Run(t, h)
 }

@@ -28,6 +28,7 @@ var ErrSnapshotExpired = errors.New("s3compat: the snapshot has expired")
 // backslash, or is also a directory. Files implement [io.Seeker] and [io.ReaderAt], and the Sys
 // of their FileInfo is an [Info]. The file system is safe for concurrent use.
 func (s *Store) FS(ctx context.Context, resource string) (fs.FS, error) {
+	resource = strings.Clone(resource) // the snapshot keeps the name
 	snap := &snapshot{ctx: ctx, s: s, resource: resource}
 	err := s.view(ctx, resource, func(st commit.State) error {
 		snap.seq = st.Seq()
@@ -55,6 +56,7 @@ func isFileName(key string) bool {
 
 // Open implements [fs.FS].
 func (snap *snapshot) Open(name string) (fs.File, error) {
+	name = strings.Clone(name) // the file keeps its name
 	info, err := snap.stat(name)
 	switch {
 	case err != nil:

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"strings"
 	"time"
 
 	"github.com/fenced-go/fenced/fencedstore"
@@ -71,6 +72,7 @@ func (s *Store) Get(ctx context.Context, resource, key string, opts *GetOptions)
 	if opts.Offset < 0 || opts.Length < 0 {
 		return nil, pkg.Invalid("GetOptions", "has a negative field")
 	}
+	key = strings.Clone(key) // the result keeps the key
 	var o *Object
 	where := s.layout.Key(resource)
 	err := s.find(ctx, resource, key, func(en *register.Entry) (err error) {
@@ -136,6 +138,7 @@ func infoOf(key string, en *register.Entry) Info {
 // Head is like [Store.Get], but only describes the value, which normally takes one request. It
 // returns [fencedstore.ErrNotFound] if the key does not exist.
 func (s *Store) Head(ctx context.Context, resource, key string) (Info, error) {
+	key = strings.Clone(key) // the result keeps the key
 	var info Info
 	err := s.find(ctx, resource, key, func(en *register.Entry) error {
 		info = infoOf(key, en)

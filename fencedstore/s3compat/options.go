@@ -126,6 +126,11 @@ func (o *Options) withDefaults() (Options, error) {
 	var full Options
 	if o != nil {
 		full = *o
+		// The Store keeps these strings, whose memory the caller may reuse.
+		full.Prefix = strings.Clone(o.Prefix)
+		full.ServerSideEncryption = types.ServerSideEncryption(strings.Clone(string(o.ServerSideEncryption)))
+		full.SSEKMSKeyID = strings.Clone(o.SSEKMSKeyID)
+		full.ACL = types.ObjectCannedACL(strings.Clone(string(o.ACL)))
 	}
 	full.Prefix = cmp.Or(full.Prefix, DefaultPrefix)
 	full.InlineLimit = cmp.Or(full.InlineLimit, DefaultInlineLimit)

@@ -7,7 +7,6 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
-	"maps"
 	"net/http"
 	"strings"
 	"time"
@@ -16,6 +15,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/bucket"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
+	"github.com/fenced-go/fenced/internal/bridge"
 )
 
 // ErrNoPresigner says that Options.Presigner is nil or, for a download, is not a [GetPresigner].
@@ -105,6 +105,10 @@ func (o *UploadOptions) validate() error {
 	return (&PutOptions{ContentType: o.ContentType, Metadata: o.Metadata}).validate()
 }
 
+func (o *UploadOptions) clone() *UploadOptions {
+	return &UploadOptions{ContentType: strings.Clone(o.ContentType), Metadata: cloneMetadata(o.Metadata), SHA256: strings.Clone(o.SHA256)}
+}
+
 // CommitUpload makes a presigned upload visible as the value of key. The name argument is the
 // Upload.Name from a call to [Store.PresignPut] with the same fence ID: a successor cannot commit
 // an upload that an older holder presigned.
@@ -126,6 +130,11 @@ func (s *Store) CommitUpload(ctx context.Context, f fencedstore.Fence, key, name
 	if err := validateKey(key); err != nil {
 		return s.wrapFenced(op, f, err)
 	}
+	// The cached register and a shared commit outlive this call, so they get copies.
+	f = bridge.CloneFence(f)
+	key = strings.Clone(key)
+	name = strings.Clone(name)
+	opts = opts.clone()
 	return s.update(ctx, op, f, func(b *Batch) error {
 		if register.DataFence(name) != f.ID {
 			return pkg.Invalid("name", "is not an upload of this fence")
@@ -146,7 +155,7 @@ func (s *Store) CommitUpload(ctx context.Context, f fencedstore.Fence, key, name
 			}
 			d.Put(key, &register.Entry{
 				Size: head.Size, SHA256: strings.ToLower(opts.SHA256), Type: opts.ContentType,
-				Metadata: maps.Clone(opts.Metadata), Data: name, ETag: head.ETag,
+				Metadata: opts.Metadata, Data: name, ETag: head.ETag,
 			})
 			return nil
 		})

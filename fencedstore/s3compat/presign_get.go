@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"mime"
 	"path"
+	"strings"
 	"time"
 
 	"github.com/fenced-go/fenced/fencedstore"
@@ -56,6 +57,7 @@ func (s *Store) PresignGet(ctx context.Context, resource, key string, expires ti
 		return Download{}, fail(ErrNoPresigner)
 	}
 	disposition := cmp.Or(opts.ContentDisposition, mime.FormatMediaType("attachment", map[string]string{"filename": path.Base(key)}))
+	key = strings.Clone(key) // the result keeps the key
 	var d Download
 	err := s.find(ctx, resource, key, func(en *register.Entry) error {
 		o, err := s.objectOf(ctx, resource, en)

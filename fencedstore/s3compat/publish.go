@@ -14,6 +14,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/bucket"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
+	"github.com/fenced-go/fenced/internal/bridge"
 )
 
 // PublishOptions are the headers of an object. A nil *PublishOptions and the zero value mean the
@@ -80,6 +81,9 @@ func (s *Store) Publish(ctx context.Context, f fencedstore.Fence, key string, bo
 	if err != nil {
 		return s.wrapError(op, key, f, err)
 	}
+	// Concurrent calls share the locks that f and key identify, and the cached register keeps key.
+	f = bridge.CloneFence(f)
+	key = strings.Clone(key)
 	err = s.publisher.Write(ctx, f, opts.object(key), body, opts.Size)
 	return fencedstore.ReportWrite(ctx, s.wrapError(op, key, f, storekit.WithCause(ctx, err)))
 }
@@ -139,18 +143,23 @@ func isHeaderName(s string) bool {
 	return s != "" && printable(s) && !strings.ContainsAny(s, ` "(),/:;<=>?@[\]{}`)
 }
 
-// object returns the key and headers of the object to publish, with a copy of o.Metadata.
+// object returns the key and headers of the object to publish. It copies the headers, because the
+// HTTP transport may still be sending them after a canceled Publish has returned.
 func (o *PublishOptions) object(key string) bucket.Object {
 	metadata := map[string]string{}
 	for name, value := range o.Metadata {
 		// Publish sets MetaPublish itself. The caller may have copied an old value along with the
 		// previous object's metadata.
 		if !strings.EqualFold(name, register.MetaPublish) {
-			metadata[name] = value
+			metadata[strings.Clone(name)] = strings.Clone(value)
 		}
 	}
 	return bucket.Object{
-		Key: key, ContentType: cmp.Or(o.ContentType, "application/octet-stream"), Metadata: metadata,
-		ContentEncoding: o.ContentEncoding, ContentDisposition: o.ContentDisposition, CacheControl: o.CacheControl,
+		Key:                key,
+		Metadata:           metadata,
+		ContentType:        cmp.Or(strings.Clone(o.ContentType), "application/octet-stream"),
+		ContentEncoding:    strings.Clone(o.ContentEncoding),
+		ContentDisposition: strings.Clone(o.ContentDisposition),
+		CacheControl:       strings.Clone(o.CacheControl),
 	}
 }

@@ -5,7 +5,7 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"maps"
+	"strings"
 	"unicode/utf8"
 
 	"github.com/fenced-go/fenced/fencedstore"
@@ -92,10 +92,22 @@ func (b *Batch) stage(ctx context.Context, key string, body io.Reader, opts *Put
 	if err := pkg.CheckContext(ctx); err != nil {
 		return nil, err
 	}
-	en := &register.Entry{Type: opts.ContentType, Metadata: maps.Clone(opts.Metadata)}
+	en := &register.Entry{Type: strings.Clone(opts.ContentType), Metadata: cloneMetadata(opts.Metadata)}
 	inline, err := b.staging.Add(ctx, en, object.Value{Key: key, Body: body, SizeHint: opts.Size, InlineLimit: b.inlineLimit()})
 	b.inlineRoom -= inline
 	return en, err
+}
+
+// cloneMetadata is like maps.Clone, but also copies the strings, whose memory the caller may reuse.
+func cloneMetadata(metadata map[string]string) map[string]string {
+	if metadata == nil {
+		return nil
+	}
+	clone := make(map[string]string, len(metadata))
+	for name, value := range metadata {
+		clone[strings.Clone(name)] = strings.Clone(value)
+	}
+	return clone
 }
 
 // inlineRoom returns how many more bytes of values the resource may store inside its key index.

@@ -88,9 +88,10 @@ func (s *Store) Repair(ctx context.Context, f fencedstore.Fence) (Repaired, erro
 	if err := s.checkWritable(ctx, f); err != nil {
 		return Repaired{}, s.wrapFenced(op, f, err)
 	}
+	folder := s.layout.Folder(f.Resource) // the change must not read f, because it can outlive this call
 	var report repair.Report
 	err := s.registers.Commit(ctx, op, f, commit.Write{Changes: []commit.Change{func(ctx context.Context, d *register.Draft) (err error) {
-		report, err = repair.Run(ctx, s.bucket, s.layout.Folder(f.Resource), d, LostAndFound)
+		report, err = repair.Run(ctx, s.bucket, folder, d, LostAndFound)
 		return storekit.WithCause(ctx, err)
 	}}})
 	if err = fencedstore.ReportWrite(ctx, s.wrapFenced(op, f, err)); err != nil {

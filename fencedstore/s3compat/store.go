@@ -2,6 +2,7 @@ package s3compat
 
 import (
 	"context"
+	"strings"
 	"time"
 
 	"github.com/fenced-go/fenced/fencedstore"
@@ -67,7 +68,7 @@ func newStore(api API, name string, opts *Options) (*Store, error) {
 	}
 	s := &Store{opts: full, layout: register.Layout{Prefix: full.Prefix}}
 	s.bucket = bucket.New(api, bucket.Config{
-		Name: name, AttemptTimeout: full.AttemptTimeout, SettleTimeout: full.SettleTimeout, ACL: full.ACL,
+		Name: strings.Clone(name), AttemptTimeout: full.AttemptTimeout, SettleTimeout: full.SettleTimeout, ACL: full.ACL,
 		ServerSideEncryption: full.ServerSideEncryption, SSEKMSKeyID: full.SSEKMSKeyID, BucketKeyEnabled: full.BucketKeyEnabled,
 	})
 	s.now = s.bucket.Clock.Now

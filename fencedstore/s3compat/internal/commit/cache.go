@@ -2,6 +2,7 @@ package commit
 
 import (
 	"context"
+	"strings"
 	"sync"
 
 	"github.com/fenced-go/fenced/fencedstore/internal/group"
@@ -71,6 +72,7 @@ func (c *registerCache) pin(resource string) *cacheEntry {
 	defer c.mu.Unlock()
 	entry, ok := c.byResource[resource]
 	if !ok {
+		resource = strings.Clone(resource) // the caller may reuse the name's memory
 		entry = &cacheEntry{resource: resource, queue: c.newQueue(resource), commitMu: make(chan struct{}, 1)}
 		c.byResource[resource] = entry
 	}
@@ -157,5 +159,7 @@ func (c *registerCache) recordSeq(resource string, seq int64) {
 		}
 		delete(c.seen, name)
 	}
-	c.seen[resource] = seq
+	// The caller may reuse the name's memory. Copy even a known name, because an assignment also
+	// replaces the map's key.
+	c.seen[strings.Clone(resource)] = seq
 }
