@@ -17,6 +17,7 @@ import (
 
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
+	"github.com/fenced-go/fenced/internal/bridge"
 	"github.com/fenced-go/fenced/internal/panics"
 )
 
@@ -70,7 +71,7 @@ func New(client redis.UniversalClient, opts *Options) (*Store, error) {
 	opts = cmp.Or(opts, &Options{})
 	s := &Store{
 		client:          client,
-		prefix:          cmp.Or(opts.Prefix, DefaultPrefix),
+		prefix:          cmp.Or(strings.Clone(opts.Prefix), DefaultPrefix),
 		continueOnError: opts.ContinueOnError,
 		receiptTTL:      cmp.Or(opts.ReceiptTTL, DefaultReceiptTTL),
 		logger:          opts.Logger,
@@ -99,6 +100,7 @@ func (s *Store) Claim(ctx context.Context, f fencedstore.Fence) error {
 	if err := pkg.CheckCall(ctx, "claim", f); err != nil {
 		return err
 	}
+	f = bridge.CloneFence(f) // the goroutine below can outlive this call
 	d := &delivery{op: "claim", fence: f}
 	done := make(chan error, 1)
 	var relay panics.Relay

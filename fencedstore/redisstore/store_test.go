@@ -16,6 +16,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/storetest"
 	"github.com/fenced-go/fenced/internal/testenv"
+	"github.com/fenced-go/fenced/internal/testenv/reusetest"
 )
 
 func TestMain(m *testing.M) { testenv.Main(m) }
@@ -101,7 +102,7 @@ func TestConformance(t *testing.T) {
 		opts.Addr = server.DirectAddr()
 		return keyed{open(tb, redis.NewClient(opts), prefix)}
 	}
-	storetest.Run(t, storetest.Harness{
+	h := storetest.Harness{
 		Reports: true,
 		New:     func(tb testing.TB) fencedstore.Store { tb.Helper(); return connect(tb, nil, &redis.Options{}) },
 		Reopen: func(tb testing.TB, s fencedstore.Store) fencedstore.Store {
@@ -144,7 +145,9 @@ func TestConformance(t *testing.T) {
 			}
 			return nil
 		},
-	})
+	}
+	storetest.Run(t, h)
+	reusetest.Run(t, h)
 }
 
 func TestResultsAreThoseOfAPlainPipeline(t *testing.T) {
