@@ -17,6 +17,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/memstore"
 	"github.com/fenced-go/fenced/fencedstore/remote"
 	"github.com/fenced-go/fenced/fencedstore/storetest"
+	"github.com/fenced-go/fenced/internal/testenv/reusetest"
 )
 
 func wantErr(tb testing.TB, got, want error) {
@@ -131,7 +132,7 @@ func (p *replica) Read(ctx context.Context, key string) ([]byte, error) {
 
 func TestConformance(t *testing.T) {
 	t.Parallel()
-	storetest.Run(t, storetest.Harness{
+	h := storetest.Harness{
 		Reports:    true,
 		NilContext: true,
 		Skip:       map[string]string{"forgotten-holders-stay-refused": "the marks are in the service's store, which forgets them"},
@@ -169,5 +170,7 @@ func TestConformance(t *testing.T) {
 			}
 			return nil
 		},
-	})
+	}
+	storetest.Run(t, h)
+	reusetest.Run(t, h)
 }

@@ -37,6 +37,7 @@ import (
 	"fmt"
 	"math"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/fenced-go/fenced/fencedstore"
@@ -92,6 +93,7 @@ func New(resource string, stores []fencedstore.Claimer, opts *Options) (*Fencer,
 	if opts.ClaimTimeout < 0 {
 		return nil, pkg.Invalid("Options.ClaimTimeout", "must not be negative")
 	}
+	resource = strings.Clone(resource) // the caller may reuse the name's memory
 	return &Fencer{resource: resource, stores: slices.Clone(stores), timeout: cmp.Or(opts.ClaimTimeout, DefaultClaimTimeout)}, nil
 }
 

@@ -87,6 +87,7 @@ func NewClaim(ctx context.Context, f fencedstore.Fence, opts *Options) (Call, er
 	if err := storekit.Ready(ctx, f); err != nil {
 		return Call{}, err
 	}
+	f = bridge.CloneFence(f) // the Call keeps f
 	c := Call{op: "claim", values: []string{f.String()}, fences: []fencedstore.Fence{f}, maxID: opts.maxID()}
 	if lease := fencedstore.LeaseOf(ctx, f); lease != nil && lease.Remaining() > 0 {
 		c.values[0] += leasedFlag
