@@ -25,6 +25,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/memstore"
 	"github.com/fenced-go/fenced/fencedstore/remote"
 	"github.com/fenced-go/fenced/fencedstore/storetest"
+	"github.com/fenced-go/fenced/internal/testenv/reusetest"
 )
 
 func fence(id int64) fencedstore.Fence {
@@ -133,7 +134,7 @@ func (p *replica) Read(ctx context.Context, key string) ([]byte, error) {
 
 func TestConformance(t *testing.T) {
 	t.Parallel()
-	storetest.Run(t, storetest.Harness{
+	h := storetest.Harness{
 		Reports:    true,
 		NilContext: true,
 		Skip:       map[string]string{"forgotten-holders-stay-refused": "the marks are in the service's store, which forgets them"},
@@ -170,7 +171,9 @@ func TestConformance(t *testing.T) {
 			}
 			return nil
 		},
-	})
+	}
+	storetest.Run(t, h)
+	reusetest.Run(t, h)
 }
 
 func TestOpenStreamIsRefusedAfterANewerClaim(t *testing.T) {

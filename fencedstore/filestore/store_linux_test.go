@@ -18,6 +18,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/storetest"
 	"github.com/fenced-go/fenced/internal/testenv"
+	"github.com/fenced-go/fenced/internal/testenv/reusetest"
 )
 
 func fence(id int64) fencedstore.Fence { return fencedstore.Fence{Resource: "r", ID: id, Holder: "h"} }
@@ -74,7 +75,7 @@ func (k keyed) Read(ctx context.Context, key string) ([]byte, error) {
 
 func TestConformance(t *testing.T) {
 	t.Parallel()
-	storetest.Run(t, storetest.Harness{
+	h := storetest.Harness{
 		Reports:  true,
 		Parallel: true,
 		New:      func(tb testing.TB) fencedstore.Store { tb.Helper(); return keyed{open(tb, tb.TempDir())} },
@@ -111,7 +112,9 @@ func TestConformance(t *testing.T) {
 			}
 			return s.Check(tb.Context())
 		},
-	})
+	}
+	storetest.Run(t, h)
+	reusetest.Run(t, h)
 }
 
 // readOnlyView mounts the directory of s once more, read-only.
