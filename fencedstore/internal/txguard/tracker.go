@@ -121,7 +121,7 @@ func (t *Tracker) Before(ctx context.Context, text sqltext.Text, args ...any) er
 			t.pastPrologue = true
 		}
 	case !t.pastPrologue && ctx.Err() == nil: // a restart must not replay what the driver has refused to send
-		t.prologue = append(t.prologue, Statement{text.Prologue.SQL, args})
+		t.prologue = append(t.prologue, copyForReplay(text.Prologue.SQL, args))
 	}
 	// A Standalone statement, such as MySQL's CALL, can set a savepoint that its text does not show.
 	if text.Has(sqltext.Savepoint | sqltext.Standalone) {
