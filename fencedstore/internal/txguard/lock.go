@@ -69,7 +69,7 @@ var storePathPrefix = reflect.TypeFor[fencedstore.Fence]().PkgPath() + "/"
 func NoteClaim(ctx context.Context, pkg storekit.Package, f fencedstore.Fence) {
 	lease := fencedstore.LeaseOf(ctx, f)
 	if lease == nil || !mayLeadTo(pkg, lease.Stores()) {
-		claimsByHand.add(claimByHand{pkg, f})
+		claimsByHand.add(claimByHand{pkg, bridge.CloneFence(f)})
 	}
 }
 

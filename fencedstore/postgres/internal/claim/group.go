@@ -9,6 +9,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/internal/claimpool"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgerr"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgsql"
+	"github.com/fenced-go/fenced/internal/bridge"
 )
 
 const (
@@ -36,7 +37,8 @@ func (c *Claimer) canGroup() bool {
 }
 
 func (c *Claimer) claimInGroup(ctx context.Context, f fencedstore.Fence) (claimed bool, err error) {
-	result, sent, err := c.groups.Do(ctx, f)
+	// If ctx ends, the group goes on using the fence after this call has returned.
+	result, sent, err := c.groups.Do(ctx, bridge.CloneFence(f))
 	if err == nil {
 		err = result.err
 	}
