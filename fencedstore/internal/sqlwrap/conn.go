@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"database/sql/driver"
+	"strings"
 
 	"github.com/fenced-go/fenced/fencedstore/internal/sqldriver"
 	"github.com/fenced-go/fenced/fencedstore/internal/sqltext"
@@ -217,6 +218,7 @@ func (c *guardedConn) Prepare(query string) (driver.Stmt, error) {
 // PrepareContext implements driver.ConnPrepareContext. Most statements are guarded only when they
 // run. A COPY is guarded here, because lib/pq starts it as soon as it is prepared.
 func (c *guardedConn) PrepareContext(ctx context.Context, query string) (driver.Stmt, error) {
+	query = strings.Clone(query) // the statement keeps the SQL, and the caller may reuse its memory
 	text := c.connector.dialect.Scan(query)
 	limit := c.limitCall
 	if text.Has(sqltext.ClientCopy) {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"strconv"
+	"strings"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
@@ -109,6 +110,9 @@ func (c *checkedTx) Prepare(ctx context.Context, name, sql string) (*pgconn.Stat
 	if err := c.state.admit(ctx, text); err != nil {
 		return nil, err
 	}
+	// The transaction keeps both strings, and the caller may reuse their memory.
+	name = strings.Clone(name)
+	sql = strings.Clone(sql)
 	description, err := c.Tx.Prepare(ctx, name, sql)
 	if err == nil && name != "" {
 		if c.state.prepared == nil {

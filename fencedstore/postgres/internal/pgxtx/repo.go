@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
@@ -90,6 +91,7 @@ func (r *Repo) QueryRow(ctx context.Context, sql string, args ...any) pgx.Row {
 }
 
 func (r *Repo) query(ctx context.Context, fs txguard.Fences, sql string, args []any) *rows {
+	sql = strings.Clone(sql) // the rows read the SQL again when they close, to judge the outcome
 	text := sqlscan.Scan(sql)
 	if err := pgguard.CheckAutocommit(text); err != nil {
 		return failedRows(err)
