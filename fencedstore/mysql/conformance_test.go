@@ -10,6 +10,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/storetest"
 	"github.com/fenced-go/fenced/internal/testenv"
+	"github.com/fenced-go/fenced/internal/testenv/reusetest"
 )
 
 // kv is a plain database/sql repository as a fencedstore.Store.
@@ -82,7 +83,7 @@ func TestStoreKeepsTheContract(t *testing.T) {
 		dsn, proxy := testenv.ProxyMySQL(tb, serviceOf(tb, s).dsn())
 		return &lossyKV{kv: &kv{serviceOf(tb, s).open(dsn, nil, nil)}, proxy: proxy, meanwhile: meanwhile}
 	}
-	storetest.Run(t, storetest.Harness{
+	h := storetest.Harness{
 		Parallel: true,
 		Reports:  true,
 		New: func(tb testing.TB) fencedstore.Store {
@@ -122,5 +123,7 @@ func TestStoreKeepsTheContract(t *testing.T) {
 			return s.store.Check(tb.Context())
 		},
 		Skip: map[string]string{"nil-context-is-invalid": "database/sql uses the context before the wrapper sees it"},
-	})
+	}
+	storetest.Run(t, h)
+	reusetest.Run(t, h)
 }

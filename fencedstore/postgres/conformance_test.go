@@ -20,6 +20,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgtest"
 	"github.com/fenced-go/fenced/fencedstore/storetest"
 	"github.com/fenced-go/fenced/internal/testenv"
+	"github.com/fenced-go/fenced/internal/testenv/reusetest"
 	"github.com/fenced-go/fenced/internal/testenv/testdb"
 )
 
@@ -118,6 +119,7 @@ func conform(t *testing.T, v variant, dbs *databases) {
 		}
 	}
 	storetest.Run(t, h)
+	reusetest.Run(t, h)
 }
 
 func withParam(tb testing.TB, dbURL, name, value string) string {

@@ -20,6 +20,7 @@ import (
 	fencedpg "github.com/fenced-go/fenced/fencedstore/postgres"
 	"github.com/fenced-go/fenced/fencedstore/storetest"
 	"github.com/fenced-go/fenced/internal/testenv"
+	"github.com/fenced-go/fenced/internal/testenv/reusetest"
 )
 
 // lossyRelay returns a URL for database that loses one reply: the first in which a command
@@ -168,7 +169,7 @@ func connectorKeepsTheContract(w Client) {
 		return &sqlKV{store, db, url}
 	}
 	urlOf := func(s fencedstore.Store) string { k, _ := s.(*sqlKV); return k.url }
-	storetest.Run(w.T, storetest.Harness{
+	h := storetest.Harness{
 		Reports: true,
 		New: func(tb testing.TB) fencedstore.Store {
 			tb.Helper()
@@ -199,5 +200,7 @@ func connectorKeepsTheContract(w Client) {
 			"nil-context-is-invalid":       "database/sql uses the context before the wrapper sees it",
 			"unsafe-setting-reaches-check": "it needs servers of its own; package postgres tests the checks of SQLStore",
 		},
-	})
+	}
+	storetest.Run(w.T, h)
+	reusetest.Run(w.T, h)
 }
