@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"database/sql"
 	"database/sql/driver"
+	"strings"
 	"time"
 
 	"github.com/fenced-go/fenced/fencedstore"
@@ -47,6 +48,7 @@ type ConnectorOptions struct {
 // By default, a call whose context has no fence runs unguarded. To refuse such calls, set
 // [ConnectorOptions].Strict.
 func OpenSQL(driverName, dataSourceName string, opts *ConnectorOptions) (*sql.DB, error) {
+	dataSourceName = strings.Clone(dataSourceName) // the connector keeps the DSN, and the caller may reuse its memory
 	inner, err := sqldriver.OpenConnector(driverName, dataSourceName)
 	if err != nil {
 		return nil, err

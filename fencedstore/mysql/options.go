@@ -66,6 +66,9 @@ func (opts *Options) withDefaults() (Options, error) {
 	err := cmp.Or(pkg.CheckDuration("LockTimeout", o.LockTimeout), pkg.CheckDuration("EvictAfter", o.EvictAfter))
 	o.LockTimeout = cmp.Or(o.LockTimeout, DefaultLockTimeout)
 	o.EvictAfter = cmp.Or(o.EvictAfter, DefaultEvictAfter)
+	if o.Hooks != nil {
+		o.Hooks = new(*o.Hooks) // the caller may reuse its struct
+	}
 	return o, err
 }
 

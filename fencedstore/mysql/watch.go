@@ -12,6 +12,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/internal/claimpool"
 	"github.com/fenced-go/fenced/fencedstore/internal/txguard"
+	"github.com/fenced-go/fenced/internal/bridge"
 	"github.com/fenced-go/fenced/internal/panics"
 )
 
@@ -204,7 +205,7 @@ func (c *claim) reportEviction(ctx context.Context) {
 	if len(e.PIDs) == 0 {
 		return
 	}
-	e.Fence = c.fence
+	e.Fence = bridge.CloneFence(c.fence) // a hook may keep the fence after the claim has returned
 	fencedstore.ReportEviction(ctx, e.Fence, len(e.PIDs))
 	if hooks := c.store.opts.Hooks; hooks != nil && hooks.Evicted != nil {
 		hooks.Evicted(ctx, e)

@@ -3,6 +3,7 @@ package postgres
 import (
 	"context"
 	"database/sql"
+	"strings"
 
 	"github.com/jackc/pgx/v5"
 
@@ -29,6 +30,12 @@ var (
 // WithTxOptions returns a view of s that makes fencedlock.DoTx begin its transaction with opts.
 // Unlike [Store.InTxOptions], DoTx supports read-only transactions at every isolation level.
 func (s *Store) WithTxOptions(opts pgx.TxOptions) fencedstore.TxStore[pgx.Tx] {
+	// The view keeps opts, and the caller may reuse the memory of its strings.
+	opts.IsoLevel = pgx.TxIsoLevel(strings.Clone(string(opts.IsoLevel)))
+	opts.AccessMode = pgx.TxAccessMode(strings.Clone(string(opts.AccessMode)))
+	opts.DeferrableMode = pgx.TxDeferrableMode(strings.Clone(string(opts.DeferrableMode)))
+	opts.BeginQuery = strings.Clone(opts.BeginQuery)
+	opts.CommitQuery = strings.Clone(opts.CommitQuery)
 	return onetx.NewBase(pgxDriver{s, opts})
 }
 

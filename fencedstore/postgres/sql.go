@@ -5,6 +5,7 @@ import (
 	"context"
 	"database/sql"
 	"database/sql/driver"
+	"strings"
 	"time"
 
 	"github.com/fenced-go/fenced/fencedstore"
@@ -45,6 +46,7 @@ type ConnectorOptions struct {
 // calls, set [ConnectorOptions].Strict. OpenSQL wraps the driver with [NewConnector], whose comment
 // has the details.
 func OpenSQL(driverName, dataSourceName string, opts *ConnectorOptions) (*sql.DB, error) {
+	dataSourceName = strings.Clone(dataSourceName) // the connector keeps the DSN, and the caller may reuse its memory
 	inner, err := sqldriver.OpenConnector(driverName, dataSourceName)
 	if err != nil {
 		return nil, err

@@ -138,6 +138,9 @@ func (opts *Options) withDefaults() (Options, error) {
 	if c.ClaimDB != nil && storekit.IsNil(c.ClaimDB) {
 		return Options{}, pkg.Invalid("ClaimDB", "is a nil pointer")
 	}
+	if c.Hooks != nil {
+		c.Hooks = new(*c.Hooks) // the caller may reuse its struct
+	}
 	return c, nil
 }
 

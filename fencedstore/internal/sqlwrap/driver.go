@@ -60,6 +60,7 @@ func (d *guardedDriver) OpenConnector(dsn string) (driver.Connector, error) {
 			return struct{ driver.Connector }{c}, nil
 		}
 	}
+	dsn = strings.Clone(dsn) // the connector keeps the DSN, and the caller may reuse its memory
 	inner, err := sqldriver.NewConnector(d.Unwrap(), dsn)
 	if err != nil {
 		return nil, err

@@ -10,6 +10,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/internal/takeover"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgerr"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgsql"
+	"github.com/fenced-go/fenced/internal/bridge"
 	"github.com/fenced-go/fenced/internal/phrase"
 )
 
@@ -101,6 +102,7 @@ func (t *pendingClaim) reportEviction(ctx context.Context) {
 	if len(e.PIDs) == 0 {
 		return
 	}
+	e.Fence = bridge.CloneFence(e.Fence) // a hook may keep the fence after the claim has returned
 	t.config.Logger().WarnContext(ctx, "postgres: evicted an older holder", slog.Any("fence", e.Fence), slog.Int64("older", e.OlderID), slog.Any("pids", e.PIDs))
 	fencedstore.ReportEviction(ctx, e.Fence, len(e.PIDs))
 	t.config.Evicted(ctx, e)

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/jackc/pgx/v5"
 
@@ -39,7 +40,11 @@ func New(db pgxconn.DB, database *txguard.Database, table pgx.Identifier, key []
 			return nil, pgerr.Package.Invalid("key", fmt.Sprintf("has the column %q, which cannot be", column))
 		}
 	}
-	return &Table{db: db, database: database, name: table.Sanitize(), key: slices.Clone(key)}, nil
+	columns := make([]string, len(key))
+	for i, column := range key {
+		columns[i] = strings.Clone(column) // the caller may reuse the memory of its strings
+	}
+	return &Table{db: db, database: database, name: table.Sanitize(), key: columns}, nil
 }
 
 // Claim raises the row's mark to f.
