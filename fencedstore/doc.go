@@ -40,6 +40,10 @@
 // methods that suit its store. It passes the result of each write to [ReportWrite], so that metrics
 // and alerts see the result.
 //
+// An adapter copies whatever it keeps after a call has returned. That includes keys and the strings
+// of a Fence, because some web frameworks reuse the memory of strings. "The caller's memory" in
+// docs/internals/design.md has the rule.
+//
 // To test an adapter, wrap it as a [Store] and run package storetest. Each test case of storetest
 // checks one rule of this contract.
 //
