@@ -113,7 +113,7 @@ func TestNoTimerReadsAPooledContextAfterTheCall(t *testing.T) {
 			}
 		}
 		ctx.reads.Store(0)
-		time.Sleep(time.Minute)
+		<-time.After(time.Minute)
 		if got := ctx.reads.Load(); got != 0 {
 			t.Errorf("the context was read %d times after the call, want never", got)
 		}

@@ -106,8 +106,10 @@ func TestRefusalOutlivesTheStringsOfItsFence(t *testing.T) {
 		store := new(markStore)
 		var want string
 		var loss error
+		terms := 0
 		err := lockerOn(t, store).Elect(t.Context(), "r", nil, func(ctx context.Context, f fencedstore.Fence) error {
-			if loss != nil { // the second term
+			terms++
+			if terms > 1 {
 				return nil
 			}
 			store.apply(change)

@@ -42,7 +42,7 @@
 //
 // An adapter copies whatever it keeps after a call has returned. That includes keys and the strings
 // of a Fence, because some web frameworks reuse the memory of strings. "The caller's memory" in
-// docs/internals/design.md has the rule.
+// [docs/internals/design.md] has the rule.
 //
 // To test an adapter, wrap it as a [Store] and run package storetest. Each test case of storetest
 // checks one rule of this contract.
@@ -51,4 +51,5 @@
 // httpfence carries fences to other services. Package leader issues fences without Redis.
 //
 // [docs/guarantees.md]: https://github.com/fenced-go/fenced/blob/main/docs/guarantees.md
+// [docs/internals/design.md]: https://github.com/fenced-go/fenced/blob/main/docs/internals/design.md
 package fencedstore

@@ -31,7 +31,7 @@ var channels = []sabotage{
 	{
 		name:   "a lock learns of its refusals",
 		file:   "internal/bridge/refusals.go",
-		text:   "recentRefusals.add(f, err)",
+		text:   "recentRefusals.add(CloneFence(f), CloneRefusal(err))",
 		by:     "_ = f",
 		caught: []catch{{lockPkg, "TestRefusedHolderKeepsItsLockAndIsWarnedOnce"}},
 	},
