@@ -38,3 +38,13 @@ func TestContextOutlivesTheStringsOfItsFence(t *testing.T) {
 		}
 	}
 }
+
+func TestContextCopiesAFenceWithoutAHolder(t *testing.T) {
+	t.Parallel()
+	var memory testenv.Buffer
+	ctx := fencedstore.NewContext(t.Context(), fencedstore.Fence{Resource: memory.Lend("ledger")})
+	memory.Overwrite()
+	if inner, _ := fencedstore.Tenures(ctx); inner[0].Fence.Resource != "ledger" {
+		t.Errorf("got %v, want a fence on ledger", inner[0].Fence)
+	}
+}

@@ -28,9 +28,10 @@ func newTenures(inner []Tenure, parent *tenures) *tenures {
 	ts.inner = append(ts.single[:0], inner...)
 	for i := range ts.inner {
 		f := &ts.inner[i].Fence
-		both := f.Resource + f.Holder // one allocation for two copies
+		// Both copies share one allocation. The space forces a copy even if a string is empty.
+		both := f.Resource + " " + f.Holder
 		f.Resource = both[:len(f.Resource)]
-		f.Holder = both[len(f.Resource):]
+		f.Holder = both[len(f.Resource)+1:]
 	}
 	return ts
 }
