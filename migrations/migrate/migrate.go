@@ -51,13 +51,21 @@ type Step struct {
 //
 // If another tool installed the schema, or it was restored without its data, [Status] may list
 // applied migrations as pending. Up repairs that: it reads the version from the schema itself,
-// records it, and applies only later migrations.
+// records it, and applies only later migrations. If a migration is recorded but missing from the
+// schema, Up fails, and its error has the remedy.
 //
 // db may be limited to one connection, and may come from postgres.OpenSQL, even with Strict. The
 // supported drivers are pgx (import _ "github.com/jackc/pgx/v5/stdlib"), lib/pq and bun's pgdriver.
 // The fences of ctx are ignored.
 func Up(ctx context.Context, db *sql.DB) ([]Step, error) {
-	return up(ctx, db, migrations.FS)
+	steps, err := up(ctx, db, migrations.FS)
+	if err != nil {
+		return steps, err
+	}
+	if err := checkInstalled(unguarded.NewContext(ctx), db); err != nil {
+		return steps, fmt.Errorf("migrate: up: %w", err)
+	}
+	return steps, nil
 }
 
 // Status lists all migrations, oldest first. It changes nothing, takes no lock

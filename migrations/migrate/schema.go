@@ -136,6 +136,27 @@ DO $$ BEGIN
 END $$`
 )
 
+// checkInstalled fails if the schema lacks one of our migrations. goose trusts its version table,
+// in which a damaged script may have recorded migrations without applying them.
+func checkInstalled(ctx context.Context, db *sql.DB) error {
+	var installed int
+	if err := db.QueryRowContext(ctx, installedSQL).Scan(&installed); err != nil {
+		return err
+	}
+	files, _ := migrations.FS.ReadDir(".") // embedded files can always be read
+	if installed < len(files) {
+		return fmt.Errorf("migration %d is recorded but not applied; "+
+			`as the schema's owner, run the script that "fenced migrate sql" prints`, installed+1)
+	}
+	return nil
+}
+
+// installedSQL parses the source of fencedstore.version(), for the same reasons as unrecordedSQL.
+const installedSQL = `
+SELECT coalesce(max(substring(prosrc FROM '[0-9]+')::int), 0) FROM pg_catalog.pg_proc
+ WHERE pronamespace = (SELECT oid FROM pg_catalog.pg_namespace WHERE nspname = 'fencedstore')
+   AND proname = 'version' AND pronargs = 0`
+
 // appliedVersions reads goose's version table directly, because goose would create the table if it
 // is missing.
 func appliedVersions(ctx context.Context, db *sql.DB) (map[int64]time.Time, error) {

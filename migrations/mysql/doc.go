@@ -1,6 +1,5 @@
 // Package mysql has the SQL that package fencedstore/mysql needs in a MySQL or MariaDB database.
-// The SQL creates the tables fenced_marks and fenced_state. This package imports only the standard
-// library.
+// The SQL creates the tables fenced_marks and fenced_state. This package depends on no other module.
 //
 // Package migrations/mysql/migrate applies the migrations with goose. Many processes may call that
 // package at once. For other tools, get the SQL from [FS], [UpFS], [UpSQL] or [SQLMigrateScript].

@@ -142,13 +142,11 @@ func TestChangelogRepairsAVersionThatWasOnlyRecorded(t *testing.T) {
 	repair := blocks[1][1]
 	fenced := build(t, root, "fenced", "./cmd/fenced")
 	s := shell{env: []string{"FENCED_POSTGRES=" + server.DirectURL(db)}}
-	if got := s.run(t, fenced, notice, 0); got != "9" {
-		t.Errorf("before the repair, the query prints %q, want 9", got)
+	if got := s.run(t, fenced, "exec 2>&1\n"+notice, 1); !strings.Contains(got, "migration 9 is recorded but not applied") {
+		t.Errorf("before the repair: got %q, want that migration 9 is recorded but not applied", got)
 	}
 	s.run(t, fenced, repair, 0)
-	if got := s.run(t, fenced, notice, 0); got != "" {
-		t.Errorf("after the repair, the query prints %q, want nothing", got)
-	}
+	s.run(t, fenced, notice, 0)
 	checkSchema(t, server, db)
 }
 
