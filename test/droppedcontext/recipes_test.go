@@ -37,7 +37,7 @@ func protectInMySQL(t *testing.T, db *sql.DB) {
 // lockContext returns a context like the one that Do gives to its function. It needs no Redis.
 func lockContext(t *testing.T, store fencedstore.Claimer, name string) context.Context {
 	t.Helper()
-	time.Sleep(20 * time.Millisecond) // the ID must rise, and Windows' clock may tick only every 15.6 ms
+	time.Sleep(20 * time.Millisecond) //nolint:forbidigo // the ID must rise, and Windows' clock may tick only every 15.6 ms
 	fence := fencedstore.Fence{Resource: name, ID: time.Now().UnixMicro(), Holder: fencedstore.NewHolder()}
 	if err := store.Claim(t.Context(), fence); err != nil {
 		t.Fatal(err)
