@@ -128,8 +128,8 @@ func (r *run) applies(s step) bool {
 	case release:
 		return s.locks != "" && r.held[rune(s.locks[0])] != nil && r.kinds[s.locks[0]-'A'] != noLease
 	case takeover:
-		if s.locks == "T" {
-			return r.tx != nil && r.tx.begin.variant == doTx
+		if s.locks == "T" { // on the bare driver, DoTx is a plain transaction without a fence
+			return r.handle == r.wrapped && r.tx != nil && r.tx.begin.variant == doTx
 		}
 		return s.locks != "" && r.kinds[s.locks[0]-'A'] != unrelated
 	default:
