@@ -114,14 +114,19 @@ func (r *response) start(status int) {
 	r.handleLateError()
 }
 
+func allowsBody(status int) bool {
+	return status != http.StatusNoContent && status != http.StatusNotModified
+}
+
 // bodyLimit returns the most body bytes that net/http allows with this status and Content-Length.
 func bodyLimit(status int, header http.Header) int64 {
-	if status == http.StatusNoContent || status == http.StatusNotModified {
+	if !allowsBody(status) {
 		return 0
 	}
 	if length := header.Get("Content-Length"); length != "" {
-		n, _ := strconv.ParseInt(length, 10, 64)
-		return n
+		if n, err := strconv.ParseInt(length, 10, 64); err == nil && n >= 0 {
+			return n
+		}
 	}
 	return math.MaxInt64
 }
@@ -130,8 +135,16 @@ func bodyLimit(status int, header http.Header) int64 {
 // replace or abort the response.
 func (r *response) Write(p []byte) (int, error) {
 	r.start(implicitStatus)
+	holdsBack := r.isWatched() && !r.returned
+	if holdsBack && r.room == 0 && len(p) > 0 && isWrite(r.req) {
+		// net/http would refuse p too, but only after we had sent it the complete response.
+		if allowsBody(r.status) {
+			return 0, http.ErrContentLength
+		}
+		return 0, http.ErrBodyNotAllowed
+	}
 	r.room -= int64(len(p))
-	if r.isWatched() && !r.returned && r.room >= 0 {
+	if holdsBack && r.room >= 0 {
 		return r.buffer(p)
 	}
 	if err := r.sendAll(); err != nil {
@@ -276,6 +289,9 @@ func (r *response) send(n int) error {
 	}
 	_, err := r.ResponseWriter.Write(r.body[:n])
 	r.body = slices.Delete(r.body, 0, n)
+	if cap(r.body) > 2*maxBuffered { // only an unsent response needs so much room
+		r.body = append([]byte(nil), r.body...)
+	}
 	return err
 }
 

@@ -3,6 +3,8 @@ package httpfence_test
 import (
 	"bufio"
 	"bytes"
+	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"maps"
@@ -146,6 +148,10 @@ func TestHeldResponsesAgreeWithBareOnes(t *testing.T) {
 	large := strings.Repeat("a", mebibyte)
 	handlers := maps.Clone(plainHandlers)
 	delete(handlers, "interfaces") // Require always offers CloseNotify
+	handlers["beyond-the-length"] = func(w http.ResponseWriter, _ *http.Request) { // HTTP/2 would break off
+		documentWriters["with its length"](w, "ok")
+		_, _ = fmt.Fprintln(w)
+	}
 	for name, finish := range map[string]func(http.ResponseWriter){
 		"return":  func(http.ResponseWriter) {},
 		"header":  func(w http.ResponseWriter) { w.Header().Set("Kept", "2") },
@@ -193,6 +199,35 @@ func TestHeldResponsesAgreeWithBareOnes(t *testing.T) {
 					t.Errorf("%s, %s %s:\n got %s\nwant %s", setting, method, name, got, want)
 				}
 			}
+		}
+	}
+}
+
+func TestLateRefusalArrivesAfterAWriteBeyondTheBody(t *testing.T) {
+	t.Parallel()
+	for body, c := range map[string]struct {
+		complete func(http.ResponseWriter)
+		want     error
+	}{
+		"204":      {func(w http.ResponseWriter) { w.WriteHeader(http.StatusNoContent) }, http.ErrBodyNotAllowed},
+		"304":      {func(w http.ResponseWriter) { w.WriteHeader(http.StatusNotModified) }, http.ErrBodyNotAllowed},
+		"empty":    {func(w http.ResponseWriter) { w.Header().Set("Content-Length", "0") }, http.ErrContentLength},
+		"complete": {func(w http.ResponseWriter) { documentWriters["with its length"](w, "ok") }, http.ErrContentLength},
+		"unknown":  {func(w http.ResponseWriter) { w.Header().Set("Content-Length", "-1") }, nil},
+		"invalid":  {func(w http.ResponseWriter) { w.Header().Set("Content-Length", "two") }, nil},
+	} {
+		for name, start := range abortHiders {
+			t.Run(body+", "+name, func(t *testing.T) {
+				t.Parallel()
+				url := start(t, httpfence.Require(nil, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+					c.complete(w)
+					if err := json.NewEncoder(w).Encode(nil); !errors.Is(err, c.want) {
+						t.Errorf("the write: got %v, want %v", err, c.want)
+					}
+					httpfence.WriteError(w, stale)
+				})))
+				wantOnly(t, postAndRead(fenced(t), newClient(t, url), url), fencedstore.ErrStale)
+			})
 		}
 	}
 }
