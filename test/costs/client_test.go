@@ -12,6 +12,7 @@ import (
 
 	"github.com/fenced-go/fenced/fencedlock"
 	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/postgres"
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
@@ -39,6 +40,8 @@ type client struct {
 	site        *site
 	redisDialer countingDialer
 	locker      *fencedlock.Locker
+	pgxStore    *postgres.Store // nil on database/sql
+	db          *sql.DB         // wrapped; nil on a pgx pool
 
 	bare    jobs // on a handle that is not wrapped, as under SET NX
 	guarded jobs

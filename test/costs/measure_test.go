@@ -52,14 +52,17 @@ func (c *client) total(t *testing.T) cost {
 
 // countingDialer counts the round trips of its connections. A round trip is a read that follows a
 // write, so a request without a reply, such as MySQL's closing of a statement, is free.
-type countingDialer struct{ trips atomic.Int64 }
+type countingDialer struct {
+	trips atomic.Int64
+	sent  atomic.Int64 // bytes
+}
 
 func (d *countingDialer) DialContext(ctx context.Context, network, address string) (net.Conn, error) {
 	conn, err := new(net.Dialer).DialContext(ctx, network, address)
 	if err != nil {
 		return nil, err
 	}
-	return &countingConn{Conn: conn, trips: &d.trips}, nil
+	return &countingConn{Conn: conn, dialer: d}, nil
 }
 
 // Dial implements pq.Dialer.
@@ -76,19 +79,20 @@ func (d *countingDialer) DialTimeout(network, address string, timeout time.Durat
 
 type countingConn struct {
 	net.Conn
-	trips *atomic.Int64
-	wrote atomic.Bool
+	dialer *countingDialer
+	wrote  atomic.Bool
 }
 
 func (c *countingConn) Write(p []byte) (int, error) {
 	c.wrote.Store(true)
+	c.dialer.sent.Add(int64(len(p)))
 	return c.Conn.Write(p)
 }
 
 func (c *countingConn) Read(p []byte) (int, error) {
 	n, err := c.Conn.Read(p)
 	if n > 0 && c.wrote.Swap(false) {
-		c.trips.Add(1)
+		c.dialer.trips.Add(1)
 	}
 	return n, err
 }

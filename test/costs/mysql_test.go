@@ -64,6 +64,7 @@ func (s *site) openMySQL(t *testing.T, inner driver.Connector) *client {
 	must(t, err)
 	db := openDB(t, connector)
 	c := s.newClient(t, newMySQLStore(t, db))
+	c.db = db
 	c.bare = mysqlQueries.jobs(openDB(t, inner))
 	c.guarded = mysqlQueries.jobs(db)
 	return c

@@ -87,6 +87,7 @@ func (s *site) openPool(t *testing.T, url string) *client {
 	store, err := postgres.New(pool, nil)
 	must(t, err)
 	c := s.newClient(t, store)
+	c.pgxStore = store
 	c.bare = pgxJobs(pool)
 	c.guarded = pgxJobs(store.RepoWith(nil))
 	c.doTx = func(names ...string) job {
@@ -130,6 +131,7 @@ func (s *site) openSQL(t *testing.T, inner driver.Connector) *client {
 	db := openDB(t, connector)
 	store := newPostgresStore(t, db)
 	c := s.newClient(t, store)
+	c.db = db
 	c.bare = postgresQueries.jobs(openDB(t, inner))
 	c.guarded = postgresQueries.jobs(db)
 	c.doTx = func(names ...string) job {

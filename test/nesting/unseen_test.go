@@ -6,6 +6,7 @@ import (
 	"database/sql/driver"
 	"errors"
 	"testing"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
@@ -154,6 +155,89 @@ func TestLockThatOutlastsItsNestedTransactionStillGuardsUnseenSQL(t *testing.T) 
 				overtake(t, s.store, f)
 				return errorOf(tx.Conn().Exec(ctx, insert(id)))
 			})
+		})
+	})
+}
+
+// dropResentGuard leaves a released lock whose guard was resent once, and has been dropped again.
+// The lock's write is still in tx. It returns the lock's context, without the cancellation.
+func (s *site) dropResentGuard(ctx context.Context, t *testing.T, tx pgx.Tx, id int64) (locked context.Context, fence fencedstore.Fence) {
+	t.Helper()
+	must(tx.Exec(ctx, "SAVEPOINT a"))(t)
+	lock := must(s.locker.Acquire(ctx, newName(), listing(s.store)))(t)
+	locked, cancel := lock.Context(ctx)
+	defer cancel()
+	must(tx.Exec(locked, read))(t)
+	must(tx.Conn().Exec(locked, "ROLLBACK TO a"))(t)
+	must(tx.Exec(locked, insert(id)))(t)
+	check(t, lock.Release(ctx))
+	for _, query := range []string{"SAVEPOINT b", "ROLLBACK TO b", read, "ROLLBACK TO b"} {
+		must(tx.Exec(ctx, query))(t)
+	}
+	return context.WithoutCancel(locked), lock.Fence()
+}
+
+func TestGuardThatIsNoLongerResentIsStillChecked(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, "pgxpool")
+	ctx := t.Context()
+	repo := s.pgx.RepoWith(&postgres.RepoOptions{AllowUnfenced: true})
+	want := func(what string, want error, fn func(tx pgx.Tx, id int64) error) {
+		s.want(t, what, want, func(id int64) error {
+			return pgx.BeginFunc(ctx, repo, func(tx pgx.Tx) error { return fn(tx, id) })
+		})
+	}
+	want("without a successor", nil, func(tx pgx.Tx, id int64) error {
+		s.dropResentGuard(ctx, t, tx, id)
+		return nil
+	})
+	want("at the commit", fencedstore.ErrStale, func(tx pgx.Tx, id int64) error {
+		_, fence := s.dropResentGuard(ctx, t, tx, id)
+		overtake(t, s.store, fence)
+		return errorOf(tx.Exec(ctx, read))
+	})
+	want("under its own context", fencedstore.ErrStale, func(tx pgx.Tx, id int64) error {
+		locked, fence := s.dropResentGuard(ctx, t, tx, id)
+		overtake(t, s.store, fence)
+		_, err := tx.Exec(locked, read)
+		if !errors.Is(err, fencedstore.ErrStale) {
+			t.Errorf("the statement: got %v, want ErrStale", err)
+		}
+		return err
+	})
+	want("after the rollback of all its writes", nil, func(tx pgx.Tx, id int64) error {
+		nested := must(tx.Begin(ctx))(t)
+		_, fence := s.dropResentGuard(ctx, t, nested, id)
+		must(nested.Exec(ctx, read))(t)
+		check(t, nested.Rollback(ctx))
+		overtake(t, s.store, fence)
+		return errorOf(tx.Exec(ctx, insert(id)))
+	})
+}
+
+// The commit checks the lock of an item that was rolled back as SQL text. A successor would fail
+// the whole batch there, so the resent guard must keep the successor waiting.
+func TestResentGuardOutlastsTheRollbacksOfLaterItems(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, "pgxpool")
+	ctx := t.Context()
+	impatient := must(postgres.New(openPool(t, s.url), &postgres.Options{LockTimeout: time.Millisecond}))(t)
+	s.want(t, "the batch", nil, func(id int64) error {
+		return pgx.BeginFunc(ctx, s.pgx.RepoWith(&postgres.RepoOptions{AllowUnfenced: true}), func(tx pgx.Tx) error {
+			_ = tx.Conn()
+			var successors []fencedstore.Fence
+			for range 3 {
+				must(tx.Exec(ctx, "SAVEPOINT item"))(t)
+				check(t, s.lock(ctx, s.store, func(ctx context.Context, f fencedstore.Fence) error {
+					successors = append(successors, fencedstore.Fence{Resource: f.Resource, ID: f.ID + 1, Holder: "successor"})
+					return errorOf(tx.Exec(ctx, insert(id)))
+				}))
+				must(tx.Exec(ctx, "ROLLBACK TO item"))(t)
+			}
+			if err := impatient.Claim(ctx, successors[0]); !errors.Is(err, postgres.ErrBusy) {
+				t.Errorf("the successor's claim: got %v, want ErrBusy", err)
+			}
+			return errorOf(tx.Exec(ctx, insert(id)))
 		})
 	})
 }

@@ -53,9 +53,16 @@ var skips = []sabotage{
 	{
 		name:   "no guard is retired after unseen SQL",
 		file:   "fencedstore/internal/txguard/tracker.go",
-		text:   "t.unseenSQL && !g.undone",
-		by:     "false",
+		text:   "case !t.unseenSQL:",
+		by:     "case true:",
 		caught: []catch{{nestingPkg, "TestReleasedLockStillGuardsARepoAfterUnseenSQL"}},
+	},
+	{
+		name:   "the commit checks a guard that is no longer resent",
+		file:   "fencedstore/internal/txguard/tracker.go",
+		text:   "if g.status == deferred {",
+		by:     "if g.status == deferred && false {",
+		caught: []catch{{nestingPkg, "TestGuardThatIsNoLongerResentIsStillChecked"}},
 	},
 	{
 		name:   "a COMMIT counts before its rows are closed",

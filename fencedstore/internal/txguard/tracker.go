@@ -45,7 +45,12 @@ type guardState struct {
 	status      status
 	required    bool
 	inSavepoint bool
-	undone      bool // after its release, a rollback has undone all writes of the lock
+	resent      bool // the guard was sent again after the lock's release
+}
+
+// isReleasedInSavepoint reports whether a rollback can drop the guard, and its lock is released.
+func (g *guardState) isReleasedInSavepoint() bool {
+	return g.inSavepoint && g.lease != nil && g.lease.Released()
 }
 
 type status int8
@@ -53,7 +58,8 @@ type status int8
 const (
 	pending status = iota // the guard must be sent before the next statement
 	held
-	retired // the guard was undone by a ROLLBACK TO, and is not resent because the lock was released
+	retired  // the guard was undone by a ROLLBACK TO, and is not resent because the lock was released
+	deferred // like retired, but writes under the lock may still stand, so the commit needs the guard
 )
 
 // NewTracker returns a Tracker for tx. The caller must already have guarded tx with the initial
@@ -91,8 +97,10 @@ func (t *Tracker) Len() int { return len(t.guards) }
 // NoteUndone records a successful rollback to a savepoint that was set when Len returned n.
 func (t *Tracker) NoteUndone(n int) {
 	for i := n; i < len(t.guards); i++ {
-		g := &t.guards[i]
-		g.undone = g.lease != nil && g.lease.Released() // under a held lock, unseen writes may follow
+		if t.guards[i].isReleasedInSavepoint() { // under a held lock, unseen writes may follow
+			t.guards[i].status = retired
+			t.revision = fencedstore.Revision{}
+		}
 	}
 }
 
@@ -187,6 +195,12 @@ func (t *Tracker) After(ctx context.Context) error {
 func (t *Tracker) BeforeCommit(ctx context.Context) error {
 	t.retireReleased()
 	t.dropSavepointGuards()
+	for i, g := range t.guards {
+		if g.status == deferred {
+			t.guards[i].status = pending
+			t.pending = true
+		}
+	}
 	return t.guardPending(ctx)
 }
 
@@ -210,19 +224,24 @@ func (t *Tracker) dropSavepointGuards() {
 // protect.
 //
 // After unseen SQL, that is not certain. An unseen rollback may have dropped the guard earlier, and
-// the writes since then may still stand.
+// the writes since then may still stand. So the commit checks such a guard. It is also resent after
+// the first rollback, or a successor could claim meanwhile and make the commit fail. Resending it
+// after every rollback would make a long batch quadratic.
 func (t *Tracker) retireReleased() {
 	if !t.pending {
 		return
 	}
 	for i, g := range t.guards {
-		if t.unseenSQL && !g.undone {
+		if g.status != pending || !g.isReleasedInSavepoint() {
 			continue
 		}
-		if g.status == pending && g.inSavepoint && g.lease != nil && g.lease.Released() {
+		switch {
+		case !t.unseenSQL:
 			t.guards[i].status = retired
-			t.revision = fencedstore.Revision{}
+		case g.resent:
+			t.guards[i].status = deferred
 		}
+		t.revision = fencedstore.Revision{} // so that a context with this fence brings the guard back
 	}
 }
 
@@ -238,7 +257,8 @@ func (t *Tracker) join(ctx context.Context) error {
 		}
 		required := i < fs.Required()
 		g := t.find(f)
-		if g != nil && g.status != retired && (g.required || !required) {
+		joined := g != nil && (g.status == pending || g.status == held)
+		if joined && (g.required || !required) {
 			continue
 		}
 		if err := cmp.Or(f.Validate(), t.checkContext(ctx, f)); err != nil {
@@ -352,9 +372,9 @@ func (t *Tracker) guardPending(ctx context.Context) error {
 	for i, g := range t.guards {
 		if g.status == pending {
 			t.guards[i].status = held
+			t.guards[i].resent = g.isReleasedInSavepoint()
 			t.guards[i].inSavepoint = at == InSavepoint
 			t.guards[i].recent = nil
-			t.guards[i].undone = false
 		}
 	}
 	t.pending = false
