@@ -26,8 +26,9 @@ import (
 // lists this very Store, and otherwise checks only the row's fence.
 //
 // Under a large DoMany, each call therefore checks every lock that may use Postgres. If each lock
-// covers only its own row, give the locks no Stores. [fencedstore.WithoutFences] avoids the checks
-// too, but also drops those of outer locks.
+// covers only its own row, give the locks no Stores. Fences that arrive over HTTP or gRPC are
+// checked in any case, so keep only the row's own with remote.Only.
+// [fencedstore.WithoutFences] avoids the checks too, but also drops those of outer locks.
 //
 // A returned bool says whether the row was changed. The errors are:
 //

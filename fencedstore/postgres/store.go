@@ -234,7 +234,7 @@ func New(db DB, opts *Options) (*Store, error) {
 		DB:            db,
 		Database:      s.database,
 		Idle:          idleTimeout(o.IdleTimeout, func(fencedstore.Lease) bool { return s.claimer.Evicts() }),
-		LookUp:        claim.LookUpPgx,
+		LookUp:        s.claimer.LookUpPgx,
 		NeverPrepares: sync.OnceValue(func() bool { return pgxconn.NeverPrepares(db) }),
 	}
 	return s, nil

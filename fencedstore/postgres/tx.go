@@ -85,13 +85,15 @@ import (
 //     release.
 //   - Each guard stays in the server's lock table until the transaction ends. With default
 //     settings, a batch that locks one account after another gets an [ErrLockTableFull] after a few
-//     thousand accounts. Commit in smaller batches.
+//     thousand accounts. Commit in smaller batches, even with a larger table: the server copies the
+//     transaction's list of fences for each guard, and keeps a copy for each open savepoint.
 //   - After SET LOCAL ROLE, the new role needs the privileges to run the guard. For a lock that does
 //     not list this store, those of the role that has logged in are enough.
 //   - Inside a savepoint, the guard is repeated after a rollback to an earlier savepoint, and at
 //     the commit. Send ROLLBACK TO by itself, or it fails with [ErrSavepoint]. A released lock's
 //     guard is not repeated after the rollback. But once the transaction has used tx.Conn, a prepared
 //     name or a query rewriter, that holds only if a nested pgx.Tx is rolled back after the release.
+//     Otherwise the guard is repeated after the first rollback, and at the commit.
 //   - If the same resource is locked again before the transaction ends, the transaction blocks that
 //     claim, which fails with an ErrInvalidArgument after Options.EvictAfter. Hold all locks with
 //     DoMany instead. Another caller in the same process can get that error too, if it locks the
@@ -102,9 +104,10 @@ import (
 //     ErrNotClaimed or SQLSTATE 40001 instead.
 //   - At those levels, a lock of another database works. But unless the lock is unrelated to
 //     Postgres, a second connection must confirm that this database has no claim for it. If that
-//     fails or takes 5 s, the error is an ErrInvalidArgument. The connection comes from the
-//     *pgxpool.Pool if one is free, and otherwise is a spare one, even with Options.ClaimDB. A Store
-//     on any other DB connects each time, without the hooks of a pool.
+//     fails or takes 5 s, the error is an ErrInvalidArgument.
+//   - That second connection comes from Options.ClaimDB, if it is a *pgxpool.Pool whose role may
+//     guard. Otherwise it comes from the Store's DB. A full *pgxpool.Pool gets a spare connection.
+//     With any other DB, the Store connects each time, without the hooks of a pool.
 //
 // An inner lock may protect no data of the transaction, such as a slot that limits the calls to an
 // API. Under such a lock, give the statements a context from [fencedstore.WithoutFences]. The lock

@@ -21,7 +21,14 @@ const lookupLane = claimpool.GroupLane
 
 // LookUpPgx reports for each fence whether it, or a newer fence, is claimed in the database of db.
 // It uses a second connection, because the snapshot of tx may be older than the claims.
-func LookUpPgx(ctx context.Context, db pgxconn.DB, tx pgx.Tx, fences []fencedstore.Fence) ([]bool, error) {
+func (c *Claimer) LookUpPgx(ctx context.Context, db pgxconn.DB, tx pgx.Tx, fences []fencedstore.Fence) ([]bool, error) {
+	// Prefer the pool for claims, because open transactions may fill a pooler behind db.
+	if claims, ok := c.pool.(pgxPool); ok {
+		claimed, err := lookUpInPool(ctx, pgxPool{pool: claims.pool, spare: true}, fences)
+		if !pgerr.HasCode(err, pgerr.CodePrivilege) { // the role for claims may lack the right to guard
+			return claimed, err
+		}
+	}
 	if pool, ok := db.(*pgxpool.Pool); ok {
 		return lookUpInPool(ctx, pgxPool{pool: pool, spare: true}, fences)
 	}
@@ -34,7 +41,7 @@ func LookUpPgx(ctx context.Context, db pgxconn.DB, tx pgx.Tx, fences []fencedsto
 	return lookUpInPool(ctx, &pgxDB{db: second}, fences)
 }
 
-// LookUpSQL is [LookUpPgx] for a transaction of database/sql. A connector does not know its sql.DB,
+// LookUpSQL is [Claimer.LookUpPgx] for a transaction of database/sql. A connector does not know its sql.DB,
 // so the second connection is a spare one.
 func LookUpSQL(ctx context.Context, wrapper *sqlwrap.Connector, fences []fencedstore.Fence) ([]bool, error) {
 	if pool := poolBelow(wrapper); pool != nil {
