@@ -127,3 +127,24 @@ func TestForcedReleaseWithAStoreThatIsDownIsAnError(t *testing.T) {
 	// behind its caller, if Redis takes its time
 	testenv.Eventually(t, patience, "the lock is free", func() bool { return srv.Do(t, "EXISTS", lockKey) == int64(0) })
 }
+
+func TestForcedReleaseOnAFullQuorumRefusesTheOldHolder(t *testing.T) {
+	t.Parallel()
+	servers, clients := several(t, 3)
+	store := memstore.New()
+	opts := &fencedlock.Options{Stores: []fencedstore.Claimer{store}, NodesPersist: true, CommandTimeout: patience}
+	victim := acquire(t, quorum(t, clients, opts), "r")
+	for _, srv := range servers {
+		srv.Do(t, "CONFIG", "SET", "maxmemory", "1")
+	}
+	operator := quorum(t, clients, opts)
+	if err := operator.ForceRelease(t.Context(), "r", victim.Fence().ID); err != nil {
+		t.Errorf("ForceRelease: %v", err)
+	}
+	if err := store.Write(t.Context(), victim.Fence(), "k", []byte("late")); !errors.Is(err, fencedstore.ErrStale) {
+		t.Errorf("a write of the old holder: got %v, want ErrStale", err)
+	}
+	if _, err := operator.TryAcquire(t.Context(), "other", nil); !errors.Is(err, fencedlock.ErrUnavailable) {
+		t.Errorf("a new lock: got %v, want ErrUnavailable", err)
+	}
+}

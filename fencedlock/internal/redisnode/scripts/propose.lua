@@ -98,6 +98,7 @@ end
 if rivalFence then return 'held ' .. rivalFence .. ' ' .. ttlLeft .. ' ' .. label end
 
 -- Vote for the caller. A refusal never gets here, so polling a held lock does not raise the counter.
+if lock then redis.call('PEXPIRE', KEYS[1], ttl) end -- for maxmemory; see acquire.lua
 redis.call('SET', KEYS[2], ARGV[5], 'PX', ARGV[6])
 redis.call('SET', KEYS[1], ARGV[1] .. ':' .. ARGV[4] .. ':' .. ARGV[2], 'PX', ttl)
 return 'granted ' .. ARGV[4]
