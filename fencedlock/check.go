@@ -119,7 +119,7 @@ func (e *CheckError) Is(target error) bool { return target == ErrConfig }
 // report. It finds:
 //
 //   - eviction, missing persistence, and replicas without min-replicas-to-write
-//   - missing ACL rights; a missing right to the wake-up channels is only a [Notice]
+//   - missing ACL rights; a missing right to the wake-up channels or to ASKING is only a [Notice]
 //   - a server that is too old, or is a replica
 //   - clocks that differ by more than a second
 //   - hash slots of a Cluster that no node serves
@@ -153,6 +153,8 @@ func (l *Locker) Check(ctx context.Context) (Report, error) {
 	switch {
 	case err != nil:
 		return r, errors.Join(unavailable, publicError("check", "", err))
+	case ctx.Err() != nil && errors.Is(unavailable, ErrUnavailable):
+		return r, joinErrors("check", "", contextError(ctx), unavailable)
 	case ctx.Err() != nil:
 		return r, joinErrors("check", "", contextError(ctx))
 	case unavailable != nil:

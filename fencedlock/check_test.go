@@ -1,6 +1,7 @@
 package fencedlock_test
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -274,5 +275,18 @@ func TestMissingChannelsFailNoStrictCheck(t *testing.T) {
 	}
 	if failed, ok := errors.AsType[*fencedlock.CheckError](err); ok && slices.ContainsFunc(failed.Findings, isRights) {
 		t.Errorf("the check failed with %v", failed.Findings)
+	}
+}
+
+func TestCheckThatEndsInAnOutageReportsTheOutage(t *testing.T) {
+	t.Parallel()
+	srv := testenv.NewRedis(t)
+	srv.Do(t, "CONFIG", "SET", "maxmemory", "1")
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	hooks := &fencedlock.Hooks{RequestFailed: func(context.Context, string, error) { cancel() }}
+	_, err := locker(t, client(t, srv.Addr()), &fencedlock.Options{Hooks: hooks, CommandTimeout: patience}).Check(ctx)
+	if !errors.Is(err, context.Canceled) || !errors.Is(err, fencedlock.ErrUnavailable) || !redis.HasErrorPrefix(err, "OOM") {
+		t.Errorf("got %v, want context.Canceled, ErrUnavailable and OOM", err)
 	}
 }

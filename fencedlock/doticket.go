@@ -154,9 +154,15 @@ func (a *acquisition) acceptDelivery(ctx context.Context) (*member, error) {
 		stop()
 	})()
 	failed, err := a.takeTicket(accept)
+	outage, isOutage := errors.AsType[*UnavailableError](err)
 	switch {
 	case err == nil:
 		a.delivery.ticketExpiry = end
+	case accept.Err() != nil && isOutage:
+		if errors.Is(outage, context.Canceled) { // stop has canceled the request, but ctx may have timed out
+			outage = &UnavailableError{Op: outage.Op, Resource: outage.Resource, Err: ctx.Err()}
+		}
+		err = failed.joinErrors(contextError(ctx), outage)
 	case accept.Err() != nil:
 		err = failed.joinErrors(contextError(ctx))
 	}

@@ -1,0 +1,65 @@
+package fencedlock
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/fenced-go/fenced/fencedlock/internal/backend"
+	"github.com/fenced-go/fenced/fencedlock/internal/backendtest"
+)
+
+// Redis serves reads but no writes, until the caller's context ends.
+func TestCallThatEndsInAnOutageReportsTheOutage(t *testing.T) {
+	t.Parallel()
+	misconf := errors.New("MISCONF")
+	names := []string{"x", "y"}
+	for name, call := range map[string]func(context.Context, *Locker, Ticket) error{
+		"Do":           func(ctx context.Context, l *Locker, _ Ticket) error { return l.Do(ctx, "x", nil, noWork) },
+		"DoMany":       func(ctx context.Context, l *Locker, _ Ticket) error { return l.DoMany(ctx, names, nil, finishJob) },
+		"DoAny":        func(ctx context.Context, l *Locker, _ Ticket) error { return l.DoAny(ctx, names, nil, noWork) },
+		"Elect":        func(ctx context.Context, l *Locker, _ Ticket) error { return l.Elect(ctx, "x", nil, noWork) },
+		"AcceptDo":     func(ctx context.Context, l *Locker, t Ticket) error { return l.AcceptDo(ctx, t, nil, noWork) },
+		"AcceptDoMany": func(ctx context.Context, l *Locker, t Ticket) error { return l.AcceptDoMany(ctx, t, nil, finishJob) },
+		"DoTicket":     func(ctx context.Context, l *Locker, t Ticket) error { return l.DoTicket(ctx, t, nil, finishJob) },
+	} {
+		for _, fault := range []string{"refused", "unanswered"} {
+			t.Run(name+"/"+fault, func(t *testing.T) {
+				t.Parallel()
+				onEachBackend(t, func(t *testing.T, d deployment) {
+					t.Helper()
+					l := d.locker(t, Options{})
+					k, err := l.Acquire(t.Context(), "a", nil)
+					if err != nil {
+						t.Fatal(err)
+					}
+					ticket, err := k.HandOver(t.Context(), time.Hour)
+					if err != nil {
+						t.Fatal(err)
+					}
+					d.fault(func(ctx context.Context, c *backendtest.Call) error {
+						switch {
+						case c.Op == backendtest.Inspect:
+							return nil
+						case fault == "unanswered":
+							return hang(ctx, c)
+						}
+						return &backend.TransientError{Err: misconf, Replied: true}
+					})
+					ctx, cancel := context.WithTimeoutCause(t.Context(), 20*time.Second, errJob)
+					defer cancel()
+					err = call(ctx, l, ticket)
+					for class, want := range map[error]bool{
+						context.DeadlineExceeded: true, errJob: true, ErrUnavailable: true, misconf: fault == "refused",
+						context.Canceled: false, ErrTicketGone: false, ErrHeld: false,
+					} {
+						if errors.Is(err, class) != want {
+							t.Errorf("errors.Is(%q, %q) = %v, want %v", err, class, !want, want)
+						}
+					}
+				})
+			})
+		}
+	}
+}
