@@ -17,8 +17,8 @@
 -- ARGV[4]    1 if a command needs memory, or else 0
 -- ARGV[5]    1 to stop at the first failed command, or else 0
 -- ARGV[6]    the number of fences
--- ARGV[7]    the number of required fences, which come first. If locks are nested, the others are
---            those of the outer locks, which need not have claimed at this store.
+-- ARGV[7]    the number of required fences, which come first: the call's own, and those of the
+--            context's locks that list this store. The others need not have been claimed here.
 -- ARGV[8..]  the mark of each fence, and then the commands. Each command begins with its length:
 --            3 set k v 2 incr n. The last argument is empty; delivery.go uses it to count retries.
 --
