@@ -71,7 +71,7 @@ func TestOutageOfTheSentinelInUseLosesNoLock(t *testing.T) {
 		t.Run(also, func(t *testing.T) {
 			t.Parallel()
 			g := testenv.NewSentinels(t, 1, 3)
-			l := locker(t, failover(t, g), outageOptions())
+			l := locker(t, workerFailover(t, g), outageOptions())
 			if redisnode.HangsOnSilentSentinel && also != "nothing" {
 				if got := worst(t, l, "client"); got != fencedlock.Warning {
 					t.Errorf("Check: got %v, want a warning that this go-redis cannot reconnect", got)
@@ -101,10 +101,12 @@ func TestOutageOfAClusterPrimaryEndsSoonAfterThePromotion(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
 	nodes := testenv.NewRedisCluster(t, 3)
-	holder, idle := locker(t, cluster(t, nodes), outageOptions()), locker(t, cluster(t, nodes), nil)
+	addClusterWorker(t, nodes...)
+	holder, idle := locker(t, cluster(t, nodes, asWorker), outageOptions()), locker(t, cluster(t, nodes, asWorker), nil)
 	k := acquire(t, holder, "r")
 	i := ownerOfR(t, nodes)
 	replica := testenv.AddReplica(t, nodes, i)
+	addClusterWorker(t, replica)
 	locks := append(holdMany(t, holder), k)
 	release(t, acquire(t, idle, "warm"))
 	awaitCopies(t, nodes[i], replica)
@@ -224,7 +226,8 @@ func TestSlowHandshakeIsNoOutage(t *testing.T) {
 func TestOutageDuringASlotMigrationOnlyDelaysTheRelease(t *testing.T) {
 	t.Parallel()
 	nodes := testenv.NewRedisCluster(t, 3)
-	k := acquire(t, locker(t, cluster(t, nodes), &fencedlock.Options{TTL: time.Hour}), "r")
+	addClusterWorker(t, nodes...)
+	k := acquire(t, locker(t, cluster(t, nodes, asWorker), &fencedlock.Options{TTL: time.Hour}), "r")
 	from := ownerOfR(t, nodes)
 	to := (from + 1) % len(nodes)
 	releaseOnce := sync.OnceValue(func() error { return k.Release(t.Context()) })
@@ -246,7 +249,7 @@ func TestOutageOfASentinelPrimaryDoesNotEndAWait(t *testing.T) {
 			s.Do(t, "SENTINEL", "SET", testenv.SentinelMaster, "down-after-milliseconds", "30000")
 		}
 	}
-	l := locker(t, failover(t, g), nil)
+	l := locker(t, workerFailover(t, g), nil)
 	release(t, acquire(t, l, "warm"))
 	g.Master.Kill(t)
 	if err := l.Do(t.Context(), "r", nil, noWork); err != nil {
@@ -330,12 +333,14 @@ func TestOutageOfAClusterPrimaryDoesNotStallSlotReloads(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
 	nodes := testenv.NewRedisCluster(t, 3)
-	acquire(t, locker(t, cluster(t, nodes), &fencedlock.Options{TTL: time.Hour}), "r")
+	addClusterWorker(t, nodes...)
+	acquire(t, locker(t, cluster(t, nodes, asWorker), &fencedlock.Options{TTL: time.Hour}), "r")
 	i := ownerOfR(t, nodes)
 	replica := testenv.AddReplica(t, nodes, i)
+	addClusterWorker(t, replica)
 	lockers := make([]*fencedlock.Locker, 12)
 	for n := range lockers {
-		lockers[n] = locker(t, cluster(t, nodes, func(o *redis.ClusterOptions) { o.ReadTimeout = time.Hour }), nil)
+		lockers[n] = locker(t, cluster(t, nodes, asWorker, func(o *redis.ClusterOptions) { o.ReadTimeout = time.Hour }), nil)
 		release(t, acquire(t, lockers[n], "warm"))
 	}
 	awaitCopies(t, nodes[i], replica)

@@ -12,8 +12,6 @@ import (
 	"io"
 	"math/big"
 	"net"
-	"os"
-	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -78,7 +76,7 @@ func TestFailoverKeepsTheLockOrReportsItLost(t *testing.T) {
 	t.Parallel()
 	g := testenv.NewSentinels(t, 1, 3)
 	opts := &fencedlock.Options{TTL: 20 * time.Second, RenewEvery: 200 * time.Millisecond}
-	a, b := locker(t, failover(t, g), opts), locker(t, failover(t, g), opts)
+	a, b := locker(t, workerFailover(t, g), opts), locker(t, workerFailover(t, g), opts)
 	k := acquire(t, a, "r")
 	testenv.Eventually(t, patience, "the replica has the lock", func() bool {
 		return g.Replicas[0].Do(t, "EXISTS", lockKey) == int64(1)
@@ -122,7 +120,7 @@ func TestSplitBrainIsSettledByTheStore(t *testing.T) {
 	if err := store.Write(t.Context(), old.Fence(), "k", []byte("old")); err != nil {
 		t.Fatal(err)
 	}
-	l := locker(t, failover(t, g), opts)
+	l := locker(t, workerFailover(t, g), opts)
 	var next *fencedlock.Lock
 	testenv.Eventually(t, 2*patience, "the other side has a primary and a holder", func() bool {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
@@ -231,7 +229,8 @@ func TestCheckTriesItsRightsOnEveryShard(t *testing.T) {
 func TestLockIsKeptWhileItsSlotMoves(t *testing.T) {
 	t.Parallel()
 	nodes := testenv.NewRedisCluster(t, 3)
-	l := locker(t, cluster(t, nodes), &fencedlock.Options{RenewEvery: 20 * time.Millisecond})
+	addClusterWorker(t, nodes...)
+	l := locker(t, cluster(t, nodes, asWorker), &fencedlock.Options{RenewEvery: 20 * time.Millisecond})
 	k := acquire(t, l, "r")
 	from := slices.IndexFunc(nodes, func(n *testenv.Redis) bool {
 		found, _ := n.Do(t, "KEYS", lockKey).([]any)
@@ -386,15 +385,7 @@ func TestLocksWorkOverTLS(t *testing.T) {
 // placeholders stand for put in.
 func documented(t *testing.T, user, name, password, pattern string) []string {
 	t.Helper()
-	text, err := os.ReadFile("../docs/redis.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	line := regexp.MustCompile(`(?m)^ *ACL SETUSER ` + user + ` .*$`).FindString(string(text))
-	if line == "" {
-		t.Fatalf("no line makes the user %s", user)
-	}
-	args := strings.Fields(line)
+	args := testenv.PrintedUser(t, user)
 	for i, a := range args {
 		switch {
 		case a == user:

@@ -82,10 +82,11 @@ func TestDeadWaiterInAClusterIsSkipped(t *testing.T) {
 func TestWaiterFollowsASlotThatMoves(t *testing.T) {
 	t.Parallel()
 	nodes := testenv.NewRedisCluster(t, 3)
-	k := acquire(t, locker(t, cluster(t, nodes), nil), "r")
+	addClusterWorker(t, nodes...)
+	k := acquire(t, locker(t, cluster(t, nodes, asWorker), nil), "r")
 	from := ownerOf(t, nodes)
 	to := (from + 1) % len(nodes)
-	w := wait(t, nodes[from], locker(t, cluster(t, nodes), nil))
+	w := wait(t, nodes[from], locker(t, cluster(t, nodes, asWorker), nil))
 	slot := fmt.Sprint(nodes[0].Do(t, "CLUSTER", "KEYSLOT", lockKey))
 	testenv.MoveSlot(t, nodes, slot, from, to, func(string) {})
 	testenv.Eventually(t, patience, "it listens at the new node", func() bool { return ran(t, "ssubscribe", nodes[to]) > 0 })
@@ -108,10 +109,12 @@ func TestWaiterInAClusterFollowsAPlannedFailover(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
 	nodes := testenv.NewRedisCluster(t, 3)
-	fresh := func() *fencedlock.Locker { return locker(t, cluster(t, nodes), nil) }
+	addClusterWorker(t, nodes...)
+	fresh := func() *fencedlock.Locker { return locker(t, cluster(t, nodes, asWorker), nil) }
 	k := acquire(t, fresh(), "r")
 	old := ownerOf(t, nodes)
 	next := testenv.AddReplica(t, nodes, old)
+	addClusterWorker(t, next)
 	left := fresh()
 	w := wait(t, nodes[old], left)
 	channels, _ := nodes[old].Do(t, "PUBSUB", "SHARDCHANNELS").([]any)

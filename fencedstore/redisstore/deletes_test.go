@@ -29,7 +29,7 @@ func queueText(ctx context.Context, text string) func(redis.Pipeliner) error {
 func TestListIsReplacedWholeOrNotAtAllWhileItsSlotMoves(t *testing.T) {
 	t.Parallel()
 	nodes, ctx := testenv.NewRedisCluster(t, 3), t.Context()
-	s := open(t, redis.NewClusterClient(&redis.ClusterOptions{Addrs: testenv.Addrs(nodes...)}), "")
+	s := open(t, restrictedCluster(t, nodes, "~{b}l +rpush +lrange"), "")
 	f := fenceOn("b", 1)
 	wantErr(t, s.Claim(ctx, f), nil)
 	wantErr(t, s.Pipelined(ctx, f, queueText(ctx, "del @l; rpush @l old")), nil)

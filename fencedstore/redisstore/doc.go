@@ -66,6 +66,7 @@
 //   - Claims and writes need EVAL, EVALSHA, GET, SET, TIME, HGET, HMGET, HSET, HKEYS and HDEL.
 //   - Forget also needs SCAN, HSETNX and DEL.
 //   - [Store.Check] needs INFO. It also uses CONFIG GET if that command is allowed.
+//   - A Cluster, a database other than 0 and a client name need their rows in [docs/redis.md].
 //
 // The store saves the replies of each call in Redis, so that a retry by go-redis does not run the
 // commands twice. The comment of [Options.ReceiptTTL] says how long the replies stay there.
@@ -73,5 +74,6 @@
 // The store refuses a redis.Ring client. It does not support go-redis hooks that rewrite keys.
 //
 // [docs/internals/formats.md]: https://github.com/fenced-go/fenced/blob/main/docs/internals/formats.md
+// [docs/redis.md]: https://github.com/fenced-go/fenced/blob/main/docs/redis.md
 // [docs/stores.md]: https://github.com/fenced-go/fenced/blob/main/docs/stores.md
 package redisstore

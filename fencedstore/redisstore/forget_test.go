@@ -200,7 +200,7 @@ func TestForgetAfterALostReply(t *testing.T) {
 func TestFloorMigratesWithItsSlot(t *testing.T) {
 	t.Parallel()
 	nodes, ctx := testenv.NewRedisCluster(t, 3), t.Context()
-	s := open(t, redis.NewClusterClient(&redis.ClusterOptions{Addrs: testenv.Addrs(nodes...)}), "")
+	s := open(t, restrictedCluster(t, nodes, "+keys"), "")
 	f := fenceOn("b", hoursAgo(3))
 	wantErr(t, s.Claim(ctx, f), nil)
 	backdate(t, s)

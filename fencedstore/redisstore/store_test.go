@@ -302,7 +302,7 @@ func TestFormat1OpensAndOthersAreLeftAlone(t *testing.T) {
 func TestClusterKeepsMarkAndDataInOneSlot(t *testing.T) {
 	t.Parallel()
 	nodes, ctx := testenv.NewRedisCluster(t, 3), t.Context()
-	s := openWith(t, redis.NewClusterClient(&redis.ClusterOptions{Addrs: testenv.Addrs(nodes...)}), &Options{Logger: slog.New(slog.DiscardHandler)})
+	s := openWith(t, restrictedCluster(t, nodes, "~* &* +incr +publish"), &Options{Logger: slog.New(slog.DiscardHandler)})
 	wantErr(t, s.Check(ctx), nil)
 	if findings, err := s.CheckDurability(ctx); err != nil || len(findings) != len(nodes) {
 		t.Errorf("got %v, %v, want a finding for each node", findings, err)

@@ -30,6 +30,7 @@ type probe struct {
 	clusterInfo string            // the reply to CLUSTER INFO; empty outside a Cluster
 	skew        time.Duration     // the server's clock minus ours
 	timeErr     error
+	askingErr   error
 }
 
 var settings = []string{"maxmemory", "maxmemory-policy", "save", "appendonly", "appendfsync", "min-replicas-to-write"}
@@ -68,7 +69,10 @@ func readServer(ctx context.Context, node redis.UniversalClient) *probe {
 		}
 	}
 	if p.info["redis_mode"] == "cluster" || p.info["cluster_enabled"] == "1" {
-		p.clusterInfo, _ = node.ClusterInfo(ctx).Result()
+		pipe := node.Pipeline() // ASKING affects the connection's next command, so that command must be ours
+		asking, info := pipe.Do(ctx, "asking"), pipe.ClusterInfo(ctx)
+		_, _ = pipe.Exec(ctx) // each command has its own error
+		p.askingErr, p.clusterInfo = asking.Err(), info.Val()
 	}
 	sent := time.Now()
 	server, err := node.Time(ctx).Result()
@@ -201,6 +205,9 @@ func (p *probe) checkReplicas(r *Report) {
 func (p *probe) checkCluster(r *Report) {
 	if p.info["cluster_enabled"] != "1" {
 		return
+	}
+	if redis.HasErrorPrefix(p.askingErr, "NOPERM") {
+		r.Add(Notice, "rights", p.node, "ASKING is denied, so a lock can be lost while its slot moves", "add to the user's ACL: +asking")
 	}
 	state := redisnode.InfoField(p.clusterInfo, "cluster_state")
 	assigned := redisnode.InfoField(p.clusterInfo, "cluster_slots_ok")

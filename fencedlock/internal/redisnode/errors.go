@@ -80,7 +80,7 @@ var transientCodes = []string{
 }
 
 const needRights = "the Redis user needs the commands evalsha, eval, get, set, incr, incrby, del, pttl, pexpire, " +
-	"llen, lpop, lpos, lrem, lset, rpush, publish, subscribe and ping on the keys and channels <prefix>*"
+	"llen, lpop, lpos, lrem, lset, rpush, publish, subscribe and ping on the keys and channels <prefix>*, and what docs/redis.md adds for its client"
 
 // permanentCodes mark refusals that only a change of configuration cures.
 var permanentCodes = []struct{ code, need string }{
