@@ -221,7 +221,8 @@ func (s *servers) askToStop(ctx context.Context, name string, id int64) bool {
 	if run.Fence != id {
 		return false
 	}
-	if runs.RequestStop(ctx, id) != nil {
+	if err := runs.RequestStop(ctx, id); err != nil {
+		warnf("the holder cannot be asked to end its job, which may run until its next renewal: %s", describe(err))
 		return false
 	}
 	timeout := time.Duration(run.KillAfterMS)*time.Millisecond + runner.StopInterval + 2*time.Second

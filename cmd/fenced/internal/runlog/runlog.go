@@ -60,6 +60,9 @@ func OnceKey(name, key string) string { return Log{name: name}.key(kindOnce + ur
 
 // putScript stores a record of the form "FENCE:JSON", unless the existing record is newer. A higher
 // fence ID is newer. For equal IDs, a record with ended_at is newer than one without.
+//
+// If ARGV[3] is 1, the script works at maxmemory: Redis checks only its first write, and PEXPIRE
+// needs no memory.
 var putScript = redisscript.New(`
 local function rank(value)
   return tonumber(string.match(value, '^%d+')) or -1, string.find(value, '"ended_at":', 1, true)
@@ -67,6 +70,7 @@ end
 local old, oldEnd = rank(redis.call('GET', KEYS[1]) or '')
 local new, newEnd = rank(ARGV[1])
 if old > new or (old == new and oldEnd and not newEnd) then return 0 end
+if ARGV[3] == '1' then redis.call('PEXPIRE', KEYS[1], ARGV[2]) end
 redis.call('SET', KEYS[1], ARGV[1], 'PX', ARGV[2])
 return 1`)
 
@@ -78,7 +82,7 @@ func (l Log) put(ctx context.Context, run Run, ttl time.Duration, kinds ...strin
 	value := strconv.FormatInt(run.Fence, 10) + ":" + string(data)
 	_, err = askMajority(ctx, l.servers, timeout, func(ctx context.Context, server redis.UniversalClient) (rawRecords, error) {
 		for _, kind := range kinds {
-			if err := putScript.Run(ctx, server, []string{l.key(kind)}, value, ttl.Milliseconds()).Err(); err != nil {
+			if err := putScript.Run(ctx, server, []string{l.key(kind)}, value, ttl.Milliseconds(), kind != kindStop).Err(); err != nil {
 				return nil, err
 			}
 		}
@@ -116,6 +120,7 @@ func (l Log) MarkDone(ctx context.Context, run Run, ttl time.Duration) error {
 }
 
 // RequestStop asks the run that has the given fence ID to end its job and release its lock.
+// It fails at maxmemory, where nobody could acquire the freed lock to claim a newer fence.
 func (l Log) RequestStop(ctx context.Context, fence int64) error {
 	return l.put(ctx, Run{Fence: fence}, time.Minute, kindStop)
 }

@@ -104,7 +104,9 @@ func (r *runner) recordEarlyFailure(ctx context.Context, err error) {
 			return
 		}
 	}
-	_ = runs.Record(ctx, r.withExit(r.newRecord(), exit), r.Remember) // best effort: the run has already failed
+	if err := runs.Record(ctx, r.withExit(r.newRecord(), exit), r.Remember); err != nil {
+		r.Warnf("the end of this run is not recorded: %s", r.Describe(err))
+	}
 }
 
 // skipIfDone returns an *exitcode.Error with code 0 if a run with our --once key has already
@@ -137,7 +139,9 @@ func (r *runner) isDone(ctx context.Context) (bool, error) {
 		// A success is recorded in Postgres first, and may not have reached Redis. Bring Redis up
 		// to date.
 		if record != nil && !record.Done {
-			_ = r.Runs.MarkDone(ctx, *record, r.Remember) // best effort: the next run tries again
+			if err := r.Runs.MarkDone(ctx, *record, r.Remember); err != nil { // the next run tries again
+				r.Warnf("an earlier run has succeeded, but only Postgres has recorded that: %s", r.Describe(err))
+			}
 		}
 		return true, nil
 	case record == nil:
