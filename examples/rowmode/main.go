@@ -73,11 +73,9 @@ func (w *worker) withdraw(ctx context.Context, id, amount int64, work func(f fen
 		if err := w.pool.QueryRow(ctx, "SELECT balance FROM rowmode_account WHERE id = $1", id).Scan(&balance); err != nil {
 			return err
 		}
-		if err := work(f, balance); err != nil { // the demo pauses here
+		if err := work(f, balance); err != nil {
 			return err
 		}
-		// ctx normally ends when the lock is lost. The demo turns that off, so that the late write reaches Postgres.
-		ctx = context.WithoutCancel(ctx)
 		_, err := w.accounts.Update(ctx, f, map[string]any{"balance": balance - amount}, id)
 		return err // fencedstore.ErrStale if a newer holder has claimed the row
 	})
@@ -87,7 +85,8 @@ func (w *worker) withdraw(ctx context.Context, id, amount int64, work func(f fen
 func overtake(ctx context.Context, out *log.Logger, a, b *worker) error {
 	err := a.withdraw(ctx, 7, 10, func(f fencedstore.Fence, balance int64) error {
 		out.Printf("A reads %d, and pauses before it withdraws 10", balance)
-		// A frozen process would stop renewing its lease. The demo ends the lease at once.
+		// A frozen process would stop renewing its lease. The demo ends the lease at once. Worker a
+		// would notice the loss only at its next renewal, so its late write reaches Postgres.
 		if err := b.locker.ForceRelease(ctx, f.Resource, f.ID); err != nil {
 			return err
 		}
