@@ -34,7 +34,8 @@ func (s shop) handler() http.Handler {
 		case err == nil:
 			_, _ = fmt.Fprintln(w, "queued")
 		case !began && errors.Is(err, fencedlock.ErrHeld):
-			http.Error(w, "the order is in progress", http.StatusConflict)
+			// A held lock does not prove that the order is queued: its holder may have died before that.
+			http.Error(w, "the order is busy, try again", http.StatusServiceUnavailable)
 		case errors.Is(err, errShipped):
 			http.Error(w, err.Error(), http.StatusConflict)
 		default: // submit is safe to repeat, even if it has begun

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -13,6 +14,7 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
+	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
@@ -118,7 +120,7 @@ func TestOrderIsShippedOnceWhileItsSenderIsPaused(t *testing.T) {
 	resumeSender := testenv.StopChild(t, redisURL, postgresURL)
 	onShop(t, redisURL, postgresURL, func(s shop) {
 		ctx := t.Context()
-		wantAnswer(t, s, "409 the order is in progress")
+		wantAnswer(t, s, "503 the order is busy, try again")
 		// A worker receives the message and dies, and the stream gets a duplicate.
 		s.rdb.XGroupCreate(ctx, stream, group, "0")
 		dead := reader{rdb: s.rdb, consumer: "dead", redeliverAfter: time.Minute, cursor: firstID}
@@ -153,6 +155,37 @@ func TestOrderSurvivesAFailedEnqueueAndALostTicket(t *testing.T) {
 		drain(t, s, 2)
 		wantOrder(t, s, "shipped, parcels: 1")
 	})
+}
+
+func TestClientIsToldToRetryIfTheServerDiesBeforeItsMessage(t *testing.T) {
+	t.Parallel()
+	for name, lastStatement := range map[string]string{
+		"before its INSERT": "SELECT 1",
+		"after its INSERT":  "INSERT INTO handover_order VALUES ('order/7', 'new')",
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			redisURL, postgresURL := startServers(t)
+			onShop(t, redisURL, postgresURL, func(dead shop) {
+				err := dead.locker.TryDo(t.Context(), "order/7", nil, func(ctx context.Context, _ fencedstore.Fence) error {
+					if _, err := dead.db.ExecContext(ctx, lastStatement); err != nil {
+						return err
+					}
+					return dead.rdb.Close() // the lock stays behind
+				})
+				if !errors.Is(err, redis.ErrClosed) {
+					t.Fatalf("got %v, want a release that fails with redis.ErrClosed", err)
+				}
+			})
+			onShop(t, redisURL, postgresURL, func(s shop) {
+				wantAnswer(t, s, "503 the order is busy, try again")
+				s.rdb.Del(t.Context(), "fenced:{order/7}:lock") // as after the TTL
+				wantAnswer(t, s, "200 queued")
+				drain(t, s, 1)
+				wantOrder(t, s, "shipped, parcels: 1")
+			})
+		})
+	}
 }
 
 func TestLoneWorkerGetsPastTheTicketOfALaterMessage(t *testing.T) {
