@@ -13,9 +13,10 @@ import (
 func newBackup(t *testing.T) (s *shell, job string) {
 	t.Helper()
 	testenv.SkipIfShort(t)
-	form := cronForm{lock: "none", crontab: "pg_dump"}
+	form := cronForm{lock: "none", crontab: "fenced run backup"}
 	s = newShell(t)
 	s.write("job", strings.ReplaceAll(form.jobs(t, "2001-02-03")[0], "/srv/", s.dir+"/"))
+	s.write("backup.sh", strings.ReplaceAll(manualBlock(t, "pg_dump"), "/srv/", s.dir+"/"))
 	s.want("mkdir backup", 0, "^$")
 	return s, "sh job"
 }
@@ -55,8 +56,9 @@ func TestBackupOfTheManualKeepsAGoodFileIfTheDumpEndsHalfway(t *testing.T) {
 		end  string
 		code int
 	}{
-		"pg_dump fails":    {"exit 3", 3},
-		"fenced is killed": {`kill -KILL $(fenced status backup --json | jq -r '.holder | split("/")[1]'); sleep 600`, 137},
+		"pg_dump fails":         {"exit 3", 3},
+		"an inner lock is busy": {"exit 75", 75}, // as from fenced run --no-wait
+		"fenced is killed":      {`kill -KILL $(fenced status backup --json | jq -r '.holder | split("/")[1]'); sleep 600`, 137},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -90,4 +92,13 @@ func TestBackupOfTheManualIsNotReplacedByALateHolder(t *testing.T) {
 	s.write("go", "")
 	s.wantExit(late, 76, "")
 	s.wantBackup("^new\n$")
+}
+
+func TestBackupOfTheManualDeletesNothingWithoutTheLock(t *testing.T) {
+	t.Parallel()
+	s, _ := newBackup(t)
+	s.write("pg_dump", "echo whole")
+	s.write("backup/dump-1.part", "a holder is at work")
+	s.want("bash backup.sh", 1, "FENCED_FENCE_ID")
+	s.want("ls -A backup", 0, `^dump-1\.part\n$`)
 }
