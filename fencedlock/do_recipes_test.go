@@ -15,7 +15,10 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/memstore"
 )
 
-var errTryAgain = errors.New("try again")
+var (
+	errTryAgain     = errors.New("try again")
+	errInsufficient = errors.New("insufficient funds")
+)
 
 // withdrawOnce is the sample of "Has the function run?" in docs/errors.md.
 func withdrawOnce(ctx context.Context, locker *fencedlock.Locker, withdraw func(context.Context) error) error {
@@ -29,10 +32,34 @@ func withdrawOnce(ctx context.Context, locker *fencedlock.Locker, withdraw func(
 	switch {
 	case finished:
 		return nil // withdraw has committed, so err concerns only the lock
+	case errors.Is(err, errInsufficient):
+		return err // your own refusal, before any write
 	case began:
 		return fmt.Errorf("the withdrawal may have been made: %w", err)
 	default:
 		return fmt.Errorf("%w: %w", errTryAgain, err) // your own sentinel: nothing has run
+	}
+}
+
+// serveWithdrawal is the request handler of released manuals, which users have copied.
+func serveWithdrawal(ctx context.Context, w http.ResponseWriter, locker *fencedlock.Locker, withdraw func(context.Context) error) {
+	opts := &fencedlock.AcquireOptions{MaxWait: 500 * time.Millisecond}
+	var began, finished bool
+	err := locker.Do(ctx, "account/42", opts, func(ctx context.Context, _ fencedstore.Fence) error {
+		began = true
+		err := withdraw(ctx)
+		finished = err == nil
+		return err
+	})
+	switch {
+	case finished: // even if the lock was lost after the commit
+		w.WriteHeader(http.StatusNoContent)
+	case began: // do not invite a retry
+		http.Error(w, "the withdrawal may have been made", http.StatusInternalServerError)
+	case errors.Is(err, fencedlock.ErrHeld) && !errors.Is(err, fencedlock.ErrUnavailable):
+		http.Error(w, "the account is busy", http.StatusTooManyRequests)
+	default:
+		http.Error(w, "try again", http.StatusServiceUnavailable)
 	}
 }
 
@@ -78,6 +105,15 @@ func TestSamplesInviteARetryOnlyIfNothingHasRun(t *testing.T) {
 				t.Errorf("the handler has answered %d, want %d", response.Code, c.wantStatus)
 			}
 		})
+	}
+}
+
+func TestSampleWithBothFlagsPassesARefusalOn(t *testing.T) {
+	t.Parallel()
+	locker := locktest.Start(t).Locker(t, nil)
+	err := withdrawOnce(t.Context(), locker, func(context.Context) error { return errInsufficient })
+	if !errors.Is(err, errInsufficient) || err.Error() != errInsufficient.Error() {
+		t.Errorf("got %v, want only %v", err, errInsufficient)
 	}
 }
 

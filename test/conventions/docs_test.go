@@ -78,6 +78,18 @@ func TestGoSamplesCompile(t *testing.T) {
 	}
 }
 
+// The example needs Postgres and does not run, so test/rollout runs a copy.
+func TestRequestHandlerIsTheSameInItsExampleAndItsTest(t *testing.T) {
+	t.Parallel()
+	_, section, _ := strings.Cut(text(t, "docs/locks.md"), "## Locks in request handlers")
+	sample := tokens(goBlock.FindStringSubmatch(section)[1])
+	for _, name := range []string{"fencedlock/wait_maxwait_example_test.go", "test/rollout/handler_test.go"} {
+		if !strings.Contains(tokens(text(t, name)), sample) {
+			t.Errorf("%s lacks the request handler of docs/locks.md", name)
+		}
+	}
+}
+
 // goSources returns the tokens of each Go file.
 func goSources(t *testing.T) (sources []string) {
 	t.Helper()

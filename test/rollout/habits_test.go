@@ -2,7 +2,10 @@ package rollout_test
 
 import (
 	"context"
+	"database/sql"
 	"errors"
+	"runtime/pprof"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -38,10 +41,15 @@ type scene struct {
 // newScene also returns a context that no call may outwait. Account 7 has 100.
 func newScene(t *testing.T) (context.Context, *scene) {
 	t.Helper()
+	return newSceneOn(t, wrappertest.Database(t))
+}
+
+func newSceneOn(t *testing.T, dsn string) (context.Context, *scene) {
+	t.Helper()
 	s := &scene{t: t, server: testenv.NewRedis(t)}
 	s.rdb = redis.NewClient(&redis.Options{Addr: s.server.Addr()})
 	var err error
-	s.wallet, err = openWallet(s.rdb, wrappertest.Database(t))
+	s.wallet, err = openWallet(s.rdb, dsn)
 	must(t, err)
 	s.old = oldWallet{redsync.New(goredis.NewPool(s.rdb)), s.db}
 	ctx, cancel := context.WithTimeout(t.Context(), 2*patience)
@@ -79,6 +87,13 @@ func (s *scene) balance(ctx context.Context) (balance int64) {
 	return balance
 }
 
+func (s *scene) wantBalance(ctx context.Context, want int64) {
+	s.t.Helper()
+	if got := s.balance(ctx); got != want {
+		s.t.Errorf("got the balance %d, want %d", got, want)
+	}
+}
+
 // obtain takes names with redislock for a minute, and never unlocks.
 func (s *scene) obtain(ctx context.Context, names ...string) error {
 	_, err := redislock.ObtainMulti(ctx, s.rdb, names, time.Minute, nil)
@@ -106,7 +121,7 @@ func (s *scene) needsBusyLock(ctx context.Context) func(context.Context, fenceds
 func TestHabitOfReadingInsideTheLock(t *testing.T) {
 	t.Parallel()
 	ctx, s := newScene(t)
-	for i, withdraw := range []func(context.Context, string, int64) error{s.old.Withdraw, s.Withdraw} {
+	for i, withdraw := range []func(context.Context, string, int64) error{s.old.Withdraw, s.Withdraw, s.withdrawWithFlag} {
 		before := s.balance(ctx)
 		var wg sync.WaitGroup
 		for range 5 {
@@ -137,7 +152,7 @@ func TestHabitOfReadingBeforeTheLockStillLosesUpdates(t *testing.T) {
 func TestHabitOfIgnoringAFailedUnlock(t *testing.T) {
 	t.Parallel()
 	ctx, s := newScene(t)
-	for _, withdraw := range []func(context.Context, string, int64) error{s.old.Withdraw, s.Withdraw} {
+	for _, withdraw := range []func(context.Context, string, int64) error{s.old.Withdraw, s.Withdraw, s.withdrawWithFlag} {
 		// A row lock holds the debit back, until Redis has lost the holder's lock.
 		blocker, err := s.db.BeginTx(ctx, nil)
 		must(t, err)
@@ -151,8 +166,8 @@ func TestHabitOfIgnoringAFailedUnlock(t *testing.T) {
 		must(t, blocker.Rollback())
 		s.want("a committed withdrawal", <-result, nil)
 	}
-	if got := s.balance(ctx); got != 98 {
-		t.Errorf("got the balance %d, want 98", got)
+	if got := s.balance(ctx); got != 97 {
+		t.Errorf("got the balance %d, want 97", got)
 	}
 }
 
@@ -370,4 +385,55 @@ func TestHabitOfUnlockingInAnotherProcess(t *testing.T) {
 	must(t, finishExport(ctx, newLocker(t, s.rdb, nil), message))
 	s.want("a second delivery", finishExport(ctx, s.locker, message), fencedlock.ErrTicketGone)
 	s.want("fenced after Discard", startExport(ctx, s.locker, enqueue), nil)
+}
+
+func TestHabitOfIgnoringTheErrorOfCommit(t *testing.T) {
+	t.Parallel()
+	ctx, s := newScene(t)
+	pausedDebit := func(locked context.Context, _ querier) error {
+		tx, err := s.db.BeginTx(locked, nil)
+		must(t, err)
+		must(t, readAndDebit(locked, tx, "7", 30))
+		s.server.Do(t, "DEL", "account/7", "fenced:{account/7}:lock")
+		must(t, s.newReplica(0).Do(ctx, "account/7", nil, noWork))
+		_ = tx.Commit()
+		return nil
+	}
+	request := context.WithValue(ctx, workKey{}, txWork(pausedDebit))
+	s.want("redsync", s.old.Withdraw(request, "7", 30), nil)
+	s.wantBalance(ctx, 70)
+	s.want("Do with a flag", s.withdrawWithFlag(request, "7", 30), nil)
+	s.wantBalance(ctx, 70) // the page says that this success has stored nothing
+}
+
+func TestHabitOfListingANameTwice(t *testing.T) {
+	t.Parallel()
+	ctx, s := newScene(t)
+	must(t, s.old.redsync.NewMutex(name, redsync.WithExpiry(time.Minute)).LockContext(ctx))
+	s.wantTaken("redsync", s.old.redsync.NewMutex(name).TryLockContext(ctx))
+	err := s.locker.DoMany(ctx, []string{name, name}, nil, func(context.Context, []fencedstore.Fence) error { return nil })
+	s.want("DoMany", err, nil)
+	err = fencedlock.DoTx(ctx, s.locker, s.store, []string{name, name}, nil, func(context.Context, *sql.Tx) error { return nil })
+	s.want("DoTx", err, nil)
+}
+
+func TestHabitOfMakingAClientForEachCallNeedsClose(t *testing.T) {
+	t.Parallel()
+	ctx, s := newScene(t)
+	s.occupy(ctx, name)
+	var locker *fencedlock.Locker
+	pprof.Do(ctx, pprof.Labels("test", "a Locker for one call"), func(ctx context.Context) { // new goroutines inherit the label
+		locker = newLocker(t, s.rdb, &fencedlock.Options{MaxWait: time.Second})
+		s.want("the call", locker.Do(ctx, name, nil, noWork), fencedlock.ErrHeld)
+	})
+	hasGoroutines := func() bool {
+		var profile strings.Builder
+		must(t, pprof.Lookup("goroutine").WriteTo(&profile, 1))
+		return strings.Contains(profile.String(), "a Locker for one call")
+	}
+	if !hasGoroutines() {
+		t.Error("got no goroutine after the call, but the page says that the Locker leaks")
+	}
+	must(t, locker.Close())
+	testenv.Eventually(t, patience, "the Locker's goroutines end", func() bool { return !hasGoroutines() })
 }

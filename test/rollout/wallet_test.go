@@ -22,7 +22,23 @@ var (
 	errTooSoon      = errors.New("too soon")
 )
 
-func readAndDebit(ctx context.Context, db *sql.DB, id string, amount int64) error {
+// querier is a *sql.DB or a *sql.Tx.
+type querier interface {
+	QueryRowContext(ctx context.Context, query string, args ...any) *sql.Row
+	ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error)
+}
+
+// txWork is the user's part of a withdrawal.
+type txWork func(context.Context, querier) error
+
+// workKey is the context key of a txWork that runs in place of readAndDebit. It lets a test put a
+// fault inside a sample without changing the sample's text.
+type workKey struct{}
+
+func readAndDebit(ctx context.Context, db querier, id string, amount int64) error {
+	if work, ok := ctx.Value(workKey{}).(txWork); ok {
+		return work(context.WithValue(ctx, workKey{}, nil), db)
+	}
 	var balance int64
 	if err := db.QueryRowContext(ctx, "SELECT balance FROM account WHERE id = $1", id).Scan(&balance); err != nil {
 		return err
@@ -50,6 +66,7 @@ func (w oldWallet) Withdraw(ctx context.Context, id string, amount int64) error 
 
 type wallet struct {
 	locker *fencedlock.Locker
+	store  *fencedpg.SQLStore
 	db     *sql.DB
 }
 
@@ -65,15 +82,24 @@ func openWallet(rdb *redis.Client, dsn string) (wallet, error) {
 	opts := &fencedlock.Options{
 		Stores:    []fencedstore.Claimer{store},
 		TTL:       8 * time.Second, // the old expiry: how long a crash blocks others
-		MaxWait:   5 * time.Second, // redsync's 32 tries, but at most half of a request's timeout
+		MaxWait:   5 * time.Second, // redsync's 32 tries
 		MaxOutage: 5 * time.Second, // the limit while Redis is down
 		Logger:    slog.Default(),  // reports outages and lost locks
 	}
 	locker, err := fencedlock.New(rdb, opts)
-	return wallet{locker, db}, err
+	return wallet{locker, store, db}, err
 }
 
 func (w wallet) Withdraw(ctx context.Context, id string, amount int64) error {
+	opts := &fencedlock.AcquireOptions{MaxHold: 8 * time.Second} // the old expiry
+	names := []string{"account/" + id}
+	return fencedlock.DoTx(ctx, w.locker, w.store, names, opts, func(ctx context.Context, tx *sql.Tx) error {
+		return readAndDebit(ctx, tx, id, amount) // tx in place of w.db; DoTx commits
+	})
+}
+
+// withdrawWithFlag is the Withdraw of released manuals, which users have copied.
+func (w wallet) withdrawWithFlag(ctx context.Context, id string, amount int64) error {
 	opts := &fencedlock.AcquireOptions{MaxHold: 8 * time.Second} // the old expiry
 	finished := false
 	err := w.locker.Do(ctx, "account/"+id, opts, func(ctx context.Context, _ fencedstore.Fence) error {
