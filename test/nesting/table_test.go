@@ -129,7 +129,7 @@ func (c cell) refusal() error {
 func TestExceptionsAreDocumented(t *testing.T) {
 	t.Parallel()
 	page := string(must(os.ReadFile("../../docs/guarantees.md"))(t))
-	_, section, _ := strings.Cut(page, "\n## Failures without an error\n")
+	_, section, _ := strings.Cut(page, "\n## Rare failures, for users of particular features\n")
 	section, _, _ = strings.Cut(section, "\n## ")
 	for _, e := range []exception{lacksStore, unknownStore, noStore, withoutLock} {
 		if !strings.Contains(section, string(e)) {
