@@ -38,6 +38,8 @@ type orderService struct {
 	orders orderTable
 }
 
+// ship drops the error of unlock after a success. So setState must return nil only if its write has
+// committed.
 func (s orderService) ship(ctx context.Context, id string, pack func()) (err error) {
 	ctx, unlock, err := s.locks.Lock(ctx, "order/"+id) // was unlock, err := …
 	if err != nil {
