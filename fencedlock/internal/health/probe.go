@@ -70,9 +70,11 @@ func readServer(ctx context.Context, node redis.UniversalClient) *probe {
 	}
 	if p.info["redis_mode"] == "cluster" || p.info["cluster_enabled"] == "1" {
 		pipe := node.Pipeline() // ASKING affects the connection's next command, so that command must be ours
-		asking, info := pipe.Do(ctx, "asking"), pipe.ClusterInfo(ctx)
+		asking := pipe.Do(ctx, "asking")
+		info := pipe.ClusterInfo(ctx)
 		_, _ = pipe.Exec(ctx) // each command has its own error
-		p.askingErr, p.clusterInfo = asking.Err(), info.Val()
+		p.askingErr = asking.Err()
+		p.clusterInfo = info.Val()
 	}
 	sent := time.Now()
 	server, err := node.Time(ctx).Result()
