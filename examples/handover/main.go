@@ -1,5 +1,6 @@
 // Command handover takes the lock of an order in an HTTP handler, and has a worker in another
 // process ship the order and release the lock. The ticket travels through a Redis Stream.
+// If Redis loses that stream, its orders stay unshipped, so give Redis persistence.
 //
 //	go run ./examples/handover -postgres postgres://postgres@127.0.0.1:5432/postgres serve
 //	go run ./examples/handover -postgres postgres://postgres@127.0.0.1:5432/postgres work

@@ -77,7 +77,7 @@ func (w *worker) withdraw(ctx context.Context, id, amount int64, work func(f fen
 			return err
 		}
 		_, err := w.accounts.Update(ctx, f, map[string]any{"balance": balance - amount}, id)
-		return err // fencedstore.ErrStale if a newer holder has claimed the row
+		return err // ErrLost, or ErrStale if a newer holder has claimed the row
 	})
 }
 
