@@ -119,7 +119,7 @@ func (e *CheckError) Is(target error) bool { return target == ErrConfig }
 // report. It finds:
 //
 //   - eviction, missing persistence, and replicas without min-replicas-to-write
-//   - missing ACL rights; a missing right to the wake-up channels or to ASKING is only a [Notice]
+//   - missing ACL rights; a missing right to the wake-up channels is only a [Notice]
 //   - a server that is too old, or is a replica
 //   - clocks that differ by more than a second
 //   - hash slots of a Cluster that no node serves

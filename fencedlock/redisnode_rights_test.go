@@ -95,7 +95,7 @@ func TestPrintedRightsCoverTheOptionsOfTheClient(t *testing.T) {
 	t.Run("NewFailoverClusterClient", func(t *testing.T) {
 		t.Parallel()
 		g := testenv.NewSentinels(t, 0, 1)
-		g.Master.Do(t, testenv.PrintedUser(t, "worker", "`redis.NewFailoverClusterClient`")...)
+		g.Master.Do(t, testenv.PrintedUser(t, "worker", "`redis.NewFailoverClusterClient`", "a Cluster on Redis 7")...)
 		g.Sentinels[0].Do(t, testenv.PrintedUser(t, "watcher")...)
 		rdb := redis.NewFailoverClusterClient(&redis.FailoverOptions{
 			MasterName: testenv.SentinelMaster, SentinelAddrs: testenv.Addrs(g.Sentinels...), RouteByLatency: true,
@@ -109,22 +109,4 @@ func TestPrintedRightsCoverTheOptionsOfTheClient(t *testing.T) {
 		g := testenv.NewSentinels(t, 0, 1)
 		use(t, workerFailover(t, g), g.Master, g.Sentinels[0])
 	})
-}
-
-func TestCheckNamesTheRightThatAMovingSlotNeeds(t *testing.T) {
-	t.Parallel()
-	nodes := testenv.NewRedisCluster(t, 1)
-	addClusterWorker(t, nodes...)
-	nodes[0].Do(t, "ACL", "SETUSER", "worker", "+info", "-asking")
-	l := locker(t, cluster(t, nodes, asWorker), nil)
-	r, err := l.Check(t.Context())
-	i := slices.IndexFunc(r.Findings, func(f fencedlock.Finding) bool { return f.Name == "rights" })
-	if err != nil || i < 0 || r.Findings[i].Severity != fencedlock.Notice {
-		t.Fatalf("Check = %v, %v; want a notice about rights", r, err)
-	}
-	_, rule, _ := strings.Cut(r.Findings[i].Advice, "ACL: ")
-	nodes[0].Do(t, "ACL", "SETUSER", "worker", rule)
-	if got := worst(t, l, "rights"); got != 0 {
-		t.Errorf("after the advice: got %v, want no finding", got)
-	}
 }

@@ -30,7 +30,6 @@ type probe struct {
 	clusterInfo string            // the reply to CLUSTER INFO; empty outside a Cluster
 	skew        time.Duration     // the server's clock minus ours
 	timeErr     error
-	askingErr   error
 }
 
 var settings = []string{"maxmemory", "maxmemory-policy", "save", "appendonly", "appendfsync", "min-replicas-to-write"}
@@ -69,12 +68,7 @@ func readServer(ctx context.Context, node redis.UniversalClient) *probe {
 		}
 	}
 	if p.info["redis_mode"] == "cluster" || p.info["cluster_enabled"] == "1" {
-		pipe := node.Pipeline() // ASKING affects the connection's next command, so that command must be ours
-		asking := pipe.Do(ctx, "asking")
-		info := pipe.ClusterInfo(ctx)
-		_, _ = pipe.Exec(ctx) // each command has its own error
-		p.askingErr = asking.Err()
-		p.clusterInfo = info.Val()
+		p.clusterInfo, _ = node.ClusterInfo(ctx).Result()
 	}
 	sent := time.Now()
 	server, err := node.Time(ctx).Result()
@@ -207,9 +201,6 @@ func (p *probe) checkReplicas(r *Report) {
 func (p *probe) checkCluster(r *Report) {
 	if p.info["cluster_enabled"] != "1" {
 		return
-	}
-	if redis.HasErrorPrefix(p.askingErr, "NOPERM") {
-		r.Add(Notice, "rights", p.node, "ASKING is denied, so a lock can be lost while its slot moves", "add to the user's ACL: +asking")
 	}
 	state := redisnode.InfoField(p.clusterInfo, "cluster_state")
 	assigned := redisnode.InfoField(p.clusterInfo, "cluster_slots_ok")
