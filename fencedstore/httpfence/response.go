@@ -136,11 +136,8 @@ func bodyLimit(status int, header http.Header) int64 {
 func (r *response) Write(p []byte) (int, error) {
 	r.start(implicitStatus)
 	holdsBack := r.isWatched() && !r.returned
-	if holdsBack && r.room == 0 && len(p) > 0 && isWrite(r.req) {
+	if holdsBack && !allowsBody(r.status) && len(p) > 0 && isWrite(r.req) {
 		// net/http would refuse p too, but only after we had sent it the complete response.
-		if allowsBody(r.status) {
-			return 0, http.ErrContentLength
-		}
 		return 0, http.ErrBodyNotAllowed
 	}
 	r.room -= int64(len(p))

@@ -148,10 +148,6 @@ func TestHeldResponsesAgreeWithBareOnes(t *testing.T) {
 	large := strings.Repeat("a", mebibyte)
 	handlers := maps.Clone(plainHandlers)
 	delete(handlers, "interfaces") // Require always offers CloseNotify
-	handlers["beyond-the-length"] = func(w http.ResponseWriter, _ *http.Request) { // HTTP/2 would break off
-		documentWriters["with its length"](w, "ok")
-		_, _ = fmt.Fprintln(w)
-	}
 	for name, finish := range map[string]func(http.ResponseWriter){
 		"return":  func(http.ResponseWriter) {},
 		"header":  func(w http.ResponseWriter) { w.Header().Set("Kept", "2") },
@@ -203,24 +199,22 @@ func TestHeldResponsesAgreeWithBareOnes(t *testing.T) {
 	}
 }
 
-func TestLateRefusalArrivesAfterAWriteBeyondTheBody(t *testing.T) {
+func TestLateRefusalArrivesAfterAWriteThatTheHeaderDoesNotAllow(t *testing.T) {
 	t.Parallel()
 	for body, c := range map[string]struct {
-		complete func(http.ResponseWriter)
-		want     error
+		begin func(http.ResponseWriter)
+		want  error
 	}{
-		"204":      {func(w http.ResponseWriter) { w.WriteHeader(http.StatusNoContent) }, http.ErrBodyNotAllowed},
-		"304":      {func(w http.ResponseWriter) { w.WriteHeader(http.StatusNotModified) }, http.ErrBodyNotAllowed},
-		"empty":    {func(w http.ResponseWriter) { w.Header().Set("Content-Length", "0") }, http.ErrContentLength},
-		"complete": {func(w http.ResponseWriter) { documentWriters["with its length"](w, "ok") }, http.ErrContentLength},
-		"unknown":  {func(w http.ResponseWriter) { w.Header().Set("Content-Length", "-1") }, nil},
-		"invalid":  {func(w http.ResponseWriter) { w.Header().Set("Content-Length", "two") }, nil},
+		"204":     {func(w http.ResponseWriter) { w.WriteHeader(http.StatusNoContent) }, http.ErrBodyNotAllowed},
+		"304":     {func(w http.ResponseWriter) { w.WriteHeader(http.StatusNotModified) }, http.ErrBodyNotAllowed},
+		"unknown": {func(w http.ResponseWriter) { w.Header().Set("Content-Length", "-1") }, nil},
+		"invalid": {func(w http.ResponseWriter) { w.Header().Set("Content-Length", "two") }, nil},
 	} {
 		for name, start := range abortHiders {
 			t.Run(body+", "+name, func(t *testing.T) {
 				t.Parallel()
 				url := start(t, httpfence.Require(nil, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-					c.complete(w)
+					c.begin(w)
 					if err := json.NewEncoder(w).Encode(nil); !errors.Is(err, c.want) {
 						t.Errorf("the write: got %v, want %v", err, c.want)
 					}
@@ -229,5 +223,20 @@ func TestLateRefusalArrivesAfterAWriteBeyondTheBody(t *testing.T) {
 				wantOnly(t, postAndRead(fenced(t), newClient(t, url), url), fencedstore.ErrStale)
 			})
 		}
+	}
+}
+
+// Like middleware that compresses, a recorder accepts more bytes than the handler has declared.
+func TestOuterWriterDecidesAboutBytesBeyondTheLength(t *testing.T) {
+	t.Parallel()
+	recorder := httptest.NewRecorder()
+	req := httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/", nil)
+	req.Header.Set("Fence", fence.String())
+	httpfence.Require(nil, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		documentWriters["with its length"](w, "ok")
+		_, _ = fmt.Fprintln(w)
+	})).ServeHTTP(recorder, req)
+	if got := recorder.Body.String(); got != "ok\n" {
+		t.Errorf("got the body %q, want it with its newline", got)
 	}
 }

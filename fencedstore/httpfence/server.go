@@ -42,7 +42,7 @@ const (
 //     ErrUnknownOutcome. At least the last 512 bytes are missing, so a decoder fails too.
 //   - If next has flushed, the client gets all flushed bytes, and then ErrUnknownOutcome. So
 //     clients must read a streamed body to its end. A body that was flushed up to its
-//     Content-Length cannot be taken back.
+//     Content-Length cannot be taken back. A write beyond that length counts as a flush.
 //
 // An aborted response can look complete: over HTTP/1.0, which nginx 1.22 speaks by default, with
 // "Transfer-Encoding: identity", or below a writer without Unwrap. There a write's limit is 1 MiB in

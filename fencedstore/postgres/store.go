@@ -96,6 +96,8 @@ type Options struct {
 	// With ClaimDB set, claims never open spare connections. They wait for a free connection, and
 	// fail with ErrPoolExhausted if their context ends first. If you only want to forbid spare
 	// connections, pass the Store's own pool.
+	//
+	// A *pgxpool.Pool also provides the second connection that [Store.InTx] describes.
 	ClaimDB DB
 	// Logger gets a warning whenever a claim evicts an older holder, or is unable to. Nil means
 	// slog.Default(). Setting Logger also makes [Store.Check] log the findings of CheckDurability.

@@ -93,7 +93,8 @@ import (
 //     the commit. Send ROLLBACK TO by itself, or it fails with [ErrSavepoint]. A released lock's
 //     guard is not repeated after the rollback. But once the transaction has used tx.Conn, a prepared
 //     name or a query rewriter, that holds only if a nested pgx.Tx is rolled back after the release.
-//     Otherwise the guard is repeated after the first rollback, and at the commit.
+//     Otherwise the guard is repeated after the first rollback, and at the commit. If a later
+//     rollback drops the guard, a successor can claim, and the commit then fails with ErrStale.
 //   - If the same resource is locked again before the transaction ends, the transaction blocks that
 //     claim, which fails with an ErrInvalidArgument after Options.EvictAfter. Hold all locks with
 //     DoMany instead. Another caller in the same process can get that error too, if it locks the
