@@ -62,7 +62,11 @@ var abortHiders = map[string]func(*testing.T, http.Handler) string{
 		t.Helper()
 		addr := strings.TrimPrefix(serve(t, h.ServeHTTP), "http://")
 		proxy := &httputil.ReverseProxy{Rewrite: func(*httputil.ProxyRequest) {}, Transport: http10Transport(addr)}
-		return serve(t, proxy.ServeHTTP)
+		return serve(t, func(w http.ResponseWriter, r *http.Request) {
+			// The proxy's first flush races with its first write, so it would guess a type only sometimes.
+			w.Header()["Content-Type"] = nil
+			proxy.ServeHTTP(w, r)
+		})
 	},
 	"a logging writer and a recover": func(t *testing.T, h http.Handler) string {
 		t.Helper()
