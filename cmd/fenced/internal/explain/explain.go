@@ -84,6 +84,8 @@ func Remedy(err error, fallback string) string {
 		return trustRedis
 	case RedisSaid(err, "OOM "):
 		return "in Redis, " + remedy.RedisMemory
+	case RedisSaid(err, "MISCONF"):
+		return "Redis cannot write to its disk: read its log, then free space or correct the folder's rights"
 	case RedisSaid(err, "WRONGPASS"), RedisSaid(err, "NOAUTH"), RedisSaid(err, "NOPERM"):
 		return "check the Redis user's password and rights on every server: Redis does not replicate users"
 	case RedisSaid(err, "NOREPLICAS"):

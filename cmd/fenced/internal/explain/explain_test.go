@@ -41,6 +41,7 @@ func TestRemedyFollowsTheCause(t *testing.T) {
 		"standby":           {postgres.ErrReadOnly, "connect to the primary"},
 		"memory":            {reply("OOM command not allowed"), "raise maxmemory"},
 		"in a script":       {reply("ERR Error running script: -OOM command not allowed"), "raise maxmemory"},
+		"disk":              {reply("MISCONF Errors writing to the AOF file"), "cannot write to its disk"},
 		"password":          {reply("WRONGPASS invalid username-password pair"), users},
 		"no password":       {reply("NOAUTH Authentication required."), users},
 		"permanent at node": {quorumOf(reply("LOADING"), &fencedlock.ConfigError{Err: reply("NOPERM no permissions")}), users},
