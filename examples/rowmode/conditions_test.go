@@ -118,3 +118,10 @@ func TestLockThatEndsUnnoticedFailsAfterTheDebit(t *testing.T) {
 	wantError(t, err, fencedlock.ErrLost)
 	wantBalance(t, a, 90)
 }
+
+func TestUnknownAccountIsNotFound(t *testing.T) {
+	t.Parallel()
+	_, a, _ := newReplicas(t)
+	wantError(t, a.withdraw(t.Context(), 8, 10, noWork), fencedstore.ErrNotFound)
+	wantBalance(t, a, 100)
+}
