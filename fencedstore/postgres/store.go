@@ -97,7 +97,8 @@ type Options struct {
 	// fail with ErrPoolExhausted if their context ends first. If you only want to forbid spare
 	// connections, pass the Store's own pool.
 	//
-	// A *pgxpool.Pool also provides the second connection that [Store.InTx] describes.
+	// If ClaimDB is a *pgxpool.Pool, it also provides the second connection that a transaction may
+	// need for a lock of another database: see [Store.InTx].
 	ClaimDB DB
 	// Logger gets a warning whenever a claim evicts an older holder, or is unable to. Nil means
 	// slog.Default(). Setting Logger also makes [Store.Check] log the findings of CheckDurability.

@@ -82,7 +82,8 @@ func (l Log) put(ctx context.Context, run Run, ttl time.Duration, kinds ...strin
 	value := strconv.FormatInt(run.Fence, 10) + ":" + string(data)
 	_, err = askMajority(ctx, l.servers, timeout, func(ctx context.Context, server redis.UniversalClient) (rawRecords, error) {
 		for _, kind := range kinds {
-			if err := putScript.Run(ctx, server, []string{l.key(kind)}, value, ttl.Milliseconds(), kind != kindStop).Err(); err != nil {
+			ignoreMaxmemory := kind != kindStop // see RequestStop
+			if err := putScript.Run(ctx, server, []string{l.key(kind)}, value, ttl.Milliseconds(), ignoreMaxmemory).Err(); err != nil {
 				return nil, err
 			}
 		}
