@@ -6,23 +6,35 @@ cd "$(dirname "$0")/.."
 
 module=github.com/fenced-go/fenced
 
+# is_tested_by_nesting FILE succeeds for the code that the table of test/nesting tests: the sources
+# of fences, their way through a context, and the stores that heed every lock of a context.
+is_tested_by_nesting() {
+	case $1 in
+	*_test.go | */testdata/*) false ;;
+	fencedstore/filestore/* | fencedstore/memstore/* | fencedstore/s3compat/* | fencedstore/storetest/*) false ;;
+	fencedstore/* | migrations/* | internal/bridge/* | internal/refusals/*) true ;;
+	fencedlock/*/*) false ;;
+	fencedlock/*) true ;;
+	*) false ;;
+	esac
+}
+
 # other_tests_of FILE prints a line with the folders that the imports do not reveal: those of other
 # modules, and those that test a public package from outside. The first matching row counts.
 other_tests_of() {
 	case $1 in
 	*_test.go | fencedstore/internal/storekit/* | fencedstore/internal/group/*) echo ;;
-	fencedstore/internal/*) echo test/{drivers,dotx,costs,silence,nesting,programs} ;;
-	fencedstore/leader/*) echo test/nesting ;;
-	fencedstore/mysql/late.go | fencedstore/mysql/tx.go) echo test/{nesting,programs} ;;
+	fencedstore/internal/*) echo test/{drivers,dotx,costs,silence,programs} ;;
+	fencedstore/mysql/late.go | fencedstore/mysql/tx.go) echo test/programs ;;
 	fencedstore/mysql/limit.go) echo test/silence ;;
-	fencedstore/postgres/internal/pgguard/* | fencedstore/postgres/internal/pgxconn/*) echo test/{drivers,dotx,costs,nesting,programs} ;;
-	fencedstore/postgres/internal/*) echo test/{dotx,costs,nesting,programs} ;;
+	fencedstore/postgres/internal/pgguard/* | fencedstore/postgres/internal/pgxconn/*) echo test/{drivers,dotx,costs,programs} ;;
+	fencedstore/postgres/internal/*) echo test/{dotx,costs,programs} ;;
 	fencedstore/remote/*) echo fencedstore/httpfence contrib/grpcfence ;;
 	fencedlock/locker.go | fencedlock/internal/legacy/*) echo test/rollout ;;
 	*dotx* | *onetx* | fencedstore/postgres/repo.go) echo test/{dotx,costs} ;;
 	migrations/mysql/*) echo migrations/mysql/migrate fencedstore/mysql ;;
 	migrations/*) echo migrations/migrate fencedstore/postgres ;;
-	internal/bridge/*) echo test/{dotx,droppedcontext,nesting} ;;
+	internal/bridge/*) echo test/{dotx,droppedcontext} ;;
 	internal/completion/*) echo test/model ;;
 	*) echo ;;
 	esac
@@ -52,6 +64,9 @@ list_files() {
 		done
 		[[ $package != . || $file = *.go ]] || continue
 		printf 'file\t%s\t%s\t' "$file" "${package#./}"
+		if is_tested_by_nesting "$file"; then
+			printf 'test/nesting '
+		fi
 		other_tests_of "$file"
 	done
 }

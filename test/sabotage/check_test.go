@@ -2,6 +2,7 @@ package sabotage_test
 
 import (
 	"io/fs"
+	"maps"
 	"os"
 	"os/exec"
 	"path"
@@ -79,6 +80,31 @@ func TestMakeCheckFollowsImportsUpToPublicPackages(t *testing.T) {
 		got := testedBy(t, c.file)[c.file]
 		if !slices.Contains(got, c.want) || slices.Contains(got, c.unwanted) {
 			t.Errorf("%s: test/tested-by.sh gives %v for %s, want %s but not %s", c.name, got, c.file, c.want, c.unwanted)
+		}
+	}
+}
+
+func TestMakeCheckRunsTheNestingTableForTheCodeThatItTests(t *testing.T) {
+	t.Parallel()
+	cases := map[string]bool{
+		"fencedlock/dotx.go":                              true,
+		"fencedlock/lock.go":                              true,
+		"fencedstore/context.go":                          true,
+		"fencedstore/internal/txguard/tracker.go":         true,
+		"fencedstore/mysql/guard.go":                      true,
+		"fencedstore/postgres/tx.go":                      true,
+		"fencedstore/redisstore/fences.go":                true,
+		"fencedstore/redisstore/prelude.lua":              true,
+		"internal/bridge/origin.go":                       true,
+		"cmd/fenced/main.go":                              false,
+		"fencedlock/internal/redisnode/scripts/grant.lua": false,
+		"fencedstore/internal/txguard/lock_test.go":       false,
+		"fencedstore/s3compat/doc.go":                     false,
+	}
+	tested := testedBy(t, slices.Collect(maps.Keys(cases))...)
+	for file, want := range cases {
+		if got := slices.Contains(tested[file], "test/nesting"); got != want {
+			t.Errorf("test/tested-by.sh selects test/nesting for %s: %t, want %t", file, got, want)
 		}
 	}
 }
