@@ -1,5 +1,5 @@
-# Reads the events of go test -json. Prints the skipped tests by the tier that runs them, the missing
-# servers and tools, the failed tests, the first data race, and the totals.
+# Reads the events of go test -json. Prints the slowest packages, the skipped tests by the tier that
+# runs them, the missing servers and tools, the failed tests, the first data race, and the totals.
 #
 # required   FENCED_TEST_REQUIRE. With "all", as in CI, tests that skip for other reasons are named.
 # remedies   a file that gets a line for each missing server or tool: how to get it
@@ -37,6 +37,21 @@ function saveRace(line) {
 	race = race line "\n"
 }
 
+# numberAfter returns the number that follows a label in a text, or 0.
+function numberAfter(label, text) {
+	if (!match(text, label "[0-9.]+")) return 0
+	return substr(text, RSTART + length(label), RLENGTH - length(label)) + 0
+}
+
+# printSlowest prints the package that took the longest in all its runs, and removes it from seconds.
+function printSlowest(    name, slowest, suffix) {
+	for (name in seconds) if (slowest == "" || seconds[name] > seconds[slowest]) slowest = name
+	if (slowest == "") return
+	if (runs[slowest] > 1) suffix = ", in " runs[slowest] " runs"
+	printf "test: %.0f s for %s%s\n", seconds[slowest], slowest, suffix
+	delete seconds[slowest]
+}
+
 {
 	action = field("Action")
 	package = field("Package")
@@ -53,6 +68,7 @@ action == "output" {
 		next
 	}
 	saveRace(line)
+	if (line ~ /test: own time /) ownTime[FILENAME package] = numberAfter("test: own time ", line)
 	if (line ~ /make test-full|FENCED_TEST_(INCIDENTS|SABOTAGE)/) why[id] = "full"
 	if (line ~ /without -short/) why[id] = "slow"
 	if (line ~ /testenv: no /) {
@@ -62,6 +78,13 @@ action == "output" {
 }
 
 action !~ /^(pass|fail|skip)$/ { next }
+
+# A package that waits for its turn has a line of timed.sh. One without tests counts as skipped.
+test == "" && action != "skip" {
+	run = FILENAME package
+	seconds[package] += (run in ownTime) ? ownTime[run] : numberAfter("\"Elapsed\":", $0)
+	runs[package]++
+}
 
 # The end of a package. An example cannot skip itself, so TestMain leaves it out and prints why.
 test == "" {
@@ -83,6 +106,7 @@ action == "skip" && why[id] == "" {
 }
 
 END {
+	for (i = 1; i <= 5; i++) printSlowest()
 	if (required == "all") for (test in others) print "test: " others[test] " skipped in " test
 	if (skipped[""]) print "test: " skipped[""] " skipped by a condition of their own; go test -v says which"
 	if (skipped["slow"]) print "test: " skipped["slow"] " skipped as slow; make test SUITES=packages and .ci/run run them"

@@ -28,7 +28,7 @@ step() { printf '== %s (%s s)\n' "$*" "$SECONDS"; }
 turns=(-p 1)
 filter=(cat)
 if command -v flock >/dev/null; then
-	turns=(-p 4 -exec "flock -o '$tmp/turn'")
+	turns=(-p 4 -exec "flock -o '$tmp/turn' '$PWD/test/timed.sh'")
 	filter=(sed -uE 's/^((PASS|FAIL) +[^ ]+) \([^)]*\)/\1/') # times would include the wait
 fi
 cores=$(getconf _NPROCESSORS_ONLN)
@@ -40,15 +40,24 @@ export GORACE="atexit_sleep_ms=0 ${GORACE:-}"
 minutes=10
 [ -z "${FENCED_TEST_FULL:-}${FENCED_TEST_SOAK:-}${FENCED_TEST_FAULTS:-}" ] || minutes=60
 
+# ran_tests EVENTS succeeds if a package that passed had a test to run.
+ran_tests() { awk '/"Output":"ok / && !/\[no tests to run\]/ { ran = 1 } END { exit !ran }' "$1"; }
+
 # go_test DIR ARG...
 # The binary gets the limit as an argument, because the timer of go test includes the wait for a turn.
 go_test() {
-	local dir=$1
+	local dir=$1 events
 	shift
-	(cd "$dir" && "$gotestsum" --format pkgname --format-icons text --format-hide-empty-pkg --hide-summary skipped \
-		--jsonfile "$(mktemp "$tmp/events.XXXXXX")" -- \
+	events=$(mktemp "$tmp/events.XXXXXX")
+	if ! (cd "$dir" && "$gotestsum" --format pkgname --format-icons text --format-hide-empty-pkg --hide-summary skipped \
+		--jsonfile "$events" -- \
 		${RACE:+-race} "${turns[@]}" -shuffle=on -count=1 -timeout "$((3 * minutes))m" \
-		"$@" -args -test.timeout "${minutes}m") | "${filter[@]}" || status=1
+		"$@" -args -test.timeout "${minutes}m") | "${filter[@]}"; then
+		status=1
+	elif [[ " $* " = *' -run '* ]] && ! ran_tests "$events"; then # go test passes if its tests were renamed
+		echo "test: FAILED, no test matches: $*"
+		status=1
+	fi
 }
 
 # go_test_in DIR 'MODULE@VERSION...' ARG...: tests the module in DIR with other dependencies.

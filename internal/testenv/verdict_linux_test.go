@@ -27,6 +27,8 @@ func TestLastLineOfARunGivesTheVerdict(t *testing.T) {
 	noExamples := events("", "pass", "skipping the examples: "+missingMessage("postgres", "not found"))
 	quoted := events("TestQuotes", "pass", missingMessage("redis", "not found"))
 	failed := events("TestFailed", "fail", "")
+	matched := passed + events("", "pass", "ok  \tp\t0.1s")
+	unmatched := events("", "pass", "ok  \tp\t0.1s [no tests to run]")
 	for _, c := range []struct {
 		name, suite, events, require string
 		want                         string
@@ -43,6 +45,9 @@ func TestLastLineOfARunGivesTheVerdict(t *testing.T) {
 		{name: "examples", suite: "bench", events: passed + noExamples, want: incomplete + "install postgresql"},
 		{name: "a suite", suite: "debian13", want: incomplete + "unpack Valkey, Redis and PgBouncer with internal/testenv/debian13.sh"},
 		{name: "a required suite", suite: "debian13", require: "debian13", want: "FAILED", wantStatus: 1},
+		{name: "no test matches", suite: "rehearse", events: unmatched, want: "FAILED", wantStatus: 1},
+		{name: "no subtest matches", suite: "rehearse", events: passed + unmatched, want: "FAILED", wantStatus: 1},
+		{name: "one package has a match", suite: "rehearse", events: matched + unmatched, want: "passed"},
 		{name: "failed and incomplete", suite: "bench", events: failed + noRedis, want: "FAILED", wantStatus: 1},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -75,6 +80,43 @@ func TestRunPrintsNoTimeThatIncludesTheWaitForATurn(t *testing.T) {
 	}
 	if output, _ := runSuite(t, "bench", events("TestPassed", "pass", ""), ""); !strings.Contains(output, "\nPASS  p\n") {
 		t.Errorf("got\n%s\nwant the package without a time", output)
+	}
+}
+
+func TestRunNamesTheFiveSlowestPackagesByTheirOwnTime(t *testing.T) {
+	t.Parallel()
+	const ends = `{"Action":"output","Package":"waited","Output":"test: own time 9 s\n"}
+{"Action":"pass","Package":"waited","Elapsed":500}
+{"Action":"output","Package":"sixth","Output":"test: own time 0 s\n"}
+{"Action":"pass","Package":"sixth","Elapsed":600}
+{"Action":"pass","Package":"twice","Elapsed":20}
+{"Action":"pass","Package":"twice","Elapsed":30}
+{"Action":"fail","Package":"failed","Elapsed":100.2}
+{"Action":"pass","Package":"plain","Test":"TestPassed","Elapsed":39}
+{"Action":"pass","Package":"plain","Elapsed":39.9}
+{"Action":"pass","Package":"quick","Elapsed":1}
+`
+	const want = `test: 100 s for failed
+test: 50 s for twice, in 2 runs
+test: 40 s for plain
+test: 9 s for waited
+test: 1 s for quick
+`
+	output, _ := runSuite(t, "bench", ends, "")
+	if !strings.Contains(output, want) || strings.Contains(output, "sixth") {
+		t.Errorf("got\n%s\nwant only these packages:\n%s", output, want)
+	}
+}
+
+func TestTimedBinaryKeepsItsOutputAndStatus(t *testing.T) {
+	t.Parallel()
+	for _, status := range []int{0, 3} {
+		cmd := exec.CommandContext(t.Context(), "../../test/timed.sh", "sh", "-c", fmt.Sprint("echo output; exit ", status))
+		output, err := cmd.Output()
+		want := regexp.MustCompile(`^output\ntest: own time \d+ s\n$`)
+		if !want.Match(output) || cmd.ProcessState.ExitCode() != status {
+			t.Errorf("got %q and %v, want %s and status %d", output, err, want, status)
+		}
 	}
 }
 
