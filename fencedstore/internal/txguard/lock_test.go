@@ -8,9 +8,10 @@ import (
 	"github.com/fenced-go/fenced/internal/bridge"
 )
 
+func claim(id int64) claimByHand { return claimByHand{"postgres", fencedstore.Fence{ID: id}} }
+
 func TestClearedClaimsCastDoubtOnlyOnOlderLocks(t *testing.T) {
 	t.Parallel()
-	claim := func(id int64) claimByHand { return claimByHand{"postgres", fencedstore.Fence{ID: id}} }
 	s := claimSet{claims: map[claimByHand]bool{}}
 	older := bridge.Now()
 	for id := range int64(maxClaimsByHand + 1) {
@@ -24,6 +25,21 @@ func TestClearedClaimsCastDoubtOnlyOnOlderLocks(t *testing.T) {
 	}
 	if s.mayHave(claim(-1), bridge.Now()) {
 		t.Error("a new lock without a claim is in doubt, want it known")
+	}
+}
+
+func TestClaimsUpToTheLimitAreKnownExactly(t *testing.T) {
+	t.Parallel()
+	s := claimSet{claims: map[claimByHand]bool{}}
+	older := bridge.Now()
+	for id := range int64(maxClaimsByHand) {
+		s.add(claim(id))
+	}
+	if !s.mayHave(claim(0), bridge.Now()) {
+		t.Error("the first claim is forgotten, want it known")
+	}
+	if s.mayHave(claim(-1), older) {
+		t.Error("an older lock without a claim is in doubt, want it known")
 	}
 }
 
