@@ -171,9 +171,22 @@ func TestReadOnlyServerIsRefusedUntilThePoolFindsThePrimary(t *testing.T) {
 	config.DialFunc = func(ctx context.Context, network, _ string) (net.Conn, error) {
 		return new(net.Dialer).DialContext(ctx, network, *addr.Load())
 	}
+	payWithLateFence := func(db *sql.DB) error {
+		tx := must(db.BeginTx(t.Context(), nil))(t)
+		defer func() { _ = tx.Rollback() }()
+		if err := pay(ctx, tx, 1); err != nil {
+			return err
+		}
+		return tx.Commit()
+	}
 	for _, call := range []func(*sql.DB) error{
 		func(db *sql.DB) error { return must(mysql.NewSQL(db, nil))(t).Claim(t.Context(), fence("r", 1)) },
 		func(db *sql.DB) error { return pay(ctx, db, 1) },
+		// An open transaction cannot change its connection, so only the retry finds the primary.
+		func(db *sql.DB) error {
+			wantClass(t, "a late fence", payWithLateFence(db), mysql.ErrReadOnly)
+			return payWithLateFence(db)
+		},
 		// The former primary has no mark of this resource.
 		func(db *sql.DB) error { return must(mysql.NewSQL(db, nil))(t).Claim(t.Context(), fence("new", 2)) },
 		func(db *sql.DB) error { return pay(fencedstore.NewContext(t.Context(), fence("new", 2)), db, 1) },

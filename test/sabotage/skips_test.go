@@ -37,6 +37,19 @@ var skips = []sabotage{
 		caught: []catch{{nestingPkg, "TestOnlyADoubtfulLockNeedsASecondConnection"}},
 	},
 	{
+		name:   "a fence that needs no lookup is checked beside one that does",
+		file:   "fencedstore/postgres/internal/pgguard/snapshot.go",
+		text:   "optional = append(optional, f)",
+		caught: []catch{{nestingPkg, "TestOlderLockIsCheckedBesideALookedUpOne"}},
+	},
+	{
+		name:   "a savepoint that is sent ahead of the guard counts",
+		file:   "fencedstore/internal/txguard/tracker.go",
+		text:   "if next.Savepoints {",
+		by:     "if false {",
+		caught: []catch{{postgresPkg, "TestWrappersOnRepo/SavepointBeforeATableLockKeepsTheFence"}},
+	},
+	{
 		name:   "row mode checks the fence of a leader",
 		file:   "fencedstore/postgres/internal/rowmode/table.go",
 		text:   "return pgsql.GuardIfPermitted(fs)",

@@ -43,6 +43,36 @@ func readOnlyTransactionImportsASnapshot(w Client) {
 	}
 }
 
+func transactionWritesAfterItImportsASnapshot(w Client) {
+	ctx, _ := w.lock(w.deadline(), "r", 1)
+	var snapshot string
+	check(w.T, w.Bare().mustBegin(ctx, repeatableRead).Scan(ctx, "SELECT pg_export_snapshot()", &snapshot))
+	w.Want("the write", w.inTxOptions(ctx, repeatableRead, func(tx Handle) error {
+		check(w.T, tx.Exec(ctx, "SET TRANSACTION SNAPSHOT '"+snapshot+"'"))
+		return tx.Exec(ctx, PayOne)
+	}), nil)
+	w.WantBalance(99)
+}
+
+// The wrapper sends the savepoint and the table lock ahead of the guard. If the server then rejects
+// the whole string, the caller's ROLLBACK TO finds that early savepoint, and drops the guard.
+func savepointBeforeATableLockKeepsTheFence(w Client) {
+	ctx, lease := w.lock(w.deadline(), "r", 1)
+	err := w.inTxOptions(ctx, repeatableRead, func(tx Handle) error {
+		if tx.Exec(ctx, "SAVEPOINT a; LOCK account; UPDATE") == nil {
+			w.T.Error("got nil, want a syntax error")
+		}
+		check(w.T, tx.Exec(ctx, "ROLLBACK TO a"))
+		lease.lost.Store(true)
+		w.Hold(w.deadline(), "r", 2)
+		return tx.Exec(ctx, PayOne)
+	})
+	if sqlState(err) != "40001" { // the successor's claim is newer than the snapshot
+		w.T.Errorf("got %v, want a serialization failure", err)
+	}
+	w.WantBalance(100)
+}
+
 func handleMayBeWrappedTwice(w Client) {
 	c, err := fencedpg.NewConnector(dsnConnector{w.DB.Driver(), w.URL}, nil)
 	check(w.T, err)
