@@ -19,7 +19,10 @@ import (
 
 // Server is an in-process Redis on a free port of 127.0.0.1. Its keys expire in real time. Start
 // three Servers to test a quorum.
-type Server struct{ mini *miniredis.Miniredis }
+type Server struct {
+	mini  *miniredis.Miniredis
+	clock *expiryClock
+}
 
 // Start starts a Server that ends with the test. It is for tests; a program
 // uses [NewServer].
@@ -43,9 +46,13 @@ func NewServer() (*Server, error) {
 	if err != nil {
 		return nil, fmt.Errorf("locktest: start a server: %w", err)
 	}
-	mini.ClockTTL(true)
-	mini.Server().SetPreHook(serverInfoHook())
-	return &Server{mini}, nil
+	clock := &expiryClock{mini: mini, last: time.Now()}
+	answerInfo := serverInfoHook()
+	mini.Server().SetPreHook(func(peer *server.Peer, cmd string, args ...string) bool {
+		clock.beforeCommand(peer)
+		return answerInfo(peer, cmd, args...)
+	})
+	return &Server{mini: mini, clock: clock}, nil
 }
 
 // serverInfoHook returns a hook that answers "INFO server" with a unique run_id and a day of
@@ -133,13 +140,19 @@ func (s *Server) hasReservedFences(key string) bool {
 	return isLock && lockErr == nil && counterErr == nil && !strings.HasPrefix(fenceAndLabel, counter+":")
 }
 
+// keys returns all keys that have not expired.
+func (s *Server) keys() []string {
+	s.clock.advance()
+	return s.mini.Keys()
+}
+
 var tagEscaper = strings.NewReplacer("%", "%25", "{", "%7B", "}", "%7D")
 
 // lockKeys returns the lock keys of resource under any prefix. Matching by suffix is safe, because
 // prefixes cannot contain braces.
 func (s *Server) lockKeys(resource string) []string {
 	var locks []string
-	for _, key := range s.mini.Keys() {
+	for _, key := range s.keys() {
 		if strings.HasSuffix(key, "{"+tagEscaper.Replace(resource)+"}:lock") {
 			locks = append(locks, key)
 		}
@@ -207,5 +220,5 @@ func (s *Server) Wipe() {
 	for time.Now().UnixMicro() == start {
 		time.Sleep(time.Millisecond)
 	}
-	s.endLocks(s.mini.Keys(), s.mini.FlushAll)
+	s.endLocks(s.keys(), s.mini.FlushAll)
 }
