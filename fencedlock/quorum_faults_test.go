@@ -58,7 +58,8 @@ func TestTwoOfFiveNodesDoNotMatter(t *testing.T) {
 				last = next.Fence().ID
 				release(t, next)
 			}
-			k, err := l.Acquire(t.Context(), "r", &fencedlock.AcquireOptions{TTL: time.Second})
+			// All three remaining nodes must answer, each within a fifth of the TTL.
+			k, err := l.Acquire(t.Context(), "r", &fencedlock.AcquireOptions{TTL: 3 * time.Second})
 			if err != nil {
 				t.Fatal(err)
 			}

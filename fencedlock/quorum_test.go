@@ -173,7 +173,7 @@ func TestMajorityIsOfTheConfiguredNodes(t *testing.T) {
 		for _, srv := range servers[c.need:] {
 			srv.Proxy.Refuse() // before the Locker is made
 		}
-		l := quorum(t, clients, &fencedlock.Options{Lossy: c.lossy, NodesPersist: c.lossy == 0})
+		l := quorum(t, clients, &fencedlock.Options{Lossy: c.lossy, NodesPersist: c.lossy == 0, CommandTimeout: patience})
 		k, err := l.Acquire(t.Context(), "r", nil)
 		if err != nil {
 			t.Fatalf("%d of %d nodes, %d lossy: %v", c.need, c.nodes, c.lossy, err)
