@@ -32,11 +32,14 @@ func (c *expiryClock) beforeCommand(peer *server.Peer) {
 	}
 }
 
-// advance shortens all TTLs by the time since its last call. It waits for a running script.
+// advance shortens all TTLs by the time since its last call.
 func (c *expiryClock) advance() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	// Wait for a running script first. Otherwise the wait would count against a TTL that is set next.
+	c.mini.Lock()
 	now := time.Now()
+	c.mini.Unlock()
 	if now.After(c.last) { // the clock of a synctest bubble is in the past
 		c.mini.FastForward(now.Sub(c.last))
 		c.last = now

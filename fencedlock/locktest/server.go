@@ -213,6 +213,9 @@ func (s *Server) Steal(tb testing.TB, resource string) fencedstore.Fence {
 
 // Wipe deletes all data, like a restart of a Redis without persistence. It may block for half a
 // second; [Server.Steal] explains why.
+//
+// The Server keeps its uptime, as after FLUSHALL. In a quorum it therefore votes again at once,
+// unlike a restarted Redis.
 func (s *Server) Wipe() {
 	// Without its counter, the next fence comes from the clock alone. On Windows, the clock can stand
 	// still for 15.6 ms, so wait for its next tick.
