@@ -28,7 +28,8 @@ step() { printf '== %s (%s s)\n' "$*" "$SECONDS"; }
 turns=(-p 1)
 filter=(cat)
 if command -v flock >/dev/null; then
-	turns=(-p 4 -exec "flock -o '$tmp/turn' '$PWD/test/timed.sh'")
+	ln -s "$PWD/test/timed.sh" "$tmp" # -exec cannot escape a quote in the clone's path
+	turns=(-p 4 -exec "flock -o '$tmp/turn' '$tmp/timed.sh'")
 	filter=(sed -uE 's/^((PASS|FAIL) +[^ ]+) \([^)]*\)/\1/') # times would include the wait
 fi
 cores=$(getconf _NPROCESSORS_ONLN)
