@@ -3,6 +3,7 @@ package httpfence_test
 import (
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"mime/multipart"
 	"net/http"
@@ -22,46 +23,71 @@ func openUpload(upload *multipart.FileHeader) error {
 	return file.Close()
 }
 
+func isDeleted(upload *multipart.FileHeader) bool {
+	return errors.Is(openUpload(upload), fs.ErrNotExist)
+}
+
+type uploadServer struct {
+	requires      int // the layers of Require around the handler
+	http2, panics bool
+}
+
+// upload posts a form, reads the whole response, and returns the server's temporary file.
+func (s uploadServer) upload(t *testing.T) *multipart.FileHeader {
+	t.Helper()
+	const body = "--b\r\nContent-Disposition: form-data; name=f; filename=f\r\n\r\ncontent\r\n--b--\r\n"
+	var parsed *multipart.Form
+	var h http.Handler = http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		if err := r.ParseMultipartForm(1); err != nil {
+			t.Errorf("got %v, want a form", err)
+		}
+		parsed = r.MultipartForm
+		if s.panics {
+			panic("after the upload")
+		}
+	})
+	for range s.requires {
+		h = httpfence.Require(nil, h)
+	}
+	forms := make(chan *multipart.Form, 1)
+	url, _, client := serveProtocol(t, s.http2, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		recovering(h)(w, r)
+		if err := openUpload(parsed.File["f"][0]); err != nil {
+			t.Errorf("outer middleware got %v, want the file", err)
+		}
+		forms <- parsed
+	}))
+	req, err := http.NewRequestWithContext(fenced(t), http.MethodPost, url, strings.NewReader(body))
+	wantErr(t, err, nil)
+	req.Header.Set("Content-Type", "multipart/form-data; boundary=b")
+	resp, err := client.Do(req)
+	wantErr(t, err, nil)
+	_, err = io.Copy(io.Discard, resp.Body)
+	wantErr(t, err, nil)
+	wantErr(t, resp.Body.Close(), nil)
+	form := <-forms
+	t.Cleanup(func() { wantErr(t, form.RemoveAll(), nil) })
+	return form.File["f"][0]
+}
+
 func TestUploadsTemporaryFileLastsAsLongAsItsRequest(t *testing.T) {
 	t.Parallel()
-	const form = "--b\r\nContent-Disposition: form-data; name=f; filename=f\r\n\r\ncontent\r\n--b--\r\n"
-	for _, c := range []struct {
-		requires      int
-		http2, panics bool
-	}{{requires: 0}, {requires: 1}, {requires: 2}, {requires: 1, http2: true}, {requires: 1, panics: true}} {
-		t.Run(fmt.Sprintf("%+v", c), func(t *testing.T) {
+	for _, server := range []uploadServer{{requires: 0}, {requires: 1}, {requires: 2}, {requires: 1, panics: true}} {
+		t.Run(fmt.Sprintf("%+v", server), func(t *testing.T) {
 			t.Parallel()
-			var parsed *multipart.FileHeader
-			var h http.Handler = http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
-				if err := r.ParseMultipartForm(1); err != nil {
-					t.Errorf("got %v, want a form", err)
-				}
-				parsed = r.MultipartForm.File["f"][0]
-				if c.panics {
-					panic("after the upload")
-				}
-			})
-			for range c.requires {
-				h = httpfence.Require(nil, h)
-			}
-			uploads := make(chan *multipart.FileHeader, 1)
-			url, _, client := serveProtocol(t, c.http2, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-				recovering(h)(w, r)
-				if err := openUpload(parsed); err != nil {
-					t.Errorf("outer middleware got %v, want the file", err)
-				}
-				uploads <- parsed
-			}))
-			req, err := http.NewRequestWithContext(fenced(t), http.MethodPost, url, strings.NewReader(form))
-			wantErr(t, err, nil)
-			req.Header.Set("Content-Type", "multipart/form-data; boundary=b")
-			resp, err := client.Do(req)
-			wantErr(t, err, nil)
-			wantErr(t, resp.Body.Close(), nil)
-			upload := <-uploads
-			testenv.Eventually(t, 20*time.Second, "the file is deleted", func() bool {
-				return errors.Is(openUpload(upload), fs.ErrNotExist)
-			})
+			upload := server.upload(t)
+			testenv.Eventually(t, 20*time.Second, "the file is deleted", func() bool { return isDeleted(upload) })
 		})
+	}
+}
+
+// The HTTP/2 server of Go 1.26 deletes the file before it ends the response. That of Go 1.27.3 never
+// deletes it, even for a bare handler, because it gives the handler a copy of its request.
+func TestUploadsTemporaryFileOnHTTP2LastsAsLongAsWithoutRequire(t *testing.T) {
+	t.Parallel()
+	want := isDeleted(uploadServer{http2: true}.upload(t))
+	got := isDeleted(uploadServer{http2: true, requires: 1}.upload(t))
+	if got != want {
+		t.Errorf("the file is deleted: got %t, want %t as without Require", got, want)
 	}
 }
