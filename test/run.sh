@@ -372,7 +372,8 @@ tests_that_call() {
 
 # The tests of s3compat that use a real server, on Ceph RGW.
 suite_ceph() {
-	FENCED_TEST_MODE=url go_test . -exec "'$PWD/internal/testenv/ceph.sh'" -p 1 \
+	ln -sf "$PWD/internal/testenv/ceph.sh" "$tmp" # -exec cannot escape a quote in the clone's path
+	FENCED_TEST_MODE=url go_test . -exec "'$tmp/ceph.sh'" -p 1 \
 		-run "$(tests_that_call testenv.NewS3 fencedstore/s3compat)" ./fencedstore/s3compat
 }
 
