@@ -52,9 +52,10 @@ var plainHandlers = map[string]http.HandlerFunc{
 		w.WriteHeader(http.StatusCreated)
 		w.Header()["Kept"][0] = "2"
 	},
-	"body-not-allowed": func(w http.ResponseWriter, _ *http.Request) {
+	"body-not-allowed": func(w http.ResponseWriter, r *http.Request) {
 		w.WriteHeader(http.StatusNoContent)
-		if _, err := fmt.Fprint(w, "body"); err == nil {
+		_, err := fmt.Fprint(w, "body")
+		if err == nil && r.Method != http.MethodPost { // after a POST, Require forgives the body
 			panic("the write succeeded")
 		}
 	},

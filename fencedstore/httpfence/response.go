@@ -137,8 +137,9 @@ func (r *response) Write(p []byte) (int, error) {
 	r.start(implicitStatus)
 	holdsBack := r.isWatched() && !r.returned
 	if holdsBack && !allowsBody(r.status) && len(p) > 0 && isWrite(r.req) {
-		// net/http would refuse p too, but only after we had sent it the complete response.
-		return 0, http.ErrBodyNotAllowed
+		// Drop the forbidden body. Passing it on would complete the response before a late refusal.
+		// An error could make the handler roll back, while its client still gets this status.
+		return len(p), nil
 	}
 	r.room -= int64(len(p))
 	if holdsBack && r.room >= 0 {

@@ -4,7 +4,6 @@ import (
 	"bufio"
 	"bytes"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
 	"maps"
@@ -205,22 +204,19 @@ func TestHeldResponsesAgreeWithBareOnes(t *testing.T) {
 
 func TestLateRefusalArrivesAfterAWriteThatTheHeaderDoesNotAllow(t *testing.T) {
 	t.Parallel()
-	for body, c := range map[string]struct {
-		begin func(http.ResponseWriter)
-		want  error
-	}{
-		"204":     {func(w http.ResponseWriter) { w.WriteHeader(http.StatusNoContent) }, http.ErrBodyNotAllowed},
-		"304":     {func(w http.ResponseWriter) { w.WriteHeader(http.StatusNotModified) }, http.ErrBodyNotAllowed},
-		"unknown": {func(w http.ResponseWriter) { w.Header().Set("Content-Length", "-1") }, nil},
-		"invalid": {func(w http.ResponseWriter) { w.Header().Set("Content-Length", "two") }, nil},
+	for body, begin := range map[string]func(http.ResponseWriter){
+		"204":     func(w http.ResponseWriter) { w.WriteHeader(http.StatusNoContent) },
+		"304":     func(w http.ResponseWriter) { w.WriteHeader(http.StatusNotModified) },
+		"unknown": func(w http.ResponseWriter) { w.Header().Set("Content-Length", "-1") },
+		"invalid": func(w http.ResponseWriter) { w.Header().Set("Content-Length", "two") },
 	} {
 		for name, start := range abortHiders {
 			t.Run(body+", "+name, func(t *testing.T) {
 				t.Parallel()
 				url := start(t, httpfence.Require(nil, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-					c.begin(w)
-					if err := json.NewEncoder(w).Encode(nil); !errors.Is(err, c.want) {
-						t.Errorf("the write: got %v, want %v", err, c.want)
+					begin(w)
+					if err := json.NewEncoder(w).Encode(nil); err != nil {
+						t.Errorf("the write: got %v, want no error", err)
 					}
 					httpfence.WriteError(w, stale)
 				})))

@@ -54,6 +54,8 @@ const (
 // router instead. Use an http.ServeMux to send the routes that write to Require(resource, router),
 // and all others straight to the router.
 //
+// If the request is a write, the wrapped writer drops a body after status 204 or 304 without an error.
+//
 // The wrapped writer does not use sendfile. It also keeps http.MaxBytesReader from closing the
 // connection after an oversized request. To have the connection closed, put http.MaxBytesHandler
 // around Require.
