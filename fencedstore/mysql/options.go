@@ -35,6 +35,7 @@ type Options struct {
 	// Logger gets a warning for each eviction, and the findings of Check. Nil means slog.Default().
 	Logger *slog.Logger
 	// Hooks, if not nil, is notified of evictions.
+	// If Evicted is set, the store copies the struct. Otherwise you may set it before the first claim.
 	Hooks *Hooks
 }
 
@@ -66,8 +67,9 @@ func (opts *Options) withDefaults() (Options, error) {
 	err := cmp.Or(pkg.CheckDuration("LockTimeout", o.LockTimeout), pkg.CheckDuration("EvictAfter", o.EvictAfter))
 	o.LockTimeout = cmp.Or(o.LockTimeout, DefaultLockTimeout)
 	o.EvictAfter = cmp.Or(o.EvictAfter, DefaultEvictAfter)
-	if o.Hooks != nil {
-		o.Hooks = new(*o.Hooks) // the caller may reuse its struct
+	// The caller may reuse a filled struct, or fill an empty one later.
+	if o.Hooks != nil && o.Hooks.Evicted != nil {
+		o.Hooks = new(*o.Hooks)
 	}
 	return o, err
 }

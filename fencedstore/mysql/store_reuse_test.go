@@ -25,6 +25,19 @@ func TestEvictionIsReportedAfterHooksAndFenceAreReused(t *testing.T) {
 	}
 }
 
+func TestHookThatIsAssignedAfterNewIsCalled(t *testing.T) {
+	t.Parallel()
+	hooks := &mysql.Hooks{}
+	s := newService(t).with(mysql.Options{EvictAfter: time.Millisecond, Hooks: hooks})
+	calls := 0
+	hooks.Evicted = func(context.Context, mysql.Eviction) { calls++ }
+	s.paused(s.hold("late hook", 1), 1)
+	check(t, s.takeOver("late hook", 2))
+	if calls != 1 {
+		t.Errorf("got %d calls of the hook, want 1", calls)
+	}
+}
+
 func TestHandleConnectsAfterItsDSNIsReused(t *testing.T) {
 	t.Parallel()
 	s := newService(t)

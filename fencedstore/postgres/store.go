@@ -104,6 +104,7 @@ type Options struct {
 	// slog.Default(). Setting Logger also makes [Store.Check] log the findings of CheckDurability.
 	Logger *slog.Logger
 	// Hooks, if not nil, are notified when a claim evicts an older holder.
+	// If Evicted is set, the store copies the struct. Otherwise you may set it before the first claim.
 	Hooks *Hooks
 }
 
@@ -141,8 +142,9 @@ func (opts *Options) withDefaults() (Options, error) {
 	if c.ClaimDB != nil && storekit.IsNil(c.ClaimDB) {
 		return Options{}, pkg.Invalid("ClaimDB", "is a nil pointer")
 	}
-	if c.Hooks != nil {
-		c.Hooks = new(*c.Hooks) // the caller may reuse its struct
+	// The caller may reuse a filled struct, or fill an empty one later.
+	if c.Hooks != nil && c.Hooks.Evicted != nil {
+		c.Hooks = new(*c.Hooks)
 	}
 	return c, nil
 }

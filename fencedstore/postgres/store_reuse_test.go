@@ -1,6 +1,7 @@
 package postgres_test
 
 import (
+	"context"
 	"database/sql"
 	"database/sql/driver"
 	"testing"
@@ -41,6 +42,20 @@ func TestEvictionIsReportedAfterHooksAndFenceAreReused(t *testing.T) {
 	buf.Overwrite()
 	if len(s.Evictions) != 1 || s.Evictions[0].Fence != want {
 		t.Errorf("got the evictions %v, want one by %v", s.Evictions, want)
+	}
+}
+
+func TestHookThatIsAssignedAfterNewIsCalled(t *testing.T) {
+	t.Parallel()
+	first, pool := pgtest.SetUp(t)
+	pgtest.BeginGuarded(t, pool, pgtest.Claim(t, first, t.Name(), 1))
+	hooks := &postgres.Hooks{}
+	s := pgtest.NewSuccessor(t, pool, func(opts *postgres.Options) { opts.Hooks = hooks })
+	calls := 0
+	hooks.Evicted = func(context.Context, postgres.Eviction) { calls++ }
+	pgtest.Must(t, s.TakeOver(t.Context(), pgtest.NewFence(t.Name(), 2)))
+	if calls != 1 {
+		t.Errorf("got %d calls of the hook, want 1", calls)
 	}
 }
 
