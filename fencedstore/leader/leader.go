@@ -73,6 +73,8 @@ type Options struct {
 
 // Fencer issues the fences of one resource. It is safe for concurrent use. Each new fence makes the
 // earlier ones stale, so get one fence when you become the leader, and share it.
+//
+// A Fencer gives none of the warnings of a fencedlock.Locker, such as "the lock guarded no write".
 type Fencer struct {
 	resource string
 	stores   []fencedstore.Claimer

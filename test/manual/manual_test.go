@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/redis/go-redis/v9"
 	"gorm.io/driver/postgres"
@@ -37,6 +38,7 @@ type bank struct {
 	url    string
 	rdb    *redis.Client
 	db     *sql.DB
+	store  *fencedpg.SQLStore
 	pool   *pgxpool.Pool
 	locker *fencedlock.Locker
 }
@@ -51,7 +53,7 @@ func newBank(t *testing.T) bank {
 		SELECT fencedstore.protect_by('account', 'id', 'account/')`)
 	b := bank{url: server.DirectURL(name), rdb: redis.NewClient(&redis.Options{Addr: testenv.NewRedis(t).Addr()})}
 	var err error
-	b.db, b.locker, err = connect(b.url, b.rdb)
+	b.db, b.store, b.locker, err = connect(b.url, b.rdb)
 	must(t, err)
 	t.Cleanup(func() { _ = errors.Join(b.locker.Close(), b.rdb.Close(), b.db.Close()) })
 	b.pool, err = pgxpool.New(t.Context(), b.url)
@@ -80,7 +82,7 @@ func TestEachHandleGuardsItsWrites(t *testing.T) {
 	must(t, charge(t.Context(), b.locker, gormDB))
 	b.wantBalances(t, "80 110")
 
-	repo, locker, err := wrapPool(b.pool, b.rdb)
+	repo, store, locker, err := wrapPool(b.pool, b.rdb)
 	must(t, err)
 	defer func() { _ = locker.Close() }()
 	must(t, locker.Do(t.Context(), "account/7", nil, func(ctx context.Context, _ fencedstore.Fence) error {
@@ -88,6 +90,17 @@ func TestEachHandleGuardsItsWrites(t *testing.T) {
 		return err
 	}))
 	b.wantBalances(t, "79 110")
+
+	names := []string{"account/7"}
+	must(t, fencedlock.DoTx(t.Context(), b.locker, b.store, names, nil, func(ctx context.Context, tx *sql.Tx) error {
+		_, err := tx.ExecContext(ctx, payOne)
+		return err
+	}))
+	must(t, fencedlock.DoTx(t.Context(), locker, store, names, nil, func(ctx context.Context, tx pgx.Tx) error {
+		_, err := tx.Exec(ctx, payOne)
+		return err
+	}))
+	b.wantBalances(t, "77 110")
 }
 
 func TestLeaderOutlastsAFailedTask(t *testing.T) {

@@ -24,27 +24,27 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/redisstore"
 )
 
-func connect(url string, rdb *redis.Client) (*sql.DB, *fencedlock.Locker, error) {
+func connect(url string, rdb *redis.Client) (*sql.DB, *fencedpg.SQLStore, *fencedlock.Locker, error) {
 	db, err := fencedpg.OpenSQL("pgx", url, nil) // was sql.Open("pgx", url)
 	if err != nil {
-		return nil, nil, err
+		return nil, nil, nil, err
 	}
 	store, err := fencedpg.NewSQL(db, nil)
 	if err != nil {
-		return nil, nil, err
+		return nil, nil, nil, err
 	}
 	locker, err := fencedlock.New(rdb, &fencedlock.Options{Stores: []fencedstore.Claimer{store}, Logger: slog.Default()})
-	return db, locker, err
+	return db, store, locker, err
 }
 
-func wrapPool(pool *pgxpool.Pool, rdb *redis.Client) (*fencedpg.Repo, *fencedlock.Locker, error) {
+func wrapPool(pool *pgxpool.Pool, rdb *redis.Client) (*fencedpg.Repo, *fencedpg.Store, *fencedlock.Locker, error) {
 	store, err := fencedpg.New(pool, nil)
 	if err != nil {
-		return nil, nil, err
+		return nil, nil, nil, err
 	}
 	repo := store.RepoWith(&fencedpg.RepoOptions{AllowUnfenced: true}) // with nil, every query needs a lock
 	locker, err := fencedlock.New(rdb, &fencedlock.Options{Stores: []fencedstore.Claimer{store}, Logger: slog.Default()})
-	return repo, locker, err
+	return repo, store, locker, err
 }
 
 // Account is a model of GORM.

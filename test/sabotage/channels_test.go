@@ -16,6 +16,13 @@ var channels = []sabotage{
 		caught: []catch{{doTxPkg, "TestContextIsRefusedBesideTheTransaction"}},
 	},
 	{
+		name:   "DoTx learns of a refused query",
+		file:   "internal/bridge/lease.go",
+		text:   "l.WarnOfQueryOutsideTx()",
+		by:     "_ = l",
+		caught: []catch{{doTxPkg, "TestIgnoredRefusalIsLogged"}},
+	},
+	{
 		name:   "a lock learns of its guards",
 		file:   "internal/bridge/guards.go",
 		text:   "w.guarded.Store(true)",

@@ -1,0 +1,192 @@
+package dotx_test
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"log/slog"
+	"strings"
+	"testing"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/redis/go-redis/v9"
+
+	"github.com/fenced-go/fenced/fencedlock"
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/internal/testenv"
+)
+
+const (
+	unusedWarning  = "the lock guarded no write"
+	refusalWarning = "a query was refused"
+	audit          = "INSERT INTO account SELECT max(id) + 1, 0 FROM account"
+)
+
+// useLogger gives the client a new Locker with default options. logger may be nil.
+func (c *client) useLogger(t *testing.T, s site, logger *slog.Logger) {
+	t.Helper()
+	must(t, c.locker.Close())
+	rdb := redis.NewClient(&redis.Options{Addr: s.redis.DirectAddr()})
+	t.Cleanup(func() { _ = rdb.Close() })
+	var err error
+	c.locker, err = fencedlock.New(rdb, &fencedlock.Options{Stores: []fencedstore.Claimer{c.store}, Logger: logger})
+	must(t, err)
+}
+
+// newLog gives the client an empty log, and unused quotas of warnings.
+func (c *client) newLog(t *testing.T, s site) *testenv.Log {
+	t.Helper()
+	log := new(testenv.Log)
+	c.useLogger(t, s, log.Logger())
+	return log
+}
+
+func wantWarnings(t *testing.T, what string, log *testenv.Log, unused, refusals int) {
+	t.Helper()
+	got := log.String()
+	if strings.Count(got, unusedWarning) != unused || strings.Count(got, refusalWarning) != refusals {
+		t.Errorf("%s: got the log %q, want %d of %q and %d of %q", what, got, unused, unusedWarning, refusals, refusalWarning)
+	}
+}
+
+// depositAndAudit deposits through tx, and ignores the error of a repository on the wrapped handle.
+func (c *client) depositAndAudit(ctx context.Context, tx handle) error {
+	_ = c.db.exec(ctx, audit)
+	return tx.exec(ctx, deposit)
+}
+
+func TestUnguardedRepositoryGetsAWarningAsUnderDo(t *testing.T) {
+	forEach(t, allWays, func(t *testing.T, w way) {
+		s := newSite(t)
+		c := s.open(t, w, config{})
+		bare, err := sql.Open("pgx", s.url())
+		must(t, err)
+		defer func() { _ = bare.Close() }()
+		wrapped := s.open(t, sqlQuick, config{}).db
+		outer := t.Context()
+		for name, save := range map[string]func(context.Context) error{
+			"bare pool":       func(ctx context.Context) error { return sqlHandle{db: bare}.exec(ctx, deposit) },
+			"dropped context": func(context.Context) error { return wrapped.exec(outer, deposit) },
+		} {
+			for _, names := range [][]string{one, two} {
+				log := c.newLog(t, s)
+				must(t, c.locker.DoMany(outer, names, nil, func(ctx context.Context, _ []fencedstore.Fence) error { return save(ctx) }))
+				wantWarnings(t, name+" under DoMany", log, 1, 0)
+
+				log = c.newLog(t, s)
+				must(t, c.doTx(outer, names, func(ctx context.Context, _ handle) error { return save(ctx) }))
+				wantWarnings(t, name+" under DoTx", log, 1, 0)
+				if got := log.String(); !strings.Contains(got, "through tx") || strings.Contains(got, "AcquireOptions.Stores") {
+					t.Errorf("%s: got %q, want the advice for DoTx", name, got)
+				}
+			}
+		}
+		s.wantBalance(t, "108")
+	})
+}
+
+func TestIgnoredRefusalIsLogged(t *testing.T) {
+	forEach(t, allWays, func(t *testing.T, w way) {
+		s := newSite(t)
+		c := s.open(t, w, config{})
+		for name, fn := range map[string]work{
+			"beside a deposit": c.depositAndAudit,
+			"alone": func(ctx context.Context, _ handle) error {
+				_ = c.db.scan(ctx, new(int), balance)
+				return nil
+			},
+			"under an inner lock": func(ctx context.Context, _ handle) error {
+				_ = c.do(ctx, []string{"audit"}, statements(audit))
+				return nil
+			},
+		} {
+			for _, names := range [][]string{one, two} {
+				log := c.newLog(t, s)
+				must(t, c.doTx(t.Context(), names, fn))
+				must(t, c.doTx(t.Context(), names, fn)) // a name gets one warning a day
+				wantWarnings(t, name, log, 0, 1)
+			}
+		}
+		s.wantBalance(t, "104")
+		if got := s.query(t, "SELECT count(*) FROM account"); got != "4" {
+			t.Errorf("got %s rows, want 4", got)
+		}
+	})
+}
+
+// This test is not parallel, because it replaces the default logger.
+func TestEarlyReturnsHideNoRefusalWithoutALogger(t *testing.T) {
+	s := newSite(t)
+	c := s.open(t, sqlQuick, config{})
+	c.useLogger(t, s, nil)
+	log := testenv.CaptureDefaultLog(t)
+	for i := range 12 {
+		must(t, c.doTx(t.Context(), []string{fmt.Sprint("account/", i)}, statements()))
+	}
+	must(t, c.doTx(t.Context(), one, c.depositAndAudit))
+	wantWarnings(t, "twelve early returns and a refusal", log, 10, 1)
+}
+
+func TestAnyQueryThroughTxPreventsTheWarning(t *testing.T) {
+	forEach(t, allWays, func(t *testing.T, w way) {
+		s := newSite(t)
+		c := s.open(t, w, config{})
+		outer := t.Context()
+		for name, fn := range map[string]work{
+			"write":               statements(deposit),
+			"read":                func(ctx context.Context, tx handle) error { return tx.scan(ctx, new(int), balance) },
+			"without the context": func(_ context.Context, tx handle) error { return tx.exec(outer, deposit) },
+			"after a restart":     statements("SET TRANSACTION ISOLATION LEVEL SERIALIZABLE", deposit),
+			"with its own commit": func(ctx context.Context, tx handle) error { return errors.Join(tx.exec(ctx, deposit), tx.commit(ctx)) },
+			"beside WithoutFences": func(ctx context.Context, tx handle) error {
+				_ = c.db.exec(fencedstore.WithoutFences(ctx), audit)
+				return tx.exec(ctx, deposit)
+			},
+		} {
+			log := c.newLog(t, s)
+			must(t, c.doTx(outer, one, fn))
+			must(t, c.locker.Do(outer, "a leader", nil, func(ctx context.Context, _ fencedstore.Fence) error { return c.doTx(ctx, two, fn) }))
+			wantWarnings(t, name, log, 0, 0)
+		}
+	})
+}
+
+func TestOtherCallsOfPgxPreventTheWarning(t *testing.T) {
+	forEach(t, []way{pgxQuick, pgxOrdinary}, func(t *testing.T, w way) {
+		s := newSite(t)
+		c := s.open(t, w, config{})
+		for name, fn := range map[string]func(context.Context, pgx.Tx) error{
+			"batch": func(ctx context.Context, tx pgx.Tx) error {
+				var batch pgx.Batch
+				batch.Queue(deposit)
+				return tx.SendBatch(ctx, &batch).Close()
+			},
+			"Conn": func(ctx context.Context, tx pgx.Tx) error { return pgxHandle{db: tx.Conn()}.exec(ctx, deposit) },
+			"CopyFrom": func(ctx context.Context, tx pgx.Tx) error {
+				_, err := tx.CopyFrom(ctx, pgx.Identifier{"account"}, []string{"id", "balance"}, pgx.CopyFromRows([][]any{{5, 0}}))
+				return err
+			},
+			"savepoint": func(ctx context.Context, tx pgx.Tx) error {
+				return pgx.BeginFunc(ctx, tx, func(nested pgx.Tx) error { return statements(deposit).onPgx(ctx, nested) })
+			},
+		} {
+			log := c.newLog(t, s)
+			must(t, fencedlock.DoTx(t.Context(), c.locker, c.pgxStore, one, nil, fn))
+			wantWarnings(t, name, log, 0, 0)
+		}
+	})
+}
+
+func TestFailureBeforeTheFirstQueryGetsNoWarning(t *testing.T) {
+	forEach(t, allWays, func(t *testing.T, w way) {
+		s := newSite(t)
+		c := s.open(t, w, config{})
+		log := c.newLog(t, s)
+		err := c.doTx(t.Context(), one, func(context.Context, handle) error { return errWork })
+		if !errors.Is(err, errWork) {
+			t.Errorf("got %v, want %v", err, errWork)
+		}
+		wantWarnings(t, "a failure", log, 0, 0)
+	})
+}
