@@ -95,3 +95,16 @@ func TestRevisionChangesWhenAFenceMayBeAdded(t *testing.T) {
 		t.Errorf("without fences: got %v, want the zero value", got)
 	}
 }
+
+func TestContextDoesNotCopyAnOversizedFence(t *testing.T) {
+	huge := testenv.Oversized()
+	for name, f := range map[string]fencedstore.Fence{
+		"Resource": {Resource: huge, ID: 1, Holder: "h"},
+		"Holder":   {Resource: "r", ID: 1, Holder: huge},
+	} {
+		testenv.WantRefusalWithoutCopy(t, name, fencedstore.ErrInvalidFence, func() error {
+			carried, _ := fencedstore.FromContext(fencedstore.NewContext(t.Context(), f))
+			return carried.Validate()
+		})
+	}
+}

@@ -28,6 +28,9 @@ func newTenures(inner []Tenure, parent *tenures) *tenures {
 	ts.inner = append(ts.single[:0], inner...)
 	for i := range ts.inner {
 		f := &ts.inner[i].Fence
+		if len(f.Resource) > MaxResource || len(f.Holder) > MaxHolder {
+			continue // every store refuses this fence for its length
+		}
 		// Both copies share one allocation. The space forces a copy even if a string is empty.
 		both := f.Resource + " " + f.Holder
 		f.Resource = both[:len(f.Resource)]

@@ -158,10 +158,10 @@ func originOf(u *url.URL) origin {
 
 // parseURL parses an HTTP or HTTPS URL. Its error omits the URL, which may contain a password.
 func parseURL(name, text string) (*url.URL, error) {
-	text = strings.Clone(text) // the URL's fields point into text, whose memory the caller may reuse
-	u, err := url.Parse(strings.TrimSpace(text))
+	text = strings.TrimSpace(text)
+	u, err := url.Parse(text)
 	if err != nil || defaultPorts[u.Scheme] == "" || u.Hostname() == "" || strings.Contains(u.Host, "*") {
 		return nil, pkg.Invalid(name, "must begin with http:// or https:// and one host")
 	}
-	return u, nil
+	return url.Parse(strings.Clone(text)) // the fields of u point into text, whose memory the caller may reuse
 }

@@ -53,3 +53,11 @@ func TestCallerMayReuseOriginsAndTheClaimURL(t *testing.T) {
 		t.Errorf("got the header %q, want that of %v", got, f)
 	}
 }
+
+func TestInvalidOriginIsRefusedWithoutACopy(t *testing.T) {
+	origin := "mailto:" + testenv.Oversized()
+	testenv.WantRefusalWithoutCopy(t, "NewClient", fencedstore.ErrInvalidArgument, func() error {
+		_, err := httpfence.NewClient(&http.Client{}, origin)
+		return err
+	})
+}

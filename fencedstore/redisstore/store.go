@@ -71,7 +71,7 @@ func New(client redis.UniversalClient, opts *Options) (*Store, error) {
 	opts = cmp.Or(opts, &Options{})
 	s := &Store{
 		client:          client,
-		prefix:          cmp.Or(strings.Clone(opts.Prefix), DefaultPrefix),
+		prefix:          cmp.Or(opts.Prefix, DefaultPrefix),
 		continueOnError: opts.ContinueOnError,
 		receiptTTL:      cmp.Or(opts.ReceiptTTL, DefaultReceiptTTL),
 		logger:          opts.Logger,
@@ -88,6 +88,7 @@ func New(client redis.UniversalClient, opts *Options) (*Store, error) {
 	if s.receiptTTL < time.Millisecond {
 		return nil, pkg.Invalid("Options.ReceiptTTL", "must be at least a millisecond")
 	}
+	s.prefix = strings.Clone(s.prefix)
 	return s, nil
 }
 

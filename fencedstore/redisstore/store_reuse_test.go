@@ -7,6 +7,7 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
+	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/internal/testenv"
 	"github.com/fenced-go/fenced/internal/testenv/reusetest"
 )
@@ -51,4 +52,14 @@ func TestCallerMayReuseThePrefixAndTheFenceOfACanceledClaim(t *testing.T) {
 	if got := <-client.keys; got != want {
 		t.Errorf("got a claim of %q, want %q", got, want)
 	}
+}
+
+func TestInvalidPrefixIsRefusedWithoutACopy(t *testing.T) {
+	rdb := redis.NewClient(&redis.Options{Addr: testenv.NewRedis(t).DirectAddr()})
+	defer func() { _ = rdb.Close() }()
+	opts := &Options{Prefix: "{" + testenv.Oversized()}
+	testenv.WantRefusalWithoutCopy(t, "New", fencedstore.ErrInvalidArgument, func() error {
+		_, err := New(rdb, opts)
+		return err
+	})
 }

@@ -28,11 +28,11 @@ var ErrSnapshotExpired = errors.New("s3compat: the snapshot has expired")
 // backslash, or is also a directory. Files implement [io.Seeker] and [io.ReaderAt], and the Sys
 // of their FileInfo is an [Info]. The file system is safe for concurrent use.
 func (s *Store) FS(ctx context.Context, resource string) (fs.FS, error) {
-	resource = strings.Clone(resource) // the snapshot keeps the name
-	snap := &snapshot{ctx: ctx, s: s, resource: resource}
+	snap := &snapshot{ctx: ctx, s: s}
 	err := s.view(ctx, resource, func(st commit.State) error {
+		snap.resource = strings.Clone(resource) // the caller may reuse the name's memory
 		snap.seq = st.Seq()
-		snap.view = s.registers.ViewOf(resource, st)
+		snap.view = s.registers.ViewOf(snap.resource, st)
 		return nil
 	})
 	if err != nil {
@@ -56,7 +56,6 @@ func isFileName(key string) bool {
 
 // Open implements [fs.FS].
 func (snap *snapshot) Open(name string) (fs.File, error) {
-	name = strings.Clone(name) // the file keeps its name
 	info, err := snap.stat(name)
 	switch {
 	case err != nil:
@@ -71,6 +70,7 @@ func (snap *snapshot) stat(name string) (fileInfo, error) {
 	if !fs.ValidPath(name) {
 		return fileInfo{}, fs.ErrInvalid
 	}
+	name = strings.Clone(name) // the result keeps the name
 	if name == "." {
 		return fileInfo{path: name}, nil
 	}

@@ -72,10 +72,9 @@ func (s *Store) Get(ctx context.Context, resource, key string, opts *GetOptions)
 	if opts.Offset < 0 || opts.Length < 0 {
 		return nil, pkg.Invalid("GetOptions", "has a negative field")
 	}
-	key = strings.Clone(key) // the result keeps the key
 	var o *Object
 	where := s.layout.Key(resource)
-	err := s.find(ctx, resource, key, func(en *register.Entry) (err error) {
+	err := s.find(ctx, resource, key, func(key string, en *register.Entry) (err error) {
 		where = s.layout.Folder(resource) + en.Data
 		o, err = s.open(ctx, resource, key, en, opts)
 		return err
@@ -85,10 +84,11 @@ func (s *Store) Get(ctx context.Context, resource, key string, opts *GetOptions)
 
 // find calls fn with the entry of key, or returns ErrNotFound. If fn fails on a missing object,
 // find may call it again with a newer entry.
-func (s *Store) find(ctx context.Context, resource, key string, fn func(*register.Entry) error) error {
+func (s *Store) find(ctx context.Context, resource, key string, fn func(key string, en *register.Entry) error) error {
 	if err := validateKey(key); err != nil {
 		return err
 	}
+	key = strings.Clone(key) // fn may keep the key in its result
 	return s.view(ctx, resource, func(st commit.State) error {
 		en, err := s.registers.ViewOf(resource, st).Get(ctx, key)
 		switch {
@@ -97,7 +97,7 @@ func (s *Store) find(ctx context.Context, resource, key string, fn func(*registe
 		case en == nil:
 			return &notFoundError{resource: resource, key: key}
 		}
-		return fn(en)
+		return fn(key, en)
 	})
 }
 
@@ -138,9 +138,8 @@ func infoOf(key string, en *register.Entry) Info {
 // Head is like [Store.Get], but only describes the value, which normally takes one request. It
 // returns [fencedstore.ErrNotFound] if the key does not exist.
 func (s *Store) Head(ctx context.Context, resource, key string) (Info, error) {
-	key = strings.Clone(key) // the result keeps the key
 	var info Info
-	err := s.find(ctx, resource, key, func(en *register.Entry) error {
+	err := s.find(ctx, resource, key, func(key string, en *register.Entry) error {
 		info = infoOf(key, en)
 		return nil
 	})

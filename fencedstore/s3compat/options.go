@@ -126,11 +126,6 @@ func (o *Options) withDefaults() (Options, error) {
 	var full Options
 	if o != nil {
 		full = *o
-		// The Store keeps these strings, whose memory the caller may reuse.
-		full.Prefix = strings.Clone(o.Prefix)
-		full.ServerSideEncryption = types.ServerSideEncryption(strings.Clone(string(o.ServerSideEncryption)))
-		full.SSEKMSKeyID = strings.Clone(o.SSEKMSKeyID)
-		full.ACL = types.ObjectCannedACL(strings.Clone(string(o.ACL)))
 	}
 	full.Prefix = cmp.Or(full.Prefix, DefaultPrefix)
 	full.InlineLimit = cmp.Or(full.InlineLimit, DefaultInlineLimit)
@@ -146,7 +141,15 @@ func (o *Options) withDefaults() (Options, error) {
 	}
 	full.InlineLimit = max(full.InlineLimit, -1)
 	full.Grace = max(full.Grace, 0)
-	return full, full.validate()
+	if err := full.validate(); err != nil {
+		return Options{}, err
+	}
+	// The Store keeps these strings, whose memory the caller may reuse.
+	full.Prefix = strings.Clone(full.Prefix)
+	full.ServerSideEncryption = types.ServerSideEncryption(strings.Clone(string(full.ServerSideEncryption)))
+	full.SSEKMSKeyID = strings.Clone(full.SSEKMSKeyID)
+	full.ACL = types.ObjectCannedACL(strings.Clone(string(full.ACL)))
+	return full, nil
 }
 
 func (o *Options) validate() error {

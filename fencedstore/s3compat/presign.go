@@ -130,16 +130,16 @@ func (s *Store) CommitUpload(ctx context.Context, f fencedstore.Fence, key, name
 	if err := validateKey(key); err != nil {
 		return s.wrapFenced(op, f, err)
 	}
-	// The cached register and a shared commit outlive this call, so they get copies.
-	f = bridge.CloneFence(f)
-	key = strings.Clone(key)
-	name = strings.Clone(name)
-	opts = opts.clone()
 	return s.update(ctx, op, f, func(b *Batch) error {
 		if register.DataFence(name) != f.ID {
 			return pkg.Invalid("name", "is not an upload of this fence")
 		}
 		// Check that the uploaded object exists, or the key would point to nothing.
+		// The cached register and a shared commit outlive this call, so they get copies.
+		f = bridge.CloneFence(f)
+		key = strings.Clone(key)
+		name = strings.Clone(name)
+		opts = opts.clone()
 		var head bucket.Info
 		var headErr error
 		// Prepare runs again if the commit is retried. That matters because the object can vanish

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"mime"
 	"path"
-	"strings"
 	"time"
 
 	"github.com/fenced-go/fenced/fencedstore"
@@ -56,14 +55,13 @@ func (s *Store) PresignGet(ctx context.Context, resource, key string, expires ti
 	if !ok {
 		return Download{}, fail(ErrNoPresigner)
 	}
-	disposition := cmp.Or(opts.ContentDisposition, mime.FormatMediaType("attachment", map[string]string{"filename": path.Base(key)}))
-	key = strings.Clone(key) // the result keeps the key
 	var d Download
-	err := s.find(ctx, resource, key, func(en *register.Entry) error {
+	err := s.find(ctx, resource, key, func(key string, en *register.Entry) error {
 		o, err := s.objectOf(ctx, resource, en)
 		if err != nil {
 			return err
 		}
+		disposition := cmp.Or(opts.ContentDisposition, mime.FormatMediaType("attachment", map[string]string{"filename": path.Base(key)}))
 		url, err := s.bucket.PresignGet(ctx, presigner.PresignGetObject, o, disposition, expires)
 		if err == nil {
 			d = Download{Info: infoOf(key, en), URL: url}
