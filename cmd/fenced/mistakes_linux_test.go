@@ -222,3 +222,19 @@ func TestFirstMigrationSaysHowToKeepBackupsWorking(t *testing.T) {
 	s.want(dump, 0, "COPY fencedstore.fence")
 	s.want("fenced migrate up 2>&1 >/dev/null", 0, "^$")
 }
+
+func TestCommandWorksWithAnyDateStyleAndLeavesItToJobs(t *testing.T) {
+	t.Parallel()
+	s := newShell(t).withPostgres()
+	s.sql("alter database " + s.db + " set DateStyle = 'SQL, DMY'")
+	direct := testenv.SharedPostgres(t).DirectURL(s.db)
+	styles := map[string]string{direct: "SQL, DMY", direct + "&DateStyle=German&DATESTYLE=German": "German, DMY"}
+	if !testing.Short() {
+		styles[testenv.NewPgBouncer(t, direct, "default_pool_size = 1").URL(t, direct)] = "SQL, DMY"
+	}
+	for address, style := range styles {
+		fenced := "FENCED_POSTGRES='" + address + "' fenced "
+		s.want(fenced+"migrate up && "+fenced+"migrate up && "+fenced+"migrate status", 0, "applied")
+		s.want(fenced+"run job -q --no-pgoptions --pg-env -- psql -XAtc 'show DateStyle'", 0, "^"+style+"\n$")
+	}
+}

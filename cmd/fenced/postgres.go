@@ -6,6 +6,8 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
+	"maps"
+	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -32,6 +34,9 @@ func (s *servers) postgresConfig() (*pgxpool.Config, error) {
 	conn.ConnectTimeout = cmp.Or(conn.ConnectTimeout, connectTimeout)
 	conn.RuntimeParams["application_name"] = cmp.Or(conn.RuntimeParams["application_name"], "fenced")
 	conn.DefaultQueryExecMode = pgx.QueryExecModeExec // works behind any pooler
+	// In that mode, pgx reads times as text, and parses only ISO dates. Jobs do not inherit this setting.
+	maps.DeleteFunc(conn.RuntimeParams, func(name, _ string) bool { return strings.EqualFold(name, "DateStyle") })
+	conn.RuntimeParams["DateStyle"] = "ISO"
 	postgres.WatchReplication(conn)
 	return config, nil
 }
