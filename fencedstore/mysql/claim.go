@@ -88,7 +88,7 @@ func (c *claim) run(ctx context.Context) error {
 		case !errors.Is(err, errRaced) && !errors.Is(err, errBlocked):
 			return err
 		case ctx.Err() != nil && errors.Is(err, errBlocked) && len(c.busy.PIDs) == 0:
-			return fmt.Errorf("%w; %s", ctx.Err(), lockedTableAdvice)
+			return fmt.Errorf("%w; %s", ctx.Err(), unseenBlockerAdvice)
 		case ctx.Err() != nil:
 			return ctx.Err()
 		case errors.Is(err, errBlocked) && !time.Now().Before(c.GiveUpAt):

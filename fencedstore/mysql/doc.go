@@ -140,5 +140,9 @@
 // check can miss the claim when the resource is new, or was deleted by [SQLStore.Forget]. To close
 // that gap, add that process's Claimer to the lock's Options.Stores.
 //
+// On MariaDB at REPEATABLE READ, a transaction can block its own next claim if it locks a few
+// hundred names one after another, and those names were never locked before. The claim then times
+// out. Lock all names with fencedlock's DoMany, or use read committed (sql.LevelReadCommitted).
+//
 // [docs/mysql.md]: https://github.com/fenced-go/fenced/blob/main/docs/mysql.md
 package mysql

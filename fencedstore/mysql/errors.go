@@ -13,6 +13,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 	"github.com/fenced-go/fenced/fencedstore/internal/txguard"
+	"github.com/fenced-go/fenced/internal/phrase"
 )
 
 const pkg storekit.Package = "mysql"
@@ -74,7 +75,7 @@ func (e *BusyError) Error() string {
 		return text + "; they were evicted, and the server is still rolling them back"
 	case len(e.PIDs) == 0:
 		return fmt.Sprintf("mysql: claim of %v: timed out on a lock, but this account sees no older guarded transaction; %s;"+
-			" if another account has such a transaction, %s", e.Fence, lockedTableAdvice, evictGrant)
+			" if another account has such a transaction, %s", e.Fence, unseenBlockerAdvice, evictGrant)
 	}
 	return fmt.Sprintf("%s, connections %v", text, e.PIDs)
 }
@@ -83,6 +84,10 @@ func (e *BusyError) Error() string {
 func (e *BusyError) Is(target error) bool { return target == ErrBusy }
 
 const lockedTableAdvice = "the table fenced_marks may be locked, as by OPTIMIZE TABLE or a backup: see SHOW PROCESSLIST"
+
+// unseenBlockerAdvice is for a claim that is blocked although no transaction guards its resource.
+// The guards of other resources can leave a gap lock, which blocks the INSERT of a new mark.
+const unseenBlockerAdvice = phrase.OwnTransaction + lockedTableAdvice
 
 // explainUnansweredRead adds advice to err if a non-locking read of the marks may have timed out.
 // Row locks cannot block that read, so the advice is to look for a lock on the whole table.
