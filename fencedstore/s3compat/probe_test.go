@@ -117,6 +117,9 @@ func TestOpenRefusesStoresThatCannotFence(t *testing.T) {
 				t.Error("got a Store")
 			}
 			s3test.WantErr(t, "open", err, c.want)
+			if !strings.Contains(err.Error(), "expected: ") {
+				t.Errorf("got %v, want the step that has failed", err)
+			}
 			for _, other := range []error{s3compat.ErrConditionsIgnored, s3compat.ErrConditionsUnsupported, s3compat.ErrStaleReads} {
 				if !errors.Is(c.want, other) && errors.Is(err, other) {
 					t.Errorf("%v is also %v", err, other)
@@ -146,6 +149,21 @@ func TestOpenReturnsOtherErrorsAsTheyAre(t *testing.T) {
 	}
 	if _, err = s3compat.Open(t.Context(), srv.Via("http://127.0.0.1:1").Client(), srv.Bucket, nil); err == nil || !strings.Contains(err.Error(), "refused") {
 		t.Errorf("no server: got %v, want that", err)
+	}
+}
+
+func TestOpenNamesNoStepForAWrongSetting(t *testing.T) {
+	t.Parallel()
+	srv := s3test.NewFake(t)
+	_, _, denied := openVia(t, s3test.Always(s3test.SayDenied))
+	for name, err := range map[string]error{
+		"rights":            denied,
+		"bucket":            errorOf(s3compat.Open(t.Context(), srv.Client(), "elsewhere", nil)),
+		"bucket, read-only": errorOf(s3compat.Open(t.Context(), srv.Client(), "elsewhere", &s3compat.Options{ReadOnly: true})),
+	} {
+		if _, ok := errors.AsType[*s3compat.Error](err); !ok || strings.Contains(err.Error(), "expected: ") {
+			t.Errorf("%s: got %v, want an *Error without the probe's step", name, err)
+		}
 	}
 }
 

@@ -93,11 +93,15 @@ func (p *prober) run(steps []step) error {
 	for _, s := range steps {
 		detail, err := s.ask()
 		p.found.Checks = append(p.found.Checks, newCheck(s.name, detail, err))
-		if p.found.Versioned && (errors.Is(err, s3err.ErrConditionsIgnored) || errors.Is(err, s3err.ErrConditionsUnsupported)) {
+		badConditions := errors.Is(err, s3err.ErrConditionsIgnored) || errors.Is(err, s3err.ErrConditionsUnsupported)
+		if p.found.Versioned && badConditions {
 			err = fmt.Errorf("%w; the bucket has versioning, with which Ceph, for one, cannot fence", err)
 		}
-		if err != nil {
+		if badConditions || errors.Is(err, s3err.ErrStaleReads) {
 			return fmt.Errorf("%w (expected: %s)", err, s.name)
+		}
+		if err != nil { // the step says nothing about a wrong bucket, address or login
+			return err
 		}
 		p.bucket.MarkReached()
 	}
