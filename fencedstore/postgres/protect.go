@@ -157,7 +157,7 @@ func Protect(ctx context.Context, db Execer, table, resource string, opts *Prote
 		return err
 	}
 	if p.ExemptInserts {
-		return pkg.Invalid("opts", "has ExemptInserts, which only ProtectBy knows")
+		return pkg.Invalid("opts", "sets ExemptInserts, which works only with ProtectBy")
 	}
 	return protect.Alter(ctx, db, pgerr.Call("protect "+table), pgsql.Protect(table, resource, p, wait))
 }
@@ -191,7 +191,7 @@ func ProtectBy(ctx context.Context, db Execer, table, column, prefix string, opt
 		return pkg.Invalid("column", "is empty")
 	}
 	if len(prefix) > fencedstore.MaxResource {
-		return pkg.Invalid("prefix", fmt.Sprintf("has %d bytes, more than a resource", len(prefix)))
+		return pkg.Invalid("prefix", fmt.Sprintf("has %d bytes, at most %d are allowed", len(prefix), fencedstore.MaxResource))
 	}
 	p, wait, err := opts.resolve(db, table)
 	if err != nil {
@@ -238,7 +238,7 @@ func (opts *ProtectOptions) resolve(db Execer, table string) (p pgsql.Protection
 func (opts *ProtectOptions) lockTimeoutOnly(db Execer, table string) (time.Duration, error) {
 	p, wait, err := opts.resolve(db, table)
 	if err == nil && p != (pgsql.Protection{}) {
-		err = pkg.Invalid("opts", "has a field that only Protect and ProtectBy know")
+		err = pkg.Invalid("opts", "may set only LockTimeout: its other fields are for Protect and ProtectBy")
 	}
 	return wait, err
 }

@@ -28,7 +28,7 @@ const pkg = pgerr.Package
 // DB is what a [Store] needs of pgx: a *pgxpool.Pool, a *pgx.Conn, or a wrapper around one of them.
 //
 // A Store begins its own transactions, so a DB cannot be a pgx.Tx. To guard your own transaction,
-// use [Guard].
+// use [Guard]. Nor can a Locker claim through a [Repo], so pass the pool itself.
 //
 // Do not call a Store while its connection has an open transaction. The call sends nothing, and
 // returns a [fencedstore.ErrInvalidArgument]. If a wrapper hides the connection, the Store cannot

@@ -72,6 +72,20 @@ func (c *Claimer) Claim(ctx context.Context, f fencedstore.Fence) error {
 	if err == nil && t.Evicts() {
 		c.checkEviction(ctx)
 	}
+	return explainRepo(ctx, f, err)
+}
+
+// explainRepo adds the cause to the error of a claim that was sent through a Repo. Only a guard
+// returns these errors, and only a Repo puts a guard before a claim. A check of the DB's type would
+// miss a Repo inside the application's own wrapper.
+func explainRepo(ctx context.Context, f fencedstore.Fence, err error) error {
+	const advice = "the store sends its claims through a Repo: pass the pool itself to postgres.New"
+	switch {
+	case errors.Is(err, fencedstore.ErrNotClaimed): // its own text names other causes
+		return storekit.AlsoMatch(fmt.Errorf("postgres: %v was not claimed here, because %s", f, advice), err)
+	case errors.Is(err, fencedstore.ErrNoFence) && ctx.Err() == nil: // otherwise it may be the cause of ctx
+		return fmt.Errorf("postgres: %s: %w", advice, err)
+	}
 	return err
 }
 

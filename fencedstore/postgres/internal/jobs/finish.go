@@ -76,7 +76,7 @@ func (q *Queue) Postpone(ctx context.Context, j Job, d time.Duration) error {
 		return err
 	}
 	if d < 0 {
-		return pgerr.Package.Invalid("d", fmt.Sprintf("is %v", d))
+		return pgerr.Package.Invalid("d", fmt.Sprintf("is %v, but the delay must not be negative", d))
 	}
 	conn, err := pgxconn.Acquire(ctx, q.db)
 	if err != nil {

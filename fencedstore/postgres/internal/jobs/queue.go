@@ -36,7 +36,7 @@ type Job struct{ ID, Attempt int64 }
 // finish a row that was never taken.
 func (j Job) validate() error {
 	if j.Attempt < 1 {
-		return pgerr.Package.Invalid("j", fmt.Sprintf("has the attempt %d: nobody took it", j.Attempt))
+		return pgerr.Package.Invalid("j", fmt.Sprintf("has Attempt %d: pass a Job that Take has returned", j.Attempt))
 	}
 	return nil
 }
@@ -49,7 +49,7 @@ func NewQueue(db pgxconn.DB, table pgx.Identifier, maxAttempts int) (*Queue, err
 	case len(table) == 0 || slices.Contains(table, ""):
 		return nil, pgerr.Package.Invalid("table", "is empty")
 	case maxAttempts < 0:
-		return nil, pgerr.Package.Invalid("MaxAttempts", fmt.Sprintf("is %d", maxAttempts))
+		return nil, pgerr.Package.Invalid("MaxAttempts", fmt.Sprintf("is %d, it must be positive, or 0 for no limit", maxAttempts))
 	}
 	return &Queue{db: db, table: table.Sanitize(), maxAttempts: maxAttempts}, nil
 }

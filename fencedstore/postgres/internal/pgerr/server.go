@@ -41,6 +41,7 @@ const (
 	CodeOutOfMemory       = "53200"
 	CodeLockTimeout       = "55P03"
 	CodeCancelled         = "57014" // a cancel request, or statement_timeout
+	CodeNoColumn          = "42703"
 	CodeNoFunction        = "42883"
 	CodeNoSchema          = "3F000"
 )

@@ -33,11 +33,14 @@ func New(db pgxconn.DB, database *txguard.Database, table pgx.Identifier, key []
 		return nil, pgerr.Package.Invalid("table", "is empty")
 	}
 	if len(key) == 0 || slices.Contains(key, "") {
-		return nil, pgerr.Package.Invalid("key", "is empty")
+		return nil, pgerr.Package.Invalid("key", "must name at least one column, and have no empty name")
 	}
 	for i, column := range key {
-		if slices.Contains(key[:i], column) || isFenceColumn(column) {
-			return nil, pgerr.Package.Invalid("key", fmt.Sprintf("has the column %q, which cannot be", column))
+		if slices.Contains(key[:i], column) {
+			return nil, pgerr.Package.Invalid("key", fmt.Sprintf("has the column %q twice: name each column once", column))
+		}
+		if isFenceColumn(column) {
+			return nil, pgerr.Package.Invalid("key", fmt.Sprintf("has the column %q, which FenceRows adds: use your own columns", column))
 		}
 	}
 	columns := make([]string, len(key))
@@ -71,7 +74,7 @@ func (t *Table) Claim(ctx context.Context, f fencedstore.Fence, key []any) error
 // Update sets columns of the row, and reports whether the row was changed.
 func (t *Table) Update(ctx context.Context, f fencedstore.Fence, set map[string]any, key []any) (bool, error) {
 	if len(set) == 0 {
-		return false, pgerr.Package.Invalid("set", "is empty: use Claim")
+		return false, pgerr.Package.Invalid("set", "is empty: give at least one column, or call Claim to change none")
 	}
 	row, err := t.row(f, set, key)
 	if err != nil {
@@ -138,6 +141,8 @@ func (t *Table) run(ctx context.Context, op string, f fencedstore.Fence, st pgsq
 	switch {
 	case err != nil && guardErr != nil && !pgguard.IsCallerPrepareError(err):
 		return result{}, pgerr.WrapOutcome(ctx, op, f, pgguard.AsGuardError(fs, err), conn.Sent())
+	case err != nil && t.lacksFenceColumns(ctx, conn, err):
+		return result{}, pgerr.Wrap(ctx, op, f, fmt.Errorf("%w; prepare the table with FenceRows first", err))
 	case err != nil:
 		return result{}, pgerr.WrapOutcome(ctx, op, f, pgerr.AsFenceError(f, err), conn.Sent())
 	case scanErr != nil:
@@ -146,6 +151,17 @@ func (t *Table) run(ctx context.Context, op string, f fencedstore.Fence, st pgsq
 		return result{}, fencedstore.ErrNotFound
 	}
 	return r, nil
+}
+
+// lacksFenceColumns reports whether err comes from a table without the columns of FenceRows. It asks
+// the server, because a wrong column of the caller has the same SQLSTATE.
+func (t *Table) lacksFenceColumns(ctx context.Context, conn *pgxconn.Conn, err error) bool {
+	if !pgerr.HasCode(err, pgerr.CodeNoColumn) {
+		return false
+	}
+	b := &pgx.Batch{}
+	b.Queue("select fence_id, fence_holder, fence_deleted from " + t.name + " limit 0")
+	return pgerr.HasCode(conn.SendBatch(ctx, b).Close(), pgerr.CodeNoColumn)
 }
 
 // guardOthers returns the statements that check the other locks of a call.
@@ -165,12 +181,12 @@ func guardOthers(fs txguard.Fences) []pgsql.Statement {
 // row validates key and set, and returns the pgsql.Row that builds the call's statement.
 func (t *Table) row(f fencedstore.Fence, set map[string]any, key []any) (*pgsql.Row, error) {
 	if len(key) != len(t.key) {
-		return nil, pgerr.Package.Invalid("key", fmt.Sprintf("has %d values, and the table's %d columns", len(key), len(t.key)))
+		return nil, pgerr.Package.Invalid("key", fmt.Sprintf("has %d values, it must have one for each of the key columns %q", len(key), t.key))
 	}
 	row := &pgsql.Row{Table: t.name, KeyColumns: t.key, Key: key, Columns: slices.Sorted(maps.Keys(set)), Fence: f}
 	for _, column := range row.Columns {
 		if column == "" || isFenceColumn(column) || slices.Contains(t.key, column) {
-			return nil, pgerr.Package.Invalid("set", fmt.Sprintf("has the column %q, which is not the caller's", column))
+			return nil, pgerr.Package.Invalid("set", fmt.Sprintf("has the column %q, but may have only your own columns outside the key", column))
 		}
 		row.Values = append(row.Values, set[column])
 	}
