@@ -58,7 +58,7 @@ func (e *FenceMismatchError) Is(target error) bool { return target == ErrFenceMi
 // accepting the old holder. When the store is back, acquire and release the resource once.
 func (l *Locker) ForceRelease(ctx context.Context, resource string, fenceID int64) error {
 	if fenceID <= 0 || fenceID >= backend.MaxFence-1 {
-		return invalid("fenceID", fmt.Sprintf("is %d, which is no fence of a lock", fenceID))
+		return invalid("fenceID", fmt.Sprintf("is %d, which no lock can have: pass the fence ID of the current holder", fenceID))
 	}
 	a, err := l.newAcquisition(ctx, []string{resource}, nil, noWait)
 	if err != nil {

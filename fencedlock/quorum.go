@@ -101,7 +101,7 @@ func (o *Options) validateQuorum(n int) error {
 	case o.Lossy < 0 || o.Lossy >= n:
 		return invalid("Options.Lossy", fmt.Sprintf("is %d, it must be from 0 to %d for %d nodes", o.Lossy, n-1, n))
 	case o.Lossy > 0 && o.NodesPersist:
-		return invalid("Options.Lossy", "contradicts Options.NodesPersist")
+		return invalid("Options.Lossy", "must be 0 if Options.NodesPersist is set")
 	case o.Durability != Durability{}:
 		return invalid("Options.Durability", "is for one Redis: a quorum keeps a lock at a majority of its nodes")
 	}

@@ -106,7 +106,7 @@ func (t *Ticket) Scan(src any) error {
 	case []byte:
 		text = src
 	default:
-		return invalid("ticket", fmt.Sprintf("cannot be scanned from a %T", src))
+		return invalid("ticket", fmt.Sprintf("cannot be scanned from a %T, only from text, bytes or NULL", src))
 	}
 	if n := len(text); n >= 2 && text[0] == '"' && text[n-1] == '"' {
 		text = text[1 : n-1]

@@ -79,7 +79,7 @@ func Open(dir string, opts *Options) (*Store, error) {
 		return nil, invalid("dir", "is empty")
 	}
 	if (opts.FileMode|opts.DirMode)&^fs.ModePerm != 0 {
-		return nil, invalid("Options", "has a mode with other than permission bits")
+		return nil, invalid("Options", "may have only permission bits, up to 0o777, in FileMode and DirMode")
 	}
 	root, err := filepath.Abs(dir)
 	if err == nil {

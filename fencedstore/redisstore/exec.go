@@ -32,7 +32,7 @@ func (s *Store) exec(ctx context.Context, fences txguard.Fences, b *batch) ([]an
 		return err
 	})
 	if err != nil && strings.HasPrefix(err.Error(), "redis: can't marshal") {
-		err = pkg.Invalid("a command", "has a word that cannot be sent: "+err.Error())
+		err = pkg.Invalid("a command", "has an argument that cannot be sent: "+err.Error())
 	}
 	if err != nil {
 		return nil, d.fail(ctx, err)

@@ -80,7 +80,7 @@ func New(client redis.UniversalClient, opts *Options) (*Store, error) {
 		return nil, pkg.Invalid("client", "is nil")
 	}
 	if _, ok := client.(*redis.Ring); ok {
-		return nil, pkg.Invalid("client", "is a Ring, which moves keys between servers without their marks")
+		return nil, pkg.Invalid("client", "is a Ring, which moves keys between servers without their marks: use one server, Sentinel or a Cluster")
 	}
 	if strings.ContainsAny(s.prefix, "{}") {
 		return nil, pkg.Invalid("Options.Prefix", "must not contain braces")

@@ -134,7 +134,8 @@ func (b *Batch) Put(ctx context.Context, key string, body io.Reader, opts *PutOp
 	return nil
 }
 
-// Delete removes key. A missing key is not an error.
+// Delete removes key. A missing key is not an error. For a key of [Store.Publish], Delete returns
+// nil, and the object stays.
 func (b *Batch) Delete(key string) error {
 	if err := b.checkCall(key); err != nil {
 		return err

@@ -60,7 +60,8 @@ type GetOptions struct {
 	Length int64
 }
 
-// Get reads a key of a resource, or returns [fencedstore.ErrNotFound].
+// Get reads a key of a resource, or returns [fencedstore.ErrNotFound]. It does not find a key of
+// [Store.Publish]: read that object with your S3 client.
 //
 // Anybody can call Get, because it takes no fence. Even a holder needs none: once it has claimed,
 // older holders cannot change the value.
@@ -70,7 +71,7 @@ type GetOptions struct {
 func (s *Store) Get(ctx context.Context, resource, key string, opts *GetOptions) (*Object, error) {
 	opts = cmp.Or(opts, new(GetOptions))
 	if opts.Offset < 0 || opts.Length < 0 {
-		return nil, pkg.Invalid("GetOptions", "has a negative field")
+		return nil, pkg.Invalid("GetOptions", "must not have a negative Offset or Length")
 	}
 	var o *Object
 	where := s.layout.Key(resource)

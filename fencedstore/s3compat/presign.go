@@ -132,7 +132,7 @@ func (s *Store) CommitUpload(ctx context.Context, f fencedstore.Fence, key, name
 	}
 	return s.update(ctx, op, f, func(b *Batch) error {
 		if register.DataFence(name) != f.ID {
-			return pkg.Invalid("name", "is not an upload of this fence")
+			return pkg.Invalid("name", "is not an upload of this fence: pass the Name from PresignPut, with the same fence")
 		}
 		// Check that the uploaded object exists, or the key would point to nothing.
 		// The cached register and a shared commit outlive this call, so they get copies.

@@ -116,13 +116,13 @@ func (o *PublishOptions) validate() error {
 		{"CacheControl", o.CacheControl},
 	} {
 		if !isHeaderText(header[1]) {
-			return pkg.Invalid(header[0], "is not UTF-8 without control characters")
+			return pkg.Invalid(header[0], "must be UTF-8 without control characters")
 		}
 	}
 	size := 0
 	for name, value := range o.Metadata {
 		if !isHeaderName(name) || !isHeaderText(value) {
-			return pkg.Invalid("Metadata", fmt.Sprintf("has an entry %q that cannot be a header", name))
+			return pkg.Invalid("Metadata", fmt.Sprintf("has an entry %q that cannot be a header: its name must be an HTTP token, and its value UTF-8 without control characters", name))
 		}
 		size += len(name) + len(value)
 	}

@@ -69,6 +69,8 @@ func (s *Store) Put(ctx context.Context, f fencedstore.Fence, key string, body i
 
 // Delete removes a key of f's resource. A missing key is not an error. The resource keeps its mark,
 // so no older holder can bring the key back.
+//
+// For a key of [Store.Publish], Delete returns nil, and the object stays.
 func (s *Store) Delete(ctx context.Context, f fencedstore.Fence, key string) error {
 	return s.update(ctx, "delete", f, func(b *Batch) error { return b.Delete(key) })
 }

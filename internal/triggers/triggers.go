@@ -75,7 +75,7 @@ func ProtectBy(table, column, prefix string) (Script, error) {
 		return Script{}, err
 	}
 	if len(prefix) > fencedstore.MaxResource {
-		return Script{}, invalid("prefix", fmt.Sprintf("has %d bytes, more than a resource", len(prefix)))
+		return Script{}, invalid("prefix", fmt.Sprintf("has %d bytes, at most %d are allowed", len(prefix), fencedstore.MaxResource))
 	}
 	// Only an AFTER trigger sees the column's final value. By then the row is written, so the table
 	// must use InnoDB, which can roll back a refused write.
@@ -174,7 +174,7 @@ func checkName(argument, name string) error {
 	case name == "":
 		return invalid(argument, "is empty")
 	case !utf8.ValidString(name) || strings.ContainsRune(name, 0):
-		return invalid(argument, "is no name that MySQL allows")
+		return invalid(argument, "must be UTF-8 without NUL")
 	}
 	return nil
 }
