@@ -80,7 +80,8 @@ func (l *Locker) AcceptMany(ctx context.Context, t Ticket, opts *AcquireOptions)
 }
 
 // AcceptDo takes the lock that was handed over with t, calls fn, and releases the lock. It combines
-// [Locker.Accept] and [Locker.Do]. fn may pass the lock on with [HandOver].
+// [Locker.Accept] and [Locker.Do]. fn may pass the lock on with [HandOver]. The context of fn ends
+// when the call returns.
 func (l *Locker) AcceptDo(ctx context.Context, t Ticket, opts *AcquireOptions, fn func(ctx context.Context, f fencedstore.Fence) error) error {
 	if fn == nil {
 		return invalid("fn", "is nil")
@@ -93,7 +94,7 @@ func (l *Locker) AcceptDo(ctx context.Context, t Ticket, opts *AcquireOptions, f
 }
 
 // AcceptDoMany takes the locks that were handed over with t, calls fn, and releases the locks. It
-// combines [Locker.AcceptMany] and [Locker.DoMany].
+// combines [Locker.AcceptMany] and [Locker.DoMany]. The context of fn ends when the call returns.
 func (l *Locker) AcceptDoMany(ctx context.Context, t Ticket, opts *AcquireOptions, fn func(ctx context.Context, fences []fencedstore.Fence) error) error {
 	if fn == nil {
 		return invalid("fn", "is nil")

@@ -70,7 +70,7 @@ func (l *Locker) TryAcquireAny(ctx context.Context, resources []string, opts *Ac
 }
 
 // DoAny is like [Locker.Do], but locks any one of resources, as [Locker.AcquireAny] does.
-// f.Resource tells fn which one.
+// f.Resource tells fn which one. The context of fn ends when the call returns.
 //
 // With N resources, at most N calls run at once, not counting paused holders that have lost their
 // locks.
@@ -79,7 +79,7 @@ func (l *Locker) DoAny(ctx context.Context, resources []string, opts *AcquireOpt
 }
 
 // TryDoAny is like DoAny, but does not wait. If no resource is free, it fails as
-// [Locker.TryAcquireAny] does, and fn is not called.
+// [Locker.TryAcquireAny] does, and fn is not called. The context of fn ends when the call returns.
 //
 // With [AcquireOptions.KeepFor], N resources act as a rate limit: at most N calls start within any
 // period of KeepFor. Give all callers the same KeepFor. To delay excess calls instead of rejecting

@@ -18,8 +18,8 @@ import (
 )
 
 // Do waits for the lock on resource, calls fn, and releases the lock. Give your queries the context
-// that fn gets: it carries the lock's fence, and ends when the lock is lost (see [Lock.Context]).
-// opts may be nil.
+// that fn gets: it carries the lock's fence, and ends when the call returns or the lock is lost
+// (see [Lock.Context]). opts may be nil.
 //
 // Do acquires as [Locker.Acquire] does, so fn is called only after every store has claimed the
 // fence. ctx bounds both the wait and the work. If ctx has a deadline, also set [Options].MaxWait,
@@ -34,13 +34,23 @@ import (
 //
 //   - [ErrLost], if the lock was lost meanwhile
 //   - [ErrUnavailable], if the lock could not be released
+//
+// # Work that finishes later
+//
+// Whatever keeps the context of fn is canceled when Do returns, and Do does not report that. Examples
+// are an asynchronous producer, a cached client, and a request that outer middleware still uses.
+// Start such work after the call, with the outer context. In middleware, restore the request.
+//
+// Or give that work fencedstore.WithoutFences(context.WithoutCancel(ctx)), whose writes are
+// unguarded. With WithoutCancel alone, a late write passes in tests, and fails once another holder
+// has come.
 func (l *Locker) Do(ctx context.Context, resource string, opts *AcquireOptions, fn func(ctx context.Context, f fencedstore.Fence) error) error {
 	return l.do(ctx, resource, opts, waitForLock, fn)
 }
 
 // TryDo is like Do, but does not wait. If somebody else holds the resource, it returns a
 // *[HeldError] at once, and fn is not called. A lock inside fn can return the same error, so let fn
-// note that it has begun, as the example does.
+// note that it has begun, as the example does. The context of fn ends when the call returns.
 //
 // Use it for a job that starts on every replica of a service, but should run on only one. With Do,
 // all replicas would run the job, one after another. Set [AcquireOptions.KeepFor] to also turn away
@@ -81,10 +91,10 @@ func (l *Locker) do(ctx context.Context, resource string, opts *AcquireOptions, 
 // ctx has already ended, and tries once if ctx is about to end. After [Options].MaxWait, the error
 // matches ErrHeld, but not context.DeadlineExceeded or context.Canceled.
 //
-// Acquire also waits while Redis is unavailable, and logs that every 15 s. It returns [ErrUnavailable]
-// after Options.MaxOutage, or after up to four tries if Redis has never answered an acquire
-// of this Locker. If Redis refuses a login that has worked before, Acquire returns [ErrConfig] after
-// 10 s, unless MaxOutage is set.
+// Acquire also waits while Redis is unavailable. If Options.Logger is set, it logs that every 15 s.
+// It returns [ErrUnavailable] after Options.MaxOutage, or after up to four tries if Redis has never
+// answered an acquire of this Locker. If Redis refuses a login that has worked before, Acquire
+// returns [ErrConfig] after 10 s, unless MaxOutage is set.
 //
 // If the reply to a request was lost, Acquire releases the lock that it may have got. If Redis does
 // not confirm that release, the error also matches [fencedstore.ErrUnknownOutcome], and the resource

@@ -25,7 +25,7 @@ const maxBlockingTicketAge = 5 * time.Second
 // DoTicket runs a job whose locks were handed over through a job queue. It takes the locks with t,
 // calls fn as [Locker.DoMany] does, and releases the locks. Acknowledge the message if DoTicket
 // returns nil. After an error, have the queue deliver the message again. opts may be nil; the
-// sender's options do not carry over.
+// sender's options do not carry over. The context of fn ends when the call returns.
 //
 // What becomes of the lock depends on how fn ends:
 //

@@ -15,7 +15,8 @@ import (
 
 // Elect makes one of several processes the leader. It is [Locker.Do] in a loop: it waits for
 // resource, calls fn while it holds the lock, and campaigns again after every loss. It returns when
-// ctx ends or fn resigns. MaxWait does not apply.
+// ctx ends or fn resigns. MaxWait does not apply. The context of fn ends with each term, so at the
+// latest when the call returns.
 //
 // fn should return soon after its context ends. If the lock was lost, Elect ignores fn's result and
 // campaigns again. If fn returns while the lock is held, it has resigned: Elect releases the lock

@@ -75,6 +75,8 @@ func (s *LockSet) HandOver(ctx context.Context, validFor time.Duration) (Ticket,
 // writes once the receiver has claimed, so write before you send. A ctx without a lock is an
 // [ErrInvalidArgument].
 //
+// The context of send ends when the call returns, so send must wait until the ticket is delivered.
+//
 // With an outbox, or a queue in the same database, send can commit the writes and the message in
 // one transaction. If the outcome of that commit is unknown, the ticket is discarded too. A worker
 // that gets the message still does the job, because DoTicket then waits for the lock.

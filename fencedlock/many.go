@@ -47,13 +47,14 @@ func (l *Locker) TryAcquireMany(ctx context.Context, resources []string, opts *A
 
 // DoMany is [Locker.Do] for several resources, which it acquires as [Locker.AcquireMany]
 // does. fn gets their fences, sorted by resource, and a context that carries all of them
-// and ends when any lock is lost.
+// and ends when the call returns or any lock is lost.
 func (l *Locker) DoMany(ctx context.Context, resources []string, opts *AcquireOptions, fn func(ctx context.Context, fences []fencedstore.Fence) error) error {
 	return l.doMany(ctx, resources, opts, waitForLock, fn)
 }
 
 // TryDoMany is DoMany without the wait: if any resource is held, it gives back the other locks and
-// returns a *[HeldError] for that resource. fn is then not called.
+// returns a *[HeldError] for that resource. fn is then not called. The context of fn ends when the
+// call returns.
 func (l *Locker) TryDoMany(ctx context.Context, resources []string, opts *AcquireOptions, fn func(ctx context.Context, fences []fencedstore.Fence) error) error {
 	return l.doMany(ctx, resources, opts, noWait, fn)
 }

@@ -110,3 +110,17 @@ func TestPrintedRightsCoverTheOptionsOfTheClient(t *testing.T) {
 		use(t, workerFailover(t, g), g.Master, g.Sentinels[0])
 	})
 }
+
+func TestSentinelKeepsThePrintedUserAfterARestart(t *testing.T) {
+	testenv.SkipIfShort(t)
+	t.Parallel()
+	sentinel := testenv.NewSentinels(t, 0, 1).Sentinels[0]
+	sentinel.Do(t, testenv.PrintedUser(t, "watcher")...)
+	sentinel.Do(t, "SENTINEL", "FLUSHCONFIG")
+	sentinel.Kill(t)
+	sentinel.Start(t)
+	users, _ := sentinel.Do(t, "ACL", "USERS").([]any)
+	if !slices.Contains(users, any("watcher")) {
+		t.Errorf("got the users %v, want watcher among them", users)
+	}
+}

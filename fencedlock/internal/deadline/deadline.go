@@ -84,8 +84,8 @@ func (c *lazyContext) Done() <-chan struct{} {
 		parent := c.source()
 		if parent.Done() == nil {
 			// The timer outlives the call, and reads its parent when it fires. By then, gin or Fiber
-			// may have reused their context for another request. Their contexts never end, so the
-			// timer does not need them.
+			// may have reused their context for another request. The timer does not need a parent
+			// that cannot end. Fiber 2's c.Context() ends at shutdown, so callers must not pass it.
 			parent = context.Background()
 		}
 		ctx, cancel := context.WithDeadline(parent, c.deadline.Add(-1))
