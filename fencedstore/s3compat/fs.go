@@ -70,6 +70,9 @@ func (snap *snapshot) stat(name string) (fileInfo, error) {
 	if !fs.ValidPath(name) {
 		return fileInfo{}, fs.ErrInvalid
 	}
+	if len(name) > MaxKey {
+		return fileInfo{}, fs.ErrNotExist
+	}
 	name = strings.Clone(name) // the result keeps the name
 	if name == "." {
 		return fileInfo{path: name}, nil

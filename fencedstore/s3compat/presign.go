@@ -134,12 +134,12 @@ func (s *Store) CommitUpload(ctx context.Context, f fencedstore.Fence, key, name
 		if register.DataFence(name) != f.ID {
 			return pkg.Invalid("name", "is not an upload of this fence: pass the Name from PresignPut, with the same fence")
 		}
-		// Check that the uploaded object exists, or the key would point to nothing.
 		// The cached register and a shared commit outlive this call, so they get copies.
 		f = bridge.CloneFence(f)
 		key = strings.Clone(key)
 		name = strings.Clone(name)
 		opts = opts.clone()
+		// Check that the uploaded object exists, or the key would point to nothing.
 		var head bucket.Info
 		var headErr error
 		// Prepare runs again if the commit is retried. That matters because the object can vanish

@@ -31,13 +31,14 @@ func TestOversizedArgumentsAreRefusedWithoutACopy(t *testing.T) {
 		want error
 		call func() error
 	}{
-		"Prefix":        {fencedstore.ErrInvalidArgument, func() error { return errorOf(s3compat.Open(ctx, client, "b", &s3compat.Options{Prefix: huge})) }},
-		"Get":           {s3compat.ErrInvalidKey, func() error { return errorOf(s.Get(ctx, f.Resource, huge, nil)) }},
-		"Head":          {s3compat.ErrInvalidKey, func() error { return errorOf(s.Head(ctx, f.Resource, huge)) }},
-		"PresignGet":    {s3compat.ErrInvalidKey, func() error { return errorOf(s.PresignGet(ctx, f.Resource, huge, time.Minute, nil)) }},
-		"file name":     {fs.ErrInvalid, func() error { return errorOf(files.Open(absolute)) }},
-		"upload's name": {fencedstore.ErrInvalidArgument, func() error { return s.CommitUpload(ctx, f, "k", huge, nil) }},
-		"holder":        {fencedstore.ErrInvalidFence, func() error { return s.CommitUpload(ctx, s3test.By(huge, 5), "k", "n", nil) }},
+		"Prefix":         {fencedstore.ErrInvalidArgument, func() error { return errorOf(s3compat.Open(ctx, client, "b", &s3compat.Options{Prefix: huge})) }},
+		"Get":            {s3compat.ErrInvalidKey, func() error { return errorOf(s.Get(ctx, f.Resource, huge, nil)) }},
+		"Head":           {s3compat.ErrInvalidKey, func() error { return errorOf(s.Head(ctx, f.Resource, huge)) }},
+		"PresignGet":     {s3compat.ErrInvalidKey, func() error { return errorOf(s.PresignGet(ctx, f.Resource, huge, time.Minute, nil)) }},
+		"file name":      {fs.ErrInvalid, func() error { return errorOf(files.Open(absolute)) }},
+		"long file name": {fs.ErrNotExist, func() error { return errorOf(files.Open(huge)) }},
+		"upload's name":  {fencedstore.ErrInvalidArgument, func() error { return s.CommitUpload(ctx, f, "k", huge, nil) }},
+		"holder":         {fencedstore.ErrInvalidFence, func() error { return s.CommitUpload(ctx, s3test.By(huge, 5), "k", "n", nil) }},
 	} {
 		testenv.WantRefusalWithoutCopy(t, name, c.want, c.call)
 	}
