@@ -44,6 +44,9 @@ const (
 //     clients must read a streamed body to its end. A body that was flushed up to its
 //     Content-Length cannot be taken back. A write beyond that length counts as a flush.
 //
+// If WriteError returns false, the status that next has written stands. So commit before you
+// answer, or end such a request with panic(http.ErrAbortHandler).
+//
 // An aborted response can look complete: over HTTP/1.0, which nginx 1.22 speaks by default, with
 // "Transfer-Encoding: identity", or below a writer without Unwrap. There a write's limit is 1 MiB in
 // place of 4 KiB, and the client may get no error after a larger or flushed response.
