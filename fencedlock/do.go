@@ -407,7 +407,11 @@ func workUnder(ctx context.Context, k releasable, first *Lock, fn func(ctx conte
 	defer func() {
 		defer cancel()
 		wasStopped := errors.Is(ctx.Err(), context.Canceled)
-		first.checkUsage(!returned || t.work != nil || wasStopped)
+		failed := !returned || t.work != nil
+		if first.tx != nil { // a failed commit does not undo the writes that have bypassed tx
+			failed = !first.tx.fnSucceeded
+		}
+		first.checkUsage(failed || wasStopped)
 		t.release = k.Release(ctx)
 		if !returned && t.release != nil {
 			first.locker.opts.Logger.WarnContext(ctx, "fencedlock: lock not released after a panic", "fence", first.fence, "err", t.release)

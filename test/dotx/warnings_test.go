@@ -1,3 +1,4 @@
+//nolint:thelper // the functions given to forEach are subtests
 package dotx_test
 
 import (
@@ -116,7 +117,7 @@ func TestIgnoredRefusalIsLogged(t *testing.T) {
 }
 
 // This test is not parallel, because it replaces the default logger.
-func TestEarlyReturnsHideNoRefusalWithoutALogger(t *testing.T) {
+func TestEarlyReturnsHideNoOtherWarningWithoutALogger(t *testing.T) {
 	s := newSite(t)
 	c := s.open(t, sqlQuick, config{})
 	c.useLogger(t, s, nil)
@@ -126,6 +127,34 @@ func TestEarlyReturnsHideNoRefusalWithoutALogger(t *testing.T) {
 	}
 	must(t, c.doTx(t.Context(), one, c.depositAndAudit))
 	wantWarnings(t, "twelve early returns and a refusal", log, 10, 1)
+	must(t, c.locker.Do(t.Context(), "account/77", nil, func(context.Context, fencedstore.Fence) error { return nil }))
+	wantWarnings(t, "then Do without a guarded query", log, 11, 1)
+}
+
+// A write that has bypassed tx stays although DoTx fails, so a retry would repeat it.
+func TestFailedCommitDoesNotHideABypassedTx(t *testing.T) {
+	forEach(t, allWays, func(t *testing.T, w way) {
+		s := newSite(t)
+		c := s.open(t, w, config{})
+		wrapped := s.open(t, sqlQuick, config{}).db
+		bypass := func(ctx context.Context, _ handle) error {
+			return wrapped.exec(fencedstore.WithoutFences(ctx), deposit)
+		}
+		for want, fn := range map[int]work{0: statements(deposit), 1: bypass} {
+			log := c.newLog(t, s)
+			err := c.doTx(t.Context(), one, func(ctx context.Context, tx handle) error {
+				must(t, fn(ctx, tx))
+				must(t, c.locker.Close()) // loses the lock
+				<-ctx.Done()
+				return nil
+			})
+			if !errors.Is(err, fencedlock.ErrLost) {
+				t.Errorf("got %v, want ErrLost", err)
+			}
+			wantWarnings(t, "a lost lock", log, want, 0)
+		}
+		s.wantBalance(t, "101")
+	})
 }
 
 func TestAnyQueryThroughTxPreventsTheWarning(t *testing.T) {
