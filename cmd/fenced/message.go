@@ -34,7 +34,6 @@ var replaceOptionNames = strings.NewReplacer(
 	phrase.CheckEviction, "fenced check",
 	phrase.NotClaimedCauses, "was the database restored?",
 	phrase.MigrateUpOr, "",
-	phrase.OwnTransaction, "",
 	context.DeadlineExceeded.Error(), "no answer in time",
 ).Replace
 

@@ -142,7 +142,8 @@
 //
 // On MariaDB at REPEATABLE READ, a transaction can block its own next claim if it locks a few
 // hundred names one after another, and those names were never locked before. The claim then times
-// out. Lock all names with fencedlock's DoMany, or use read committed (sql.LevelReadCommitted).
+// out. Use read committed (sql.LevelReadCommitted), or lock all names with one call of fencedlock's
+// DoMany. With DoMany, the open transaction can still block other clients' claims of new names.
 //
 // [docs/mysql.md]: https://github.com/fenced-go/fenced/blob/main/docs/mysql.md
 package mysql

@@ -13,7 +13,6 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 	"github.com/fenced-go/fenced/fencedstore/internal/txguard"
-	"github.com/fenced-go/fenced/internal/phrase"
 )
 
 const pkg storekit.Package = "mysql"
@@ -87,7 +86,8 @@ const lockedTableAdvice = "the table fenced_marks may be locked, as by OPTIMIZE 
 
 // unseenBlockerAdvice is for a claim that is blocked although no transaction guards its resource.
 // The guards of other resources can leave a gap lock, which blocks the INSERT of a new mark.
-const unseenBlockerAdvice = phrase.OwnTransaction + lockedTableAdvice
+const unseenBlockerAdvice = "a transaction under many locks can block the claim of a new name: run it at read committed," +
+	" or, if it is your own, take all its locks with one DoMany; " + lockedTableAdvice
 
 // explainUnansweredRead adds advice to err if a non-locking read of the marks may have timed out.
 // Row locks cannot block that read, so the advice is to look for a lock on the whole table.

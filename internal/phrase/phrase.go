@@ -13,9 +13,6 @@ const (
 	// CheckEviction is the method that error messages recommend when the database role lacks
 	// permission to evict older holders.
 	CheckEviction = "Store.CheckEviction"
-	// OwnTransaction is the first advice for a MySQL claim that no visible holder blocks. cmd/fenced
-	// strips it, because the command takes no lock inside a transaction.
-	OwnTransaction = "if a transaction locks new names one after another, it can block the claim: lock them with DoMany, or use read committed; "
 )
 
 // These formats name where an error comes from. A colon and the error follow.
