@@ -39,7 +39,8 @@ import (
 //
 // Whatever keeps the context of fn is canceled when Do returns, and Do does not report that. Examples
 // are an asynchronous producer, a cached client, and a request that outer middleware still uses.
-// Start such work after the call, with the outer context. In middleware, restore the request.
+// Start such work after the call, with the outer context. If that is a request's context, and the
+// work outlasts the request, pass context.WithoutCancel of it. In middleware, restore the request.
 //
 // Or give that work fencedstore.WithoutFences(context.WithoutCancel(ctx)), whose writes are
 // unguarded. With WithoutCancel alone, a late write passes in tests, and fails once another holder

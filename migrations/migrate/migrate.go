@@ -57,6 +57,9 @@ type Step struct {
 // db may be limited to one connection, and may come from postgres.OpenSQL, even with Strict. The
 // supported drivers are pgx (import _ "github.com/jackc/pgx/v5/stdlib"), lib/pq and bun's pgdriver.
 // The fences of ctx are ignored.
+//
+// In the modes exec and simple_protocol, pgx reads only ISO dates. If the server has another
+// DateStyle, add datestyle=ISO to the address, or Up fails with "already exists".
 func Up(ctx context.Context, db *sql.DB) ([]Step, error) {
 	steps, err := up(ctx, db, migrations.FS)
 	if err != nil {

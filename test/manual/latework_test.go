@@ -36,7 +36,7 @@ func TestContextEndsWhenTheCallReturns(t *testing.T) {
 	kept := make(chan context.Context, 1)
 	keep := func(ctx context.Context) error {
 		kept <- ctx
-		return nil
+		return ctx.Err()
 	}
 	one := func(ctx context.Context, _ fencedstore.Fence) error { return keep(ctx) }
 	many := func(ctx context.Context, _ []fencedstore.Fence) error { return keep(ctx) }
@@ -108,4 +108,15 @@ func TestMiddlewareThatRestoresTheRequestKeepsTheAudit(t *testing.T) {
 		router.ServeHTTP(httptest.NewRecorder(), httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/", nil))
 	}
 	b.wantBalances(t, "98 100")
+}
+
+func TestWorkAfterARequestNeedsTheOuterContextWithoutCancel(t *testing.T) {
+	t.Parallel()
+	b := newBank(t)
+	request, endRequest := context.WithCancel(t.Context())
+	must(t, transfer(request, b.locker, b.db))
+	endRequest()
+	must(t, transfer(t.Context(), b.locker, b.db)) // another holder comes
+	b.wantFee(request, t, "the request's context", context.Canceled)
+	b.wantFee(context.WithoutCancel(request), t, "WithoutCancel of it", nil)
 }
