@@ -124,7 +124,7 @@ func TestServerWithReadOnlyInnoDBIsRefused(t *testing.T) {
 
 func TestCheckWarnsOfAHandleThatIsNotWrapped(t *testing.T) {
 	t.Parallel()
-	s, log := newService(t), &logBuffer{}
+	s, log := newService(t), &testenv.Log{}
 	check(t, must(mysql.NewSQL(s.bare(""), &mysql.Options{Logger: slog.New(slog.NewTextHandler(log, nil))}))(t).Check(t.Context()))
 	if !strings.Contains(log.String(), "not guarded") {
 		t.Errorf("got the log %q, want a warning", log)
@@ -142,7 +142,7 @@ func TestCheckFindsTheWrapperBelowATracer(t *testing.T) {
 	inner := must(mysqldriver.NewConnector(config))(t)
 	db := sql.OpenDB(driverHider{must(mysql.NewConnector(inner, nil))(t)})
 	t.Cleanup(func() { _ = db.Close() })
-	log := &logBuffer{}
+	log := &testenv.Log{}
 	store := must(mysql.NewSQL(db, &mysql.Options{Logger: slog.New(slog.NewTextHandler(log, nil))}))(t)
 	check(t, store.Check(t.Context()))
 	if strings.Contains(log.String(), "not guarded") {

@@ -1,7 +1,6 @@
 package mysql_test
 
 import (
-	"bytes"
 	"context"
 	"database/sql"
 	"errors"
@@ -10,7 +9,6 @@ import (
 	"regexp"
 	"slices"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
@@ -39,7 +37,7 @@ type service struct {
 	name   string // of the database
 	db     *sql.DB
 	store  *mysql.SQLStore
-	log    *logBuffer
+	log    *testenv.Log
 }
 
 const accounts = `CREATE TABLE account (id INT PRIMARY KEY, balance BIGINT NOT NULL); INSERT INTO account VALUES (1, 100), (2, 100), (3, 100);`
@@ -61,7 +59,7 @@ func (s *service) dsn() string { return s.server.DirectDSN(s.name) }
 // open returns another service on the same database.
 func (s *service) open(dsn string, connector *mysql.ConnectorOptions, opts *mysql.Options) *service {
 	s.tb.Helper()
-	other := &service{tb: s.tb, server: s.server, name: s.name, log: &logBuffer{}}
+	other := &service{tb: s.tb, server: s.server, name: s.name, log: &testenv.Log{}}
 	if opts == nil {
 		opts = &mysql.Options{}
 	}
@@ -266,20 +264,3 @@ func wantClass(tb testing.TB, what string, err, want error) {
 }
 
 func serverError(number uint16) error { return &mysqldriver.MySQLError{Number: number} }
-
-type logBuffer struct {
-	mu   sync.Mutex
-	text bytes.Buffer
-}
-
-func (b *logBuffer) Write(p []byte) (int, error) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.text.Write(p)
-}
-
-func (b *logBuffer) String() string {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.text.String()
-}

@@ -158,8 +158,8 @@ func TestOpenNamesNoStepForAWrongSetting(t *testing.T) {
 	_, _, denied := openVia(t, s3test.Always(s3test.SayDenied))
 	for name, err := range map[string]error{
 		"rights":            denied,
-		"bucket":            errorOf(s3compat.Open(t.Context(), srv.Client(), "elsewhere", nil)),
-		"bucket, read-only": errorOf(s3compat.Open(t.Context(), srv.Client(), "elsewhere", &s3compat.Options{ReadOnly: true})),
+		"bucket":            s3test.Second(s3compat.Open(t.Context(), srv.Client(), "elsewhere", nil)),
+		"bucket, read-only": s3test.Second(s3compat.Open(t.Context(), srv.Client(), "elsewhere", &s3compat.Options{ReadOnly: true})),
 	} {
 		if _, ok := errors.AsType[*s3compat.Error](err); !ok || strings.Contains(err.Error(), "expected: ") {
 			t.Errorf("%s: got %v, want an *Error without the probe's step", name, err)

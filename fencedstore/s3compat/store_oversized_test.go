@@ -13,8 +13,6 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-func errorOf[T any](_ T, err error) error { return err }
-
 func TestOversizedArgumentsAreRefusedWithoutACopy(t *testing.T) {
 	ctx := t.Context()
 	srv := s3test.NewFake(t)
@@ -31,12 +29,12 @@ func TestOversizedArgumentsAreRefusedWithoutACopy(t *testing.T) {
 		want error
 		call func() error
 	}{
-		"Prefix":         {fencedstore.ErrInvalidArgument, func() error { return errorOf(s3compat.Open(ctx, client, "b", &s3compat.Options{Prefix: huge})) }},
-		"Get":            {s3compat.ErrInvalidKey, func() error { return errorOf(s.Get(ctx, f.Resource, huge, nil)) }},
-		"Head":           {s3compat.ErrInvalidKey, func() error { return errorOf(s.Head(ctx, f.Resource, huge)) }},
-		"PresignGet":     {s3compat.ErrInvalidKey, func() error { return errorOf(s.PresignGet(ctx, f.Resource, huge, time.Minute, nil)) }},
-		"file name":      {fs.ErrInvalid, func() error { return errorOf(files.Open(absolute)) }},
-		"long file name": {fs.ErrNotExist, func() error { return errorOf(files.Open(huge)) }},
+		"Prefix":         {fencedstore.ErrInvalidArgument, func() error { return s3test.Second(s3compat.Open(ctx, client, "b", &s3compat.Options{Prefix: huge})) }},
+		"Get":            {s3compat.ErrInvalidKey, func() error { return s3test.Second(s.Get(ctx, f.Resource, huge, nil)) }},
+		"Head":           {s3compat.ErrInvalidKey, func() error { return s3test.Second(s.Head(ctx, f.Resource, huge)) }},
+		"PresignGet":     {s3compat.ErrInvalidKey, func() error { return s3test.Second(s.PresignGet(ctx, f.Resource, huge, time.Minute, nil)) }},
+		"file name":      {fs.ErrInvalid, func() error { return s3test.Second(files.Open(absolute)) }},
+		"long file name": {fs.ErrNotExist, func() error { return s3test.Second(files.Open(huge)) }},
 		"upload's name":  {fencedstore.ErrInvalidArgument, func() error { return s.CommitUpload(ctx, f, "k", huge, nil) }},
 		"holder":         {fencedstore.ErrInvalidFence, func() error { return s.CommitUpload(ctx, s3test.By(huge, 5), "k", "n", nil) }},
 	} {
@@ -48,8 +46,10 @@ func TestOversizedArgumentsAreRefusedWithoutACopy(t *testing.T) {
 func TestOversizedResourceCostsFSNoMoreThanList(t *testing.T) {
 	s := s3test.Open(t, s3test.NewFake(t), nil)
 	huge := testenv.Oversized()[:8<<20]
-	byList := testenv.Allocated(func() { s3test.WantErr(t, "List", errorOf(s.List(t.Context(), huge, "")), fencedstore.ErrInvalidFence) })
-	byFS := testenv.Allocated(func() { s3test.WantErr(t, "FS", errorOf(s.FS(t.Context(), huge)), fencedstore.ErrInvalidFence) })
+	byList := testenv.Allocated(func() {
+		s3test.WantErr(t, "List", s3test.Second(s.List(t.Context(), huge, "")), fencedstore.ErrInvalidFence)
+	})
+	byFS := testenv.Allocated(func() { s3test.WantErr(t, "FS", s3test.Second(s.FS(t.Context(), huge)), fencedstore.ErrInvalidFence) })
 	if byFS > byList+uint64(len(huge))/2 {
 		t.Errorf("FS allocated %d bytes, want about the %d of List", byFS, byList)
 	}
