@@ -10,6 +10,12 @@ var skips = []sabotage{
 		caught: []catch{{nestingPkg, "TestClaimOfAnotherProcessIsLookedUp"}},
 	},
 	{
+		name:   "a lock of a remote service may lead here",
+		file:   "fencedstore/internal/txguard/lock.go",
+		text:   " || !slices.Contains(storePackages, name)",
+		caught: []catch{{nestingPkg, "TestLockOfAServiceInAnotherProcessGuardsATransaction"}},
+	},
+	{
 		name:   "a fence without its stores may be claimed here",
 		file:   "fencedstore/internal/txguard/lock.go",
 		text:   "!l.hasOrigin || ",
