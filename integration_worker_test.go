@@ -22,49 +22,64 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv/testdb"
 )
 
-var workerRole = testenv.Role[setup]{Name: "worker", Run: runWorker}
+var workerRole = testenv.Role[workerConfig]{Name: "worker", Run: runWorker}
 
-// resource is what the workers of one test contend for; each test has servers of
-// its own.
+// resource is the name that the workers lock. Each test has its own Redis and database.
 const resource = "integration/counter"
 
-// setup is what a worker works with.
-type setup struct {
+// workerConfig configures a worker process.
+type workerConfig struct {
 	Name            string
 	Redis, Postgres string // address, URL
 	TTL, RenewEvery time.Duration
 }
 
-// order is one thing that a test tells a worker to do.
-type order struct {
-	Op string
+// request asks a worker for one operation.
+type request struct {
+	Op operation
 	N  int
 }
 
-// result is what became of it.
+type operation string
+
+const (
+	opAcquire        operation = "acquire"
+	opRelease        operation = "release"
+	opRead           operation = "read"              // returns the counter in N
+	opWrite          operation = "write"             // sets the counter to N
+	opIncrement      operation = "increment"         // locks, adds 1 and releases, N times
+	opLockErr        operation = "lock error"        // returns Lock.Err
+	opAwaitLoss      operation = "await loss"        // returns the cause that ends the lock's context
+	opCheckThenWrite operation = "check, then write" // returns Lock.Err; if that is nil, waits for opContinue
+	opContinue       operation = "continue"          // does the write of opCheckThenWrite
+)
+
+// result is a worker's reply to a request.
 type result struct {
-	Fence int64
-	N     int
-	Err   string
-	Is    []string // what the error matches
-	Code  string   // the error's SQLSTATE: the database itself said it
+	Fence   int64
+	N       int
+	Err     string
+	Classes []string // the keys of errorClasses that the error matches
+	Code    string   // the error's SQLSTATE, if it came from Postgres
+
+	EndedBeforeLease bool // for opAwaitLoss: the context ended before the lease in Redis
 }
 
-func (r result) is(kind string) bool { return slices.Contains(r.Is, kind) }
+func (r result) is(class string) bool { return slices.Contains(r.Classes, class) }
 
-var kinds = map[string]error{
+var errorClasses = map[string]error{
 	"stale": fencedstore.ErrStale, "unknown": fencedstore.ErrUnknownOutcome,
 	"lost": fencedlock.ErrLost, "held": fencedlock.ErrHeld, "unavailable": fencedlock.ErrUnavailable,
 }
 
-func (r *result) fail(err error) {
+func (r *result) setError(err error) {
 	if err == nil {
 		return
 	}
 	r.Err = err.Error()
-	for name, kind := range kinds {
-		if errors.Is(err, kind) {
-			r.Is = append(r.Is, name)
+	for name, class := range errorClasses {
+		if errors.Is(err, class) {
+			r.Classes = append(r.Classes, name)
 		}
 	}
 	if pg, ok := errors.AsType[*pgconn.PgError](err); ok {
@@ -72,67 +87,68 @@ func (r *result) fail(err error) {
 	}
 }
 
-// worker is a process that does what the test says, an order at a time.
+// worker is the test's handle on a process that serves one request at a time.
 type worker struct {
 	*testenv.Child
 	name string
 }
 
-// tell gives an order. A worker that is paused finds it when it wakes up.
-func (w *worker) tell(tb testing.TB, op string, n int) {
+// send sends a request without waiting for its result. A paused worker reads it after Resume.
+func (w *worker) send(tb testing.TB, req request) {
 	tb.Helper()
-	w.Send(tb, order{op, n})
+	w.Send(tb, req)
 }
 
-// hear waits for the result of the oldest order.
-func (w *worker) hear(tb testing.TB) (r result) {
+// receive waits for the result of the oldest unanswered request.
+func (w *worker) receive(tb testing.TB) (r result) {
 	tb.Helper()
 	w.Receive(tb, &r)
 	return r
 }
 
-func (w *worker) ask(tb testing.TB, op string, n int) result {
+// call sends a request, and waits for its result.
+func (w *worker) call(tb testing.TB, req request) result {
 	tb.Helper()
-	w.tell(tb, op, n)
-	return w.hear(tb)
+	w.send(tb, req)
+	return w.receive(tb)
 }
 
-// must is ask for what has to succeed.
-func (w *worker) must(tb testing.TB, op string, n int) result {
+// mustCall is like call, but ends the test if the operation fails.
+func (w *worker) mustCall(tb testing.TB, req request) result {
 	tb.Helper()
-	r := w.ask(tb, op, n)
+	r := w.call(tb, req)
 	if r.Err != "" {
-		tb.Fatalf("%s: %s %d: %s", w.name, op, n, r.Err)
+		tb.Fatalf("%s: %s %d: %s", w.name, req.Op, req.N, r.Err)
 	}
 	return r
 }
 
-// runWorker is main of a worker process.
-func runWorker(t *testing.T, s setup, parent *testenv.Parent) {
+// runWorker is the main function of a worker process.
+func runWorker(t *testing.T, s workerConfig, parent *testenv.Parent) {
 	t.Helper()
 	h, err := newHolder(s)
 	if err != nil {
 		t.Fatal(err)
 	}
-	h.between = func() { // tells that it is half-way and waits for the next order
+	h.awaitContinue = func() { // reports the successful check, and waits for the next request
 		parent.Send(result{})
 		parent.Wait()
 	}
-	var o order
-	for parent.Receive(&o) {
+	var req request
+	for parent.Receive(&req) {
 		var r result
-		r.fail(h.do(o, &r))
+		r.setError(h.handle(req, &r))
 		parent.Send(r)
 	}
 }
 
-// holder is the inside of a worker.
+// holder is the state inside a worker process.
 type holder struct {
-	setup
-	locker  *fencedlock.Locker
-	store   *postgres.Store
-	between func()
-	counts  int // how often it was told to count
+	workerConfig
+	locker        *fencedlock.Locker
+	store         *postgres.Store
+	awaitContinue func()
+	batches       int // the number of opIncrement requests so far
 
 	lock *fencedlock.Lock
 	ctx  context.Context // of the lock
@@ -141,8 +157,8 @@ type holder struct {
 	leaseEnd time.Time // of the lease in Redis, as far as is known
 }
 
-// leased takes note of a lease that began at the given time, unless a later one is known.
-func (h *holder) leased(at time.Time) {
+// recordLease records a lease that began at the given time, unless a later lease is known.
+func (h *holder) recordLease(at time.Time) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if end := at.Add(h.TTL); end.After(h.leaseEnd) {
@@ -150,18 +166,18 @@ func (h *holder) leased(at time.Time) {
 	}
 }
 
-func (h *holder) leaseEnds() time.Time {
+func (h *holder) knownLeaseEnd() time.Time {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.leaseEnd
 }
 
-// renewed waits to hear that the lease goes on after end, since the hook may come late, or
-// until the lock is lost.
-func (h *holder) renewed(end time.Time) bool {
+// awaitRenewal reports whether the lease was renewed beyond end. The Renewed hook may run late, so
+// awaitRenewal waits for the hook or for the loss of the lock.
+func (h *holder) awaitRenewal(end time.Time) bool {
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
-	for !h.leaseEnds().After(end) {
+	for !h.knownLeaseEnd().After(end) {
 		if h.lock.Err() != nil || !testenv.Backoff(ctx) {
 			return false
 		}
@@ -169,47 +185,49 @@ func (h *holder) renewed(end time.Time) bool {
 	return true
 }
 
-func newHolder(s setup) (*holder, error) {
+func newHolder(s workerConfig) (*holder, error) {
 	pool, err := pgxpool.New(context.Background(), s.Postgres)
 	if err != nil {
 		return nil, err
 	}
-	h := &holder{setup: s}
+	h := &holder{workerConfig: s}
 	if h.store, err = postgres.New(pool, nil); err != nil {
 		return nil, err
 	}
 	h.locker, err = fencedlock.New(redis.NewClient(&redis.Options{Addr: s.Redis}), &fencedlock.Options{
 		TTL: s.TTL, RenewEvery: s.RenewEvery, Label: s.Name, Stores: []fencedstore.Claimer{h.store},
-		Hooks: &fencedlock.Hooks{Renewed: func(context.Context, fencedstore.Fence, time.Duration) { h.leased(time.Now()) }},
+		Hooks: &fencedlock.Hooks{Renewed: func(context.Context, fencedstore.Fence, time.Duration) { h.recordLease(time.Now()) }},
 	})
 	return h, err
 }
 
-func (h *holder) do(o order, r *result) (err error) {
-	switch o.Op {
-	case "acquire":
+func (h *holder) handle(req request, r *result) (err error) {
+	switch req.Op {
+	case opAcquire:
 		return h.acquire(r)
-	case "get":
-		r.N, err = h.get()
+	case opRead:
+		r.N, err = h.read()
 		return err
-	case "set":
-		return h.set(o.N)
-	case "check, then set":
+	case opWrite:
+		return h.write(req.N)
+	case opCheckThenWrite:
 		if err := h.lock.Err(); err != nil {
 			return err
 		}
-		h.between()
-		return h.set(o.N)
-	case "err":
+		h.awaitContinue()
+		return h.write(req.N)
+	case opLockErr:
 		return h.lock.Err()
-	case "wait":
-		return h.wait(r)
-	case "release":
+	case opAwaitLoss:
+		return h.awaitLoss(r)
+	case opRelease:
 		return h.lock.Release(context.Background())
-	case "count":
-		return h.count(o.N)
+	case opIncrement:
+		return h.increment(req.N)
+	case opContinue:
+		return errors.New("no write waits to continue")
 	}
-	return fmt.Errorf("unknown order %q", o.Op)
+	return fmt.Errorf("unknown operation %q", req.Op)
 }
 
 func (h *holder) acquire(r *result) (err error) {
@@ -219,27 +237,27 @@ func (h *holder) acquire(r *result) (err error) {
 	if h.lock, err = h.locker.Acquire(ctx, resource, nil); err != nil {
 		return err
 	}
-	h.leased(before)
+	h.recordLease(before)
 	h.ctx, _ = h.lock.Context(context.Background())
 	r.Fence = h.lock.Fence().ID
 	return nil
 }
 
-// stubborn is the lock's context without its end: of a holder that does not look
-// at it, or has not had the time to.
-func (h *holder) stubborn() (context.Context, context.CancelFunc) {
+// uncanceledContext returns a context that has the fence, but outlives the lock. It stands for a
+// holder that has not yet noticed the loss of its lock.
+func (h *holder) uncanceledContext() (context.Context, context.CancelFunc) {
 	return context.WithTimeout(context.WithoutCancel(h.ctx), patience)
 }
 
-func (h *holder) get() (n int, err error) {
-	ctx, cancel := h.stubborn()
+func (h *holder) read() (n int, err error) {
+	ctx, cancel := h.uncanceledContext()
 	defer cancel()
 	err = h.store.RepoWith(nil).QueryRow(ctx, "SELECT n FROM counter").Scan(&n)
 	return n, err
 }
 
-func (h *holder) set(n int) error {
-	ctx, cancel := h.stubborn()
+func (h *holder) write(n int) error {
+	ctx, cancel := h.uncanceledContext()
 	defer cancel()
 	return h.store.InTx(ctx, h.lock.Fence(), func(tx pgx.Tx) error {
 		_, err := tx.Exec(ctx, "UPDATE counter SET n = $1", n)
@@ -247,22 +265,23 @@ func (h *holder) set(n int) error {
 	})
 }
 
-// wait waits for the end of the lock's context, which is its error. N is 1 when
-// the context ended before the lease, by timers of the same process.
-func (h *holder) wait(r *result) error {
+// awaitLoss waits until the lock's context ends, and returns the cause. It sets r.EndedBeforeLease
+// by the timers of this process.
+func (h *holder) awaitLoss(r *result) error {
 	for ended := false; !ended; {
-		end := h.leaseEnds()
+		end := h.knownLeaseEnd()
 		select {
 		case <-h.ctx.Done():
-			ended, r.N = true, 1
+			ended = true
+			r.EndedBeforeLease = true
 		case <-time.After(time.Until(end)):
-			if h.leaseEnds().After(end) {
-				continue // it has been renewed
+			if h.knownLeaseEnd().After(end) {
+				continue // the lease was renewed
 			}
-			if h.ctx.Err() != nil { // both are there, and select picks any
-				r.N = 1
+			if h.ctx.Err() != nil { // both cases were ready, and select picks at random
+				r.EndedBeforeLease = true
 			}
-			if h.lock.Err() == nil && h.renewed(end) {
+			if h.lock.Err() == nil && h.awaitRenewal(end) {
 				continue
 			}
 			<-h.ctx.Done()
@@ -272,29 +291,28 @@ func (h *holder) wait(r *result) error {
 	return context.Cause(h.ctx)
 }
 
-// count adds 1 to the counter n times, each time under a lock of its own. It
-// goes on through outages.
-func (h *holder) count(n int) error {
-	h.counts++
+// increment adds 1 to the counter n times, and acquires the lock for each. It retries after outages.
+func (h *holder) increment(n int) error {
+	h.batches++
 	for i := range n {
-		if err := h.countOnce(fmt.Sprint(h.Name, "/", h.counts, "/", i)); err != nil {
+		if err := h.incrementOnce(fmt.Sprint(h.Name, "/", h.batches, "/", i)); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// countOnce adds 1 for op, and says so when that had been done with an outcome
-// that was unknown.
-func (h *holder) countOnce(op string) error {
+// incrementOnce retries the increment with the ID op until it is committed. It prints
+// logAlreadyCommitted if an attempt with an unknown outcome turns out to have succeeded.
+func (h *holder) incrementOnce(op string) error {
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
 	for {
 		err := h.locker.Do(ctx, resource, nil, func(ctx context.Context, f fencedstore.Fence) error {
-			return h.add(ctx, f, op)
+			return h.commitIncrement(ctx, f, op)
 		})
 		if testdb.IsDuplicate(err) {
-			fmt.Fprintln(os.Stderr, wasDone)
+			fmt.Fprintln(os.Stderr, logAlreadyCommitted)
 			return nil
 		}
 		if err == nil || !testenv.Backoff(ctx) {
@@ -303,16 +321,16 @@ func (h *holder) countOnce(op string) error {
 	}
 }
 
-// What a worker says of a commit whose answer did not come, and of one of those
-// that turns out to have been done.
+// The lines that a worker prints when a commit gets no reply, and when a retry finds that the commit
+// had succeeded.
 const (
-	isUnknown = "unknown"
-	wasDone   = "done"
+	logUnknownOutcome   = "unknown"
+	logAlreadyCommitted = "done"
 )
 
-// add adds 1, once for every op. When the outcome is unknown it asks again with
-// the same fence, and the database knows whether op was done.
-func (h *holder) add(ctx context.Context, f fencedstore.Fence, op string) error {
+// commitIncrement adds 1 and records op in one transaction. After an unknown outcome it retries with
+// the same fence. The primary key on op refuses a second increment.
+func (h *holder) commitIncrement(ctx context.Context, f fencedstore.Fence, op string) error {
 	for {
 		err := h.store.InTx(ctx, f, func(tx pgx.Tx) error {
 			var n int
@@ -326,7 +344,7 @@ func (h *holder) add(ctx context.Context, f fencedstore.Fence, op string) error 
 			return err
 		})
 		if errors.Is(err, fencedstore.ErrUnknownOutcome) {
-			fmt.Fprintln(os.Stderr, isUnknown)
+			fmt.Fprintln(os.Stderr, logUnknownOutcome)
 		}
 		if err == nil || testdb.IsDuplicate(err) || errors.Is(err, fencedstore.ErrStale) || !testenv.Backoff(ctx) {
 			return err

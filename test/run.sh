@@ -212,7 +212,7 @@ suite_incidents() {
 	FENCED_TEST_INCIDENTS=1 go_test test ./telemetry
 }
 
-# integration_test.go on containers, even if there are local servers.
+# The integration tests on containers, even if there are local servers.
 suite_integration() {
 	need_engine
 	FENCED_TEST_MODE=docker go_test . .

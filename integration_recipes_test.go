@@ -1,0 +1,73 @@
+package fenced_test
+
+import (
+	"context"
+	"errors"
+	"testing"
+
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/postgres"
+	"github.com/fenced-go/fenced/internal/testenv"
+	"github.com/fenced-go/fenced/internal/testenv/testdb"
+)
+
+func TestRecipeForAStaleHolderIsRefused(t *testing.T) {
+	t.Parallel()
+	server := testenv.SharedPostgres(t)
+	db, err := postgres.OpenSQL("pgx", server.DirectURL(testdb.New(t, server)), nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = db.Close() }()
+	if _, err := db.ExecContext(t.Context(), "CREATE TABLE invoices (amount int)"); err != nil {
+		t.Fatal(err)
+	}
+	billAccounts := func(ctx context.Context) error {
+		_, err := db.ExecContext(ctx, "INSERT INTO invoices VALUES (30)")
+		return err
+	}
+	store, err := postgres.NewSQL(db, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	saved := false
+	err = saveAsStaleHolder(t.Context(), store, func(ctx context.Context) error {
+		saved = true
+		return billAccounts(ctx)
+	})
+	if !saved || !errors.Is(err, fencedstore.ErrStale) {
+		t.Errorf("a stale holder got %v, want ErrStale from its write", err)
+	}
+	var n int
+	if err := db.QueryRowContext(t.Context(), "SELECT count(*) FROM invoices").Scan(&n); err != nil || n != 0 {
+		t.Errorf("got %d invoices, %v, want none", n, err)
+	}
+
+	if _, err := store.Raise(t.Context(), 0); err != nil {
+		t.Fatal(err)
+	}
+	err = saveAsStaleHolder(t.Context(), store, func(ctx context.Context) error {
+		return billAccounts(fencedstore.WithoutFences(ctx))
+	})
+	if errors.Is(err, fencedstore.ErrStale) {
+		t.Errorf("after Raise, the recipe passes for a job that drops its fence: %v", err)
+	}
+}
+
+func TestBillAllStopsAsTheGuideSays(t *testing.T) {
+	t.Parallel()
+	for cause, want := range map[error]int{
+		errors.New("bad account"): 3, fencedstore.ErrStale: 1, fencedstore.ErrFenceReused: 1, fencedstore.ErrNotClaimed: 1, fencedstore.ErrUnknownOutcome: 1,
+	} {
+		calls := 0
+		err := billAll(t.Context(), []int64{1, 2, 3}, func(context.Context, int64) error { calls++; return &RepoError{"bill", cause} })
+		if !errors.Is(err, cause) || calls != want {
+			t.Errorf("got %v after %d calls, want %v after %d", err, calls, cause, want)
+		}
+	}
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	if err := billAll(ctx, []int64{1, 2}, func(context.Context, int64) error { cancel(); return nil }); !errors.Is(err, context.Canceled) {
+		t.Errorf("an unfinished job got %v, want Canceled", err)
+	}
+}
