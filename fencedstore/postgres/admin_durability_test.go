@@ -78,8 +78,7 @@ func wantWarningOfLostJobs(t *testing.T, url, warning string) {
 
 func TestDurableServerHasNoFindings(t *testing.T) {
 	t.Parallel()
-	url := testenv.NewPostgres(t, "-c", "fsync=on").DirectURL("postgres")
-	pgtest.Migrate(t, url)
+	url := pgtest.OwnServer(t, "-c", "fsync=on")
 	wantFindings(t, url)
 	wantFindings(t, url+"&synchronous_commit=local") // there is no standby to wait for
 }

@@ -21,8 +21,7 @@ import (
 // would fill the table of the shared server.
 func defaultServer(tb testing.TB) *pgxpool.Pool {
 	tb.Helper()
-	url := testenv.NewPostgres(tb, "-c", "max_connections=100").DirectURL("postgres")
-	pgtest.Migrate(tb, url)
+	url := pgtest.OwnServer(tb, "-c", "max_connections=100")
 	return pgtest.OpenPool(tb, url)
 }
 

@@ -14,7 +14,6 @@ import (
 
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgtest"
-	"github.com/fenced-go/fenced/internal/testenv"
 )
 
 // toyLock is a lock service with leases. It knows nothing of what its holders
@@ -81,26 +80,14 @@ type slot struct {
 	name string
 }
 
+// newSlot creates a slot that is never dropped, so pool must be on a server of the test's own.
 func newSlot(tb testing.TB, pool *pgxpool.Pool) slot {
 	tb.Helper()
-	var level string
-	if err := pool.QueryRow(tb.Context(), "show wal_level").Scan(&level); err != nil {
-		tb.Fatal(err)
-	}
-	if level != "logical" {
-		testenv.Missing(tb, "postgres", "its wal_level is "+level+", and the oracle needs logical")
-	}
 	s := slot{pool, pool.Config().ConnConfig.Database}
 	_, err := pool.Exec(tb.Context(), "select pg_create_logical_replication_slot($1, 'test_decoding')", s.name)
 	if err != nil {
 		tb.Fatal(err)
 	}
-	tb.Cleanup(func() { // or the database cannot be dropped
-		db := pgtest.OpenSQL(tb, pool.Config().ConnString())
-		if _, err := db.Exec("select pg_drop_replication_slot($1)", s.name); err != nil { //nolint:noctx // the test's context has ended
-			tb.Error(err)
-		}
-	})
 	return s
 }
 

@@ -1,9 +1,7 @@
 package postgres_test
 
 import (
-	"context"
 	"fmt"
-	"net/url"
 	"os/exec"
 	"strings"
 	"testing"
@@ -70,7 +68,9 @@ func requireDumpOfServerVersion(t *testing.T, pgDump string, server *pgxpool.Poo
 // A subscriber's own protection leaves alone what replication applies.
 func TestSubscriberReceivesWhatAHolderWrote(t *testing.T) {
 	t.Parallel()
-	source, target := openShop(t, nil), pgtest.OpenPool(t, pgtest.Database(t))
+	// Check reports a subscriber as a replica, in every database of the source's server.
+	source := openShopAt(t, pgtest.OwnServer(t), nil)
+	target := pgtest.OpenPool(t, pgtest.OwnServer(t))
 	subscribe(t, source.admin, target)
 	f := source.fences["inv"]
 	if _, err := source.store.Exec(t.Context(), f, "update inv set v = 777 where id = 3"); err != nil {
@@ -85,52 +85,16 @@ func TestSubscriberReceivesWhatAHolderWrote(t *testing.T) {
 	}
 }
 
-// subscribe replicates the table inv from one database into the other, which
-// protects it.
+// subscribe replicates the table inv from source to target, and protects it at target.
+// The subscription ends with the two servers.
 func subscribe(tb testing.TB, source, target *pgxpool.Pool) {
 	tb.Helper()
-	var level, port string
-	if err := source.QueryRow(tb.Context(), "select current_setting('wal_level'), current_setting('port')").Scan(&level, &port); err != nil {
-		tb.Fatal(err)
-	}
-	if level != "logical" {
-		testenv.Missing(tb, "postgres", "its wal_level is "+level+", and replication needs logical")
-	}
-	name := "sub_" + target.Config().ConnConfig.Database
-	u, err := url.Parse(source.Config().ConnString())
-	if err != nil {
-		tb.Fatal(err)
-	}
-	u.Host = "127.0.0.1:" + port // a server in a container cannot reach its published port
 	pgtest.MustScript(tb, target, "create table inv (id int primary key, v int); insert into inv select n, 0 from generate_series(1, 10) n")
 	if err := postgres.Protect(tb.Context(), target, "inv", "inv", nil); err != nil {
 		tb.Fatal(err)
 	}
 	pgtest.MustScript(tb, source, "create publication inv for table inv")
-	pgtest.MustScript(tb, source, fmt.Sprintf("select pg_create_logical_replication_slot('%s', 'pgoutput')", name))
-	tb.Cleanup(func() { dropSlot(tb, source, name) })
-	pgtest.MustScript(tb, target, fmt.Sprintf("create subscription %s connection '%s' publication inv with (create_slot = false, slot_name = '%s', copy_data = false)",
-		name, strings.ReplaceAll(u.String(), "'", "''"), name))
-	tb.Cleanup(func() {
-		ctx := context.WithoutCancel(tb.Context())
-		for _, query := range []string{"disable", "set (slot_name = none)"} {
-			if err := pgtest.Script(ctx, target, "alter subscription "+name+" "+query); err != nil {
-				tb.Error(err)
-			}
-		}
-		if err := pgtest.Script(ctx, target, "drop subscription "+name); err != nil {
-			tb.Error(err)
-		}
-	})
-}
-
-// dropSlot waits until nobody reads from the slot any more.
-func dropSlot(tb testing.TB, pool *pgxpool.Pool, name string) {
-	tb.Helper()
-	ctx := context.WithoutCancel(tb.Context())
-	testenv.Eventually(tb, pgtest.Within, "the slot is free", func() bool {
-		return pgtest.Script(ctx, pool, "select pg_drop_replication_slot('"+name+"')") == nil
-	})
+	pgtest.MustScript(tb, target, fmt.Sprintf("create subscription inv connection '%s' publication inv with (copy_data = false)", source.Config().ConnString()))
 }
 
 // The text of a column's value is the end of the resource's name, as the program

@@ -50,7 +50,13 @@ const laterPartitions = `
 
 func openShop(tb testing.TB, opts *postgres.ProtectOptions) *shop {
 	tb.Helper()
-	_, admin := pgtest.SetUp(tb)
+	return openShopAt(tb, pgtest.Database(tb), opts)
+}
+
+// openShopAt creates the shop in the migrated database at dbURL.
+func openShopAt(tb testing.TB, dbURL string, opts *postgres.ProtectOptions) *shop {
+	tb.Helper()
+	admin := pgtest.OpenPool(tb, dbURL)
 	s := &shop{admin: admin, app: pgtest.AppRole(tb, admin, "app"), fences: map[string]fencedstore.Fence{}}
 	s.store = pgtest.NewStore(tb, s.app, nil)
 	pgtest.Exec(tb, admin, pgtest.GrantAppRightsSQL)

@@ -132,7 +132,8 @@ func (c *cell) enough() bool { return c.writes.Load() >= c.least && c.refused.Lo
 
 func stress(t *testing.T, level pgx.TxIsoLevel, lock *toyLock, d time.Duration, how design) verdict {
 	t.Helper()
-	pool := pgtest.OpenPool(t, pgtest.Database(t), pgtest.MaxConns(stressHolders+4), pgtest.Setting("default_transaction_isolation", string(level)))
+	dbURL := pgtest.OwnServer(t) // parallel runs need more replication slots than one server has
+	pool := pgtest.OpenPool(t, dbURL, pgtest.MaxConns(stressHolders+4), pgtest.Setting("default_transaction_isolation", string(level)))
 	pgtest.Exec(t, pool, `create table stock (resource text primary key, value bigint not null);
 		insert into stock values ('north', 0), ('south', 0);
 		create table journal (resource text, fence_id bigint, holder text, saw bigint, wrote bigint);

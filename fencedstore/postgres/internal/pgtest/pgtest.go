@@ -30,6 +30,15 @@ func Database(tb testing.TB) string {
 	return migrated.Database(tb)
 }
 
+// OwnServer starts a server for one test, and returns the URL of a database like that of [Database].
+// args are those of [testenv.NewPostgres].
+func OwnServer(tb testing.TB, args ...string) string {
+	tb.Helper()
+	url := testenv.NewPostgres(tb, args...).DirectURL("postgres")
+	Migrate(tb, url)
+	return url
+}
+
 // Migrate adds the schema and the table kv to a database on a server of the test's own.
 func Migrate(tb testing.TB, url string) {
 	tb.Helper()
