@@ -244,7 +244,7 @@ func TestRunbookRepeatsANightExactlyOnceAfterAnyRestoreOfPostgres(t *testing.T) 
 	for name, flags := range map[string]string{"the whole database": "", "only the application's schema": "-n public"} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			server := testenv.NewPostgres(t, "-c", "fsync=off") // a setting makes it a local server, of pg_dump's version
+			server := testenv.NewPostgres(t) // a local server, of pg_dump's version
 			testdb.Migrate(t, server.DirectURL("postgres"))
 			server.Do(t, "postgres", "CREATE TABLE customer AS SELECT 1 AS id; CREATE TABLE invoice (customer_id int, day date)")
 			s := newShell(t)

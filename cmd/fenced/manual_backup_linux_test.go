@@ -39,7 +39,7 @@ func TestCrontabsOfTheManualEscapeEachPercentSign(t *testing.T) {
 func TestBackupOfTheManualSurvivesSkippedStarts(t *testing.T) {
 	t.Parallel()
 	s, job := newBackup(t)
-	server := testenv.NewPostgres(t, "-c", "fsync=off") // a setting makes it a local server, of pg_dump's version
+	server := testenv.NewPostgres(t) // a local server, of pg_dump's version
 	testdb.Migrate(t, server.DirectURL("postgres"))
 	server.Do(t, "postgres", "CREATE TABLE customer AS SELECT 'Ada' AS name")
 	s.env = append(s.env, "FENCED_POSTGRES="+server.DirectURL("postgres"))

@@ -15,7 +15,7 @@
 // # Servers and databases
 //
 // [NewRedis], [NewPostgres], [NewMySQL] and [NewS3] start a server for one test. The MySQL helpers
-// also work with MariaDB.
+// also work with MariaDB. NewPostgres and NewMySQL never use the provider url.
 //
 // [Database] and [MySQLDatabase] create an empty database on a server that all tests in the binary
 // share. For Postgres, a database costs a tenth as much as a new server. A package that uses a

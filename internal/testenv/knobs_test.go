@@ -94,6 +94,24 @@ func TestMissingPgBouncerSkips(t *testing.T) {
 	}
 }
 
+// Tests change the roles and settings of their own servers, and a server of a URL is shared.
+func TestOwnServerIsNeverTheServerOfAURL(t *testing.T) {
+	t.Run("Postgres", func(t *testing.T) {
+		shared := testenv.SharedPostgres(t)
+		t.Setenv("FENCED_TEST_POSTGRES_URL", shared.DirectURL(""))
+		if testenv.NewPostgres(t).DirectAddr() == shared.DirectAddr() {
+			t.Error("NewPostgres returned the server of the URL")
+		}
+	})
+	t.Run("MySQL", func(t *testing.T) {
+		shared := testenv.SharedMySQL(t)
+		t.Setenv("FENCED_TEST_MYSQL_URL", mysqlURL(parseDSN(t, shared.DirectDSN(""))))
+		if testenv.NewMySQL(t).DirectAddr() == shared.DirectAddr() {
+			t.Error("NewMySQL returned the server of the URL")
+		}
+	})
+}
+
 func TestGivenRedis(t *testing.T) {
 	t.Parallel()
 	r := testenv.NewRedis(t)
@@ -131,7 +149,7 @@ func TestGivenRedis(t *testing.T) {
 
 func TestGivenPostgresWithAPassword(t *testing.T) {
 	t.Parallel()
-	p := testenv.NewPrimary(t) // never a given server, whose login rules would be lost
+	p := testenv.NewPostgres(t)
 	p.Do(t, "", `CREATE ROLE app LOGIN SUPERUSER PASSWORD 'two words'`)
 	file := p.Do(t, "", "SHOW hba_file")[0][0]
 	p.Do(t, "", `COPY (VALUES ('host all app all scram-sha-256'), ('host all all all trust')) TO '`+file+`'`)
@@ -150,7 +168,7 @@ func TestGivenPostgresWithAPassword(t *testing.T) {
 		t.Errorf("a wrong password: %s: %s", how, output)
 	}
 	how, output = outcome(t, "TestPausedPostgresAnswersLater", "FENCED_TEST_MODE=url", knob("two%20words"))
-	if how != "SKIP" || !strings.Contains(output, "to pause it") {
+	if how != "SKIP" || !strings.Contains(output, "a server of its own") {
 		t.Errorf("pausing what is not ours: %s: %s", how, output)
 	}
 }

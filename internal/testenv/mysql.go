@@ -34,7 +34,7 @@ type MySQL struct {
 // By default, commits are durable and there is no binary log.
 func NewMySQL(tb testing.TB, args ...string) *MySQL {
 	tb.Helper()
-	m := newMySQL(startFirst(tb, "mysql", startMySQL(args)))
+	m := newMySQL(startOwn(tb, "mysql", startMySQL(args)))
 	tb.Cleanup(func() { stopServer(tb, "mysql", m.srv) })
 	m.ready(tb)
 	m.Proxy = proxyFor(tb, m.srv)

@@ -126,11 +126,20 @@ func TestMySQLCommitsWhileItsReplyIsLost(t *testing.T) {
 	wantRows(t, m, name, "SELECT COUNT(*) FROM t", "[[2]]")
 }
 
+func mysqlURL(config *mysql.Config) string {
+	u := url.URL{Scheme: "mysql", User: url.UserPassword(config.User, config.Passwd), Host: config.Addr}
+	return u.String()
+}
+
 func TestMySQLByURL(t *testing.T) {
 	shared := testenv.SharedMySQL(t)
 	config := parseDSN(t, shared.NewAccount(t, ""))
-	u := url.URL{Scheme: "mysql", User: url.UserPassword(config.User, config.Passwd), Host: config.Addr}
 	t.Setenv("FENCED_TEST_MODE", "url")
-	t.Setenv("FENCED_TEST_MYSQL_URL", u.String())
-	wantRows(t, testenv.NewMySQL(t), "", "SELECT CURRENT_USER()", "[["+config.User+"@%]]")
+	t.Setenv("FENCED_TEST_MYSQL_URL", mysqlURL(config))
+	given, err := testenv.StartMySQL()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = given.Stop() }()
+	wantRows(t, given, "", "SELECT CURRENT_USER()", "[["+config.User+"@%]]")
 }

@@ -25,7 +25,7 @@ type Postgres struct {
 // By default, committed data survives [Postgres.Kill], and logical decoding is enabled.
 func NewPostgres(tb testing.TB, args ...string) *Postgres {
 	tb.Helper()
-	return postgresOn(tb, startFirst(tb, "postgres", func(p Provider) (Server, error) { return p.Postgres(args) }))
+	return postgresOn(tb, startOwn(tb, "postgres", func(p Provider) (Server, error) { return p.Postgres(args) }))
 }
 
 // NewPostgresFrom is like [NewPostgres], but uses only the provider p. It calls [Missing] if p is

@@ -106,6 +106,18 @@ func startFirst(tb testing.TB, service string, run func(Provider) (Server, error
 	return s
 }
 
+// startOwn is like startFirst, but for a server that the test may change as a whole. It passes over
+// a server that is given by URL, because other tests share that server.
+func startOwn(tb testing.TB, service string, run func(Provider) (Server, error)) Server {
+	tb.Helper()
+	return startFirst(tb, service, func(p Provider) (Server, error) {
+		if _, isGiven := p.(foreign); isGiven {
+			return nil, fmt.Errorf("%w: the test needs a server of its own", ErrUnavailable)
+		}
+		return run(p)
+	})
+}
+
 // first asks the providers in turn. Its error matches ErrUnavailable when none
 // of them can serve here, and gives their reasons.
 func first(run func(Provider) (Server, error)) (Server, error) {

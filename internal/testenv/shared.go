@@ -92,8 +92,8 @@ func dropTemplates() error {
 }
 
 // SharedPostgres returns the Postgres server that all tests in this binary share, and starts it on
-// first use. A test must not pause or kill the server. A test that injects a fault into the
-// server's proxy must call [Proxy.Heal] afterwards.
+// first use. A test that pauses, kills or changes the whole server needs [NewPostgres]. A test that
+// injects a fault into the server's proxy must call [Proxy.Heal] afterwards.
 func SharedPostgres(tb testing.TB) *Postgres {
 	tb.Helper()
 	shared.Lock()

@@ -38,7 +38,7 @@ func dump(t *testing.T, url string, args ...string) string {
 // privileges would give every new table away.
 func localDatabases(t *testing.T) func() string {
 	t.Helper()
-	server := testenv.NewPostgres(t, "-c", "fsync=off") // a setting rules out the server of FENCED_TEST_POSTGRES_URL
+	server := testenv.NewPostgres(t)
 	server.Do(t, "postgres", "CREATE ROLE app")
 	return func() string {
 		name := server.NewDatabase(t)

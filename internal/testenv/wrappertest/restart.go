@@ -1,9 +1,10 @@
 package wrappertest
 
 import (
+	"crypto/rand"
 	"database/sql"
 	"fmt"
-	"time"
+	"strings"
 
 	"github.com/fenced-go/fenced/fencedstore"
 	fencedpg "github.com/fenced-go/fenced/fencedstore/postgres"
@@ -11,7 +12,7 @@ import (
 
 // Services with row-level security switch to a role that may not guard.
 func roleOfTheTransactionNeedsNoRightToGuard(w Client) {
-	role := fmt.Sprint("tenant_", time.Now().UnixNano())
+	role := "tenant_" + strings.ToLower(rand.Text())
 	check(w.T, w.Exec(w.T.Context(), "CREATE ROLE "+role+"; GRANT ALL ON account TO "+role))
 	defer func() { check(w.T, w.Exec(w.T.Context(), "DROP OWNED BY "+role+"; DROP ROLE "+role)) }()
 	ctx, _ := w.lock(w.deadline(), "r", 1)
