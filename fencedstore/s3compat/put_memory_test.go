@@ -43,6 +43,9 @@ func TestLargeValueNeedsLittleMemory(t *testing.T) {
 	s := s3test.Open(t, one, nil)
 	f := s3test.By(s3test.Alice, 5)
 	s3test.Claim(t, s, f)
+	// The garbage of earlier tests would count too. Buffers in a sync.Pool survive one collection.
+	runtime.GC()
+	runtime.GC()
 	body := newStream(size)
 	if err := s.Put(t.Context(), f, "k", body, nil); err != nil {
 		t.Fatal(err)
