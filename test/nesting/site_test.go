@@ -192,8 +192,14 @@ func (s *site) want(t *testing.T, what string, want error, write func(id int64) 
 // newService returns the client of a service that claims at the site's database.
 func (s *site) newService(t *testing.T) fencedstore.Claimer {
 	t.Helper()
+	return serveClaims(t, s.otherPool)
+}
+
+// serveClaims starts an HTTP service that claims at store, and returns its client.
+func serveClaims(t *testing.T, store fencedstore.Claimer) fencedstore.Claimer {
+	t.Helper()
 	allow := func(*http.Request, string) error { return nil }
-	server := httptest.NewServer(must(httpfence.NewClaimHandler([]fencedstore.Claimer{s.otherPool}, nil, allow))(t))
+	server := httptest.NewServer(must(httpfence.NewClaimHandler([]fencedstore.Claimer{store}, nil, allow))(t))
 	t.Cleanup(server.Close)
 	return must(httpfence.NewClaimer(server.Client(), server.URL, nil))(t)
 }
