@@ -47,14 +47,17 @@ func (*given) Exited() <-chan struct{} { return nil }
 // Log implements [Server].
 func (*given) Log() string { return "" }
 
+// errURLNotSet means that the server of a URL would do, but that its knob is empty.
+var errURLNotSet = errors.New("is not set")
+
 // knobURL reads a knob; errors never show it, since it may hold a password.
 func knobURL(knob, port string, args []string) (*url.URL, error) {
+	if len(args) > 0 {
+		return nil, fmt.Errorf("%w: the server of a URL cannot be given the arguments %v", ErrUnavailable, args)
+	}
 	text := os.Getenv(knob)
 	if text == "" {
-		return nil, fmt.Errorf("%w: %s is not set", ErrUnavailable, knob)
-	}
-	if len(args) > 0 {
-		return nil, fmt.Errorf("%w: the server of %s cannot be given the arguments %v", ErrUnavailable, knob, args)
+		return nil, fmt.Errorf("%w: %s %w", ErrUnavailable, knob, errURLNotSet)
 	}
 	u, err := url.Parse(text)
 	if err != nil || u.Hostname() == "" {

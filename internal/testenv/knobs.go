@@ -1,6 +1,7 @@
 package testenv
 
 import (
+	"errors"
 	"os"
 	"runtime"
 	"slices"
@@ -94,13 +95,13 @@ func missingWithRemedy(tb testing.TB, service, why, remedy string) {
 func remedy(service string) string {
 	switch service {
 	case "redis":
-		return install("redis-server", "redis") + ", or set FENCED_TEST_REDIS_SERVER or FENCED_TEST_REDIS_URL"
+		return install("redis-server", "redis") + ", or set FENCED_TEST_REDIS_SERVER"
 	case "postgres":
-		return install("postgresql", "postgresql@18") + ", or set FENCED_TEST_POSTGRES_BIN or FENCED_TEST_POSTGRES_URL"
+		return install("postgresql", "postgresql@18") + ", or set FENCED_TEST_POSTGRES_BIN"
 	case "mysql":
-		return install("mariadb-server-core", "mariadb") + ", or set FENCED_TEST_MYSQL_BIN or FENCED_TEST_MYSQL_URL"
+		return install("mariadb-server-core", "mariadb") + ", or set FENCED_TEST_MYSQL_BIN"
 	case "s3":
-		return "install versitygw with internal/testenv/install.sh, or set FENCED_TEST_S3_SERVER or FENCED_TEST_S3_URL"
+		return "install versitygw with internal/testenv/install.sh, or set FENCED_TEST_S3_SERVER"
 	case "pgbouncer":
 		return install("pgbouncer", "pgbouncer") + ", or set FENCED_TEST_PGBOUNCER"
 	case "docker":
@@ -118,6 +119,15 @@ func remedy(service string) string {
 	default:
 		return "install " + service
 	}
+}
+
+// remedyFor is like remedy, but for an error of the providers. It also advises a URL if the test
+// could have used the server of a URL.
+func remedyFor(service string, err error) string {
+	if errors.Is(err, errURLNotSet) {
+		return remedy(service) + " or FENCED_TEST_" + strings.ToUpper(service) + "_URL"
+	}
+	return remedy(service)
 }
 
 // install names a package of Debian, or on macOS of Homebrew.

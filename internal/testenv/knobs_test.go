@@ -85,6 +85,23 @@ func TestKnobs(t *testing.T) {
 	}
 }
 
+func TestSkipAdvisesNoURLThatTheTestCannotUse(t *testing.T) {
+	t.Parallel()
+	noServers := []string{"FENCED_TEST_REDIS_SERVER=/nowhere", "FENCED_TEST_POSTGRES_BIN=/nowhere", "FENCED_TEST_MYSQL_BIN=/nowhere"}
+	for _, test := range []string{
+		"TestPausedPostgresAnswersLater",
+		"TestStandbyFollowsLagsAndIsPromoted",
+		"TestKilledMySQLKeepsWhatItCommitted",
+		"TestKilledRedisComesBackWithItsAppendOnlyFile",
+		"TestClusterRedirectsThroughProxies",
+	} {
+		how, output := outcome(t, test, noServers...)
+		if how != testenv.Skip || !strings.Contains(output, "install ") || strings.Contains(output, "_URL") {
+			t.Errorf("%s: got %s, want a skip that advises a package and no URL: %s", test, how, output)
+		}
+	}
+}
+
 func TestMissingPgBouncerSkips(t *testing.T) {
 	t.Parallel()
 	postgres := "FENCED_TEST_POSTGRES_URL=" + testenv.Database(t) // the child may be unable to start a server

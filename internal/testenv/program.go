@@ -11,7 +11,7 @@ import (
 func StartRedis(args ...string) (*Redis, error) {
 	s, err := first(func(p Provider) (Server, error) { return p.Redis(args) })
 	if err != nil {
-		return nil, fmt.Errorf("testenv: redis: %w; %s", err, remedy("redis"))
+		return nil, fmt.Errorf("testenv: redis: %w; %s", err, remedyFor("redis", err))
 	}
 	r := &Redis{srv: s}
 	if r.Proxy, err = open(s, r.probe); err != nil {
@@ -32,7 +32,7 @@ func (r *Redis) Freeze() error { return r.srv.Pause() }
 func StartPostgres(args ...string) (*Postgres, error) {
 	s, err := first(func(p Provider) (Server, error) { return p.Postgres(args) })
 	if err != nil {
-		return nil, fmt.Errorf("testenv: postgres: %w; %s", err, remedy("postgres"))
+		return nil, fmt.Errorf("testenv: postgres: %w; %s", err, remedyFor("postgres", err))
 	}
 	p := newPostgres(s)
 	if p.Proxy, err = open(s, p.probe); err != nil {
@@ -49,7 +49,7 @@ func (p *Postgres) Stop() error { return errors.Join(p.Proxy.Close(), p.srv.Stop
 func StartMySQL(args ...string) (*MySQL, error) {
 	s, err := first(startMySQL(args))
 	if err != nil {
-		return nil, fmt.Errorf("testenv: mysql: %w; %s", err, remedy("mysql"))
+		return nil, fmt.Errorf("testenv: mysql: %w; %s", err, remedyFor("mysql", err))
 	}
 	m := newMySQL(s)
 	if m.Proxy, err = open(s, m.probe); err != nil {

@@ -45,7 +45,7 @@ func StartS3() (*S3, error) {
 	var s *S3
 	srv, err := first(func(p Provider) (Server, error) { return s3Of(p, &s) })
 	if err != nil {
-		return nil, fmt.Errorf("testenv: s3: %w; %s", err, remedy("s3"))
+		return nil, fmt.Errorf("testenv: s3: %w; %s", err, remedyFor("s3", err))
 	}
 	if s.Proxy, err = open(srv, s.probe); err != nil {
 		return nil, fmt.Errorf("testenv: s3: %w", err)

@@ -98,7 +98,7 @@ func startFirst(tb testing.TB, service string, run func(Provider) (Server, error
 	checkMode(tb)
 	s, err := first(run)
 	if errors.Is(err, ErrUnavailable) {
-		Missing(tb, service, err.Error())
+		missingWithRemedy(tb, service, err.Error(), remedyFor(service, err))
 	}
 	if err != nil {
 		tb.Fatalf("testenv: %s by %v", service, err)
