@@ -24,7 +24,7 @@ func TestWhatAKilledTestBinaryLeftIsSwept(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	hold := testenv.StartTest(t, "TestServersOutlivedBy", onlyKnobs("TESTENV_HOLD_SERVERS=redis", "TMPDIR="+tmp)...)
+	hold, _ := holdServers(t, "TESTENV_HOLD_SERVERS=redis", "TMPDIR="+tmp)
 	held := func() string {
 		found, _ := filepath.Glob(filepath.Join(tmp, "fenced-test-redis-??*"))
 		if len(found) != 1 {

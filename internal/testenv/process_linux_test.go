@@ -100,18 +100,34 @@ func TestServersOutlivedBy(t *testing.T) {
 	select {}
 }
 
-func TestServersEndWithAKilledTestBinary(t *testing.T) {
-	t.Parallel()
-	p := testenv.StartTest(t, "TestServersOutlivedBy", onlyKnobs("TESTENV_HOLD_SERVERS=all")...)
+// holdServers starts TestServersOutlivedBy in a child process without knobs, and returns the process
+// IDs of its servers. If the child skips because it finds no local server, t skips too.
+func holdServers(t *testing.T, env ...string) (child *testenv.Process, pids []string) {
+	t.Helper()
+	child = testenv.StartTest(t, "TestServersOutlivedBy", onlyKnobs(env...)...)
+	report := regexp.MustCompile(`servers: (.*)\n|testenv: no (\w+): (.*); .*\n|--- FAIL`)
 	var found []string
-	testenv.Eventually(t, readyWithin, "the servers run", func() bool {
-		found = regexp.MustCompile(`servers: (\d+) (\d+)\n`).FindStringSubmatch(p.Output())
+	testenv.Eventually(t, readyWithin, "the child reports on its servers", func() bool {
+		found = report.FindStringSubmatch(child.Output())
 		return found != nil
 	})
+	servers, missing, why := found[1], found[2], found[3]
+	if missing != "" {
+		testenv.Missing(t, missing, why)
+	}
+	if servers == "" {
+		t.Fatalf("the child has failed: %s", child.Output())
+	}
+	return child, strings.Fields(servers)
+}
+
+func TestServersEndWithAKilledTestBinary(t *testing.T) {
+	t.Parallel()
+	p, pids := holdServers(t, "TESTENV_HOLD_SERVERS=all")
 	if err := syscall.Kill(p.Pid(), syscall.SIGKILL); err != nil { // the binary only, not its tree
 		t.Fatal(err)
 	}
-	for _, text := range found[1:] {
+	for _, text := range pids {
 		pid, _ := strconv.Atoi(text)
 		testenv.Eventually(t, soon, "server "+text+" ends", func() bool { return gone(pid) })
 	}
