@@ -416,7 +416,9 @@ verdict() {
 for suite; do
 	declare -F "suite_$suite" >/dev/null || { echo "test: there is no suite $suite" >&2; exit 2; }
 done
-internal/testenv/install.sh
+# The folders have only packages that the machine lacks. They come first, so that a server gets clients of its own version.
+folders=$(internal/testenv/install.sh)
+[ -z "$folders" ] || PATH=${folders//$'\n'/:}:$PATH
 for suite; do
 	step "$suite"
 	"suite_$suite"

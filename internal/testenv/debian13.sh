@@ -7,6 +7,9 @@
 #
 # usage: debian13.sh [-s SUITE] [-p PROGRAM]... FOLDER PACKAGE...
 set -euo pipefail
+# shellcheck source=internal/testenv/apt.sh
+. "$(dirname "$0")/apt.sh"
+
 suite=trixie
 programs=()
 while getopts s:p: option; do
@@ -28,41 +31,13 @@ fail() {
 command -v apt-get >/dev/null || fail 'apt-get is needed'
 apt=$(mktemp -d)
 trap 'rm -rf "$apt"' EXIT
-mkdir -p "$apt"/{lists,archives}/partial "$apt"/empty "$root"
+mkdir "$apt/empty"
 : >"$apt/status"
 mirror=${FENCED_TEST_DEBIAN:-$(apt-get indextargets --format '$(ORIGIN) $(REPO_URI)' 'Created-By: Packages' | sed -n 's|^Debian \(.*/debian/*\)$|\1|p' | head -n 1)}
 [ -n "$mirror" ] || fail 'apt-get knows no mirror of Debian: set FENCED_TEST_DEBIAN'
 echo "deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] $mirror $suite main" >"$apt/sources.list"
-cat >"$apt/conf" <<-EOF2
-	Dir::State::lists "$apt/lists";
-	Dir::State::status "$apt/status";
-	Dir::Cache "$apt";
-	Dir::Etc::SourceList "$apt/sources.list";
-	Dir::Etc::SourceParts "$apt/empty";
-	Acquire::Languages "none";
-	APT::Sandbox::User "root";
-EOF2
-export APT_CONFIG=$apt/conf
-apt-get -qq update >&2 && apt-get -qq -y --no-install-recommends --download-only install "$@" >&2 ||
-	fail "packages of Debian $suite cannot be fetched"
-
-# Of what they depend on libraries only, without those of perl and of LLVM (110 MB).
-for deb in "$apt"/archives/*.deb; do
-	name=${deb##*/}
-	name=${name%%_*}
-	case " $* " in
-	*" $name "*) ;;
-	*)
-		case $name in
-		lib*-perl | libperl5* | libllvm* | libz3-*) continue ;;
-		lib* | zlib1g) ;;
-		*) continue ;;
-		esac
-		;;
-	esac
-	dpkg-deb -x "$deb" "$root"
-done
-rm -rf "$root"/usr/share/{doc,man,locale,info}
+apt_init "$apt" -o "Dir::State::status=$apt/status" -o "Dir::Etc::SourceList=$apt/sources.list" -o "Dir::Etc::SourceParts=$apt/empty"
+apt_get update && apt_unpack "$root" "$@" || fail "packages of Debian $suite cannot be fetched"
 
 root=$(cd "$root" && pwd)
 for program in ${programs[@]+"${programs[@]}"}; do

@@ -1,17 +1,19 @@
 #!/usr/bin/env bash
 # Installs what the tests use and this machine does not have, as far as it may:
-# the S3 server with go install, the rest with apt-get, as root. Otherwise it
-# says what is missing. It never fails: the tests skip what they cannot run, or
-# fail if FENCED_TEST_REQUIRE says so.
+# the S3 server with go install, the rest with apt-get. For a user who is not root,
+# it unpacks the packages into the user's cache, and prints their folders for the PATH.
+# It says what is still missing, and never fails: the tests skip what they cannot run,
+# or fail if FENCED_TEST_REQUIRE says so.
 #
-# usage: install.sh [docker | services | cron]
+# usage: install.sh [docker | services | cron]      with an argument, it unpacks nothing
 #   docker    also an engine and what its images need
 #   services  also nginx, curl, etcd, ZooKeeper, Prometheus and its Pushgateway, for the nested modules
 #   cron      also cron and faketime
 set -euo pipefail
 cd "$(dirname "$0")"
+exec 3>&1 >&2 # only the folders go to the standard output
 
-has() { command -v "$1" >/dev/null; }
+has() { [ -x "$(command -v "$1")" ]; } # bash also finds a file that is not executable
 
 # s3 builds the server into the user's cache folder, where local_s3.go looks.
 # Once built it stays; it takes a minute or two of one core.
@@ -75,6 +77,10 @@ fi
 if [ "$(uname -s)" = Darwin ]; then
 	formulae=$(printf '%s\n' "${packages[@]}" | sed 's/^redis-.*/redis/; s/^mariadb-.*/mariadb/; s/^etcd-.*/etcd/; s/^postgresql$/&@18/; /^libc6-dev$/d' | uniq)
 	echo "install: missing here: brew install ${formulae//$'\n'/ }"
+	exit 0
+fi
+if [ "$(id -u)" != 0 ] && has apt-get && has dpkg-deb && [ $# = 0 ]; then
+	./unpack.sh "${packages[@]}" >&3 || echo 'install: the packages could not be unpacked'
 	exit 0
 fi
 if [ "$(id -u)" != 0 ] || ! has apt-get; then

@@ -60,6 +60,14 @@ func TestMakeRunsAPackageForEachPairOfCores(t *testing.T) {
 	}
 }
 
+func TestMakePutsUnpackedPackagesOnThePath(t *testing.T) {
+	t.Parallel()
+	const want = "path: /my home/redis:/my home/postgres:/"
+	if _, output := runMake(t, "test", "UNPACKED=/my home/redis\n/my home/postgres"); !strings.Contains(output, want) {
+		t.Errorf("want %q in:\n%s", want, output)
+	}
+}
+
 func TestMakeFlakesVariesGOMAXPROCS(t *testing.T) {
 	t.Parallel()
 	runs, output := runMake(t, "flakes", "ROUNDS=5")

@@ -2,7 +2,7 @@
 # Makes a target in a copy of the scripts, with stubs of go and docker. The PATH has only
 # programs that macOS has too.
 #
-# usage: [LACKING='postgres redis'] [ENGINE=false] [CORES=2] stubbed-make.sh DIR TARGET
+# usage: [LACKING='postgres redis'] [ENGINE=false] [CORES=2] [UNPACKED=FOLDERS] stubbed-make.sh DIR TARGET
 set -euo pipefail
 repository=$(cd "$(dirname "$0")/../../.." && pwd)
 mkdir -p "$1"/{path,test/containers,internal/testenv}
@@ -19,7 +19,7 @@ stub() {
 	cat <(echo '#!/bin/sh') - >"$1"
 	chmod +x "$1"
 }
-stub internal/testenv/install.sh <<<true
+stub internal/testenv/install.sh <<<'printf %s "$UNPACKED"'
 stub path/id <<<'echo 501'
 stub path/getconf <<<'echo ${CORES:-2}'
 stub path/go <<'EOF'
@@ -46,5 +46,6 @@ case $* in
 esac
 echo run: $packages $FENCED_TEST_REDIS_URL $FENCED_TEST_POSTGRES_URL $GOMAXPROCS
 echo "arguments: $*"
+echo "path: $PATH"
 EOF
 PATH=$PWD/path make "$2"
