@@ -4,6 +4,7 @@ package dotx_test
 import (
 	"context"
 	"database/sql"
+	"database/sql/driver"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -11,10 +12,12 @@ import (
 	"testing"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/stdlib"
 	"github.com/redis/go-redis/v9"
 
 	"github.com/fenced-go/fenced/fencedlock"
 	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/postgres"
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
@@ -179,6 +182,69 @@ func TestAnyQueryThroughTxPreventsTheWarning(t *testing.T) {
 			wantWarnings(t, name, log, 0, 0)
 		}
 	})
+}
+
+// tenantConnector sends a query after each BEGIN, as connectors for row-level security do.
+type tenantConnector struct{ driver.Connector }
+
+func (c tenantConnector) Connect(ctx context.Context) (driver.Conn, error) {
+	conn, err := c.Connector.Connect(ctx)
+	if err != nil {
+		return nil, err
+	}
+	full, ok := conn.(fullConn)
+	if !ok {
+		return nil, errors.Join(errors.ErrUnsupported, conn.Close())
+	}
+	return tenantConn{full}, nil
+}
+
+type fullConn interface {
+	driver.Conn
+	driver.ConnBeginTx
+	driver.ExecerContext
+	driver.QueryerContext
+	driver.NamedValueChecker
+}
+
+type tenantConn struct{ fullConn }
+
+func (c tenantConn) BeginTx(ctx context.Context, opts driver.TxOptions) (driver.Tx, error) {
+	tx, err := c.fullConn.BeginTx(ctx, opts)
+	if err != nil {
+		return nil, err
+	}
+	if _, err := c.ExecContext(ctx, "SELECT set_config('app.tenant', '7', true)", nil); err != nil {
+		return nil, errors.Join(err, tx.Rollback())
+	}
+	return tx, nil
+}
+
+// The connector's query comes before DoTx begins to watch. It must neither hide the function's
+// queries, nor count as one of them.
+func TestQueryOfAnOuterConnectorDoesNotChangeTheWarning(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	settings, err := pgx.ParseConfig(s.url())
+	must(t, err)
+	connector, err := postgres.NewConnector(stdlib.GetConnector(*settings), nil)
+	must(t, err)
+	db := sql.OpenDB(tenantConnector{connector})
+	defer func() { _ = db.Close() }()
+	store, err := postgres.NewSQL(db, nil)
+	must(t, err)
+	c := s.open(t, sqlQuick, config{})
+	c.store = store
+	c.sqlStore = store
+
+	bypass := func(context.Context, handle) error { return sqlHandle{db: db}.exec(t.Context(), deposit) }
+	for want, fn := range []work{statements(deposit), bypass} {
+		log := c.newLog(t, s)
+		must(t, c.doTx(t.Context(), one, fn))
+		must(t, c.doTx(t.Context(), one, fn)) // only a store's later claims take the quick way
+		wantWarnings(t, "below a connector that sets the tenant", log, want, 0)
+	}
+	s.wantBalance(t, "104")
 }
 
 func TestOtherCallsOfPgxPreventTheWarning(t *testing.T) {

@@ -1,0 +1,31 @@
+package txguard
+
+import (
+	"testing"
+
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/internal/sqltext"
+	"github.com/fenced-go/fenced/internal/bridge"
+)
+
+func TestEachStatementIsReportedWithoutAnAllocation(t *testing.T) {
+	fences := []fencedstore.Fence{{Resource: "reported", ID: 1, Holder: "h"}}
+	tracker := NewTracker(nil, bridge.Now(), Fences{All: fences}, &Database{Package: "postgres"}, nil)
+	defer tracker.Close()
+	ctx := t.Context()
+	statement := func() {
+		if err := tracker.Before(ctx, sqltext.Text{Statements: 1}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	statement()
+
+	watch := bridge.WatchGuards(fences)
+	defer watch.Stop()
+	if n := testing.AllocsPerRun(100, statement); n != 0 {
+		t.Errorf("a statement makes %v allocations, want none", n)
+	}
+	if !watch.Guarded() {
+		t.Error("only the statement before the watch was reported")
+	}
+}
