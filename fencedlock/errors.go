@@ -73,7 +73,7 @@ func (e *HeldError) Error() string {
 		s += fmt.Sprintf(" (%s)", e.Label)
 	}
 	if e.Kept {
-		s += fmt.Sprintf(", which is done, and kept for another %v", e.TTL)
+		s += fmt.Sprintf("; the holder has released the lock, but it is kept for another %v", e.TTL)
 	}
 	return s
 }

@@ -72,11 +72,12 @@ func (s Status) String() string {
 	if s.Label != "" {
 		by = " (" + s.Label + ")"
 	}
-	if s.Kept {
-		by += ", which is done,"
-	}
-	return fmt.Sprintf("%q is held by fence %d%s since %s, %v left, %d queued",
+	text := fmt.Sprintf("%q is held by fence %d%s since %s, %v left, %d queued",
 		s.Resource, s.FenceID, by, s.Since.UTC().Format(time.RFC3339), s.TTL, s.Queued)
+	if s.Kept {
+		text += "; the holder has released the lock, but it is kept"
+	}
+	return text
 }
 
 // Inspect returns who holds resource and how long the queue is. It changes nothing. Its

@@ -22,6 +22,30 @@ type failing struct{ err error }
 
 func (f failing) Claim(context.Context, fencedstore.Fence) error { return f.err }
 
+func TestKeptLockOfAFailedJobClaimsNoSuccess(t *testing.T) {
+	t.Parallel()
+	l := locker(t, client(t, testenv.NewRedis(t).Addr()), nil)
+	errJob := errors.New("the job has failed")
+	opts := &fencedlock.AcquireOptions{KeepFor: time.Hour}
+	err := l.TryDo(t.Context(), "r", opts, func(context.Context, fencedstore.Fence) error { return errJob })
+	if !errors.Is(err, errJob) {
+		t.Fatalf("got %v, want %v", err, errJob)
+	}
+	_, refusal := l.TryAcquire(t.Context(), "r", nil)
+	if !errors.Is(refusal, fencedlock.ErrHeld) {
+		t.Fatalf("got %v, want ErrHeld", refusal)
+	}
+	status, err := l.Inspect(t.Context(), "r")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, text := range []string{refusal.Error(), status.String()} {
+		if strings.Contains(text, "done") || !strings.Contains(text, "the holder has released the lock") {
+			t.Errorf("got %q, want a text that reports the release, and no success", text)
+		}
+	}
+}
+
 func TestInspectTellsWhoHolds(t *testing.T) {
 	t.Parallel()
 	srv := testenv.NewRedis(t)

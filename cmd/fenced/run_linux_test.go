@@ -90,7 +90,7 @@ func TestOnlySuccessIsKept(t *testing.T) {
 	s.want(run+"false", 1, "^$")
 	s.want("printf '\\0' >bad; chmod +x bad; "+run+"./bad", 126, "exec format")
 	s.want(run+"echo ran", 0, "^ran\n$")
-	s.want(run+"echo ran", 0, "^fenced: .*is done")
+	s.want(run+"echo ran", 0, "^fenced: .*the holder has released the lock")
 	s.want("fenced run job -q -n -- echo ran || fenced run job -q -w 100ms -- echo ran", 75, "^$")
 	s.want("fenced run old -n --keep-for 1h --keep-failed -- false; fenced status old", 0, "state +kept")
 	s.want("fenced run other --keep-for 1s -- echo ran", 0, "^fenced: without --no-wait.*\nran\n$")
