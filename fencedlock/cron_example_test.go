@@ -22,7 +22,7 @@ type jobLocker struct {
 	opts   fencedlock.AcquireOptions
 }
 
-// Lock refuses a job that another host runs, or has just run.
+// Lock refuses a job that another host runs, or has tried recently.
 func (j jobLocker) Lock(ctx context.Context, job string) (unlocker, error) {
 	k, err := j.locker.TryAcquire(ctx, "job:"+job, &j.opts)
 	if err != nil {

@@ -43,8 +43,8 @@ import (
 // work outlasts the request, pass context.WithoutCancel of it. In middleware, restore the request.
 //
 // Or give that work fencedstore.WithoutFences(context.WithoutCancel(ctx)), whose writes are
-// unguarded. With WithoutCancel alone, a late write passes in tests, and fails once another holder
-// has come.
+// unguarded. With WithoutCancel alone, a late write succeeds only until the next holder takes the
+// lock, so a test with one holder misses the mistake.
 func (l *Locker) Do(ctx context.Context, resource string, opts *AcquireOptions, fn func(ctx context.Context, f fencedstore.Fence) error) error {
 	return l.do(ctx, resource, opts, waitForLock, fn)
 }
@@ -57,8 +57,10 @@ func (l *Locker) Do(ctx context.Context, resource string, opts *AcquireOptions, 
 // all replicas would run the job, one after another. Set [AcquireOptions.KeepFor] to also turn away
 // replicas that start a little late.
 //
-// If the replica that got the lock fails or dies, no other runs the job. For a job that must be
-// done, use Do, and have fn skip finished work.
+// TryDo can leave a job half done. If the holder fails, dies, or loses the lock to a pause or a
+// restart of Redis, the other replicas have already left. If the job must finish, make fn skip
+// finished work, and then call Do until it returns nil. If fn cannot skip finished work, keep TryDo,
+// and alert on its errors.
 func (l *Locker) TryDo(ctx context.Context, resource string, opts *AcquireOptions, fn func(ctx context.Context, f fencedstore.Fence) error) error {
 	return l.do(ctx, resource, opts, noWait, fn)
 }

@@ -103,7 +103,7 @@ func billHourly(ctx context.Context, locker *fencedlock.Locker, bill func(contex
 		return bill(ctx, f)
 	})
 	if !began && errors.Is(err, fencedlock.ErrHeld) { // a lock inside bill can return ErrHeld too
-		return nil // another replica runs the job, or has just run it
+		return nil // another replica runs the job, or has tried it recently
 	}
 	return err
 }

@@ -1,0 +1,347 @@
+package rollout_test
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/aws/aws-sdk-go-v2/aws"
+	"github.com/aws/aws-sdk-go-v2/service/s3"
+	"github.com/jackc/pgx/v5/pgxpool"
+	"github.com/redis/go-redis/v9"
+
+	"github.com/fenced-go/fenced/fencedlock"
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/internal/testenv"
+	"github.com/fenced-go/fenced/internal/testenv/testdb"
+)
+
+const (
+	tonight = "2026-03-09"
+	// The invoices have no unique key, which would hide a duplicate.
+	billingTables = `CREATE TABLE account AS SELECT n::bigint AS id, 100 * n::bigint AS fee, 0::bigint AS owed
+			FROM generate_series(1, 10) n;
+		CREATE TABLE invoice (account bigint, night date, amount bigint)`
+)
+
+// nightScene has the servers of the nightly job, and ten accounts to bill.
+type nightScene struct {
+	t        *testing.T
+	redis    *testenv.Redis
+	rdb      *redis.Client
+	postgres *testenv.Postgres
+	database string
+	client   *s3.Client
+	bucket   string
+}
+
+// newNightScene also returns a context that ends a job which would retry for hours.
+func newNightScene(t *testing.T) (context.Context, *nightScene) {
+	t.Helper()
+	n := &nightScene{t: t, redis: testenv.NewRedis(t), postgres: testenv.SharedPostgres(t)}
+	n.rdb = redis.NewClient(&redis.Options{Addr: n.redis.Addr()})
+	t.Cleanup(func() { _ = n.rdb.Close() })
+	n.database = testdb.New(t, n.postgres)
+	n.query(billingTables)
+
+	server := testenv.NewS3(t)
+	keys := aws.Credentials{AccessKeyID: server.AccessKey, SecretAccessKey: server.SecretKey}
+	provider := aws.CredentialsProviderFunc(func(context.Context) (aws.Credentials, error) { return keys, nil })
+	n.client = s3.New(s3.Options{BaseEndpoint: aws.String(server.DirectURL()), Region: "us-east-1", UsePathStyle: true, Credentials: provider})
+	n.bucket = server.Bucket
+
+	ctx, cancel := context.WithTimeout(t.Context(), 4*patience)
+	t.Cleanup(cancel)
+	return ctx, n
+}
+
+func (n *nightScene) query(sql string) [][]string {
+	n.t.Helper()
+	return n.postgres.Do(n.t, n.database, sql)
+}
+
+// replica has the limits of the page's set-up, and a proxy of its own before Postgres.
+type replica struct {
+	biller
+	link       *testenv.Proxy
+	hasGivenUp *atomic.Bool // a wait for the lock has ended with ErrHeld
+}
+
+func (n *nightScene) newReplica() replica {
+	n.t.Helper()
+	link, err := testenv.NewProxy(n.postgres.DirectAddr())
+	must(n.t, err)
+	n.t.Cleanup(func() { _ = link.Close() })
+	url := strings.Replace(n.postgres.DirectURL(n.database), n.postgres.DirectAddr(), link.Addr(), 1)
+	pool, err := pgxpool.New(n.t.Context(), url)
+	must(n.t, err)
+	n.t.Cleanup(pool.Close)
+
+	hasGivenUp := new(atomic.Bool)
+	hooks := &fencedlock.Hooks{AcquireFailed: func(_ context.Context, _ string, err error) {
+		if errors.Is(err, fencedlock.ErrHeld) {
+			hasGivenUp.Store(true)
+		}
+	}}
+	opts := &fencedlock.Options{TTL: 8 * time.Second, MaxWait: 5 * time.Second, MaxOutage: 5 * time.Second, Hooks: hooks}
+	b, err := openBiller(n.t.Context(), pool, n.client, n.bucket, n.rdb, opts)
+	must(n.t, err)
+	n.t.Cleanup(func() { _ = b.locker.Close() })
+	return replica{b, link, hasGivenUp}
+}
+
+// afterThree returns a context in which the job calls fault once, when it has written three invoices.
+func afterThree(ctx context.Context, fault func(context.Context) error) context.Context {
+	calls := 0
+	return context.WithValue(ctx, beforeRenderKey{}, func(ctx context.Context) error {
+		calls++
+		if calls != 4 {
+			return nil
+		}
+		return fault(ctx)
+	})
+}
+
+// start runs a job in the background. The returned function waits for the job's result.
+func (n *nightScene) start(job func() error) (wait func() error) {
+	result := make(chan error, 1)
+	go func() { result <- job() }()
+	wait = sync.OnceValue(func() error { return <-result })
+	n.t.Cleanup(func() { _ = wait() })
+	return wait
+}
+
+// oldJob bills without a fence. It skips finished work, as the page demands.
+func (n *nightScene) oldJob(ctx context.Context) error {
+	for _, row := range n.query("SELECT id, fee FROM account WHERE id NOT IN (SELECT account FROM invoice)") {
+		var id, fee int64
+		if _, err := fmt.Sscan(row[0]+" "+row[1], &id, &fee); err != nil {
+			return err
+		}
+		pdf, err := render(ctx, id, fee)
+		if err != nil {
+			return err
+		}
+		if _, err := n.client.PutObject(ctx, &s3.PutObjectInput{Bucket: &n.bucket, Key: invoiceKey(id), Body: bytes.NewReader(pdf)}); err != nil {
+			return err
+		}
+		n.query(fmt.Sprintf("INSERT INTO invoice VALUES (%d, '%s', %d); UPDATE account SET owed = owed + fee WHERE id = %[1]d", id, tonight, fee))
+	}
+	return nil
+}
+
+func invoiceKey(account int64) *string {
+	return aws.String(fmt.Sprintf("invoices/%s/%d.pdf", tonight, account))
+}
+
+// wantWritten checks the numbers of rows and objects, and that no account has two rows.
+func (n *nightScene) wantWritten(rows, objects int) {
+	n.t.Helper()
+	got := n.query("SELECT count(*), count(DISTINCT account) FROM invoice")[0]
+	if want := fmt.Sprint(rows); got[0] != want || got[1] != want {
+		n.t.Errorf("got %s invoices for %s accounts, want %d for as many", got[0], got[1], rows)
+	}
+	list, err := n.client.ListObjectsV2(n.t.Context(), &s3.ListObjectsV2Input{Bucket: &n.bucket, Prefix: aws.String("invoices/")})
+	must(n.t, err)
+	if len(list.Contents) != objects {
+		n.t.Errorf("got %d objects, want %d", len(list.Contents), objects)
+	}
+}
+
+// wantBilled checks that each account has one invoice and its object.
+func (n *nightScene) wantBilled() {
+	n.t.Helper()
+	n.wantWritten(10, 10)
+	if wrong := n.query("SELECT id, owed FROM account WHERE owed <> fee"); len(wrong) > 0 {
+		n.t.Errorf("these accounts owe other than one fee: %v", wrong)
+	}
+	for id := int64(1); id <= 10; id++ {
+		object, err := n.client.GetObject(n.t.Context(), &s3.GetObjectInput{Bucket: &n.bucket, Key: invoiceKey(id)})
+		must(n.t, err)
+		got, err := io.ReadAll(object.Body)
+		must(n.t, errors.Join(err, object.Body.Close()))
+		if want := fmt.Sprintf("account %d owes %d", id, 100*id); string(got) != want {
+			n.t.Errorf("got the object %q, want %q", got, want)
+		}
+	}
+}
+
+// restartRedis is a fault that loses all locks. It returns when the holder has noticed.
+func (n *nightScene) restartRedis(work context.Context) error {
+	n.redis.Kill(n.t)
+	n.redis.Start(n.t)
+	<-work.Done()
+	return nil
+}
+
+func TestNightIsBilledOnceByReplicasThatStartTogetherOrLater(t *testing.T) {
+	t.Parallel()
+	ctx, n := newNightScene(t)
+	first, second := n.newReplica(), n.newReplica()
+	wait := n.start(func() error { return first.billNight(ctx, tonight) })
+	must(t, second.billNight(ctx, tonight))
+	must(t, wait())
+	must(t, n.newReplica().billNight(ctx, tonight))
+	n.wantBilled()
+}
+
+func TestLoneReplicaFinishesItsNightAfterRedisRestarts(t *testing.T) {
+	t.Parallel()
+	ctx, n := newNightScene(t)
+	must(t, n.newReplica().billNight(afterThree(ctx, n.restartRedis), tonight))
+	n.wantBilled()
+}
+
+// The manual warns of this difference between the old lock and TryDo.
+func TestRestartOfRedisStopsTheNightUnderTryDoButNotUnderSetNX(t *testing.T) {
+	t.Parallel()
+	ctx, n := newNightScene(t)
+	r := n.newReplica()
+	err := r.locker.TryDo(afterThree(ctx, n.restartRedis), "billing", nil, func(ctx context.Context, f fencedstore.Fence) error {
+		return r.billRest(ctx, f, tonight)
+	})
+	if !errors.Is(err, fencedlock.ErrLost) {
+		t.Errorf("TryDo: got %v, want ErrLost", err)
+	}
+	n.wantWritten(3, 3)
+
+	ctx, n = newNightScene(t)
+	ctx = afterThree(ctx, func(context.Context) error {
+		n.redis.Kill(t)
+		n.redis.Start(t)
+		return nil
+	})
+	must(t, underSetNX(ctx, n.rdb, n.oldJob))
+	n.wantBilled()
+}
+
+func TestCrashBetweenObjectAndRowLosesNeither(t *testing.T) {
+	t.Parallel()
+	ctx, n := newNightScene(t)
+	crashing := n.newReplica()
+	process, crash := context.WithCancel(ctx)
+	defer crash()
+	process = afterThree(process, func(context.Context) error {
+		crashing.link.OnRequest(func([]byte) { // the next request is for the fourth row
+			crash()
+			crashing.link.Reset()
+		})
+		return nil
+	})
+	if err := crashing.billNight(process, tonight); !errors.Is(err, context.Canceled) {
+		t.Fatalf("got %v, want context.Canceled", err)
+	}
+	n.wantWritten(3, 4)
+	must(t, n.newReplica().billNight(ctx, tonight))
+	n.wantBilled()
+}
+
+func TestRetryAfterALostReplyToTheCommitBillsNobodyTwice(t *testing.T) {
+	t.Parallel()
+	ctx, n := newNightScene(t)
+	r := n.newReplica()
+	var lost <-chan struct{}
+	ctx = afterThree(ctx, func(context.Context) error {
+		lost = r.link.LoseReply("commit")
+		return nil
+	})
+	must(t, r.billNight(ctx, tonight))
+	n.wantBilled()
+	select {
+	case <-lost:
+	default:
+		t.Error("no reply was lost")
+	}
+}
+
+// The rival's first wait ends with MaxWait, so only its retry can finish the night.
+func TestRivalFinishesTheNightOfASlowReplicaThatGivesUp(t *testing.T) {
+	t.Parallel()
+	ctx, n := newNightScene(t)
+	slow, rival := n.newReplica(), n.newReplica()
+	process, stop := context.WithCancel(ctx)
+	defer stop()
+	var wait func() error
+	process = afterThree(process, func(work context.Context) error {
+		wait = n.start(func() error { return rival.billNight(ctx, tonight) })
+		testenv.Eventually(t, patience, "the rival gives up", rival.hasGivenUp.Load)
+		stop()
+		<-work.Done()
+		return nil
+	})
+	if err := slow.billNight(process, tonight); !errors.Is(err, context.Canceled) {
+		t.Fatalf("got %v, want context.Canceled", err)
+	}
+	must(t, wait())
+	n.wantBilled()
+}
+
+// The holder pauses after it has published its fourth object, and has not noticed its loss when it
+// wakes up. So only the guard of its transaction can prevent a duplicate.
+func TestOvertakenReplicaAddsNoInvoice(t *testing.T) {
+	t.Parallel()
+	ctx, n := newNightScene(t)
+	paused, rival := n.newReplica(), n.newReplica()
+	takeOver := sync.OnceValue(func() error {
+		return errors.Join(n.rdb.FlushAll(ctx).Err(), rival.billNight(ctx, tonight))
+	})
+	process := afterThree(ctx, func(context.Context) error {
+		paused.link.OnRequest(func([]byte) { _ = takeOver() })
+		return nil
+	})
+	neverRenewed := &fencedlock.AcquireOptions{TTL: time.Hour}
+	err := paused.locker.Do(process, "billing", neverRenewed, func(ctx context.Context, f fencedstore.Fence) error {
+		return paused.billRest(ctx, f, tonight)
+	})
+	if !errors.Is(err, fencedstore.ErrStale) {
+		t.Errorf("got %v, want ErrStale", err)
+	}
+	must(t, takeOver())
+	n.wantBilled()
+}
+
+func TestBusyInnerLockOnlyDelaysTheNight(t *testing.T) {
+	t.Parallel()
+	ctx, n := newNightScene(t)
+	r := n.newReplica()
+	fonts, err := n.newReplica().locker.Acquire(ctx, "fonts", nil)
+	must(t, err)
+	defer func() { _ = fonts.Release(ctx) }()
+	ctx = afterThree(ctx, func(work context.Context) error { return r.locker.TryDo(work, "fonts", nil, noWork) })
+	must(t, r.billNight(ctx, tonight))
+	n.wantBilled()
+	if !r.hasGivenUp.Load() {
+		t.Error("the inner lock was not busy")
+	}
+}
+
+func TestNewReplicaWaitsForTheNightOfAnOldReplica(t *testing.T) {
+	t.Parallel()
+	ctx, n := newNightScene(t)
+	r := n.newReplica()
+	var wait func() error
+	old := afterThree(ctx, func(context.Context) error {
+		wait = n.start(func() error { return r.billNight(ctx, tonight) })
+		testenv.Eventually(t, patience, "the new replica gives up", r.hasGivenUp.Load)
+		return nil
+	})
+	must(t, underSetNX(old, n.rdb, n.oldJob))
+	must(t, wait())
+	n.wantBilled()
+}
+
+func TestOldReplicaLeavesTheNightToANewReplica(t *testing.T) {
+	t.Parallel()
+	ctx, n := newNightScene(t)
+	process := afterThree(ctx, func(context.Context) error { return underSetNX(ctx, n.rdb, n.oldJob) })
+	must(t, n.newReplica().billNight(process, tonight))
+	must(t, underSetNX(ctx, n.rdb, n.oldJob))
+	n.wantBilled()
+}

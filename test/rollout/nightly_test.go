@@ -1,0 +1,121 @@
+package rollout_test
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"time"
+
+	"github.com/aws/aws-sdk-go-v2/service/s3"
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+	"github.com/redis/go-redis/v9"
+
+	"github.com/fenced-go/fenced/fencedlock"
+	"github.com/fenced-go/fenced/fencedstore"
+	fencedpg "github.com/fenced-go/fenced/fencedstore/postgres"
+	"github.com/fenced-go/fenced/fencedstore/s3compat"
+)
+
+// This file has the nightly job of docs/moving.md, before and after its move.
+
+func underSetNX(ctx context.Context, rdb *redis.Client, bill func(context.Context) error) error {
+	ok, err := rdb.SetNX(ctx, "lock:billing", "1", 10*time.Minute).Result()
+	if err != nil || !ok {
+		return err
+	}
+	defer rdb.Del(ctx, "lock:billing")
+	return bill(ctx)
+}
+
+type biller struct {
+	locker *fencedlock.Locker
+	repo   *fencedpg.Repo
+	bucket *s3compat.Store
+}
+
+func (b biller) billNight(ctx context.Context, night string) error {
+	ctx, cancel := context.WithTimeout(ctx, 4*time.Hour)
+	defer cancel()
+	for {
+		err := b.locker.Do(ctx, "billing", nil, func(ctx context.Context, f fencedstore.Fence) error {
+			return b.billRest(ctx, f, night)
+		})
+		if err == nil {
+			return nil
+		}
+		slog.WarnContext(ctx, "billing is not finished", "night", night, "err", err)
+		select {
+		case <-time.After(5 * time.Second):
+		case <-ctx.Done():
+			return errors.Join(err, ctx.Err())
+		}
+	}
+}
+
+func (b biller) billRest(ctx context.Context, f fencedstore.Fence, night string) error {
+	rows, err := b.repo.Query(ctx, `SELECT id, fee FROM account
+		WHERE NOT EXISTS (SELECT FROM invoice WHERE account = account.id AND night = $1)`, night)
+	if err != nil {
+		return err
+	}
+	unbilled, err := pgx.CollectRows(rows, pgx.RowToStructByPos[struct{ ID, Fee int64 }])
+	if err != nil {
+		return err
+	}
+	for _, a := range unbilled {
+		pdf, err := render(ctx, a.ID, a.Fee)
+		if err != nil {
+			return err
+		}
+		key := fmt.Sprintf("invoices/%s/%d.pdf", night, a.ID)
+		if err := b.bucket.Publish(ctx, f, key, bytes.NewReader(pdf), nil); err != nil {
+			return err
+		}
+		err = b.inTx(ctx, func(tx pgx.Tx) error {
+			_, err := tx.Exec(ctx, "INSERT INTO invoice (account, night, amount) VALUES ($1, $2, $3)", a.ID, night, a.Fee)
+			if err != nil {
+				return err
+			}
+			_, err = tx.Exec(ctx, "UPDATE account SET owed = owed + $2 WHERE id = $1", a.ID, a.Fee)
+			return err
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (b biller) inTx(ctx context.Context, fn func(pgx.Tx) error) error {
+	return pgx.BeginFunc(ctx, b.repo, fn)
+}
+
+func openBiller(ctx context.Context, pool *pgxpool.Pool, client *s3.Client, bucketName string, rdb *redis.Client, opts *fencedlock.Options) (biller, error) {
+	store, err := fencedpg.New(pool, nil)
+	if err != nil {
+		return biller{}, err
+	}
+	bucket, err := s3compat.Open(ctx, client, bucketName, nil)
+	if err != nil {
+		return biller{}, err
+	}
+	opts.Stores = []fencedstore.Claimer{store, bucket}
+	opts.Legacy = &fencedlock.Legacy{Servers: []redis.UniversalClient{rdb}, Prefix: "lock:"}
+	locker, err := fencedlock.New(rdb, opts)
+	return biller{locker: locker, repo: store.RepoWith(nil), bucket: bucket}, err
+}
+
+// beforeRenderKey is the context key of a func(context.Context) error that render calls first. It
+// lets a test put a fault inside the job without changing the job's text.
+type beforeRenderKey struct{}
+
+func render(ctx context.Context, account, fee int64) ([]byte, error) {
+	var err error
+	if before, ok := ctx.Value(beforeRenderKey{}).(func(context.Context) error); ok {
+		err = before(ctx)
+	}
+	return fmt.Appendf(nil, "account %d owes %d", account, fee), err
+}
