@@ -16,9 +16,9 @@
 //	})
 //
 // Do acquires the lock, claims the fence at every store, calls the function, and releases the lock.
-// The function's context carries the fence, and ends when the lock is lost. A late holder gets
-// [ErrLost], or [fencedstore.ErrStale] if its write reaches the store. There are other ways to use a
-// lock:
+// The function's context carries the fence, and ends when the call returns or the lock is lost. A
+// late holder gets [ErrLost], or [fencedstore.ErrStale] if its write reaches the store. There are
+// other ways to use a lock:
 //
 //   - [Locker.Acquire] and [Lock.Context] let you do these steps yourself.
 //   - [DoTx] is a cheaper Do for one Postgres transaction.
