@@ -64,7 +64,7 @@ func (r *defaultRedis) start() {
 	if err != nil {
 		testenv.Missing(r.s.t, "redis", err.Error())
 	}
-	r.process = r.s.start(server+" ./redis.conf", "Ready to accept connections")
+	r.process = r.s.start(shellWords(server, "./redis.conf"), "Ready to accept connections")
 }
 
 func (r *defaultRedis) restart() {

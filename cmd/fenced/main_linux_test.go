@@ -76,6 +76,15 @@ func (s *shell) write(name, text string) {
 	must(s.t, os.WriteFile(filepath.Join(s.dir, name), []byte(text+"\n"), 0o755))
 }
 
+// shellWords quotes words for a command line. The path of an unpacked program can contain a space.
+func shellWords(words ...string) string {
+	quoted := make([]string, len(words))
+	for i, word := range words {
+		quoted[i] = "'" + strings.ReplaceAll(word, "'", `'\''`) + "'"
+	}
+	return strings.Join(quoted, " ")
+}
+
 // manualBlock returns the first code block of the manual that contains text.
 func manualBlock(t *testing.T, text string) string {
 	t.Helper()

@@ -3,7 +3,6 @@ package main
 import (
 	"os"
 	"regexp"
-	"strings"
 	"testing"
 
 	mysqldriver "github.com/go-sql-driver/mysql"
@@ -14,7 +13,7 @@ import (
 
 // withMySQLClient adds the program mysql, which connects to the shell's database whichever it is given.
 func (s *shell) withMySQLClient(server *testenv.MySQL) *shell {
-	s.write("mysql", "#!/bin/sh\nexec "+strings.Join(server.Client(s.t, "mysql"), " ")+" --unbuffered --skip-column-names "+s.db)
+	s.write("mysql", "#!/bin/sh\nexec "+shellWords(server.Client(s.t, "mysql")...)+" --unbuffered --skip-column-names "+s.db)
 	return s
 }
 
@@ -89,7 +88,8 @@ func TestMySQLClientStopsIfTheTriggersCouldNotReadTheColumn(t *testing.T) {
 	s := newShell(t).withMySQL(migrations.UpSQL()).withMySQLClient(server)
 	account, err := mysqldriver.ParseDSN(server.NewAccount(t, s.db, "TRIGGER ON *"))
 	must(t, err)
-	s.want("sed -i -E 's/--user=\\S+ --password=\\S+/--user="+account.User+" --password="+account.Passwd+"/' mysql", 0, "^$")
+	login := shellWords("--user="+account.User, "--password="+account.Passwd)
+	s.want(`sed -i -E "s/'--user=\S+ '--password=\S+/`+login+`/" mysql`, 0, "^$")
 	s.want("fenced triggers invoice invoice/ --by id | mysql", 1, "ERROR 114[23][^\n]*SELECT command denied")
 	if got := s.mysql("SHOW TRIGGERS"); got != "[]" {
 		t.Errorf("got the triggers %s, want none", got)
