@@ -53,7 +53,7 @@ var errURLNotSet = errors.New("is not set")
 // knobURL reads a knob; errors never show it, since it may hold a password.
 func knobURL(knob, port string, args []string) (*url.URL, error) {
 	if len(args) > 0 {
-		return nil, fmt.Errorf("%w: the server of a URL cannot be given the arguments %v", ErrUnavailable, args)
+		return nil, fmt.Errorf("%w: the test needs a server with its own arguments", ErrUnavailable)
 	}
 	text := os.Getenv(knob)
 	if text == "" {

@@ -105,15 +105,15 @@ func TestServersOutlivedBy(t *testing.T) {
 func holdServers(t *testing.T, env ...string) (child *testenv.Process, pids []string) {
 	t.Helper()
 	child = testenv.StartTest(t, "TestServersOutlivedBy", onlyKnobs(env...)...)
-	report := regexp.MustCompile(`servers: (.*)\n|testenv: no (\w+): (.*); .*\n|--- FAIL`)
+	report := regexp.MustCompile(`servers: (.*)\n|testenv: no (\w+): |--- FAIL`)
 	var found []string
 	testenv.Eventually(t, readyWithin, "the child reports on its servers", func() bool {
 		found = report.FindStringSubmatch(child.Output())
 		return found != nil
 	})
-	servers, missing, why := found[1], found[2], found[3]
+	servers, missing := found[1], found[2]
 	if missing != "" {
-		testenv.Missing(t, missing, why)
+		testenv.Missing(t, missing, "the test's child process needs a local server")
 	}
 	if servers == "" {
 		t.Fatalf("the child has failed: %s", child.Output())
