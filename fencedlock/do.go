@@ -59,8 +59,8 @@ func (l *Locker) Do(ctx context.Context, resource string, opts *AcquireOptions, 
 //
 // TryDo can leave a job half done. If the holder fails, dies, or loses the lock to a pause or a
 // restart of Redis, the other replicas have already left. If the job must finish, make fn skip
-// finished work, and then call Do until it returns nil. If fn cannot skip finished work, keep TryDo,
-// and alert on its errors.
+// finished work, and then call Do without KeepFor until it returns nil. If fn cannot skip finished
+// work, keep TryDo, and alert on its errors.
 func (l *Locker) TryDo(ctx context.Context, resource string, opts *AcquireOptions, fn func(ctx context.Context, f fencedstore.Fence) error) error {
 	return l.do(ctx, resource, opts, noWait, fn)
 }

@@ -36,7 +36,7 @@ const legacyPoll = 25 * time.Millisecond
 // While the option is set:
 //
 //   - An old holder has no fence, so the stores cannot order it against a new holder. If either
-//     pauses beyond its lease, both may write, just as with the old library alone.
+//     outlasts its lease, or Redis loses the old key, both may write.
 //   - A new holder that crashes blocks old holders for Options.TTL, so set that to the old expiry.
 //   - Old callers poll instead of queueing. To give them a chance, the Locker deliberately leaves a
 //     busy resource free for a third of the time, in gaps of up to 250 ms.

@@ -14,6 +14,8 @@ import (
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/redis/go-redis/v9"
 
@@ -26,8 +28,8 @@ import (
 const (
 	tonight = "2026-03-09"
 	// The invoices have no unique key, which would hide a duplicate.
-	billingTables = `CREATE TABLE account AS SELECT n::bigint AS id, 100 * n::bigint AS fee, 0::bigint AS owed
-			FROM generate_series(1, 10) n;
+	billingTables = `CREATE TABLE account AS SELECT n::bigint AS id, 100 * n::bigint AS fee, 0::bigint AS owed,
+			date '2026-01-01' AS opened FROM generate_series(1, 10) n;
 		CREATE TABLE invoice (account bigint, night date, amount bigint)`
 )
 
@@ -120,6 +122,11 @@ func (n *nightScene) start(job func() error) (wait func() error) {
 
 // oldJob bills without a fence. It skips finished work, as the page demands.
 func (n *nightScene) oldJob(ctx context.Context) error {
+	conn, err := pgx.Connect(ctx, n.postgres.DirectURL(n.database))
+	if err != nil {
+		return err
+	}
+	defer func() { _ = conn.Close(ctx) }()
 	for _, row := range n.query("SELECT id, fee FROM account WHERE id NOT IN (SELECT account FROM invoice)") {
 		var id, fee int64
 		if _, err := fmt.Sscan(row[0]+" "+row[1], &id, &fee); err != nil {
@@ -132,7 +139,10 @@ func (n *nightScene) oldJob(ctx context.Context) error {
 		if _, err := n.client.PutObject(ctx, &s3.PutObjectInput{Bucket: &n.bucket, Key: invoiceKey(id), Body: bytes.NewReader(pdf)}); err != nil {
 			return err
 		}
-		n.query(fmt.Sprintf("INSERT INTO invoice VALUES (%d, '%s', %d); UPDATE account SET owed = owed + fee WHERE id = %[1]d", id, tonight, fee))
+		charge := fmt.Sprintf("INSERT INTO invoice VALUES (%d, '%s', %d); UPDATE account SET owed = owed + fee WHERE id = %[1]d", id, tonight, fee)
+		if _, err := conn.Exec(ctx, charge); err != nil {
+			return err
+		}
 	}
 	return nil
 }
@@ -304,6 +314,44 @@ func TestOvertakenReplicaAddsNoInvoice(t *testing.T) {
 		t.Errorf("got %v, want ErrStale", err)
 	}
 	must(t, takeOver())
+	n.wantBilled()
+}
+
+func TestRivalTakesOverFromAStuckReplica(t *testing.T) {
+	t.Parallel()
+	ctx, n := newNightScene(t)
+	stuck, rival := n.newReplica(), n.newReplica()
+	stuck.maxHold = 3 * time.Second
+	process := afterThree(ctx, func(context.Context) error {
+		must(t, rival.billNight(ctx, tonight)) // the stuck replica ignores its context meanwhile
+		return nil
+	})
+	must(t, stuck.billNight(process, tonight))
+	n.wantBilled()
+}
+
+func TestRestartBillsNoAccountForANightBeforeItWasOpened(t *testing.T) {
+	t.Parallel()
+	ctx, n := newNightScene(t)
+	must(t, n.newReplica().billNight(ctx, tonight))
+	n.query("INSERT INTO account VALUES (11, 1100, 0, date '" + tonight + "' + 1)")
+	must(t, n.newReplica().billNight(ctx, tonight))
+	n.wantWritten(10, 10)
+}
+
+// An old replica has no fence, so only the unique key can refuse its invoices.
+func TestUniqueKeyStopsAnOldReplicaThatOutlastsItsExpiry(t *testing.T) {
+	t.Parallel()
+	ctx, n := newNightScene(t)
+	n.query(printedSQL(t, "CREATE UNIQUE INDEX ON invoice"))
+	old := afterThree(ctx, func(context.Context) error {
+		n.redis.Do(t, "PEXPIRE", "lock:billing", "1")
+		return n.newReplica().billNight(ctx, tonight)
+	})
+	err := underSetNX(old, n.rdb, n.oldJob)
+	if refusal, ok := errors.AsType[*pgconn.PgError](err); !ok || refusal.Code != "23505" {
+		t.Errorf("the old replica got %v, want a unique violation", err)
+	}
 	n.wantBilled()
 }
 

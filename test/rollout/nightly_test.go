@@ -31,16 +31,18 @@ func underSetNX(ctx context.Context, rdb *redis.Client, bill func(context.Contex
 }
 
 type biller struct {
-	locker *fencedlock.Locker
-	repo   *fencedpg.Repo
-	bucket *s3compat.Store
+	locker  *fencedlock.Locker
+	repo    *fencedpg.Repo
+	bucket  *s3compat.Store
+	maxHold time.Duration
 }
 
 func (b biller) billNight(ctx context.Context, night string) error {
 	ctx, cancel := context.WithTimeout(ctx, 4*time.Hour)
 	defer cancel()
+	opts := &fencedlock.AcquireOptions{MaxHold: b.maxHold}
 	for {
-		err := b.locker.Do(ctx, "billing", nil, func(ctx context.Context, f fencedstore.Fence) error {
+		err := b.locker.Do(ctx, "billing", opts, func(ctx context.Context, f fencedstore.Fence) error {
 			return b.billRest(ctx, f, night)
 		})
 		if err == nil {
@@ -57,7 +59,7 @@ func (b biller) billNight(ctx context.Context, night string) error {
 
 func (b biller) billRest(ctx context.Context, f fencedstore.Fence, night string) error {
 	rows, err := b.repo.Query(ctx, `SELECT id, fee FROM account
-		WHERE NOT EXISTS (SELECT FROM invoice WHERE account = account.id AND night = $1)`, night)
+		WHERE opened <= $1 AND NOT EXISTS (SELECT FROM invoice WHERE account = account.id AND night = $1)`, night)
 	if err != nil {
 		return err
 	}
@@ -105,7 +107,7 @@ func openBiller(ctx context.Context, pool *pgxpool.Pool, client *s3.Client, buck
 	opts.Stores = []fencedstore.Claimer{store, bucket}
 	opts.Legacy = &fencedlock.Legacy{Servers: []redis.UniversalClient{rdb}, Prefix: "lock:"}
 	locker, err := fencedlock.New(rdb, opts)
-	return biller{locker: locker, repo: store.RepoWith(nil), bucket: bucket}, err
+	return biller{locker: locker, repo: store.RepoWith(nil), bucket: bucket, maxHold: time.Hour}, err
 }
 
 // beforeRenderKey is the context key of a func(context.Context) error that render calls first. It
