@@ -22,10 +22,14 @@ apt_field() { apt-cache "${apt_options[@]}" show --no-all-versions "$1" | sed -n
 
 # apt_unpack FOLDER PACKAGE... unpacks the packages, even installed ones, and the libraries that they lack.
 apt_unpack() {
-	local root=$1 deb name
+	local root=$1 deb name found
 	shift
 	rm -f "$apt_dir"/archives/*.deb
 	apt_get -y --no-install-recommends --download-only --reinstall install "$@" || return
+	for name; do # apt silently passes over an installed version that its sources lack
+		found=("$apt_dir/archives/$name"_*.deb)
+		[ -e "${found[0]}" ] || { echo "apt cannot fetch $name" >&2; return 1; }
+	done
 	mkdir -p "$root"
 	for deb in "$apt_dir"/archives/*.deb; do
 		name=${deb##*/}

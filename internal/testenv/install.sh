@@ -10,8 +10,8 @@
 #   services  also nginx, curl, etcd, ZooKeeper, Prometheus and its Pushgateway, for the nested modules
 #   cron      also cron and faketime
 set -euo pipefail
-cd "$(dirname "$0")"
 exec 3>&1 >&2 # only the folders go to the standard output
+cd "$(dirname "$0")"
 
 has() { [ -x "$(command -v "$1")" ]; } # bash also finds a file that is not executable
 

@@ -69,25 +69,27 @@ wrap() (
 # unpack PACKAGE makes the package's folder in the cache. The folder appears whole or not at all.
 unpack() {
 	local package=$1 staged=$work/$1 version
-	version=$(apt_field "$package" Version) || return
-	if dpkg --compare-versions "${version#*:}" lt-nl "$oldest"; then
+	if ! version=$(apt_field "$package" Version 2>/dev/null) || [ -z "$version" ]; then
+		echo "install: the lists that apt could fetch have no $package" >&2
+		return 1
+	fi
+	if dpkg --compare-versions "${version#*:}" lt "$oldest"; then
 		echo "install: apt has $package $version, but the tests need $oldest or newer" >&2
 		return 1
 	fi
 	# shellcheck disable=SC2046 # several packages
 	apt_unpack "$staged" $(parts_of "$package") && wrap "$staged" && works "$staged" || return
-	if works "$cache/$package" 2>/dev/null; then # another run was quicker
-		return
-	fi
-	if [ -e "$cache/$package" ]; then # it has stopped working, as after an upgrade of the system
+	if [ -e "$cache/$package" ] && ! works "$cache/$package" 2>/dev/null; then # as after an upgrade of the system
 		mv "$cache/$package" "$staged.broken" || return
 	fi
-	mv -T "$staged" "$cache/$package"
+	mv -T "$staged" "$cache/$package" 2>/dev/null || works "$cache/$package" # another run may have been quicker
 }
+
+case ${FENCED_TEST_MODE:-} in url | docker) exit 0 ;; esac # these modes rule out local servers
 
 absent=()
 for package; do
-	if [ "$package" = postgresql ] && [ -n "${FENCED_TEST_POSTGRES_BIN:-}" ]; then
+	if [ "$package" = postgresql ] && [ -n "${FENCED_TEST_POSTGRES_BIN:-}${FENCED_TEST_POSTGRES_URL:-}" ]; then
 		continue # tests take pg_dump from the PATH, and ours may not match the version of the knob's server
 	elif ! describe "$package"; then
 		echo "install: missing here: $package (installed only by root)" >&2

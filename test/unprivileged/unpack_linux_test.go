@@ -92,6 +92,10 @@ func TestLocalServerAndKnobsComeBeforeUnpackedPackages(t *testing.T) {
 
 	u.env = append(u.env, "FENCED_TEST_POSTGRES_BIN=/given", "FENCED_TEST_MYSQL_BIN=/given", "FENCED_TEST_PGBOUNCER=/given")
 	wantUnpacked(t, u, "mariadb-client", "redis-server")
+	u.env = append(u.env, "FENCED_TEST_POSTGRES_BIN=", "FENCED_TEST_POSTGRES_URL=postgres://127.0.0.1/given")
+	wantUnpacked(t, u, "mariadb-client", "redis-server")
+	u.env = append(u.env, "FENCED_TEST_MODE=docker")
+	wantUnpacked(t, u)
 }
 
 func TestFailedDownloadIsExplainedAndRepeated(t *testing.T) {
@@ -113,8 +117,8 @@ func TestUnreachableMirrorIsExplained(t *testing.T) {
 	t.Parallel()
 	u := newUser(t)
 	newMirror(t, u).Close()
-	if messages := wantUnpacked(t, u); !strings.Contains(messages, "Connection refused") {
-		t.Errorf("got %q, want the reason", messages)
+	if messages := wantUnpacked(t, u); !strings.Contains(messages, "Connection refused") || strings.Contains(messages, "No packages") {
+		t.Errorf("got %q, want the reason, and no error of apt-cache", messages)
 	}
 	wantInCache(t, u)
 }
@@ -148,6 +152,32 @@ func TestPackageThatHasStoppedWorkingIsUnpackedAgain(t *testing.T) {
 	if output, err := u.command(t, u.cached("redis-server/wrappers/redis-server")).CombinedOutput(); err != nil {
 		t.Errorf("redis-server: %v: %s", err, output)
 	}
+}
+
+// apt silently passes over an installed package that is newer than the version of its sources.
+func TestPackageWithAMissingPartIsNotUnpacked(t *testing.T) {
+	t.Parallel()
+	u := newUser(t)
+	newMirror(t, u, "INSTALLED_CLIENT=15.9")
+	messages := wantUnpacked(t, u, allPackagesBut("postgresql")...)
+	if want := "apt cannot fetch postgresql-client-15"; !strings.Contains(messages, want) {
+		t.Errorf("got %q, want %q", messages, want)
+	}
+}
+
+// A stub of mv lets another run publish each folder just before this run does.
+func TestRunUsesTheFolderOfAQuickerRun(t *testing.T) {
+	t.Parallel()
+	u := newUser(t)
+	newMirror(t, u)
+	stub := filepath.Join(u.home, "mv")
+	if err := os.WriteFile(stub, []byte("#!/bin/sh\ncp -a \"$@\" && exec /bin/mv \"$@\"\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	run(t, "chmod", "755", stub)
+	u.env = append(u.env, "PATH="+u.home+":"+systemPath)
+	wantUnpacked(t, u, allPackages...)
+	wantInCache(t, u, allPackages...)
 }
 
 // The tests would fail on such a server, although Docker may have a newer one.

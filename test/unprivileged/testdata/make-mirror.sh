@@ -3,7 +3,7 @@
 # repository. The packages depend on each other as the real ones do. Each program prints its
 # library and its arguments. According to the dpkg status, the clients of Redis and Postgres are installed.
 #
-# usage: [REDIS_VERSION=5:7.0.15-1] make-mirror.sh FOLDER URL
+# usage: [REDIS_VERSION=5:7.0.15-1] [INSTALLED_CLIENT=15.1] make-mirror.sh FOLDER URL
 set -euo pipefail
 umask 022
 cd "$1"
@@ -57,7 +57,7 @@ package pgbouncer 1.18 libstub
 for installed in redis-tools postgresql-client-15; do
 	cat "$installed/DEBIAN/control"
 	printf 'Status: install ok installed\n\n'
-done >status
+done | sed "s/^Version: 15.1$/Version: ${INSTALLED_CLIENT:-15.1}/" >status
 echo "deb [trusted=yes] $2 ./" >etc/sources.list
 cat >etc/config <<-EOF
 	Dir::Etc "$PWD/etc";
