@@ -202,6 +202,17 @@ func TestNightIsBilledOnceByReplicasThatStartTogetherOrLater(t *testing.T) {
 	n.wantBilled()
 }
 
+func TestNextNightIsNotTakenForFinishedWork(t *testing.T) {
+	t.Parallel()
+	ctx, n := newNightScene(t)
+	r := n.newReplica()
+	must(t, r.billNight(ctx, tonight))
+	must(t, r.billNight(ctx, "2026-03-10"))
+	if got := n.query("SELECT count(*) FROM account WHERE owed = 2 * fee")[0][0]; got != "10" {
+		t.Errorf("%s accounts owe two fees, want 10", got)
+	}
+}
+
 func TestLoneReplicaFinishesItsNightAfterRedisRestarts(t *testing.T) {
 	t.Parallel()
 	ctx, n := newNightScene(t)
