@@ -28,7 +28,10 @@ apt_unpack() {
 	apt_get -y --no-install-recommends --download-only --reinstall install "$@" || return
 	for name; do # apt silently passes over an installed version that its sources lack
 		found=("$apt_dir/archives/$name"_*.deb)
-		[ -e "${found[0]}" ] || { echo "apt cannot fetch $name" >&2; return 1; }
+		if ! [ -e "${found[0]}" ]; then
+			echo "apt cannot fetch $name" >&2
+			return 1
+		fi
 	done
 	mkdir -p "$root"
 	for deb in "$apt_dir"/archives/*.deb; do

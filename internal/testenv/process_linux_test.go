@@ -105,7 +105,7 @@ func TestServersOutlivedBy(t *testing.T) {
 func holdServers(t *testing.T, env ...string) (child *testenv.Process, pids []string) {
 	t.Helper()
 	child = testenv.StartTest(t, "TestServersOutlivedBy", onlyKnobs(env...)...)
-	report := regexp.MustCompile(`servers: (.*)\n|testenv: no (\w+): |--- FAIL`)
+	report := regexp.MustCompile(`servers: (\d+(?: \d+)?)\n|testenv: no (\w+): |--- FAIL`)
 	var found []string
 	testenv.Eventually(t, readyWithin, "the child reports on its servers", func() bool {
 		found = report.FindStringSubmatch(child.Output())
@@ -124,6 +124,9 @@ func holdServers(t *testing.T, env ...string) (child *testenv.Process, pids []st
 func TestServersEndWithAKilledTestBinary(t *testing.T) {
 	t.Parallel()
 	p, pids := holdServers(t, "TESTENV_HOLD_SERVERS=all")
+	if len(pids) != 2 {
+		t.Fatalf("got the process IDs %q, want those of Redis and Postgres", pids)
+	}
 	if err := syscall.Kill(p.Pid(), syscall.SIGKILL); err != nil { // the binary only, not its tree
 		t.Fatal(err)
 	}
