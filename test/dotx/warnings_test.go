@@ -192,25 +192,17 @@ func (c tenantConnector) Connect(ctx context.Context) (driver.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	full, ok := conn.(fullConn)
+	full, ok := conn.(contextConn)
 	if !ok {
 		return nil, errors.Join(errors.ErrUnsupported, conn.Close())
 	}
 	return tenantConn{full}, nil
 }
 
-type fullConn interface {
-	driver.Conn
-	driver.ConnBeginTx
-	driver.ExecerContext
-	driver.QueryerContext
-	driver.NamedValueChecker
-}
-
-type tenantConn struct{ fullConn }
+type tenantConn struct{ contextConn }
 
 func (c tenantConn) BeginTx(ctx context.Context, opts driver.TxOptions) (driver.Tx, error) {
-	tx, err := c.fullConn.BeginTx(ctx, opts)
+	tx, err := c.contextConn.BeginTx(ctx, opts)
 	if err != nil {
 		return nil, err
 	}
