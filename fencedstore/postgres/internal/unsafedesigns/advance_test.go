@@ -11,14 +11,13 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// Forms that raise the mark in the transaction that does the work, instead of a
-// claim before it.
+// These designs have no separate claim. They raise the mark in the transaction that does the work.
 
 const upsertGuard = "insert into naive as n values ($1, $2) on conflict (resource)" +
 	" do update set fence_id = excluded.fence_id where n.fence_id <= excluded.fence_id"
 
-// The new holder raises the mark, reads and rolls back for another reason. So
-// does its mark, and an older holder changes what it has read.
+// The new holder raises the mark, reads a value, and rolls back, which also undoes the mark. The
+// old holder can then change the value, and the new holder overwrites that change.
 func TestMarkThatRollsBackLosesAnUpdate(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)
@@ -59,8 +58,8 @@ func TestMarkThatRollsBackLosesAnUpdate(t *testing.T) {
 	}
 }
 
-// At repeatable read the new holder's snapshot is older than its wait for the
-// old one: it raises the mark and works on what was there before.
+// At repeatable read, the new holder takes its snapshot before it waits for the old holder. So it
+// raises the mark, but misses the old holder's last write.
 func TestRaisingAtRepeatableReadWorksOnOldData(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)
@@ -72,7 +71,7 @@ func TestRaisingAtRepeatableReadWorksOnOldData(t *testing.T) {
 	b.begin(pgx.RepeatableRead)
 	raised := b.start("update naive set fence_id = 5 where resource = 'r'")
 	a.do("commit")
-	if got := <-raised; got.err != nil { // the row was locked and not changed
+	if got := <-raised; got.err != nil { // no conflict: a locked the row, but did not update it
 		t.Fatal(got.err)
 	}
 	if got := b.number("select value from stock where id = 'x'"); got != 100 {
@@ -82,7 +81,7 @@ func TestRaisingAtRepeatableReadWorksOnOldData(t *testing.T) {
 	b.do("commit")
 
 	sc = newScene(t)
-	sc.claimWaits(pgx.ReadCommitted) // writes 4
+	sc.claimWaits(pgx.ReadCommitted) // the old holder sets x to 4
 	err := sc.s.InTxOptions(t.Context(), sc.newer, pgx.TxOptions{IsoLevel: pgx.RepeatableRead}, func(tx pgx.Tx) error {
 		var read int64
 		err := tx.QueryRow(t.Context(), "select value from stock where id = 'x'").Scan(&read)
@@ -119,12 +118,12 @@ func TestRaisingTwoResourcesInOppositeOrderDeadlocks(t *testing.T) {
 	a.guard(r)
 	b.do("begin")
 	b.guard(s)
-	a.guard(s) // neither waits
+	a.guard(s) // guards share their locks, so this does not block
 	b.guard(r)
 }
 
-// Every write of the holder updates the row of the mark, so that its own
-// transactions wait for each other, or fail.
+// If every write updates the mark's row, one holder's concurrent transactions block each other, or
+// fail to serialize.
 func TestRaisingEachTimeSerializesTheHolder(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)
@@ -168,8 +167,6 @@ func TestRaisingEachTimeSerializesTheHolder(t *testing.T) {
 	}
 }
 
-// Any number is good for a resource that nobody has claimed, and a refused upsert
-// locks the row all the same.
 func TestUpsertGuardAcceptsAnyFirstFenceAndLocksWhenItRefuses(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)
@@ -191,7 +188,8 @@ func TestUpsertGuardAcceptsAnyFirstFenceAndLocksWhenItRefuses(t *testing.T) {
 	}
 }
 
-// One statement has one snapshot. What comes after the wait in it is of before.
+// A statement takes its snapshot before it waits for the row lock, so it misses the writes that
+// commit during the wait.
 func TestStatementThatRaisesAndReadsMissesTheOldHoldersWrites(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)
@@ -218,7 +216,7 @@ func TestStatementThatRaisesAndReadsMissesTheOldHoldersWrites(t *testing.T) {
 	}
 
 	sc = newScene(t)
-	sc.claimWaits(pgx.ReadCommitted) // writes 4
+	sc.claimWaits(pgx.ReadCommitted) // the old holder sets x to 4
 	_, err := sc.s.Exec(t.Context(), sc.newer, "update stock set value = (select value from stock where id = 'x') where id = 'y'")
 	if got := sc.value("y"); err != nil || got != 4 {
 		t.Errorf("copied %d, %v, want the 4 that was written last", got, err)

@@ -18,9 +18,10 @@ import (
 
 const setBalance = "update account set balance = $1"
 
-// A claim could return unflushed, and leave the flush to its holder's first write. After a crash
-// that write is refused, unless the claim was repeated or the fence is an outer one. Neither needs
-// a second store in the lock, and both can happen in another process.
+// In this design, a claim returns before it is flushed, and a crash can lose it. The old holder can
+// then write again. The new holder overwrites that write if its claim is repeated, or if its fence
+// belongs to an outer lock, whose missing claim is tolerated. Both can happen with a single store,
+// and in another process.
 func TestClaimThatTheFirstWriteFlushesLosesAnUpdate(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)
@@ -56,7 +57,8 @@ func TestClaimThatTheFirstWriteFlushesLosesAnUpdate(t *testing.T) {
 	}
 }
 
-// crashScene is a server to kill, with one balance under the resource "r". Writes are durable.
+// crashScene is a fixture with a server that can be killed, and one balance under the resource "r".
+// Writes are durable.
 type crashScene struct {
 	tb         testing.TB
 	pg         *testenv.Postgres
@@ -73,8 +75,8 @@ func newCrashScene(tb testing.TB) *crashScene {
 	return &crashScene{tb: tb, pg: pg, pool: pool, s: pgtest.NewStore(tb, pool, nil)}
 }
 
-// claimReadAndCrash claims two new fences, the newer with claim, and kills the server after the
-// newer holder's guarded read. It returns the balance that was read.
+// claimReadAndCrash claims sc.old normally and sc.newer with the function claim. It then reads the
+// balance under sc.newer, crashes and restarts the server, and returns that balance.
 func (sc *crashScene) claimReadAndCrash(claim func(context.Context, fencedstore.Fence) error) (read int64) {
 	sc.tb.Helper()
 	sc.old = pgtest.Claim(sc.tb, sc.s, "r", sc.newer.ID+1)
@@ -88,7 +90,7 @@ func (sc *crashScene) claimReadAndCrash(claim func(context.Context, fencedstore.
 	return read
 }
 
-// loseAsyncClaim repeats claimReadAndCrash until the crash comes before a background flush.
+// loseAsyncClaim repeats claimReadAndCrash until a crash loses the unflushed claim.
 func (sc *crashScene) loseAsyncClaim() (read int64) {
 	sc.tb.Helper()
 	for range 10 {
@@ -118,14 +120,16 @@ func (sc *crashScene) balance() (balance int64) {
 	return balance
 }
 
-// claimAgainAndWrite repeats the claim durably, on a store that has never seen the fence.
+// claimAgainAndWrite repeats the claim of sc.newer durably, through a new Store, and then
+// writes the balance.
 func (sc *crashScene) claimAgainAndWrite(balance int64) {
 	sc.tb.Helper()
 	pgtest.Must(sc.tb, pgtest.NewStore(sc.tb, sc.pool, nil).Claim(sc.tb.Context(), sc.newer))
 	pgtest.Must(sc.tb, sc.write(sc.newer, balance))
 }
 
-// writeAtService takes an inner lock, and has a service on the same database write under both fences.
+// writeAtService nests a second lock inside sc.newer, and sends both fences to an HTTP service,
+// which writes the balance.
 func (sc *crashScene) writeAtService(balance int64) {
 	sc.tb.Helper()
 	written := make(chan error, 1)

@@ -15,7 +15,8 @@ import (
 
 const writeFour = "update stock set value = 4 where id = 'x'"
 
-// A guard that returns no row does not stop what was sent behind it.
+// This guard signals a stale fence by affecting no row. That is no error, so the rest
+// of the batch runs.
 func TestGuardThatDoesNotRaiseLetsTheBatchGoOn(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)
@@ -36,8 +37,8 @@ func TestGuardThatDoesNotRaiseLetsTheBatchGoOn(t *testing.T) {
 	}
 }
 
-// Nobody reads the CTE: one that selects is not even run, one that writes is run
-// and stops nothing.
+// Postgres skips an unreferenced SELECT in a CTE. It runs an unreferenced UPDATE, but ignores
+// whether a row matched.
 func TestGuardInACTEThatNobodyReadsStopsNothing(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)
@@ -61,8 +62,8 @@ func TestGuardInACTEThatNobodyReadsStopsNothing(t *testing.T) {
 	}
 }
 
-// A CTE that locks, and a write that asks whether it found anything: safe, but
-// no rows mean two things.
+// A write that depends on a locking CTE is safe. But "0 rows" can then mean a stale fence
+// or a missing row.
 func TestCheckInACTECannotTellStaleFromAbsent(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)
@@ -84,8 +85,8 @@ func TestCheckInACTECannotTellStaleFromAbsent(t *testing.T) {
 	}
 }
 
-// COMMIT is skipped like everything else behind a guard that raises, and the
-// connection stays in a transaction that has failed.
+// When the guard raises an error, the rest of the batch is skipped, including COMMIT. The
+// connection stays in an aborted transaction.
 func TestBatchWithBeginAndCommitLeavesAFailedTransaction(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)
@@ -104,8 +105,8 @@ func TestBatchWithBeginAndCommitLeavesAFailedTransaction(t *testing.T) {
 	}
 }
 
-// A procedure and a DO block may commit where nobody has said BEGIN. That ends the
-// guard of a batch in the middle of the statement. Postgres 18 refuses such a commit.
+// Without an explicit BEGIN, a procedure or DO block can commit, which releases the guard's lock in
+// the middle of a batch. Postgres 18 refuses such a commit.
 func TestProcedureThatCommitsEndsTheGuardOfItsBatch(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)
@@ -146,7 +147,8 @@ func TestProcedureThatCommitsEndsTheGuardOfItsBatch(t *testing.T) {
 	}
 }
 
-// Every statement of the batch succeeds and the commit does not. Only Close tells.
+// A deferred constraint fails at commit, after every statement has succeeded. Only
+// Close reports it.
 func TestLastResultOfABatchIsNotItsOutcome(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)
@@ -168,8 +170,8 @@ func TestLastResultOfABatchIsNotItsOutcome(t *testing.T) {
 	}
 }
 
-// A guard in LANGUAGE sql is planned anew for every call. Measured in the server,
-// in turns, by the least disturbed one.
+// Postgres plans a LANGUAGE sql function again on every call. The test times both guards
+// alternately inside the server, and compares their fastest runs.
 func TestGuardInLanguageSQLCostsMoreThanTheGuard(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)
@@ -193,7 +195,8 @@ func TestGuardInLanguageSQLCostsMoreThanTheGuard(t *testing.T) {
 		  return extract(epoch from clock_timestamp() - v_began);
 		end $$`)
 	cost := map[string]float64{}
-	for n := 0; n < 20 || n < 400 && cost["sql"] < 1.5*cost["guard"]; n++ { // a busy machine disturbs many
+	// Timings are noisy on a busy machine, so take up to 400 samples.
+	for n := 0; n < 20 || n < 400 && cost["sql"] < 1.5*cost["guard"]; n++ {
 		for _, call := range []string{"sql", "guard"} {
 			var took float64
 			if err := a.conn.QueryRow(t.Context(), "select cost($1, $2)", call, []byte(sc.old.Holder)).Scan(&took); err != nil {

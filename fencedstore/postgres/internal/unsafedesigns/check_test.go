@@ -10,9 +10,8 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// The check is a plain SELECT and the comparison is made in the program. A claim
-// comes between the check and the write, and the write is committed after it.
-// At serializable, too: old before new is a legal order.
+// The program reads the mark with a plain SELECT, so the check and the write are not atomic. Even
+// serializable allows a claim between them, as it can order the old holder first.
 func TestComparingInTheProgramLetsAStaleWriteThrough(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)
@@ -38,7 +37,7 @@ func TestComparingInTheProgramLetsAStaleWriteThrough(t *testing.T) {
 	}
 }
 
-// FOR KEY SHARE does not conflict with the UPDATE of a column that is in no key.
+// FOR KEY SHARE does not block an UPDATE of a non-key column, such as fence_id.
 func TestKeyShareLockDoesNotStopAClaim(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)
@@ -52,10 +51,10 @@ func TestKeyShareLockDoesNotStopAClaim(t *testing.T) {
 			a.begin(level)
 			if level == pgx.ReadCommitted {
 				a.do(check)
-				claim() // returns while the lock is held
+				claim() // is not blocked by a's row lock
 			} else {
 				claim()
-				if n := a.number(check); n != 4 { // of the old snapshot
+				if n := a.number(check); n != 4 { // a's snapshot predates the claim
 					t.Fatalf("the check saw %d", n)
 				}
 			}
@@ -69,8 +68,8 @@ func TestKeyShareLockDoesNotStopAClaim(t *testing.T) {
 	}
 }
 
-// The right lock, but the check is in the same statement, or in a function that
-// shares its snapshot: the snapshot is older than the wait.
+// If one statement both takes the lock and reads the mark, its snapshot predates the wait for the
+// lock. It then misses the claim that it waited for.
 func TestCheckInTheStatementThatLocksSeesTheWorldBeforeTheClaim(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)

@@ -12,8 +12,8 @@ func TestClaimWithSynchronousCommitOffIsTakenBackByACrash(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)
 	pg := pgtest.NewLazyServer(t)
-	// The log is flushed now and then all the same, so that not every crash
-	// comes in time.
+	// Postgres sometimes flushes the WAL in the background, so it may take several crashes
+	// to lose a claim.
 	lost := false
 	for id := int64(5); !lost && id < 15; id++ {
 		pg.Do(t, "postgres", "checkpoint")
@@ -36,12 +36,12 @@ func TestClaimWithSynchronousCommitOffIsTakenBackByACrash(t *testing.T) {
 	}
 }
 
-// With synchronous replication a claim whose wait is cancelled is done on the
-// primary only. Asking again must wait again, and only a commit that wrote does.
+// A claim whose wait for the standby was cancelled exists only on the primary. A retry must wait
+// again, but Postgres waits only if the transaction wrote something.
 func TestRepeatedClaimThatDoesNotWriteDoesNotWaitForTheStandby(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)
-	pg := pgtest.NewSynchronousServer(t) // without the standby
+	pg := pgtest.NewSynchronousServer(t) // its standby never connects
 	url := pg.DirectURL("postgres")
 	look := pgtest.OpenPool(t, url)
 	pgtest.Exec(t, look, "create table naive (resource text primary key, fence_id bigint); insert into naive values ('r', 4)")
@@ -51,7 +51,7 @@ func TestRepeatedClaimThatDoesNotWriteDoesNotWaitForTheStandby(t *testing.T) {
 	if err := pgtest.CancelStandbyWait(t, look, claim); err != nil {
 		t.Fatalf("naive: %v, want success with a warning", err)
 	}
-	if err := claim(); err != nil { // and it returned
+	if err := claim(); err != nil { // writes nothing, so it returns without the standby
 		t.Errorf("naive: %v", err)
 	}
 

@@ -13,8 +13,7 @@ import (
 
 const shareRow = "select fence_id from naive where resource = 'r' and fence_id <= $1 for share"
 
-// Two transactions of the new holder lock the row, shared, and then both want to
-// raise it.
+// Two transactions of the new holder lock the mark's row FOR SHARE, and then both try to update it.
 func TestShareThenRaiseDeadlocks(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)
@@ -42,14 +41,14 @@ func TestShareThenRaiseDeadlocks(t *testing.T) {
 	if got := <-again; got.err != nil {
 		t.Errorf("two claims of one holder: %v", got.err)
 	}
-	for _, session := range []actor{a, b} { // both are in at the same time
+	for _, session := range []actor{a, b} { // both guards pass without blocking each other
 		session.do("begin")
 		session.do("select fencedstore.guard('r', 5, 'b')")
 	}
 }
 
-// A row lock whose condition fails once the wait is over stays all the same, on
-// the new row, and the claim after next waits for somebody who was refused.
+// FOR SHARE keeps its row lock even if the WHERE clause no longer matches after the wait. So a
+// refused holder blocks the next claim.
 func TestRefusedShareLockStaysOnTheRow(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)
@@ -76,14 +75,14 @@ func TestRefusedShareLockStaysOnTheRow(t *testing.T) {
 	if got := <-guarded; !pgtest.HasSQLState(got.err, "ZF001") {
 		t.Fatalf("guard: %v, want stale", got.err)
 	}
-	// a's transaction is still open, and in nobody's way
+	// The refused transaction is still open, but must not block a claim.
 	if err := pgtest.NewStore(t, sc.pool, &postgres.Options{LockTimeout: time.Millisecond}).Claim(t.Context(), pgtest.NewFence("r", 6)); err != nil {
 		t.Errorf("claim beside a refused transaction: %v", err)
 	}
 }
 
-// Rolling back to a savepoint gives up the locks that were taken since, of either
-// kind, while the transaction goes on. InTx guards outside savepoints.
+// Rolling back to a savepoint releases the advisory and row locks taken since, while the
+// transaction continues. InTx is safe because it guards before any savepoint.
 func TestGuardInsideASavepointIsGivenUp(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)

@@ -9,11 +9,11 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// Forms that keep the fence in the rows themselves.
+// These designs store the fence in the data rows.
 
 const (
 	items = "create table item (id int primary key, value bigint not null, fence_id bigint not null)"
-	// putItem is an upsert by a fence, $3.
+	// putItem upserts an item, unless the row has a newer fence than $3.
 	putItem = "insert into item as i values ($1, $2, $3) on conflict (id)" +
 		" do update set value = excluded.value, fence_id = excluded.fence_id where i.fence_id <= excluded.fence_id"
 )
@@ -26,7 +26,7 @@ func (sc *scene) items() actor {
 	return a
 }
 
-// The new holder has not been at the other row yet.
+// The old holder can still write every row that the new holder has not written yet.
 func TestFenceInTheRowsDoesNotProtectAResourceOfManyRows(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)
@@ -49,7 +49,6 @@ func TestFenceInTheRowsDoesNotProtectAResourceOfManyRows(t *testing.T) {
 	}
 }
 
-// Strictly newer means that a holder can write once.
 func TestStrictComparisonRefusesTheHoldersOwnSecondWrite(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)
@@ -70,7 +69,7 @@ func TestStrictComparisonRefusesTheHoldersOwnSecondWrite(t *testing.T) {
 	}
 }
 
-// The fence goes with the row, and the old holder puts it back.
+// Deleting a row also deletes its fence, so the old holder can insert the row again.
 func TestDeletedRowForgetsItsFence(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)
@@ -92,13 +91,13 @@ func TestDeletedRowForgetsItsFence(t *testing.T) {
 	}
 }
 
-// Whoever deletes a mark lets a slow older holder in again. Nothing of ours does,
-// and the roles that may claim cannot.
+// A plain DELETE of a mark lets a slow, older holder claim again. The roles that may claim
+// therefore have no right to delete marks.
 func TestDeletedMarkLetsAnOlderHolderIn(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)
 	sc := newScene(t)
-	slow := pgtest.NewFence("r", 3) // acquired first, and claims last
+	slow := pgtest.NewFence("r", 3) // the oldest fence, whose claim arrives last
 	sc.claim()
 	if err := sc.s.Claim(t.Context(), slow); !errors.Is(err, fencedstore.ErrStale) {
 		t.Errorf("a slow claim: %v, want stale", err)

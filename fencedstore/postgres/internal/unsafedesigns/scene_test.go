@@ -15,14 +15,14 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// scene is a database in which fence 4 is the newest: of "r" for the guard, and
-// in the table naive for the forms that are wrong.
+// scene is a test database in which fence 4 is the mark of resource "r". The mark is stored twice:
+// for the real guard, and in the table naive for the unsafe designs.
 type scene struct {
 	tb         testing.TB
 	url        string
-	pool       *pgxpool.Pool // for looking
+	pool       *pgxpool.Pool // for the test's own queries
 	s          *postgres.Store
-	old, newer fencedstore.Fence // 4, claimed, and 5, which is not
+	old, newer fencedstore.Fence // old is 4 and claimed; newer is 5 and not yet claimed
 }
 
 func newScene(tb testing.TB) *scene {
@@ -37,7 +37,6 @@ func newScene(tb testing.TB) *scene {
 	return &scene{tb: tb, url: url, pool: pool, s: s, old: pgtest.Claim(tb, s, "r", 4), newer: pgtest.NewFence("r", 5)}
 }
 
-// claim claims the newer fence.
 func (sc *scene) claim() {
 	sc.tb.Helper()
 	if err := sc.s.Claim(sc.tb.Context(), sc.newer); err != nil {
@@ -53,8 +52,8 @@ func (sc *scene) value(id string) (v int64) {
 	return v
 }
 
-// claimWaits checks that a claim which comes between the guard and the write of
-// the old holder waits for its commit, and that its next transaction is refused.
+// claimWaits starts a claim between the old holder's guard and its write. It checks that the claim
+// waits for the commit, and that the old holder's next transaction is refused.
 func (sc *scene) claimWaits(level pgx.TxIsoLevel) {
 	sc.tb.Helper()
 	opts := pgx.TxOptions{IsoLevel: level}
@@ -82,7 +81,7 @@ func (sc *scene) isStale(err error) {
 	}
 }
 
-// actor is a session that plays a part, one statement at a time.
+// actor is a database session that a test drives one statement at a time.
 type actor struct {
 	sc   *scene
 	conn *pgx.Conn
@@ -117,7 +116,6 @@ func (a actor) begin(level pgx.TxIsoLevel) {
 	a.do("select count(*) from kv")
 }
 
-// try runs a statement and returns its error.
 func (a actor) try(sql string, args ...any) error {
 	a.sc.tb.Helper()
 	_, err := a.conn.Exec(a.sc.tb.Context(), sql, args...)
@@ -133,14 +131,14 @@ func (a actor) number(sql string) (n int64) {
 	return n
 }
 
-// answer is what a statement that has to wait returns in the end.
+// answer is the result of a statement that ran in the background.
 type answer struct {
 	tag pgconn.CommandTag
 	n   int64
 	err error
 }
 
-// start begins a statement and returns once it waits for a lock.
+// start runs a statement in the background, and returns once it is blocked on a lock.
 func (a actor) start(sql string, args ...any) <-chan answer {
 	a.sc.tb.Helper()
 	return a.waits(sql, func() (got answer) {
@@ -149,7 +147,7 @@ func (a actor) start(sql string, args ...any) <-chan answer {
 	})
 }
 
-// startNumber is start for a query of one number.
+// startNumber is like start, for a query that returns one number.
 func (a actor) startNumber(sql string) <-chan answer {
 	a.sc.tb.Helper()
 	return a.waits(sql, func() (got answer) {
@@ -173,7 +171,7 @@ func (a actor) waits(what string, call func() answer) <-chan answer {
 	return done
 }
 
-// guard calls the guard's SQL by hand.
+// guard calls the SQL function fencedstore.guard directly.
 func (a actor) guard(f fencedstore.Fence) {
 	a.sc.tb.Helper()
 	a.do("select fencedstore.guard($1::text, $2::int8, $3::bytea)", f.Resource, f.ID, []byte(f.Holder))
