@@ -34,13 +34,13 @@ func TestCheckNamesTheRightsToGrantUntilAllAreThere(t *testing.T) {
 		if !strings.Contains(err.Error(), "`fenced grants '"+pool.Config().ConnConfig.User+"'`") {
 			t.Errorf("got %v, want the remedy fenced grants", err)
 		}
-		pgtest.Exec(t, admin, "grant "+rights.Missing[0]+" to "+rights.Role) // one at a time
+		pgtest.Exec(t, admin, "grant "+rights.Missing[0]+" to "+rights.Role)
 		granted++
 	}
 	if granted != 6 {
 		t.Errorf("%d grants were needed, want the schema and 5 functions", granted)
 	}
-	// enough for everything
+	// The granted rights must be enough for claims and guarded writes.
 	pgtest.Exec(t, admin, "grant all on kv to public")
 	f := pgtest.Claim(t, s, "r", 1)
 	if err := s.InTx(t.Context(), f, func(tx pgx.Tx) error { return pgtest.Put(t.Context(), tx, "k") }); err != nil {
@@ -65,8 +65,7 @@ func TestCheckNamesTheRightsToGrantUntilAllAreThere(t *testing.T) {
 	}
 }
 
-// Names that a caller puts in front of the search path must not reach into
-// functions that run with the owner's rights.
+// A caller's search_path must not override the names that SECURITY DEFINER functions use.
 func TestSearchPathOfTheCallerIsIgnored(t *testing.T) {
 	t.Parallel()
 	_, admin := pgtest.SetUp(t)
@@ -112,7 +111,7 @@ func TestCheckTellsTheStateOfTheSchema(t *testing.T) {
 	}
 }
 
-// guardedCalls are those that call a function of the schema.
+// guardedCalls returns the operations that call an SQL function in the schema fencedstore.
 func guardedCalls(t *testing.T, s *postgres.Store, pool *pgxpool.Pool, f fencedstore.Fence) map[string]func() error {
 	t.Helper()
 	ctx := t.Context()
@@ -164,7 +163,8 @@ func withEmptySchema(t *testing.T) *pgxpool.Pool {
 	return pool
 }
 
-// pgx may have the server prepare the caller's statements before the guard runs.
+// pgx may prepare the caller's statements before the guard runs. A missing object or privilege in
+// those statements must not be reported as ErrSchema or ErrRights.
 func TestWhatTheCallersStatementsLackIsNotTheStores(t *testing.T) {
 	t.Parallel()
 	_, admin := pgtest.SetUp(t)

@@ -19,7 +19,7 @@ type checker interface {
 	CheckDurability(ctx context.Context) ([]postgres.Finding, error)
 }
 
-// checkers returns a Store and a strict SQLStore that write to log.
+// checkers returns a Store and a strict SQLStore, both of which write their log messages to log.
 func checkers(t *testing.T, url string, log *strings.Builder) []checker {
 	t.Helper()
 	opts := &postgres.Options{DisableEviction: true, Logger: slog.New(slog.NewTextHandler(log, nil))}
@@ -56,8 +56,8 @@ func TestDurabilityFindingsAreValuesAndWarnings(t *testing.T) {
 	wantWarningOfLostJobs(t, url, "name=standbys")
 }
 
-// wantWarningOfLostJobs wants one warning from each check. It is no finding, because a service may
-// refuse to start on any.
+// wantWarningOfLostJobs asserts that Check and CheckDurability each log warning once. The warning
+// must not also be returned as a finding, because services may refuse to start on any finding.
 func wantWarningOfLostJobs(t *testing.T, url, warning string) {
 	t.Helper()
 	var log strings.Builder
@@ -125,7 +125,7 @@ func TestCheckPassesWhereDurabilityCannotBeRead(t *testing.T) {
 	}
 }
 
-// A service may refuse to start on any finding.
+// Services may refuse to start if CheckDurability finds anything, so the defaults must pass.
 func TestDefaultServerAndOptionsHaveNoFindings(t *testing.T) {
 	t.Parallel()
 	url := testenv.NewPostgres(t, "-c", "fsync=on").DirectURL("postgres")

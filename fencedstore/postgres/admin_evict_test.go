@@ -64,7 +64,7 @@ func TestEvictEndsExactlyThoseInTheWay(t *testing.T) {
 	}
 }
 
-// A claim that is queued is not in the way: it is whom the eviction is for.
+// Evict must end the holder's session, but not the session of the claim that waits for it.
 func TestEvictLetsTheQueuedClaimThrough(t *testing.T) {
 	t.Parallel()
 	_, pool := pgtest.SetUp(t)
@@ -129,7 +129,7 @@ func TestEvictNamesTheRightThatIsMissing(t *testing.T) {
 	}
 }
 
-// The owner of the function needs no membership to end sessions of its own.
+// If the role that owns fencedstore.evict also owns the session, it needs no pg_signal_backend.
 func TestEvictOfTheOwnersSessionsNeedsNoMembership(t *testing.T) {
 	t.Parallel()
 	owner, admin := pgtest.SetUp(t)
@@ -168,8 +168,8 @@ func TestEvictRefusesABadNameAndReportsWhatFails(t *testing.T) {
 	}
 }
 
-// It keeps its locks, even through a restart, and belongs to no session that could be
-// ended.
+// A prepared transaction keeps its locks, even across a restart, and has no session to evict. The
+// error must name the transaction, so that an operator can roll it back.
 func TestPreparedTransactionInTheWayIsNamed(t *testing.T) {
 	t.Parallel()
 	pg := testenv.NewPostgres(t, "-c", "max_prepared_transactions=5")

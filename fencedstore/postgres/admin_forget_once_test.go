@@ -36,7 +36,7 @@ func TestForgottenKeysAreTheOldestAndMayRunAgain(t *testing.T) {
 	}
 }
 
-// The work needs no right but EXECUTE on the one function.
+// RunOnce needs only USAGE on the schema and EXECUTE on fencedstore.once.
 func TestRightsOfOnce(t *testing.T) {
 	t.Parallel()
 	_, admin := pgtest.SetUp(t)

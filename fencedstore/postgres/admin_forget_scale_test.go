@@ -9,7 +9,8 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// pagesPerForgottenMark cleans up a table of total marks, of which half match old.
+// pagesPerForgottenMark inserts total marks, forgets the half that match the SQL condition old, and
+// returns the number of pages accessed per forgotten mark.
 func pagesPerForgottenMark(t *testing.T, total int, old string) float64 {
 	t.Helper()
 	const batch = 100

@@ -15,7 +15,7 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// ago is a fence ID as package fencedlock makes them.
+// ago returns the fence ID that fencedlock would have issued d ago.
 func ago(d time.Duration) int64 { return time.Now().Add(-d).UnixMicro() }
 
 func marks(tb testing.TB, pool *pgxpool.Pool) (n int) {
@@ -35,8 +35,8 @@ func forget(tb testing.TB, s *postgres.Store, opts *postgres.ForgetOptions) int6
 	return n
 }
 
-// A slow holder of a resource whose mark is gone: with DELETE its first claim is
-// accepted, after Forget it is not.
+// A slow holder claims an old fence after the resource's mark was removed. The claim succeeds if a
+// plain DELETE removed the mark, but must be refused if Forget did.
 func TestForgottenResourceStillRefusesItsOlderHolders(t *testing.T) {
 	t.Parallel()
 	s, pool := pgtest.SetUp(t)
@@ -67,7 +67,8 @@ func TestForgottenResourceStillRefusesItsOlderHolders(t *testing.T) {
 			t.Errorf("%s: got %v, want stale by %d", name, err, last.ID)
 		}
 	}
-	f := pgtest.Claim(t, s, "r", ago(0)) // a new tenure
+	// A new holder can still use the resource.
+	f := pgtest.Claim(t, s, "r", ago(0))
 	if _, err := s.Exec(t.Context(), f, "select 1"); err != nil {
 		t.Error(err)
 	}
@@ -123,7 +124,8 @@ func TestResourceWithAnOpenTransactionIsNotForgotten(t *testing.T) {
 	}
 }
 
-// A claim that waits while its resource is being forgotten meets the floor.
+// Forget deletes a mark while a claim waits for it. The claim must then be checked against the
+// floor, the highest forgotten fence ID.
 func TestClaimThatMeetsForgettingIsHeldToTheFloor(t *testing.T) {
 	t.Parallel()
 	s, pool := pgtest.SetUp(t)
@@ -233,7 +235,8 @@ func TestForgetFillsItsBatchPastMarksInUse(t *testing.T) {
 	var inUse []fencedstore.Fence
 	for i := range 14 {
 		f := pgtest.Claim(t, s, fmt.Sprint(i), ago(50*time.Hour))
-		if 2 <= i && i < 9 { // more than two batches
+		// Seven marks stay in use, which is more than two batches of three.
+		if 2 <= i && i < 9 {
 			inUse = append(inUse, f)
 		}
 	}
@@ -264,7 +267,8 @@ func TestForgetWorksWhereLocksAreHidden(t *testing.T) {
 	}
 }
 
-// Each empty batch reads the whole table. The trigger counts the batches, and makes them slow.
+// A batch that deletes nothing scans the whole table, so Forget must run few such batches. The
+// trigger counts the batches, and makes them as slow as on a large table.
 func TestForgetReadsALargeTableAFewTimesBesideManyLocks(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)

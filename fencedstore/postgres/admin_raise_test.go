@@ -14,8 +14,8 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// backup copies a database, and ends what is connected to it: the server copies
-// no other.
+// backup copies a database and returns the copy's URL. It first ends the database's sessions,
+// because Postgres cannot copy a database that is in use.
 func backup(tb testing.TB, dbURL string) (restored string) {
 	tb.Helper()
 	u, err := url.Parse(dbURL)
@@ -30,7 +30,8 @@ func backup(tb testing.TB, dbURL string) (restored string) {
 	return u.String()
 }
 
-// A backup knows an older claim and not the newer ones.
+// A restored backup lacks the newest claims, so it accepts an older holder again. After
+// fencedstore.raise, it must refuse every fence that was issued before.
 func TestRestoredDatabaseIsRaisedByOneStatement(t *testing.T) {
 	t.Parallel()
 	dbURL := testenv.Database(t)
@@ -46,7 +47,8 @@ func TestRestoredDatabaseIsRaisedByOneStatement(t *testing.T) {
 	}
 	pgtest.ClosePool(t, pool)
 	pool = pgtest.OpenPool(t, backup(t, dbURL))
-	if err := pgtest.NewStore(t, pgtest.OpenPool(t, dbURL), nil).Claim(t.Context(), newer); err != nil { // after the backup
+	// The backup misses this claim.
+	if err := pgtest.NewStore(t, pgtest.OpenPool(t, dbURL), nil).Claim(t.Context(), newer); err != nil {
 		t.Fatal(err)
 	}
 
@@ -78,12 +80,13 @@ func TestRestoredDatabaseIsRaisedByOneStatement(t *testing.T) {
 	}
 }
 
-// Rows in row mode carry their marks themselves, where raise does not look.
+// In row mode, each row stores its own mark, which fencedstore.raise does not update.
 func TestRestoredRowsAreRaisedByAStatementOfTheirOwn(t *testing.T) {
 	t.Parallel()
 	rows, pool := pgtest.SetUpAccounts(t)
 	now := time.Now().UnixMicro()
-	old, lost := pgtest.NewFence("account/1", now-2e6), pgtest.NewFence("account/1", now-1e6) // lost: it wrote after the backup
+	// The holder of lost wrote after the backup, so the restored row does not know its fence.
+	old, lost := pgtest.NewFence("account/1", now-2e6), pgtest.NewFence("account/1", now-1e6)
 	if err := rows.Claim(t.Context(), old, 1); err != nil {
 		t.Fatal(err)
 	}
@@ -93,7 +96,7 @@ func TestRestoredRowsAreRaisedByAStatementOfTheirOwn(t *testing.T) {
 	}
 	pgtest.Exec(t, pool, `UPDATE account SET fence_id = extract(epoch FROM now()) * 1000000, fence_holder = sha256(uuid_send(gen_random_uuid()))
 		WHERE fence_id < extract(epoch FROM now()) * 1000000`)
-	for _, id := range []int{1, 2} { // nobody had written to 2 before the backup
+	for _, id := range []int{1, 2} { // row 2 has no mark in the backup
 		for _, f := range []fencedstore.Fence{old, lost} {
 			if _, err := rows.Update(t.Context(), f, pgtest.Balance(2), id); !errors.Is(err, fencedstore.ErrStale) {
 				t.Errorf("row %d, %v: got %v, want stale", id, f, err)
@@ -105,22 +108,23 @@ func TestRestoredRowsAreRaisedByAStatementOfTheirOwn(t *testing.T) {
 	}
 }
 
-// Clocks of clients can be ahead of the server's, and an earlier raise leaves marks
-// that are.
+// A mark can be ahead of the server's clock, because of a client's clock or an earlier raise.
 func TestRaiseIsAboveMarksThatAreAheadOfTheClock(t *testing.T) {
 	t.Parallel()
 	s, pool := pgtest.SetUp(t)
 	seconds, days := time.Now().Add(2*time.Second).UnixMicro(), time.Now().Add(48*time.Hour).UnixMicro()
 	for _, ahead := range []int64{seconds, days} {
 		older := pgtest.Claim(t, s, "r", ahead)
-		lost := pgtest.NewFence("r", ahead+1) // claimed after the backup
+		// This fence stands for a claim that the backup has missed.
+		lost := pgtest.NewFence("r", ahead+1)
 		pgtest.Exec(t, pool, "select fencedstore.raise()")
 		for _, f := range []fencedstore.Fence{older, lost} {
 			if err := s.Claim(t.Context(), f); !errors.Is(err, fencedstore.ErrStale) {
 				t.Errorf("%v: got %v, want stale", f, err)
 			}
 		}
-		pgtest.Exec(t, pool, "delete from fencedstore.fence") // the floor is above them, too
+		// A resource without a mark must refuse the fence too.
+		pgtest.Exec(t, pool, "delete from fencedstore.fence")
 		if err := s.Claim(t.Context(), lost); !errors.Is(err, fencedstore.ErrStale) {
 			t.Errorf("%v, without a mark: got %v, want stale", lost, err)
 		}
@@ -128,7 +132,8 @@ func TestRaiseIsAboveMarksThatAreAheadOfTheClock(t *testing.T) {
 	}
 }
 
-// A counter that is lifted to the time never comes back.
+// By default, raise lifts all marks to the current time. That would lock out for good a service
+// that counts its fences from 1, so raise demands an explicit fence ID there.
 func TestRaiseOfMarksThatNoClockMadeNeedsAFence(t *testing.T) {
 	t.Parallel()
 	s, pool := pgtest.SetUp(t)
@@ -146,7 +151,8 @@ func TestRaiseOfMarksThatNoClockMadeNeedsAFence(t *testing.T) {
 	pgtest.Exec(t, pool, "update fencedstore.floor set fence_id = 0; select fencedstore.raise()")
 }
 
-// Some resources may be numbered by a clock and others by a counter.
+// Some resources have timestamps as fence IDs, and others a counter. The default raise must refuse
+// to lift the counters to the current time.
 func TestRaiseLeavesCountersAloneThatAreAmongClocks(t *testing.T) {
 	t.Parallel()
 	s, pool := pgtest.SetUp(t)
@@ -170,8 +176,8 @@ func TestRaiseLeavesCountersAloneThatAreAmongClocks(t *testing.T) {
 	}
 }
 
-// Raising is a claim of everything: who is at work finishes first, and who comes
-// after it is refused.
+// raise acts like a claim of every resource: open guarded transactions finish first, and later
+// guards are refused.
 func TestRaiseWaitsForGuardedTransactions(t *testing.T) {
 	t.Parallel()
 	s, pool := pgtest.SetUp(t)
@@ -224,7 +230,8 @@ func TestRaiseNeverLowersAndChecksItsArgument(t *testing.T) {
 	}
 }
 
-// pg_dump --schema-only leaves no row in the table of the floor.
+// After a restore from "pg_dump --schema-only", fencedstore.floor is empty. raise
+// must insert the row.
 func TestRaiseMakesAFloor(t *testing.T) {
 	t.Parallel()
 	s, pool := pgtest.SetUp(t)
@@ -236,7 +243,7 @@ func TestRaiseMakesAFloor(t *testing.T) {
 	}
 }
 
-// Raising the others above it would leave no fence for anybody.
+// One mark is MaxInt64. If raise lifted the other marks that high, no fence could be claimed again.
 func TestOneHugeMarkDoesNotShutOutEverybody(t *testing.T) {
 	t.Parallel()
 	s, pool := pgtest.SetUp(t)

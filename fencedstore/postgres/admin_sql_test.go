@@ -47,7 +47,8 @@ func TestSQLStoreNoticesARaiseThatWasNotReplicated(t *testing.T) {
 	if !errors.Is(err, fencedstore.ErrUnknownOutcome) || !errors.Is(err, postgres.ErrNotReplicated) {
 		t.Errorf("got %v, want an unknown outcome that was not replicated", err)
 	}
-	if _, err := store.Forget(t.Context(), time.Hour, nil); err != nil { // which waits for no standby
+	// Forget waits for no standby here, so it must not inherit the warning of the previous commit.
+	if _, err := store.Forget(t.Context(), time.Hour, nil); err != nil {
 		t.Errorf("the connection's next commit: %v", err)
 	}
 }

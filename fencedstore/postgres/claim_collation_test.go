@@ -8,8 +8,8 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgtest"
 )
 
-// Names are bytes, also where a client of SQL takes them from a column whose collation
-// sorts them, or finds some of them equal.
+// An SQL client may pass a resource name from a column with an ICU or case-insensitive collation.
+// The functions must still treat the name as bytes.
 func TestNamesMayComeFromColumnsOfAnyCollation(t *testing.T) {
 	t.Parallel()
 	s, pool := pgtest.SetUp(t)

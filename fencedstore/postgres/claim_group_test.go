@@ -33,7 +33,8 @@ func claimAll(ctx context.Context, s fencedstore.Claimer, fs []fencedstore.Fence
 	return errs
 }
 
-// exhaustedPool has its only connection taken, so that every claim joins a group.
+// exhaustedPool returns a pool whose only connection is in use, so that the store
+// batches all claims.
 func exhaustedPool(tb testing.TB, url string, changes ...func(*pgxpool.Config)) *pgxpool.Pool {
 	tb.Helper()
 	pool := pgtest.OpenPool(tb, url, append(changes, pgtest.MaxConns(1))...)
@@ -98,7 +99,7 @@ func TestBusyClaimsOnEveryConnectionBlockNoOther(t *testing.T) {
 	go func() {
 		busy <- claimAll(t.Context(), s, slices.Repeat([]fencedstore.Fence{pgtest.NewFence("busy", 2)}, 6))
 	}()
-	pgtest.UntilQueued(t, admin, 3) // the pool and one spare
+	pgtest.UntilQueued(t, admin, 3) // the pool's two connections and the store's spare
 	ctx, cancel := context.WithTimeout(t.Context(), pgtest.Within)
 	defer cancel()
 	pgtest.Must(t, errors.Join(claimAll(ctx, s, numbered("free", 20, 1))...))
@@ -124,7 +125,8 @@ func TestClaimInItsGracePeriodSharesTheOnlyConnection(t *testing.T) {
 
 func TestGroupThatIsNotKnownToBeDurableHasAnUnknownOutcome(t *testing.T) {
 	t.Parallel()
-	url := pgtest.NewSynchronousServer(t).DirectURL("postgres") // sessions wait for no standby by default
+	// Only sessions that ask for it wait for this server's standby, which does not exist.
+	url := pgtest.NewSynchronousServer(t).DirectURL("postgres")
 	look := pgtest.OpenPool(t, url)
 	s := pgtest.NewStore(t, exhaustedPool(t, url, func(c *pgxpool.Config) { postgres.WatchReplication(c.ConnConfig) }), nil)
 	err := pgtest.CancelStandbyWait(t, look, func() error { return s.Claim(t.Context(), pgtest.NewFence("r", 1)) })

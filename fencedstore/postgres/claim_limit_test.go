@@ -17,14 +17,15 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// lockHolder claims with a lease, as a Locker does.
+// lockHolder is a Claimer that adds a lease to each claim's context, as a Locker does.
 type lockHolder struct{ fencedstore.Claimer }
 
 func (h lockHolder) Claim(ctx context.Context, f fencedstore.Fence) error {
 	return h.Claimer.Claim(pgtest.LeaseContext(ctx, f), f)
 }
 
-// onPoolOfFour runs test for each client. ping uses the pool of s.
+// onPoolOfFour runs test with pgx and with database/sql, each limited to four connections. ping
+// uses the same pool as s.
 func onPoolOfFour(t *testing.T, opts postgres.Options, test func(t *testing.T, admin *pgxpool.Pool, s lockHolder, ping func(context.Context) error)) {
 	t.Helper()
 	opts.Logger = slog.New(slog.DiscardHandler)
@@ -43,7 +44,8 @@ func onPoolOfFour(t *testing.T, opts postgres.Options, test func(t *testing.T, a
 	})
 }
 
-// waitingSet starts 20 claims that wait for holder. wait returns their errors.
+// waitingSet starts 20 claims that are blocked by the transaction holder. wait blocks until the
+// claims have returned, and joins their errors.
 func waitingSet(ctx context.Context, t *testing.T, admin *pgxpool.Pool, s lockHolder) (holder pgx.Tx, wait func() error) {
 	t.Helper()
 	older := numbered("busy", 20, 1)
@@ -70,7 +72,8 @@ func TestWaitingClaimsLeaveHalfOfThePool(t *testing.T) {
 				ctx, cancel := context.WithTimeout(t.Context(), pgtest.Within)
 				defer cancel()
 				for _, free := range numbered("free", 30, 2) {
-					// Counted twice: the first attempt of a late claim waits for a moment.
+					// Take the lower of two counts, because a new claim briefly waits on an
+					// extra connection.
 					if n := min(pgtest.CountLocks(t, admin, false), pgtest.CountLocks(t, admin, false)); n > 2 {
 						t.Fatalf("claims wait on %d connections, want at most 2", n)
 					}
@@ -107,7 +110,7 @@ func TestClaimsThatCannotEvictHoldUpNoTakeover(t *testing.T) {
 	})
 }
 
-// leaseOver claims with a lease that allows no eviction.
+// leaseOver claims with an expired lease, so its claims may not evict the holder.
 type leaseOver struct{ fencedstore.Claimer }
 
 func (l leaseOver) Claim(ctx context.Context, f fencedstore.Fence) error {

@@ -13,7 +13,8 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgtest"
 )
 
-// wantEachPanicInTheCaller lets each call of the tracer panic in turn, until a claim succeeds.
+// wantEachPanicInTheCaller makes the tracer panic in its first call, then in its second, and so on
+// until a claim succeeds. Each panic must reach the caller of Claim.
 func wantEachPanicInTheCaller(t *testing.T, s fencedstore.Claimer, tracer *fuse) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), pgtest.Within)
@@ -35,7 +36,7 @@ func TestPanicInAGroupOfClaimsReachesTheCaller(t *testing.T) {
 	wantEachPanicInTheCaller(t, pgtest.NewStore(t, pool, nil), tracer)
 }
 
-// An sql.Conn whose query has panicked cannot be closed: Close waits for that query.
+// After a query has panicked, sql.Conn.Close blocks forever. The claim must not hang there.
 func TestPanicInAClaimBelowDatabaseSQLReachesTheCaller(t *testing.T) {
 	t.Parallel()
 	for _, level := range []string{"read committed", "serializable"} {

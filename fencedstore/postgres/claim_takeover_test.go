@@ -57,7 +57,7 @@ func TestOnlyANewerLockHolderEvicts(t *testing.T) {
 		if err := s.TakeOver(t.Context(), f); !errors.Is(err, want) {
 			t.Errorf("%v: got %v, want %v", f, err, want)
 		}
-		// as a claim does that was overtaken during its grace period
+		// A claim that became stale while it waited calls take_over too. That must evict nobody.
 		pgtest.Must(t, pgtest.ErrorOf(pool.Exec(t.Context(), "select fencedstore.take_over('r', $1, $2, 100)", f.ID, []byte(f.Holder))))
 	}
 	pgtest.Must(t, holder.Commit(t.Context()))
@@ -84,7 +84,8 @@ func TestTakeoverTellsResourcesWithOneHashApart(t *testing.T) {
 	t.Parallel()
 	first, pool := pgtest.SetUp(t)
 	names := pgtest.FindTwins(t, pool, 1)[0]
-	// guarding opens a transaction on a set; a large one has no tags.
+	// guarding opens a transaction that guards size fences. With many fences, it takes only the
+	// locks on the 32-bit hashes, which do not tell colliding names apart.
 	guarding := func(name string, id int64, size int) pgx.Tx {
 		fs := []fencedstore.Fence{{Resource: name, ID: id, Holder: "h"}}
 		for i := 1; i < size; i++ {
@@ -117,7 +118,7 @@ func TestTakeoverBehindAPoolerSparesASessionThatMovedOn(t *testing.T) {
 	second := pgtest.NewFence("r", 2)
 	pgtest.Must(t, s.TakeOver(t.Context(), second))
 
-	// The list is out of date by the time of the signal: the one session serves a newer holder.
+	// Between the listing and the termination, the pooler gives the session to a newer holder.
 	listed := pgtest.BeginGuarded(t, clients, second)
 	pgtest.Exec(t, admin, "create table listed as select * from fencedstore.transactions('r')")
 	pgtest.Must(t, listed.Commit(t.Context()))
@@ -174,7 +175,8 @@ func TestTakeoverNeedsTheMigrationButNoGrant(t *testing.T) {
 	pgtest.Must(t, errors.Join(claimAll(t.Context(), s, numbered("many", 20, 1))...))
 	pgtest.BeginGuarded(t, app, pgtest.Claim(t, s.Store, "r", 1))
 	s.WantBusy(t, pgtest.NewFence("r", 2), postgres.ErrSchema)
-	pgtest.MustScript(t, owner, "set lock_timeout = '10s';"+migrations.UpSQL()) // beside the open transaction
+	// The migration must not wait for the open transaction.
+	pgtest.MustScript(t, owner, "set lock_timeout = '10s';"+migrations.UpSQL())
 	newer := pgtest.NewFence("r", 2)
 	pgtest.Must(t, s.TakeOver(t.Context(), newer))
 	pgtest.Must(t, s.InTxMany(t.Context(), []fencedstore.Fence{newer, pgtest.Claim(t, s.Store, "q", 1)}, pgtest.Noop))

@@ -72,7 +72,7 @@ func TestClaimThatWaitsTooLongNamesWhoIsInTheWay(t *testing.T) {
 	}
 }
 
-// Nor does it end in an ErrBusy, after which the holder would be evicted.
+// A refused claim must not wait and return ErrBusy, which would get the current holder evicted.
 func TestClaimThatIsRefusedDoesNotWait(t *testing.T) {
 	t.Parallel()
 	s, pool := pgtest.SetUp(t)
@@ -93,8 +93,8 @@ func TestClaimThatIsRefusedDoesNotWait(t *testing.T) {
 	}
 }
 
-// Holders with the same fence who all wait for an older one find no mark of each other
-// when they begin. One of them gets it.
+// Three holders claim the same fence ID, and all pass the first check while they wait for an older
+// holder. Only one of the claims may succeed.
 func TestClaimsOfOneFenceThatWaitTogetherAreToldApart(t *testing.T) {
 	t.Parallel()
 	const twins = 3
@@ -122,8 +122,7 @@ func TestClaimsOfOneFenceThatWaitTogetherAreToldApart(t *testing.T) {
 	}
 }
 
-// Whoever raises the marks waits for guarded transactions, with the table locked to
-// all who come later.
+// While fencedstore.raise waits for a guarded transaction, its table lock blocks all new claims.
 func TestClaimBehindRaiseGivesUpInTime(t *testing.T) {
 	t.Parallel()
 	s, pool := pgtest.SetUp(t)
@@ -145,7 +144,7 @@ func TestClaimBehindRaiseGivesUpInTime(t *testing.T) {
 	}
 }
 
-// A claim that waited for another one must see it, and not the world before.
+// A claim that waited for another claim must see the new mark, which an older snapshot would hide.
 func TestClaimRunsAtReadCommittedWhateverTheDefault(t *testing.T) {
 	t.Parallel()
 	url := pgtest.Database(t)
@@ -169,13 +168,14 @@ func TestClaimRunsAtReadCommittedWhateverTheDefault(t *testing.T) {
 	}
 }
 
-// The commit of a repeated claim must wait for the same durability as the
-// first, so it has to write.
+// A repeated claim must be as durable as the first. Postgres only waits for the flush and the
+// standby if the transaction wrote something.
 func TestRepeatedClaimWritesAgain(t *testing.T) {
 	t.Parallel()
 	s, pool := pgtest.SetUp(t)
 	f := pgtest.Claim(t, s, "r", 1)
-	written := func() (by string) { // a lock of the row is written, too
+	// written returns the row's xmin and xmax. A row lock changes xmax, and counts as a write.
+	written := func() (by string) {
 		err := pool.QueryRow(t.Context(), "select xmin::text || ' ' || xmax::text from fencedstore.fence where resource = 'r'").Scan(&by)
 		if err != nil {
 			t.Fatal(err)
@@ -190,8 +190,8 @@ func TestRepeatedClaimWritesAgain(t *testing.T) {
 	}
 }
 
-// After a failover every worker of a holder claims again, each beside the work of
-// the others. None may wait for that, nor have it evicted.
+// After a failover, each goroutine of a holder repeats the claim while the others have transactions
+// open. The claim must neither wait for those transactions nor evict them.
 func TestRepeatedClaimWaitsForNoWorkOfItsHolder(t *testing.T) {
 	t.Parallel()
 	s, pool := pgtest.SetUp(t)
@@ -201,7 +201,9 @@ func TestRepeatedClaimWaitsForNoWorkOfItsHolder(t *testing.T) {
 	for _, level := range []pgx.TxIsoLevel{"", pgx.RepeatableRead, pgx.Serializable} {
 		err := s.InTxOptions(t.Context(), f, pgx.TxOptions{IsoLevel: level}, func(pgx.Tx) error {
 			err := hasty.Claim(t.Context(), f)
-			if level == pgx.Serializable { // nor for who waits for that work
+			// In the last round, a newer claim waits too. The repeated claim must not
+			// queue behind it.
+			if level == pgx.Serializable {
 				go func() { queued <- s.Claim(t.Context(), newer) }()
 				pgtest.UntilWaiting(t, pool)
 				err = errors.Join(err, hasty.Claim(t.Context(), f))
@@ -235,7 +237,7 @@ func TestClaimSurvivesACrashWithSynchronousCommitOff(t *testing.T) {
 	}
 }
 
-// Rows and jobs carry their own marks: those of a claim and of Take survive, too.
+// Rows.Claim and Queue.Take store their marks in the user's tables, and must also commit durably.
 func TestMarksOfRowsAndJobsSurviveACrashWithSynchronousCommitOff(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)

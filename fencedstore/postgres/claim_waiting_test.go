@@ -12,7 +12,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgtest"
 )
 
-// sharing is the simple design, which locks the row of the fence.
+// sharing is a naive guard that locks the fence's row FOR SHARE.
 type sharing struct{ pool *pgxpool.Pool }
 
 func newSharing(tb testing.TB, pool *pgxpool.Pool) sharing {
@@ -35,8 +35,8 @@ func (s sharing) claim(ctx context.Context) error {
 	return err
 }
 
-// A row lock that is shared lets newcomers pass those who wait to write it, so
-// that one transaction after the other keeps a claim waiting.
+// Postgres grants FOR SHARE even while an UPDATE waits for the row. So overlapping transactions
+// can starve a claim.
 func TestSharedRowLockLetsNewcomersPassAWaitingClaim(t *testing.T) {
 	t.Parallel()
 	_, pool := pgtest.SetUp(t)
@@ -49,7 +49,7 @@ func TestSharedRowLockLetsNewcomersPassAWaitingClaim(t *testing.T) {
 	go func() { done <- naive.claim(t.Context()) }()
 	pgtest.UntilWaiting(t, pool)
 	for range 10 {
-		later, err := naive.begin(t.Context()) // passes the claim
+		later, err := naive.begin(t.Context()) // overtakes the waiting claim
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -68,7 +68,6 @@ func TestSharedRowLockLetsNewcomersPassAWaitingClaim(t *testing.T) {
 	}
 }
 
-// The guard queues behind the claim.
 func TestGuardDoesNotOvertakeAWaitingClaim(t *testing.T) {
 	t.Parallel()
 	const guards = 10

@@ -24,8 +24,7 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv/testdb"
 )
 
-// TestStoreKeepsTheContract runs the conformance kit over every way of driving a
-// Store.
+// TestStoreKeepsTheContract runs the conformance suite on each variant.
 func TestStoreKeepsTheContract(t *testing.T) {
 	t.Parallel()
 	testenv.SharedPostgres(t) // without a server, skip here: a subtest must not skip its parent
@@ -69,16 +68,16 @@ func variants() map[string]variant {
 	return vs
 }
 
-// variant is one way of driving a Store.
+// variant is a combination of write method, connection type and query mode to test.
 type variant struct {
 	mode       pgx.QueryExecMode
 	single     bool // a pgx.Conn instead of a pool
 	new2       bool // the handles come from New2, Connect2 and OpenDB2
-	keepsReply bool // the answer of a write is the test's own business
-	ownTx      bool // the test begins the transaction, so the driver sees the context first
+	keepsReply bool // skips the tests that lose a write's reply
+	ownTx      bool // the test calls Begin itself, so a nil context would reach the driver
 	many       bool // a write guards a second resource
 	checks     bool // also tests CheckDurability, which needs servers of its own
-	fullOnly   bool // another variant has the same method
+	fullOnly   bool // runs only in the full suite, as another variant covers the method
 	write      func(ctx context.Context, s *kv, f fencedstore.Fence, sql string, args []any) error
 }
 
@@ -101,13 +100,14 @@ func conform(t *testing.T, v variant, dbs *databases) {
 			return openKV(tb, v, withParam(tb, asKV(tb, s).url, "default_transaction_read_only", "on")), func() {}
 		},
 	}
-	if !v.many { // its second resource is not numbered by a clock
+	// Forget needs timestamps as fence IDs, and the second resource of InTxMany has ID 1.
+	if !v.many {
 		h.Forget = forgetAll
 	}
 	if v.checks {
 		h.Check = checkFsync
 	}
-	// describe_exec asks before it sends: an answer lost then is a plain failure
+	// Skip describe_exec mode: it would lose the reply to Describe, before any write has run.
 	if !v.single && !v.keepsReply && v.mode != pgx.QueryExecModeDescribeExec {
 		h.LoseReply = func(tb testing.TB, s fencedstore.Store) fencedstore.Store {
 			tb.Helper()
@@ -159,17 +159,17 @@ func asKV(tb testing.TB, s fencedstore.Store) *kv {
 	return k
 }
 
-// kv is a [fencedstore.Store] with its values in a table of the tests.
+// kv is a [fencedstore.Store] that keeps its values in the table kv.
 type kv struct {
 	variant
 	*postgres.Store
 	url    string
-	pool   *pgxpool.Pool // for reads and for transactions of the test's own
+	pool   *pgxpool.Pool // for reads, and for transactions that the test begins
 	db     *sql.DB
-	conn   *pgx.Conn     // what the Store is on, if not on the pool
-	one    chan struct{} // a pgx.Conn serves one call at a time
-	kept   *kept         // what it is lent with, if it is
-	losing func()        // called when the next answer is the last of a call
+	conn   *pgx.Conn     // the Store's connection, or nil if it uses the pool
+	one    chan struct{} // serializes calls, as a pgx.Conn is not safe for concurrent use
+	kept   *kept         // the cache entry that owns this store, or nil
+	losing func()        // called before a call's last round trip, to drop its reply
 }
 
 func openKV(tb testing.TB, v variant, url string, changes ...func(*pgxpool.Config)) *kv {
@@ -200,7 +200,7 @@ func openKV(tb testing.TB, v variant, url string, changes ...func(*pgxpool.Confi
 	return k
 }
 
-// alone runs call, and with a pgx.Conn no other at the same time.
+// alone runs call. If the store is on a single pgx.Conn, calls run one at a time.
 func (k *kv) alone(call func() error) error {
 	if k.one != nil {
 		k.one <- struct{}{}
@@ -224,7 +224,7 @@ func (k *kv) Write(ctx context.Context, f fencedstore.Fence, key string, value [
 	return k.alone(func() error {
 		for attempt := 1; ; attempt++ {
 			err := k.write(ctx, k, f, query, args)
-			// two writes of one holder at once, at a higher isolation level
+			// Retry serialization failures, which concurrent writes of one holder can cause.
 			var pg *pgconn.PgError
 			if attempt == 1000 || !errors.As(err, &pg) || pg.Code != "40001" {
 				return err
@@ -234,7 +234,8 @@ func (k *kv) Write(ctx context.Context, f fencedstore.Fence, key string, value [
 }
 
 func (k *kv) Read(ctx context.Context, key string) ([]byte, error) {
-	if ctx == nil { // the test reads, not the Store
+	// Read bypasses the Store, so it has to reject a nil context itself.
+	if ctx == nil {
 		return nil, fencedstore.ErrInvalidArgument
 	}
 	var value []byte
@@ -266,7 +267,7 @@ func writeRepo(ctx context.Context, k *kv, f fencedstore.Fence, query string, ar
 	k.losing()
 	err := k.Repo().QueryRow(ctx, query+" returning key", args...).Scan(&key)
 	if errors.Is(err, pgx.ErrNoRows) {
-		return nil // deleted nothing
+		return nil // the key to delete did not exist
 	}
 	return err
 }
@@ -281,7 +282,7 @@ func writeTx(level pgx.TxIsoLevel) func(context.Context, *kv, fencedstore.Fence,
 	}
 }
 
-// writeTxMany works on a second resource as well.
+// writeTxMany writes through InTxMany, guarded by f and by a fence of a second resource.
 func writeTxMany(ctx context.Context, k *kv, f fencedstore.Fence, query string, args []any) error {
 	second := fencedstore.Fence{Resource: "second", ID: 1, Holder: "second"}
 	if err := k.Claim(ctx, second); err != nil {
@@ -321,20 +322,20 @@ func writeGuardSQL(ctx context.Context, k *kv, f fencedstore.Fence, query string
 	return tx.Commit()
 }
 
-// databases lends migrated, empty databases and takes them back: making one
-// costs more than most of the tests that need one.
+// databases is a pool of empty, migrated databases. Creating a database takes longer
+// than most tests.
 type databases struct {
-	tb   testing.TB // outlives every loan
+	tb   testing.TB // the parent test, which owns the databases
 	mu   sync.Mutex
 	free []loan
 }
 
 type loan struct {
 	url string
-	db  *sql.DB // one connection that stays
+	db  *sql.DB // one persistent connection, for emptying the database
 }
 
-// get lends a database until the test ends, which leaves it empty.
+// get lends a database until tb ends. The borrower must leave it empty.
 func (d *databases) get(tb testing.TB) loan {
 	tb.Helper()
 	d.mu.Lock()
@@ -356,7 +357,7 @@ func (d *databases) get(tb testing.TB) loan {
 	return l
 }
 
-// empty ends what is still running in a database and deletes everything.
+// empty terminates the database's busy sessions, and deletes all marks and values.
 func (l loan) empty(tb testing.TB) {
 	tb.Helper()
 	ctx := context.WithoutCancel(tb.Context())
@@ -368,20 +369,20 @@ func (l loan) empty(tb testing.TB) {
 	}
 }
 
-// stores lends the stores of one variant, emptied, with their connections: to connect
-// costs more than most cases.
+// stores caches the stores of one variant between test cases, because connecting takes longer
+// than most cases.
 type stores struct {
-	tb      testing.TB // outlives every loan
+	tb      testing.TB // the parent test, which owns the stores
 	variant variant
 	dbs     *databases
 	free    []*kept
 }
 
-// kept is a store and a second handle on it, which is made when it is first wanted.
+// kept is a cached store with its database. The second handle is opened on first use.
 type kept struct {
 	loan
 	first, second *kv
-	both          bool // the test has both
+	both          bool // the current test already uses second
 }
 
 func (s *stores) get(tb testing.TB) *kv {
@@ -404,7 +405,7 @@ func (s *stores) get(tb testing.TB) *kv {
 	return k.first
 }
 
-// reopen returns another handle on the state of k.
+// reopen returns another store on the same database as k.
 func (s *stores) reopen(tb testing.TB, k *kv) *kv {
 	tb.Helper()
 	if k.kept == nil || k.kept.both {
@@ -417,10 +418,10 @@ func (s *stores) reopen(tb testing.TB, k *kv) *kv {
 	return k.kept.second
 }
 
-// closed reports a pgx.Conn that is of no more use. A pool mends itself.
+// closed reports whether k is on a pgx.Conn that was closed. A pool reconnects by itself.
 func (k *kv) closed() bool { return k != nil && k.conn != nil && k.conn.IsClosed() }
 
-// openLossyKV returns a store whose next call takes effect and loses its answer.
+// openLossyKV returns a store whose next call succeeds on the server, but loses its reply.
 func openLossyKV(tb testing.TB, v variant, dbURL string) *kv {
 	tb.Helper()
 	proxyURL, loseReply := pgtest.NewLossyProxy(tb, dbURL)
@@ -430,8 +431,8 @@ func openLossyKV(tb testing.TB, v variant, dbURL string) *kv {
 	return k
 }
 
-// openInterruptedKV returns a store whose next call takes effect, and loses its connection once
-// meanwhile has returned.
+// openInterruptedKV returns a store whose next call succeeds on the server, but gets no reply. The
+// connection is reset after the function meanwhile has returned.
 func openInterruptedKV(tb testing.TB, v variant, dbURL string, meanwhile func()) *kv {
 	tb.Helper()
 	u, err := url.Parse(dbURL)
@@ -453,8 +454,7 @@ func openInterruptedKV(tb testing.TB, v variant, dbURL string, meanwhile func())
 	return k
 }
 
-// warmUp lets the connection learn the statements, so that a call is a single
-// request.
+// warmUp fills the connection's statement cache, so that later calls take one round trip.
 func warmUp(tb testing.TB, k *kv) {
 	tb.Helper()
 	f := fencedstore.Fence{Resource: "warm-up", ID: 1, Holder: "warm-up"}

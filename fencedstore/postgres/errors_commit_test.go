@@ -15,7 +15,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/postgres"
 )
 
-// otherDriver is an error as lib/pq makes it.
+// otherDriver imitates an error of lib/pq.
 type otherDriver struct{ severity, code string }
 
 func (e otherDriver) Error() string    { return e.severity + " " + e.code }
@@ -34,11 +34,11 @@ func TestOnlyTheServersRefusalSaysThatNothingWasCommitted(t *testing.T) {
 		{&pgconn.PgError{Severity: "ERROR", Code: "40001"}, false},
 		{fmt.Errorf("commit: %w", &pgconn.PgError{Severity: "ERROR", Code: "23505"}), false},
 		{&pgconn.PgError{Severity: "ERROR", Code: "40003"}, true},
-		{&pgconn.PgError{Severity: "FATAL", Code: "08P01"}, true}, // PgBouncer's, when the server goes away
+		{&pgconn.PgError{Severity: "FATAL", Code: "08P01"}, true}, // PgBouncer lost its server connection
 		{pgx.ErrTxCommitRollback, false},
 		{otherDriver{"ERROR", "23505"}, false},
 		{otherDriver{"ERROR", "40003"}, true},
-		{otherDriver{"FEHLER", "23505"}, false}, // lc_messages
+		{otherDriver{"FEHLER", "23505"}, false}, // a severity translated by lc_messages
 		{otherDriver{"ВАЖНО", "57P01"}, true},
 		{otherDriver{"FATAL", "25P03"}, false},
 		{otherDriver{"FATAL", "57P01"}, true},

@@ -123,8 +123,7 @@ func TestCallThatWasNeverSentIsAPlainFailure(t *testing.T) {
 	}
 }
 
-// On a connection with a transaction open nothing would be committed by what the
-// server says is done.
+// Inside the caller's open transaction, a call would report success although nothing is committed.
 func TestConnectionWithAnOpenTransactionIsRefused(t *testing.T) {
 	t.Parallel()
 	_, pool := pgtest.SetUp(t)
@@ -165,7 +164,7 @@ func TestConnectionWithAnOpenTransactionIsRefused(t *testing.T) {
 	}
 }
 
-// A wrapper around a pool may hide what happened; then nothing is promised.
+// wrapped hides the pool's concrete type from the store, as an application's wrapper does.
 type wrapped struct{ *pgxpool.Pool }
 
 func TestWrappedPoolWorks(t *testing.T) {

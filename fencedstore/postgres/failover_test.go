@@ -17,7 +17,6 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// The server has committed and its answer is lost: neither success nor failure.
 func TestCommitWhoseAnswerIsLostIsUnknownAndARetryConverges(t *testing.T) {
 	t.Parallel()
 	url := pgtest.Database(t)
@@ -45,9 +44,9 @@ func TestCommitWhoseAnswerIsLostIsUnknownAndARetryConverges(t *testing.T) {
 	}
 }
 
-// A standby that has not heard of the last claim is promoted. The holder of that
-// claim is told that it was lost, and claims again; until then the one before it
-// is let in, which nobody can prevent but synchronous replication.
+// A standby is promoted before it has received the last claim. That claim's holder gets
+// ErrNotClaimed and claims again. Until then the previous holder can write, which only synchronous
+// replication prevents.
 func TestPromotedStandbyThatLostAClaimSaysSo(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)
@@ -92,8 +91,7 @@ func TestPromotedStandbyThatLostAClaimSaysSo(t *testing.T) {
 	}
 }
 
-// A standby may not have heard of the newest claim, and would let in whom it
-// replaced.
+// A standby may lack the newest claim, so a guard there could accept a stale holder.
 func TestStandbyLetsNobodyIn(t *testing.T) {
 	t.Parallel()
 	primary := testenv.NewPrimary(t)
@@ -128,8 +126,8 @@ func TestStandbyLetsNobodyIn(t *testing.T) {
 	}
 }
 
-// Somebody cancels commits that wait for the standby. The server says success,
-// with a warning; a connection that watches knows better.
+// If a commit's wait for the standby is cancelled, Postgres reports success with a warning. With
+// WatchReplication, the store must return ErrUnknownOutcome instead.
 func TestCancelledWaitForTheStandbyIsUnknown(t *testing.T) {
 	t.Parallel()
 	pgtest.EachConstructor(t, testCancelledWaitForTheStandbyIsUnknown)
@@ -147,7 +145,7 @@ func testCancelledWaitForTheStandbyIsUnknown(t *testing.T, open pgtest.OpenFunc)
 		postgres.WatchReplication(c.ConnConfig)
 	})
 	s := pgtest.NewStore(t, pool, nil)
-	f := pgtest.Claim(t, s, "r", 5) // the standby is there
+	f := pgtest.Claim(t, s, "r", 5) // the standby is still connected
 	standby.Link.Cut()
 	all := commits(t, s, f)
 	for name, call := range all {
@@ -161,7 +159,7 @@ func testCancelledWaitForTheStandbyIsUnknown(t *testing.T, open pgtest.OpenFunc)
 	}
 	again := make(chan error, 1)
 	go func() { again <- s.Claim(t.Context(), f) }()
-	pgtest.UntilStandbyWaits(t, look, 1) // it waits, as it did the first time
+	pgtest.UntilStandbyWaits(t, look, 1) // the repeated claim waits for the standby again
 	standby.Link.Heal()
 	if err := <-again; err != nil {
 		t.Errorf("claim again, with the standby: %v", err)
@@ -176,11 +174,11 @@ func testCancelledWaitForTheStandbyIsUnknown(t *testing.T, open pgtest.OpenFunc)
 	}
 }
 
-// As TestCancelledWaitForTheStandbyIsUnknown, for what has no claim before.
+// This is TestCancelledWaitForTheStandbyIsUnknown for row writes and jobs, which need no claim.
 func TestCancelledWaitOfRowsAndJobsIsUnknownEachTime(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)
-	pg := pgtest.NewSynchronousServer(t) // without the standby
+	pg := pgtest.NewSynchronousServer(t) // its standby never connects
 	look := pgtest.OpenPool(t, pg.DirectURL("postgres"))
 	pool := pgtest.OpenPool(t, pg.DirectURL("postgres"), pgtest.Setting("synchronous_commit", "on"), func(c *pgxpool.Config) {
 		postgres.WatchReplication(c.ConnConfig)
@@ -210,13 +208,12 @@ func TestCancelledWaitOfRowsAndJobsIsUnknownEachTime(t *testing.T) {
 	}
 }
 
-// commits are calls that each commit something, by what they are called in the
-// error.
+// commits returns calls that each commit a write, keyed by the operation's name in error messages.
 func commits(tb testing.TB, s *postgres.Store, f fencedstore.Fence) map[string]func() error {
 	tb.Helper()
 	const insert = "insert into kv values (gen_random_uuid()::text::bytea, 'v')"
 	ctx := fencedstore.NewContext(tb.Context(), f)
-	// two marks for the two calls of forget; what makes them does not wait
+	// Insert an old mark for each of the two calls of Forget, without waiting for the standby.
 	err := s.InTx(ctx, f, func(tx pgx.Tx) error {
 		return pgtest.ExecTx(tb, tx, "set local synchronous_commit = local; insert into fencedstore.fence"+
 			" select 'old' || i, 1, sha256('x'), now() - interval '1 day' from generate_series(1, 2) i")
@@ -243,7 +240,7 @@ func commits(tb testing.TB, s *postgres.Store, f fencedstore.Fence) map[string]f
 	}
 }
 
-// Other warnings mean nothing.
+// WatchReplication must ignore a warning that user code raises, even one with a similar text.
 func TestWarningOfAFunctionIsNoUnknownOutcome(t *testing.T) {
 	t.Parallel()
 	pool := pgtest.OpenPool(t, pgtest.Database(t), func(c *pgxpool.Config) { postgres.WatchReplication(c.ConnConfig) })

@@ -16,7 +16,8 @@ import (
 
 const addKey = "insert into kv values ('k', 'v')"
 
-// writesWithAFence returns the calls that take a fence as an argument. Each runs addKey.
+// writesWithAFence returns one call for each API that takes a fence as an argument. Each call runs
+// the statement addKey.
 func writesWithAFence(ctx context.Context, s *postgres.Store, pool *pgxpool.Pool, db *sql.DB, f fencedstore.Fence) map[string]func() error {
 	fs, opts := []fencedstore.Fence{f}, pgx.TxOptions{IsoLevel: pgx.RepeatableRead}
 	write := func(tx pgx.Tx) error { return pgtest.ErrorOf(tx.Exec(ctx, addKey)) }

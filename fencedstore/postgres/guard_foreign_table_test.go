@@ -42,7 +42,7 @@ func TestCheckWarnsOfRemoteData(t *testing.T) {
 	}{
 		{foreignServerSQL, nil},
 		{foreignTableSQL, []string{"foreign"}},
-		// The test servers have no Citus.
+		// The test servers have no Citus, so rename another extension to fake it.
 		{"update pg_extension set extname = 'citus' where extname = 'postgres_fdw'", []string{"citus", "foreign"}},
 		{"revoke select on pg_extension from public", []string{"foreign"}},
 		{"revoke select on pg_foreign_table from public", nil},
@@ -56,7 +56,7 @@ func TestCheckWarnsOfRemoteData(t *testing.T) {
 			if added != len(step.want) || slices.ContainsFunc(step.want, isMissing) {
 				t.Errorf("%T after %q: got the log %q, want the new warnings %v", s, step.sql, log.String(), step.want)
 			}
-			// A service may refuse to start on any finding.
+			// These warnings must not become findings, on which a service may refuse to start.
 			if got, err := s.CheckDurability(t.Context()); err != nil || !slices.Equal(got, before) {
 				t.Errorf("%T after %q: got the findings %v, %v, want %v", s, step.sql, got, err, before)
 			}
@@ -85,12 +85,13 @@ const remoteAccountSQL = `
 	create constraint trigger delay after insert or update on account initially deferred
 		for each row execute function delay()`
 
-// foreignAccount has its marks in one database, and account 7 in another.
+// foreignAccount is a fixture that reaches account 7 in a remote database through a foreign table.
+// The marks are in the local database.
 type foreignAccount struct {
 	t      *testing.T
 	store  *pgtest.Successor
-	db     *sql.DB       // wrapped, on the database of the marks
-	remote *pgxpool.Pool // the database of the data
+	db     *sql.DB       // the local database, behind the guarding connector
+	remote *pgxpool.Pool // the database that stores the account
 }
 
 func newForeignAccount(t *testing.T) *foreignAccount {
@@ -122,8 +123,8 @@ func (a *foreignAccount) takeOver(id int64) context.Context {
 	return pgtest.LeaseContext(ctx, f)
 }
 
-// commitLate starts write, and returns when its remote commit is waiting. Call finish after a
-// successor has evicted the writer. It returns when the remote commit is done.
+// commitLate starts write, and returns once its commit is blocked in the remote database. Call
+// finish after the writer was evicted: finish unblocks that commit and waits for it.
 func (a *foreignAccount) commitLate(write func() error) (finish func()) {
 	t := a.t
 	t.Helper()
@@ -140,7 +141,7 @@ func (a *foreignAccount) commitLate(write func() error) (finish func()) {
 			t.Errorf("the evicted writer: got %v, want ErrUnknownOutcome", err)
 		}
 		pgtest.Must(t, gate.Rollback(t.Context()))
-		pgtest.Exec(t, a.remote, "select pg_advisory_xact_lock(1)") // queues behind the late commit
+		pgtest.Exec(t, a.remote, "select pg_advisory_xact_lock(1)") // returns once the remote commit is done
 	}
 }
 
@@ -153,15 +154,15 @@ func (a *foreignAccount) wantBalance(want int) {
 	}
 }
 
-// accountJob is one way to read and write the balance, each with a lone statement.
+// accountJob is a pair of statements that read and write the balance, outside a transaction.
 type accountJob struct {
 	readSQL, writeSQL string
-	takesFence        bool // as $1 of both statements
+	takesFence        bool // both statements take the fence ID as $1
 }
 
 var plainJob = accountJob{readSQL: "select balance from account where id = 7", writeSQL: "update account set balance = $1 where id = 7"}
 
-// remedies returns the jobs of the manual.
+// remedies returns the two safe ways to update a foreign table, with their SQL read from the docs.
 func remedies(t *testing.T) map[string]accountJob {
 	t.Helper()
 	page := samplesIn(t, "../../docs/postgres-operations.md", "```sql\n(.* account .*)\n```", 3)
@@ -183,7 +184,7 @@ func (j accountJob) read(ctx context.Context, db *sql.DB, fenceID int64) (balanc
 	return balance, err
 }
 
-// write returns sql.ErrNoRows if no row matches.
+// write stores balance, and returns sql.ErrNoRows if the UPDATE matches no row.
 func (j accountJob) write(ctx context.Context, db *sql.DB, fenceID int64, balance int) error {
 	result, err := db.ExecContext(ctx, j.writeSQL, j.args(fenceID, balance)...)
 	if err != nil {
@@ -196,7 +197,7 @@ func (j accountJob) write(ctx context.Context, db *sql.DB, fenceID int64, balanc
 	return err
 }
 
-// withdrawLate withdraws 10 with fence 1, by commitLate.
+// withdrawLate withdraws 10 under fence 1. The remote commit is delayed until finish is called.
 func (a *foreignAccount) withdrawLate(job accountJob) (finish func()) {
 	a.t.Helper()
 	ctx := a.takeOver(1)
@@ -283,7 +284,7 @@ func TestMarkInAForeignRowMatchesOnlyItsHolder(t *testing.T) {
 	t.Parallel()
 	a := newForeignAccount(t)
 	job := remedies(t)["row mark"]
-	ctx := t.Context() // unguarded, so that the row alone decides
+	ctx := t.Context() // has no fence, so only the row's own fence_id is checked
 	pgtest.Must(t, pgtest.ErrorOf(job.read(ctx, a.db, 2)))
 	pgtest.Must(t, job.write(ctx, a.db, 2, 90))
 	pgtest.Must(t, job.write(ctx, a.db, 2, 80))

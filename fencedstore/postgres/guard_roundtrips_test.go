@@ -34,7 +34,8 @@ func TestGuardAddsNoRoundTrip(t *testing.T) {
 		statement := wire.Count(t, func() error { return update(pool) })
 		describe := 0
 		if mode == pgx.QueryExecModeDescribeExec {
-			describe = 1 // of the guard, which BEGIN alone does not need
+			// This mode needs a round trip to describe the guard. A plain BEGIN needs none.
+			describe = 1
 		}
 		if guarded != bare+describe || bare != 2+statement {
 			t.Errorf("%v: InTx takes %d round trips, an unguarded transaction %d, its statement %d", mode, guarded, bare, statement)
@@ -74,8 +75,8 @@ func TestOneConnectionIsEnough(t *testing.T) {
 	}
 }
 
-// useEverything makes each call once, with all callers inside a transaction at
-// the same time.
+// useEverything makes each kind of guarded call once. Its transaction stays open until all n
+// concurrent callers have begun theirs.
 func useEverything(ctx context.Context, s *postgres.Store, f fencedstore.Fence, inside chan struct{}, n int) error {
 	err := s.InTx(ctx, f, func(tx pgx.Tx) error {
 		inside <- struct{}{}

@@ -11,8 +11,8 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgtest"
 )
 
-// The simple protocol joins the texts of a batch. One that ends in the middle of a
-// string would have the next begin inside it, and end it where it wants.
+// The simple protocol concatenates the statements of a batch. After an unterminated string or
+// comment, the next statement could smuggle in a COMMIT.
 func TestTextThatWouldSwallowTheNextIsRefused(t *testing.T) {
 	t.Parallel()
 	url := pgtest.Database(t)
@@ -32,7 +32,7 @@ func TestTextThatWouldSwallowTheNextIsRefused(t *testing.T) {
 				t.Errorf("%v: got %v, want an error of the argument", mode, err)
 			}
 		}
-		// a line comment ends before the next text
+		// A line comment is allowed, because it does not extend into the next statement.
 		if err := s.SendBatch(t.Context(), f, pgtest.BatchOf("select 1 --", "select 2")); err != nil {
 			t.Errorf("%v, a line comment: %v", mode, err)
 		}
@@ -73,8 +73,8 @@ func TestStatementThatMayEndTheGuardIsRefusedBeforeAnyEffect(t *testing.T) {
 	}
 }
 
-// Its rows travel in messages of their own, which a batch has no place for: the server
-// would wait for them, and the guard with it.
+// A batch cannot carry COPY data. The server would wait for the data while it holds
+// the guard's lock.
 func TestCopyFromOrToTheClientIsRefusedBeforeAnythingIsSent(t *testing.T) {
 	t.Parallel()
 	s := pgtest.NewStore(t, pgtest.UnusedDB{TB: t}, nil)
@@ -94,7 +94,7 @@ func TestCopyFromOrToTheClientIsRefusedBeforeAnythingIsSent(t *testing.T) {
 	}
 }
 
-// The text of a statement that the application has prepared is only its name.
+// The store sees only the name of a prepared statement, so it cannot refuse the DO block behind it.
 func TestStatementPreparedByNameIsNotSeenThrough(t *testing.T) {
 	t.Parallel()
 	s, pool := pgtest.SetUp(t)

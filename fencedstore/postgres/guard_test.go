@@ -90,8 +90,7 @@ func TestOneTransactionUnderTwoGuards(t *testing.T) {
 	}
 }
 
-// A user's own column must be wide enough for a fence. The server says so
-// before anything is written.
+// Fence IDs need a bigint column. With an integer column, the write must fail and change nothing.
 func TestIntegerColumnIsTooNarrowForAFence(t *testing.T) {
 	t.Parallel()
 	s, pool := pgtest.SetUp(t)
@@ -114,9 +113,8 @@ func TestIntegerColumnIsTooNarrowForAFence(t *testing.T) {
 	}
 }
 
-// Once a guard has passed, its fence is the newest until the transaction ends. What a
-// statement behind it is refused for is another fence, and whoever stops for an ErrStale
-// would give up a lock that is in good hands.
+// The lock's guard passes, and then a statement is refused for a different fence, that of a row.
+// The error must not be ErrStale, or the caller would give up a lock that is still valid.
 func TestRefusalOfAnotherFenceBehindTheGuardIsNotTheLocks(t *testing.T) {
 	t.Parallel()
 	_, pool := pgtest.SetUpAccounts(t)
@@ -140,7 +138,8 @@ func TestRefusalOfAnotherFenceBehindTheGuardIsNotTheLocks(t *testing.T) {
 		read := s.Repo().SendBatch(ctx, pgtest.BatchOf(sql, "select 1"))
 		_, result := read.Exec()
 		if when == "at commit" {
-			result = exec // the statement itself has passed
+			// read.Exec cannot report an error that only the commit raises.
+			result = exec
 		}
 		for what, err := range map[string]error{
 			"InTx": s.InTx(ctx, f, work), "InTxMany": s.InTxMany(ctx, []fencedstore.Fence{g, f}, work), "Finish": q.Finish(ctx, j, work),
@@ -152,7 +151,7 @@ func TestRefusalOfAnotherFenceBehindTheGuardIsNotTheLocks(t *testing.T) {
 			}
 		}
 	}
-	// a guard of the callback's own names its fence
+	// If the callback calls Guard itself, the error is ErrStale and names the fence of that call.
 	var stale *fencedstore.StaleError
 	old := pgtest.NewFence("day", 99)
 	if err := s.InTx(ctx, f, func(tx pgx.Tx) error { return postgres.Guard(ctx, tx, old) }); !errors.As(err, &stale) || stale.Fence != old {
@@ -160,8 +159,8 @@ func TestRefusalOfAnotherFenceBehindTheGuardIsNotTheLocks(t *testing.T) {
 	}
 }
 
-// A guard inside a savepoint would end with ROLLBACK TO, and the transaction
-// would write on without it: it is refused, and one outside stays.
+// ROLLBACK TO SAVEPOINT would release the guard's lock, and the transaction could go on
+// writing unguarded.
 func TestGuardInsideASavepointIsRefused(t *testing.T) {
 	t.Parallel()
 	s, pool := pgtest.SetUp(t)
@@ -184,7 +183,7 @@ func TestGuardInsideASavepointIsRefused(t *testing.T) {
 			t.Errorf("%s: got %v, want ErrSavepoint", name, err)
 		}
 	}
-	// rolling back to a savepoint leaves it in place: still inside
+	// ROLLBACK TO keeps the savepoint, so the transaction is still inside it.
 	if err := nested.Rollback(t.Context()); err != nil {
 		t.Fatal(err)
 	}
@@ -237,8 +236,8 @@ func TestGuardOfAnOlderSnapshotIsASerializationFailure(t *testing.T) {
 	}
 }
 
-// A late guard keeps nobody waiting: the claim comes at once, and the older
-// transaction is refused when it wants to commit.
+// A transaction that calls Guard last blocks no claim while it works. If a claim came in
+// between, Guard fails.
 func TestLateGuardDoesNotKeepAClaimWaiting(t *testing.T) {
 	t.Parallel()
 	for _, level := range pgtest.IsoLevels {

@@ -56,7 +56,6 @@ func TestOfAllCallersExactlyOneCommits(t *testing.T) {
 	}
 }
 
-// The others wait, and one of them takes over when the first one fails.
 func TestNextCallerTakesOverFromOneThatFails(t *testing.T) {
 	t.Parallel()
 	pool := pgtest.OpenPool(t, pgtest.Database(t))
@@ -92,12 +91,11 @@ func TestNextCallerTakesOverFromOneThatFails(t *testing.T) {
 	}
 }
 
-// A caller that is paused in its transaction is ended by the server, and its
-// COMMIT fails when it wakes up.
+// The server ends a session that idles in its transaction, so the paused caller's COMMIT fails.
 func TestPausedCallerIsEndedAndAnotherTakesOver(t *testing.T) {
 	t.Parallel()
 	url := pgtest.Database(t)
-	pool := pgtest.OpenPool(t, url) // whose sessions wait for as long as a busy machine takes
+	pool := pgtest.OpenPool(t, url) // without the short idle timeout, which a busy machine could hit
 	impatient := pgtest.OpenPool(t, url, pgtest.Setting("idle_in_transaction_session_timeout", "30ms"))
 	var ran bool
 	first, err := postgres.RunOnce(t.Context(), impatient, "k", func(tx pgx.Tx) error {
@@ -153,8 +151,8 @@ func TestWaitForAnotherCallerEndsInTime(t *testing.T) {
 	}
 }
 
-// That is how a wait ends in which one caller after the other is at work: lock_timeout
-// counts anew for each of them.
+// lock_timeout restarts whenever another caller takes the key. So a long wait may end by a cancel
+// instead, which must also give ErrInProgress.
 func TestWaitThatTheServerCancelsIsInProgress(t *testing.T) {
 	t.Parallel()
 	pool := pgtest.OpenPool(t, pgtest.Database(t))
@@ -265,8 +263,8 @@ func TestOnceMustNotBeEndedByItsCallback(t *testing.T) {
 	}
 }
 
-// What a nested transaction does once is undone with it, and the key with that: the
-// next one does it.
+// Rolling back the savepoint undoes both the work and the record of its key, so the
+// next attempt runs.
 func TestOnceInASavepointIsRolledBackWithItsWork(t *testing.T) {
 	t.Parallel()
 	_, pool := pgtest.SetUp(t)
@@ -295,7 +293,7 @@ func TestOnceInASavepointIsRolledBackWithItsWork(t *testing.T) {
 	}
 }
 
-// Others wait for the key for as long as the transaction is open.
+// Other callers wait for the key while the transaction is open, so Once must set an idle timeout.
 func TestOnceBoundsHowLongItsTransactionIsIdle(t *testing.T) {
 	t.Parallel()
 	_, pool := pgtest.SetUp(t)
@@ -318,8 +316,8 @@ func TestOnceBoundsHowLongItsTransactionIsIdle(t *testing.T) {
 	}
 }
 
-// A fence keeps older holders out and lets its own repeat; the key keeps the
-// repetition out.
+// A fence stops older holders, but lets the current holder repeat its work. Once
+// prevents that repeat.
 func TestOnceUnderAFence(t *testing.T) {
 	t.Parallel()
 	s, pool := pgtest.SetUp(t)

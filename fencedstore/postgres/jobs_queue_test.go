@@ -17,7 +17,7 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// count adds one to a job's runs.
+// count increments the job's column runs.
 func count(ctx context.Context, tx pgx.Tx, j postgres.Job) error {
 	_, err := tx.Exec(ctx, "update jobs set runs = runs + 1 where id = $1", j.ID)
 	return err
@@ -55,7 +55,8 @@ func TestEveryJobIsFinishedOnceByManyWorkers(t *testing.T) {
 								return q.Finish(t.Context(), j, func(tx pgx.Tx) error { return count(t.Context(), tx, j) })
 							}
 							err := finish()
-							for pgtest.HasSQLState(err, "40001") { // the callback's own, at serializable
+							// Retry the callback's serialization failures.
+							for pgtest.HasSQLState(err, "40001") {
 								err = finish()
 							}
 							if err != nil {
@@ -73,7 +74,7 @@ func TestEveryJobIsFinishedOnceByManyWorkers(t *testing.T) {
 	}
 }
 
-// The worker was paused for longer than its lease, and another has the job.
+// The first worker's lease expires, and a second worker takes the job.
 func TestOvertakenAttemptIsRefused(t *testing.T) {
 	t.Parallel()
 	q, pool := pgtest.SetUpQueue(t, 1)
@@ -109,7 +110,7 @@ func TestOvertakenAttemptIsRefused(t *testing.T) {
 	}
 }
 
-// Naive: the job is marked done by its ID alone, and both have done it.
+// This shows the naive design: without a check of the attempt number, both workers do the job.
 func TestFinishingByIDAloneLetsTheOvertakenWorkerFinish(t *testing.T) {
 	t.Parallel()
 	q, pool := pgtest.SetUpQueue(t, 1)
@@ -121,7 +122,7 @@ func TestFinishingByIDAloneLetsTheOvertakenWorkerFinish(t *testing.T) {
 	}
 }
 
-// Who finishes is not disturbed by the end of its lease.
+// While Finish runs, Take must not hand out the job again, even if its lease has expired.
 func TestJobThatIsBeingFinishedIsSkipped(t *testing.T) {
 	t.Parallel()
 	q, pool := pgtest.SetUpQueue(t, 2)
@@ -243,7 +244,8 @@ func TestQueueTellsWhatItDoesNotKnow(t *testing.T) {
 		t.Errorf("into the past: %v", err)
 	}
 	for _, attempt := range []int64{0, -1} {
-		j := postgres.Job{ID: j.ID + 1, Attempt: attempt} // nobody took it: the row has attempt 0, too
+		// This job was never taken, so attempt 0 would match its row.
+		j := postgres.Job{ID: j.ID + 1, Attempt: attempt}
 		if err := q.Finish(t.Context(), j, never(t)); !pgtest.IsArgumentError(err, "j") {
 			t.Errorf("finish attempt %d: %v", attempt, err)
 		}
@@ -260,7 +262,7 @@ func TestQueueTellsWhatItDoesNotKnow(t *testing.T) {
 	}
 }
 
-// A trigger of the table can leave the row as it was.
+// A trigger can suppress the UPDATE. Finish and Postpone must then fail, but not with ErrJobDone.
 func TestJobThatTheDatabaseLeftAsItWasIsNotDone(t *testing.T) {
 	t.Parallel()
 	q, pool := pgtest.SetUpQueue(t, 1)
@@ -274,7 +276,7 @@ func TestJobThatTheDatabaseLeftAsItWasIsNotDone(t *testing.T) {
 	}
 }
 
-// What Take cannot return it must not hand out.
+// Take cannot return UUIDs as job IDs. It must then fail without marking any job as taken.
 func TestTakeFromATableWithOtherIDsHandsOutNothing(t *testing.T) {
 	t.Parallel()
 	q, pool := pgtest.SetUpQueue(t, 1)
@@ -345,7 +347,7 @@ func TestTakeWhoseAnswerIsLostIsUnknownAndTheJobComesAgain(t *testing.T) {
 	_, pool := pgtest.SetUpQueue(t, 1)
 	k := pgtest.OpenLossy(t, pool.Config().ConnString())
 	q := pgtest.NewQueue(t, k.Pool, nil)
-	if _, err := q.Take(t.Context(), 1, time.Hour); err != nil { // the connection learns the statement
+	if _, err := q.Take(t.Context(), 1, time.Hour); err != nil { // fills the statement cache
 		t.Fatal(err)
 	}
 	pgtest.Exec(t, pool, "update jobs set due = now()")
@@ -358,7 +360,7 @@ func TestTakeWhoseAnswerIsLostIsUnknownAndTheJobComesAgain(t *testing.T) {
 	}
 }
 
-// Nothing of the schema is needed, only the table.
+// A queue needs only SELECT and UPDATE on its table, and no rights on the schema fencedstore.
 func TestRightsOfAQueue(t *testing.T) {
 	t.Parallel()
 	_, admin := pgtest.SetUpQueue(t, 1)

@@ -24,8 +24,8 @@ var databaseExamples = []string{"ExampleOpenSQL", "ExampleStore_InTx", "ExampleS
 const exampleTables = `create table account (id bigint primary key, balance bigint not null);
 	insert into account values (1, 100), (2, 100), (3, 100)`
 
-// withExampleDatabase runs the tests with DATABASE_URL set to a migrated database. An example
-// cannot skip itself, so without that database -test.skip leaves out databaseExamples.
+// withExampleDatabase runs the tests with DATABASE_URL set to a migrated database. If there is no
+// database, it adds databaseExamples to -test.skip, because an example cannot skip itself.
 type withExampleDatabase struct{ m *testing.M }
 
 func (w withExampleDatabase) Run() int {
@@ -45,7 +45,7 @@ func (w withExampleDatabase) Run() int {
 		if given := flagValue("test.skip"); given != "" {
 			skip = given + "|" + skip
 		}
-		_ = flag.Set("test.skip", skip) // a string flag takes any value
+		_ = flag.Set("test.skip", skip) // cannot fail for a string flag
 	}
 	code := w.m.Run()
 	for _, cleanup := range slices.Backward(tb.cleanups) {
@@ -57,7 +57,8 @@ func (w withExampleDatabase) Run() int {
 	return code
 }
 
-// wantsDatabaseExamples spares a server to runs that only list, or that select other tests.
+// wantsDatabaseExamples reports whether the test flags select any of databaseExamples. Other runs
+// need not start a server for them.
 func wantsDatabaseExamples() bool {
 	run, err := regexp.Compile(flagValue("test.run"))
 	return flagValue("test.list") == "" && err == nil && slices.ContainsFunc(databaseExamples, run.MatchString)
@@ -65,14 +66,14 @@ func wantsDatabaseExamples() bool {
 
 func flagValue(name string) string { return flag.Lookup(name).Value.String() }
 
-// mainTB lets TestMain call test helpers. It has the methods that they use.
+// mainTB is a minimal testing.TB, so that TestMain can call test helpers.
 type mainTB struct {
 	testing.TB
 	cleanups []func()
 	failed   bool
 }
 
-// run calls fn in a goroutine of its own, which Fatal and Skip end.
+// run calls fn in a new goroutine and waits for it, because Fatal and Skip exit their goroutine.
 func (tb *mainTB) run(fn func()) {
 	done := make(chan struct{})
 	go func() {

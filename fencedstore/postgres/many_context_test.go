@@ -13,7 +13,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgtest"
 )
 
-// countingLease counts how often a store looks at its fence.
+// countingLease is a fake lease that counts the calls of Released.
 type countingLease struct {
 	stores   []fencedstore.Claimer
 	looks    atomic.Int64

@@ -17,15 +17,15 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// defaultServer returns a pool on a server whose lock table has the default size. Large sets
-// would fill the table of the shared server.
+// defaultServer starts a server with the default size of lock table, and returns a pool on it.
+// Guarding thousands of fences would fill the lock table of the shared test server.
 func defaultServer(tb testing.TB) *pgxpool.Pool {
 	tb.Helper()
 	url := pgtest.OwnServer(tb, "-c", "max_connections=100")
 	return pgtest.OpenPool(tb, url)
 }
 
-// claimSet claims 128 fences at once, as a Locker does.
+// claimSet claims all of fs, 128 at a time, as a Locker does.
 func claimSet(tb testing.TB, s fencedstore.Claimer, fs []fencedstore.Fence) []fencedstore.Fence {
 	tb.Helper()
 	ctx, cancel := context.WithTimeout(tb.Context(), pgtest.Within)
@@ -60,7 +60,7 @@ func openConnector(tb testing.TB, pool *pgxpool.Pool) *sql.DB {
 	return db
 }
 
-// waysToGuardSets adds the ways that take fences from the context to waysToGuardMany.
+// waysToGuardSets returns waysToGuardMany, plus the calls that read their fences from the context.
 func waysToGuardSets(tb testing.TB, s *postgres.Store, pool *pgxpool.Pool) map[string]many {
 	tb.Helper()
 	db, leader := openConnector(tb, pool), pgtest.NewFence("leader", 1)
@@ -119,7 +119,7 @@ func TestOuterFencesOfALargeSetApplyOnlyIfClaimed(t *testing.T) {
 		}
 		pgtest.Must(t, tx.Commit(t.Context()))
 
-		// The first fence is the outer one.
+		// work treats fs[0] as the fence of an outer lock, and the rest as nested inside it.
 		work := func(ctx context.Context, fs []fencedstore.Fence, key string) error {
 			_, err := s.Repo().Exec(withSet(withSet(ctx, nil, fs[0]), nil, fs[1:]...), pgtest.UpsertSQL, []byte(key), []byte("v"))
 			return err

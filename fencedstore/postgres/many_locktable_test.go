@@ -15,7 +15,7 @@ import (
 
 func TestFullLockTableIsReportedAndRolledBack(t *testing.T) {
 	t.Parallel()
-	testenv.SkipUnlessFull(t) // the wrappers' tests fill a small table
+	testenv.SkipUnlessFull(t) // slow; wrappertest covers this with a small lock table
 	pool := defaultServer(t)
 	s := pgtest.NewStore(t, pool, nil)
 	first, second := claimSet(t, s, pgtest.NewFences("a/", pgtest.LargeSet, 1)), claimSet(t, s, pgtest.NewFences("b/", pgtest.LargeSet, 1))

@@ -18,8 +18,8 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// Whatever the order of the list: who waits for one lock has those before it,
-// and none of those after it.
+// Locks are taken in the order of their hashes, however the fences are listed. So a transaction
+// that waits for the nth lock must hold exactly n-1 locks.
 func TestSeveralResourcesAreLockedInOneOrder(t *testing.T) {
 	t.Parallel()
 	s, pool := pgtest.SetUp(t)
@@ -53,8 +53,8 @@ func TestSeveralResourcesAreLockedInOneOrder(t *testing.T) {
 	}
 }
 
-// undisturbed is a server that never breaks a circle of waiting sessions: what
-// gets on there needed no help.
+// undisturbed starts a server whose deadlock detection is in effect off, so a
+// deadlock hangs the test.
 func undisturbed(t *testing.T) (*postgres.Store, *pgxpool.Pool) {
 	t.Helper()
 	pg := testenv.NewPostgres(t, "-c", "deadlock_timeout=1h")
@@ -63,8 +63,8 @@ func undisturbed(t *testing.T) (*postgres.Store, *pgxpool.Pool) {
 	return pgtest.NewStore(t, pool, &postgres.Options{LockTimeout: pgtest.Within}), pool
 }
 
-// Two transactions that guard two resources in opposite orders, one call each,
-// wait for each other across the claims that are queued between.
+// Two transactions call Guard for two resources in opposite orders. They deadlock if a claim is
+// queued for each resource.
 func TestGuardsOneByOneInOppositeOrdersWaitForEachOther(t *testing.T) {
 	t.Parallel()
 	s, pool := undisturbed(t)
@@ -100,8 +100,8 @@ func TestGuardsOneByOneInOppositeOrdersWaitForEachOther(t *testing.T) {
 	}
 }
 
-// blockedByRunning counts the waiting sessions that wait, directly or not, for
-// one that does not wait itself. In a circle nobody does.
+// blockedByRunning counts the sessions that are blocked by a session which is not itself waiting.
+// The count is zero if all waits form a deadlock.
 func blockedByRunning(tb testing.TB, pool *pgxpool.Pool) (n int) {
 	tb.Helper()
 	const query = "with w as (select pid, pg_blocking_pids(pid) by from pg_locks where not granted)" +
@@ -112,9 +112,8 @@ func blockedByRunning(tb testing.TB, pool *pgxpool.Pool) (n int) {
 	return n
 }
 
-// The same with the guards of each transaction in one call: the claims and the
-// second transaction get on as soon as the first has ended, and nobody is
-// aborted.
+// InTxMany avoids the deadlock of separate Guard calls in opposite orders. The claims and the
+// second transaction proceed as soon as the first transaction ends.
 func TestOppositeOrdersWithClaimsBetweenAbortNobody(t *testing.T) {
 	t.Parallel()
 	s, pool := undisturbed(t)
@@ -156,7 +155,7 @@ func TestTrafficOverSeveralResourcesNeverStandsStill(t *testing.T) {
 	var last atomic.Int64
 	claim := func(name string) error {
 		err := s.Claim(t.Context(), pgtest.NewFence(name, last.Add(1)))
-		if errors.Is(err, fencedstore.ErrStale) { // another worker was quicker
+		if errors.Is(err, fencedstore.ErrStale) { // another worker claimed a higher fence first
 			return nil
 		}
 		return err

@@ -17,7 +17,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgtest"
 )
 
-// many is a way of working under several fences: it writes a key.
+// many writes key under the fences fs, through one of the APIs that take several fences.
 type many func(ctx context.Context, fs []fencedstore.Fence, key string) error
 
 func waysToGuardMany(tb testing.TB, s *postgres.Store, pool *pgxpool.Pool, level pgx.TxIsoLevel) map[string]many {
@@ -78,7 +78,7 @@ func TestSeveralResourcesAreGuardedTogether(t *testing.T) {
 				refusedMany(t, work, pool, key, fs, i, pgtest.NewFence(newest.Resource, 6), fencedstore.ErrStale)
 				refusedMany(t, work, pool, key, fs, i, pgtest.NewFence(newest.Resource, 8), fencedstore.ErrNotClaimed)
 				refusedMany(t, work, pool, key, fs, i, pgtest.NewFence("never "+newest.Resource, 8), fencedstore.ErrNotClaimed)
-				older, later := newest, newest // another tenure of the same holder
+				older, later := newest, newest // the same holder with other fence IDs
 				older.ID, later.ID = 6, 8
 				refusedMany(t, work, pool, key, fs, i, older, fencedstore.ErrStale)
 				refusedMany(t, work, pool, key, fs, i, later, fencedstore.ErrNotClaimed)
@@ -90,8 +90,8 @@ func TestSeveralResourcesAreGuardedTogether(t *testing.T) {
 	}
 }
 
-// refusedMany works with one fence of a list replaced by a bad one, which is
-// what the error must be about, unless blamed says otherwise.
+// refusedMany calls work with fs[i] replaced by bad, and expects the error want and no write. The
+// error must name bad, or blamed[0] if it is given.
 func refusedMany(tb testing.TB, work many, pool *pgxpool.Pool, key string, fs []fencedstore.Fence, i int, bad fencedstore.Fence, want error, blamed ...fencedstore.Fence) {
 	tb.Helper()
 	fs = slices.Clone(fs)
@@ -192,8 +192,8 @@ func TestAnyBytesNameSeveralResources(t *testing.T) {
 	}
 }
 
-// The function is for other languages too, which must not get past it with
-// arrays that do not fit together.
+// Clients in other languages call guard_many directly. Empty, null or mismatched
+// arrays must not pass.
 func TestGuardManyInSQLRefusesWhatIsNoList(t *testing.T) {
 	t.Parallel()
 	s, pool := pgtest.SetUp(t)
@@ -222,7 +222,8 @@ func TestGuardManyInSQLRefusesWhatIsNoList(t *testing.T) {
 	}
 }
 
-// A claim on one of the resources came between snapshot and lock.
+// A claim commits after the guard has taken its snapshot. The caller must get ErrStale, and no
+// serialization failure.
 func TestGuardOfSeveralWithAnOldSnapshotIsToldTheVerdict(t *testing.T) {
 	t.Parallel()
 	url := pgtest.Database(t)

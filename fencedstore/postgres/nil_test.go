@@ -84,7 +84,8 @@ func TestNilFunctionIsRefused(t *testing.T) {
 	}
 }
 
-// A pool that could not be made is nil, and so is a connection.
+// A failed constructor returns a nil pointer, which passes a plain nil check once it is
+// in an interface.
 func TestNilDatabaseIsRefused(t *testing.T) {
 	t.Parallel()
 	type database interface {

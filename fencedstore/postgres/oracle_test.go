@@ -16,11 +16,11 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgtest"
 )
 
-// toyLock is a lock service with leases. It knows nothing of what its holders
-// do after their lease has ended.
+// toyLock is an in-memory lock service with leases. It does not stop a holder whose
+// lease has expired.
 type toyLock struct {
-	repeats bool      // sometimes hands the last fence out again, to somebody else
-	patient time.Time // from then on its leases grow
+	repeats bool      // sometimes issues the last fence ID again, to another holder
+	patient time.Time // when the leases begin to grow
 	mu      sync.Mutex
 	last    map[string]fencedstore.Fence
 	until   map[string]time.Time
@@ -44,9 +44,8 @@ func (l *toyLock) acquire(resource string) (fencedstore.Fence, bool) {
 	return f, true
 }
 
-// lease is stressLease while the cell's planned time lasts. On a machine so slow
-// that nearly every write takes longer than that, holders would go on refusing
-// one another: from then on each second adds 50 ms.
+// lease returns stressLease until l.patient, and then 50 ms more for each second. Otherwise, on a
+// very slow machine, nearly every lease would expire before its write.
 func (l *toyLock) lease() time.Duration {
 	return stressLease + max(0, time.Since(l.patient))/20
 }
@@ -59,13 +58,13 @@ func (l *toyLock) release(f fencedstore.Fence) {
 	}
 }
 
-// verdict counts what the order of commits shows.
+// verdict counts the operations and the safety violations of a stress run.
 type verdict struct {
 	claims, writes int
-	refused        int // what the holders were told
-	order          int // a commit under a lower fence than an earlier one
-	reuse          int // a write under a fence that another holder has written under
-	lost           int // a write over a value that its holder had not seen
+	refused        int // refusals that the holders received
+	order          int // commits under a lower fence than an earlier commit
+	reuse          int // writes under a fence ID that another holder also used
+	lost           int // writes over a value that the writer had not read
 }
 
 func (v verdict) String() string {
@@ -73,14 +72,14 @@ func (v verdict) String() string {
 		v.claims, v.writes, v.refused, v.order, v.reuse, v.lost)
 }
 
-// slot is a logical replication slot: the server's own account of what was
-// committed, in the order in which it was.
+// slot is a logical replication slot, from which the test reads all changes in commit order.
 type slot struct {
 	pool *pgxpool.Pool
 	name string
 }
 
-// newSlot creates a slot that is never dropped, so pool must be on a server of the test's own.
+// newSlot creates a replication slot that is never dropped, so pool must not be on
+// the shared server.
 func newSlot(tb testing.TB, pool *pgxpool.Pool) slot {
 	tb.Helper()
 	s := slot{pool, pool.Config().ConnConfig.Database}
@@ -128,7 +127,7 @@ func number(s string) int64 {
 	return n
 }
 
-// history is one resource as its commits unfold.
+// history tracks the state of one resource while its commits are replayed.
 type history struct {
 	newest, value int64
 	writers       map[int64]string

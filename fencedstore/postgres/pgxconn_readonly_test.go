@@ -78,7 +78,8 @@ func TestPoolLeavesAStandbyWhenItsAddressMoves(t *testing.T) {
 	}
 }
 
-// Some services demote a primary by default_transaction_read_only, under which a guard passes.
+// Some hosted services demote a primary by setting default_transaction_read_only. The guard still
+// passes in such a session, but the write fails.
 func TestPoolDiscardsSessionsThatBecameReadOnly(t *testing.T) {
 	t.Parallel()
 	s, admin := pgtest.SetUp(t)
@@ -87,7 +88,8 @@ func TestPoolDiscardsSessionsThatBecameReadOnly(t *testing.T) {
 		pool := pgtest.OpenPool(t, admin.Config().ConnString(), pgtest.MaxConns(4))
 		fill(t, pool, "set default_transaction_read_only = on")
 		err := write(pool)
-		if name == "InTx" && errors.Is(err, postgres.ErrReadOnly) { // a callback never runs twice
+		// InTx never reruns its callback, so the caller has to retry.
+		if name == "InTx" && errors.Is(err, postgres.ErrReadOnly) {
 			err = write(pool)
 		}
 		if err != nil {

@@ -16,7 +16,7 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// keepsStatements reports whether a PgBouncer can keep clients' prepared statements apart.
+// keepsStatements reports whether this version of PgBouncer supports prepared statements.
 func keepsStatements(b *testenv.PgBouncer) bool { return b.Major > 1 || b.Minor >= 21 }
 
 func TestGuardedWorkThroughATransactionPooler(t *testing.T) {
@@ -64,7 +64,7 @@ func TestGuardedWorkThroughATransactionPooler(t *testing.T) {
 
 const countUp = "update kv set value = convert_to((convert_from(value, 'UTF8')::int + 1)::text, 'UTF8') where key = $1"
 
-// everyWrite counts up in each way of writing under a guard, until one fails.
+// everyWrite increments a counter through each guarded write API, and stops at the first error.
 func everyWrite(ctx context.Context, s *postgres.Store, pool *pgxpool.Pool, f fencedstore.Fence) error {
 	key := []byte("n")
 	inTx := func(tx pgx.Tx) error { _, err := tx.Exec(ctx, countUp, key); return err }
@@ -93,11 +93,11 @@ func everyWrite(ctx context.Context, s *postgres.Store, pool *pgxpool.Pool, f fe
 	})
 }
 
-// nothingLeft looks at every session of the pooler: what a transaction set must
-// be gone for the next, who may be somebody else.
+// nothingLeft checks that no session of the pooler retains a setting or a lock, which the next
+// client would inherit.
 func nothingLeft(tb testing.TB, bouncer *testenv.PgBouncer, direct string, watch *pgxpool.Pool) {
 	tb.Helper()
-	for range 6 { // twice round
+	for range 6 { // visits each of the pooler's three sessions twice
 		got := bouncer.Do(tb, direct, "select string_agg(name || '=' || setting, ' ') from pg_settings where source = 'session'"+
 			" and name in ('idle_in_transaction_session_timeout', 'lock_timeout', 'synchronous_commit')")
 		if got[0][0] != "" {
@@ -109,9 +109,8 @@ func nothingLeft(tb testing.TB, bouncer *testenv.PgBouncer, direct string, watch
 	}
 }
 
-// Before version 1.21 PgBouncer hands a client's prepared statements to another
-// client. Then a call in the mode that prepares them fails, but never half, and
-// never as a success.
+// Before version 1.21, PgBouncer shares prepared statements between clients. Calls that prepare
+// statements may then fail, but each failure must be reported and write nothing.
 func TestPreparedStatementsBehindAnOldPoolerFailSafely(t *testing.T) {
 	t.Parallel()
 	bouncer, direct := pgtest.NewPooler(t, 1)
@@ -119,7 +118,7 @@ func TestPreparedStatementsBehindAnOldPoolerFailSafely(t *testing.T) {
 	pgtest.Exec(t, watch, "insert into kv values ('n', '0')")
 	f := pgtest.Claim(t, pgtest.NewStore(t, watch, nil), "r", 1)
 	var done, failed int
-	for range 3 { // the first prepares, the second finds its names taken
+	for range 3 { // later clients collide with the first one's statement names
 		pool := pgtest.OpenPool(t, bouncer.URL(t, direct), pgtest.ExecMode(pgx.QueryExecModeCacheStatement), pgtest.MaxConns(1))
 		_, err := pgtest.NewStore(t, pool, nil).Exec(t.Context(), f, countUp, []byte("n"))
 		switch {
@@ -139,7 +138,7 @@ func TestPreparedStatementsBehindAnOldPoolerFailSafely(t *testing.T) {
 	}
 }
 
-// The user's own timeouts bound guarded work as well; none of ours is longer.
+// The store must not raise a session's timeouts to its own, longer values.
 func TestTimeoutsOfTheUserAreRespected(t *testing.T) {
 	t.Parallel()
 	url := pgtest.Database(t)
@@ -167,8 +166,7 @@ func TestTimeoutsOfTheUserAreRespected(t *testing.T) {
 	}
 }
 
-// A claim and a guard that wait are ended by the user's timeouts, which are
-// shorter than ours.
+// A session timeout that is shorter than LockTimeout must end the wait of a claim or a guard.
 func TestShortTimeoutsOfTheUserEndTheWait(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)
@@ -185,7 +183,7 @@ func TestShortTimeoutsOfTheUserEndTheWait(t *testing.T) {
 			t.Fatal(err)
 		}
 		if !known {
-			continue // before PostgreSQL 17
+			continue // transaction_timeout needs PostgreSQL 17
 		}
 		short := pgtest.NewStore(t, pgtest.OpenPool(t, pool.Config().ConnString(), pgtest.Setting(name, limit)), &postgres.Options{LockTimeout: pgtest.Within})
 		err := short.Claim(t.Context(), pgtest.NewFence(f.Resource, 2))
@@ -193,7 +191,8 @@ func TestShortTimeoutsOfTheUserEndTheWait(t *testing.T) {
 			t.Errorf("claim with %s: got %v, want ErrBusy and no ErrUnknownOutcome", name, err)
 		}
 		other.ID++
-		all.Go(func() { _ = patient.Claim(t.Context(), other) }) // the guard waits behind it
+		// Queue a claim, so that the guard below has to wait.
+		all.Go(func() { _ = patient.Claim(t.Context(), other) })
 		pgtest.UntilQueued(t, pool, 1)
 		if err := short.InTx(t.Context(), f, pgtest.Noop); err == nil || errors.Is(err, fencedstore.ErrUnknownOutcome) {
 			t.Errorf("guard with %s: got %v, want an error other than ErrUnknownOutcome", name, err)
@@ -206,8 +205,7 @@ func TestShortTimeoutsOfTheUserEndTheWait(t *testing.T) {
 	}
 }
 
-// A database's own default level reaches every session of the pooler, where no
-// client has asked for it.
+// Pooled sessions get the database's default isolation level, although no client has set it.
 func TestDefaultIsolationBehindAPooler(t *testing.T) {
 	t.Parallel()
 	for _, level := range []string{"read committed", "repeatable read", "serializable"} {

@@ -13,8 +13,8 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// A statement meets the triggers of the table that it names. What names a parent
-// would change a child that is protected alone.
+// A statement fires only the statement triggers of the table that it names. So a write to the
+// parent would bypass the protection of a child.
 func TestProtectRefusesATableThatIsReachedThroughItsParent(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)
@@ -40,7 +40,8 @@ func TestProtectRefusesATableThatIsReachedThroughItsParent(t *testing.T) {
 	}
 }
 
-// What the comment of Protect lists as still possible.
+// Protect documents this gap: a table that is attached to an unprotected parent can be written
+// through that parent.
 func TestTableThatIsAttachedToAnUnprotectedOneIsReachedThroughIt(t *testing.T) {
 	t.Parallel()
 	_, pool := pgtest.SetUp(t)
@@ -57,7 +58,7 @@ func TestTableThatIsAttachedToAnUnprotectedOneIsReachedThroughIt(t *testing.T) {
 	}
 }
 
-// Resources are bytes, whatever a collation takes for equal.
+// "ACME" and "acme" are different resources, even in a case-insensitive column.
 func TestValuesThatACollationTakesForEqualAreDifferentResources(t *testing.T) {
 	t.Parallel()
 	s, pool := pgtest.SetUp(t)
@@ -80,8 +81,8 @@ func TestValuesThatACollationTakesForEqualAreDifferentResources(t *testing.T) {
 	}
 }
 
-// A MERGE shows the rows that it moves to another partition in no table that a
-// trigger of its UPDATE can see.
+// Rows that a MERGE moves to another partition are missing from the UPDATE trigger's transition
+// tables, so they need a separate check.
 func TestMergeThatMovesRowsToAnotherPartitionIsRefused(t *testing.T) {
 	t.Parallel()
 	s, pool := pgtest.SetUp(t)
@@ -115,7 +116,8 @@ func TestMergeThatMovesRowsToAnotherPartitionIsRefused(t *testing.T) {
 	}
 }
 
-// tryMoves has f change rows by UPDATE and by MERGE; the values say what is refused.
+// tryMoves runs each SET clause in moves as an UPDATE and as a MERGE, under f. The map's value is
+// true if the change must be refused.
 func tryMoves(t *testing.T, s *postgres.Store, f fencedstore.Fence, table string, moves map[string]bool) {
 	t.Helper()
 	for set, refused := range moves {
@@ -126,7 +128,7 @@ func tryMoves(t *testing.T, s *postgres.Store, f fencedstore.Fence, table string
 				if _, err := tx.Exec(t.Context(), query); err != nil {
 					return err
 				}
-				return pgtest.ErrCallback // leaves the rows where they were
+				return pgtest.ErrCallback // rolls the change back
 			})
 			if errors.Is(err, fencedstore.ErrNoFence) != refused || !refused && !errors.Is(err, pgtest.ErrCallback) {
 				t.Errorf("%s: got %v, want a refusal: %v", query, err, refused)
@@ -135,7 +137,8 @@ func tryMoves(t *testing.T, s *postgres.Store, f fencedstore.Fence, table string
 	}
 }
 
-// A column that is generated has its value only when the row has been changed.
+// A generated column has no value yet in a BEFORE trigger, so moved rows must be
+// checked afterwards.
 func TestRowsMoveBetweenPartitionsByAGeneratedColumn(t *testing.T) {
 	t.Parallel()
 	s, pool := pgtest.SetUp(t)
@@ -159,7 +162,7 @@ func TestRowsMoveBetweenPartitionsByAGeneratedColumn(t *testing.T) {
 	}
 }
 
-// Two values that the collation of a column takes for equal can be of two partitions.
+// Under the column's collation 'a' equals 'A', but the two values belong to different partitions.
 func TestMovesByValuesThatACollationTakesForEqualAreSeen(t *testing.T) {
 	t.Parallel()
 	s, pool := pgtest.SetUp(t)
@@ -175,7 +178,7 @@ func TestMovesByValuesThatACollationTakesForEqualAreSeen(t *testing.T) {
 	})
 }
 
-// The operators of a type need not be PostgreSQL's, nor where functions find them.
+// The partition key has a user-defined type, whose equality operator may be outside pg_catalog.
 func TestPartitionsByATypeOfTheOwner(t *testing.T) {
 	t.Parallel()
 	s, pool := pgtest.SetUp(t)
@@ -203,7 +206,8 @@ func TestPartitionsByATypeOfTheOwner(t *testing.T) {
 	}
 }
 
-// What the comment of Protect lists as still possible.
+// Protect documents this gap: a MERGE can move rows unchecked if a user's trigger changes the
+// partition key after our trigger has run.
 func TestMergeMovesRowsWhereATriggerComesAfterOurs(t *testing.T) {
 	t.Parallel()
 	_, pool := pgtest.SetUp(t)
@@ -222,7 +226,8 @@ func TestMergeMovesRowsWhereATriggerComesAfterOurs(t *testing.T) {
 	pgtest.Try(t, pool, []pgtest.Attempt{{"a trigger that comes before", merge + "id = 1", "ZF004"}})
 }
 
-// Triggers for rows are not those of heirs.
+// A child table created with INHERITS does not inherit row triggers, so its rows
+// would be unprotected.
 func TestFenceRowsRefusesATableWithHeirs(t *testing.T) {
 	t.Parallel()
 	_, pool := pgtest.SetUp(t)
@@ -239,7 +244,8 @@ func TestFenceRowsRefusesATableWithHeirs(t *testing.T) {
 	}
 }
 
-// What a statement costs must not depend on how long a name is.
+// Warnings truncate resource names to 500 characters. A longer name could overflow the index,
+// and fail the write.
 func TestWarnOnlyLetsLongNamesThrough(t *testing.T) {
 	t.Parallel()
 	_, pool := pgtest.SetUp(t)

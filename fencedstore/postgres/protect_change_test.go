@@ -17,7 +17,7 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// triggers counts those of a table and of what is below it.
+// triggers counts fenced's triggers on a table and on its partitions and child tables.
 func triggers(tb testing.TB, pool *pgxpool.Pool, table string) (n int) {
 	tb.Helper()
 	if err := pool.QueryRow(tb.Context(), "select count(*) from fencedstore.guards($1::text::regclass)", table).Scan(&n); err != nil {
@@ -45,7 +45,8 @@ func TestProtectReplacesWhatWasSaidBefore(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		// a partition that came later has statement triggers by now
+		// The count can grow, because partitions that were added later now have
+		// statement triggers too.
 		if got := triggers(t, s.admin, table); got < by || table == "tenanted" && got != by {
 			t.Errorf("%s: %d triggers, there were %d", table, got, by)
 		}
@@ -92,7 +93,7 @@ func TestProtectWaitsForALimitedTimeAndRestoresTheSettings(t *testing.T) {
 				t.Errorf("%s: got %v, want SQLSTATE 55P03", name, err)
 			}
 		}
-		// the session's own limit is not raised
+		// A long p_wait_ms must not raise the session's shorter lock_timeout.
 		return pgtest.Script(t.Context(), s.admin, "set lock_timeout = 10; set statement_timeout = '60s';"+
 			" do $$ begin perform fencedstore.protect('inv', 'inv', p_wait_ms => 3600000); exception when lock_not_available then return; end $$")
 	})
@@ -118,7 +119,8 @@ func TestProtectWaitsForALimitedTimeAndRestoresTheSettings(t *testing.T) {
 	}
 }
 
-// One at a time makes the function for a column, until its transaction ends.
+// Both tables share the trigger function for the column tenant. ProtectBy locks that function until
+// its transaction ends.
 func TestProtectByWaitsForAnotherForALimitedTime(t *testing.T) {
 	t.Parallel()
 	_, pool := pgtest.SetUp(t)
@@ -195,8 +197,8 @@ func TestTableThatIsRenamedStaysProtected(t *testing.T) {
 	pgtest.Try(t, s.app, []pgtest.Attempt{{"column that was renamed", "begin;" + s.enter("tenant/a") + "update tenanted set v = 1", "42703"}})
 }
 
-// The name of a column becomes part of a function that runs with its owner's
-// rights.
+// The column's name is pasted into a SECURITY DEFINER function, so bad quoting would
+// allow SQL injection.
 func TestColumnMayHaveAnyName(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)
@@ -220,7 +222,8 @@ func TestColumnMayHaveAnyName(t *testing.T) {
 	}
 }
 
-// A trigger finds its column by name.
+// The trigger refers to its column by name. After a rename, writes fail until ProtectBy
+// is called again.
 func TestColumnThatIsRenamedIsProtectedAgain(t *testing.T) {
 	t.Parallel()
 	s := openShop(t, &postgres.ProtectOptions{WarnOnly: true})
@@ -274,7 +277,8 @@ func TestTablesAreProtectedAtTheSameTime(t *testing.T) {
 	}
 }
 
-// Triggers of both have the same names.
+// ATTACH PARTITION fails if both tables are protected, because their trigger names collide. The
+// remedy is to unprotect the child, attach it, and protect the root again.
 func TestProtectedPartitionedTableIsAttachedInThreeSteps(t *testing.T) {
 	t.Parallel()
 	_, pool := pgtest.SetUp(t)

@@ -29,7 +29,7 @@ func TestDumpAndRestoreKeepTheProtection(t *testing.T) {
 	}
 	var restore strings.Builder
 	for line := range strings.Lines(string(dump)) {
-		if !strings.HasPrefix(line, `\`) { // of psql
+		if !strings.HasPrefix(line, `\`) { // skip psql's meta-commands
 			restore.WriteString(line)
 		}
 	}
@@ -65,10 +65,10 @@ func requireDumpOfServerVersion(t *testing.T, pgDump string, server *pgxpool.Poo
 	}
 }
 
-// A subscriber's own protection leaves alone what replication applies.
+// The subscriber's table is protected too, but its triggers must not refuse replicated rows.
 func TestSubscriberReceivesWhatAHolderWrote(t *testing.T) {
 	t.Parallel()
-	// Check reports a subscriber as a replica, in every database of the source's server.
+	// Use private servers: a subscriber on the shared server would show up in other tests' Check.
 	source := openShopAt(t, pgtest.OwnServer(t), nil)
 	target := pgtest.OpenPool(t, pgtest.OwnServer(t))
 	subscribe(t, source.admin, target)
@@ -85,8 +85,8 @@ func TestSubscriberReceivesWhatAHolderWrote(t *testing.T) {
 	}
 }
 
-// subscribe replicates the table inv from source to target, and protects it at target.
-// The subscription ends with the two servers.
+// subscribe replicates the table inv from source to target, and protects it at target. The
+// subscription needs no cleanup, because both servers stop with the test.
 func subscribe(tb testing.TB, source, target *pgxpool.Pool) {
 	tb.Helper()
 	pgtest.MustScript(tb, target, "create table inv (id int primary key, v int); insert into inv select n, 0 from generate_series(1, 10) n")
@@ -97,8 +97,8 @@ func subscribe(tb testing.TB, source, target *pgxpool.Pool) {
 	pgtest.MustScript(tb, target, fmt.Sprintf("create subscription inv connection '%s' publication inv with (copy_data = false)", source.Config().ConnString()))
 }
 
-// The text of a column's value is the end of the resource's name, as the program
-// writes it.
+// A row's resource is the prefix plus the column's value as text. The trigger must build the same
+// name as the Go program, for each type and special character.
 func TestRowsOfAnyValueAreFound(t *testing.T) {
 	t.Parallel()
 	s := openShop(t, nil)

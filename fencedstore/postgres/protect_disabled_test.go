@@ -35,7 +35,8 @@ func TestDisabledTriggerShowsInTheTablesAboveIt(t *testing.T) {
 		protectPart  = "protect('part', 'part')"
 		protectSplit = "protect_by('split', 'tenant', 'tenant/')"
 	)
-	// The remedy of a case gives statement triggers to the later partitions of its table.
+	// The order matters: a remedy also adds statement triggers to partitions that were
+	// created after Protect.
 	for _, c := range []struct{ change, want, remedy string }{
 		{"alter table part3 disable trigger all", "part", ""},
 		{"alter table part3 enable replica trigger a_fence_row", "part", ""},

@@ -40,11 +40,11 @@ func TestEnterReadsWhatFenceStringWrites(t *testing.T) {
 	}
 }
 
-// The server reads the text of a function as the session that calls it says.
+// Postgres parses a function's body with the calling session's standard_conforming_strings.
 func TestSessionsMayReadBackslashesInStringsAsEscapes(t *testing.T) {
 	t.Parallel()
 	s, admin := pgtest.SetUp(t)
-	var conforming string // since Postgres 19, it cannot be turned off
+	var conforming string // standard_conforming_strings cannot be off since Postgres 19
 	const leastConforming = "select case when current_setting('server_version_num')::int < 190000 then 'off' else 'on' end"
 	if err := admin.QueryRow(t.Context(), leastConforming).Scan(&conforming); err != nil {
 		t.Fatal(err)

@@ -15,7 +15,8 @@ import (
 	"github.com/fenced-go/fenced/migrations"
 )
 
-// ledgerTables each have the row 1 of tenant a, in shard 1. Tenant b has no fence.
+// ledgerTables creates tables of several shapes. ledgerRows gives each one row, of tenant a in
+// shard 1. The tests hold no fence for tenant b.
 const ledgerTables = `
 	create table plain (id int, shard int, tenant text, v int, primary key (id, shard));
 	create table sharded (like plain including all) partition by list (shard);
@@ -35,7 +36,7 @@ const ledgerRows = `
 	insert into plain values (1, 1, 'a', 0); insert into sharded table plain; insert into late table plain; insert into descendant table plain;
 	insert into derived values (1, 1, 'A')`
 
-// openLedger is a shop with tables that exempt inserts.
+// openLedger returns a shop with additional tables that are protected with ExemptInserts.
 func openLedger(t *testing.T, opts postgres.ProtectOptions) *shop {
 	t.Helper()
 	s := openShop(t, nil)
@@ -48,7 +49,7 @@ func openLedger(t *testing.T, opts postgres.ProtectOptions) *shop {
 	return s
 }
 
-// tryOn is pgtest.Try in transactions that are rolled back, with table in place of TABLE.
+// tryOn runs each attempt in a transaction that is rolled back, with table substituted for "TABLE".
 func (s *shop) tryOn(t *testing.T, table string, attempts []pgtest.Attempt) {
 	t.Helper()
 	for _, a := range attempts {
@@ -111,7 +112,8 @@ func TestRowThatMovesToAnotherPartitionIsNoExemptInsert(t *testing.T) {
 		}
 	}
 	s.tryOn(t, "derived", []pgtest.Attempt{{"to another resource", holder + "update TABLE set shard = 2, name = 'B'", "ZF004"}})
-	// The manual's limit: the server shows this move as a DELETE and an INSERT.
+	// A documented gap of ExemptInserts: the triggers see this move as a DELETE and
+	// an exempt INSERT.
 	s.tryOn(t, "derived", []pgtest.Attempt{{"MERGE to another resource", holder + merge + "shard = 2, name = 'B'", ""}})
 }
 

@@ -9,8 +9,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgtest"
 )
 
-// What the comment of Protect lists as still possible, and that what it says closes
-// it does.
+// These writes pass without a fence. The section "Gaps" of Protect's doc comment lists them.
 func TestWhatProtectionLeavesOpen(t *testing.T) {
 	t.Parallel()
 	s := openShop(t, nil)
@@ -51,8 +50,8 @@ func TestProtectAgainClosesWhatCameLater(t *testing.T) {
 	})
 }
 
-// A role that reaches rows through the partitioned table alone cannot get past
-// its trigger.
+// A partition that is added after Protect has no statement triggers. It is still safe from a role
+// that has rights only on the parent table.
 func TestPartitionWithoutRightsOfItsOwnIsOutOfReach(t *testing.T) {
 	t.Parallel()
 	s := openShop(t, nil)
@@ -74,10 +73,10 @@ func TestAlwaysHoldsForReplicaSessionsToo(t *testing.T) {
 		{"partition", "set session_replication_role = replica; update part21 set v = 1", "ZF004"},
 		{"rows of tenants", "set session_replication_role = replica; update tenanted set v = 1", "ZF004"},
 		{"rows of tenants, TRUNCATE", "set session_replication_role = replica; truncate tenanted", "ZF004"},
-		// the row trigger stays as it is: replication applies rows with it
+		// Always does not apply to the row trigger, which would otherwise refuse replicated rows.
 		{"partition that came later", "set session_replication_role = replica; begin; insert into part3 values (1, 3)", ""},
 	})
-	// enabled again, a trigger is an ordinary one
+	// ENABLE TRIGGER undoes the option Always, until Protect is called again.
 	pgtest.MustScript(t, s.admin, "alter table inv disable trigger all; alter table inv enable trigger all")
 	for _, c := range []struct{ after, code string }{{"ENABLE TRIGGER", ""}, {"Protect again", "ZF004"}, {"Protect without it", ""}} {
 		if c.after != "ENABLE TRIGGER" {
@@ -89,7 +88,7 @@ func TestAlwaysHoldsForReplicaSessionsToo(t *testing.T) {
 	}
 }
 
-// GRANT ALL contains the right to replace a trigger.
+// The TRIGGER privilege, which GRANT ALL includes, lets a role replace the protecting trigger.
 func TestTriggerRightIsEnoughToGetPast(t *testing.T) {
 	t.Parallel()
 	s := openShop(t, nil)

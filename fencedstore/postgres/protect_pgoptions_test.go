@@ -17,7 +17,7 @@ func TestPGOptionsRefusesWhatNoServerAccepts(t *testing.T) {
 	if _, ok := errors.AsType[*fencedstore.InvalidFenceError](err); !ok || text != "" || !strings.Contains(err.Error(), "at most 10000") {
 		t.Fatalf("got %d bytes and %v, want an InvalidFenceError that states the limit", len(text), err)
 	}
-	// The server accepts a text just below the limit, and none above it.
+	// MaxPGOptions must match the server's limit on the length of the options.
 	text, err = postgres.PGOptions(fs[:100]...)
 	pgtest.Must(t, err)
 	url := pgtest.Database(t)

@@ -15,7 +15,7 @@ import (
 	"github.com/fenced-go/fenced/migrations/migrate"
 )
 
-// protectGrants is what package migrations tells owners of tables to have.
+// protectGrants grants the rights that a table's owner needs to protect the table.
 const protectGrants = "grant usage on schema fencedstore to public; grant execute on function fencedstore.protect, fencedstore.protect_by," +
 	" fencedstore.unprotect, fencedstore.install, fencedstore.take, fencedstore.guards, fencedstore.cap, fencedstore.enforce, fencedstore.by_column to public"
 
@@ -47,8 +47,8 @@ func TestOwnerOfATableProtectsItWithAFewGrants(t *testing.T) {
 	}
 }
 
-// Who has never heard of fences has no rights on their schema either. What it is
-// told is the same.
+// A role without rights on the schema fencedstore must get the usual refusal from a protected
+// table, and not "permission denied".
 func TestRoleWithoutRightsOnTheSchemaIsToldWhy(t *testing.T) {
 	t.Parallel()
 	_, admin := pgtest.SetUp(t)
@@ -69,8 +69,8 @@ func TestRoleWithoutRightsOnTheSchemaIsToldWhy(t *testing.T) {
 	}
 }
 
-// Every function that runs with its owner's rights looks names up where only
-// the owner can put them.
+// Without a fixed search_path, a caller could make a SECURITY DEFINER function run
+// the caller's code.
 func TestFunctionsPinTheirSearchPath(t *testing.T) {
 	t.Parallel()
 	_, admin := pgtest.SetUp(t)
@@ -84,8 +84,8 @@ func TestFunctionsPinTheirSearchPath(t *testing.T) {
 	}
 }
 
-// Names that a caller puts in front of the search path, or into its temporary
-// schema, must not reach into functions that run with the owner's rights.
+// A caller's search_path or temporary tables must not override the names that the SECURITY
+// DEFINER triggers use.
 func TestTriggersIgnoreTheSearchPathOfTheCaller(t *testing.T) {
 	t.Parallel()
 	s := openShop(t, nil)
@@ -109,8 +109,8 @@ func TestTriggersIgnoreTheSearchPathOfTheCaller(t *testing.T) {
 	})
 }
 
-// The column of a protected table may be of a type that its owner made. Reading
-// it must not run the owner's code with the rights of this schema's.
+// A table's owner can define a column type with its own casts and operators. The SECURITY DEFINER
+// trigger must not run that code.
 func TestTypeOfTheOwnerRunsNoCode(t *testing.T) {
 	t.Parallel()
 	_, admin := pgtest.SetUp(t)
@@ -133,8 +133,8 @@ func TestTypeOfTheOwnerRunsNoCode(t *testing.T) {
 	}
 }
 
-// Whoever protects a table may use its trigger function in other triggers, and choose
-// what it finds there. Its code must not run with the rights of this schema's owner.
+// A table's owner can attach our trigger function to other tables, and fake its transition tables.
+// The function is SECURITY DEFINER, so it must not run any code that it finds there.
 func TestTriggersOfOthersRunNoCode(t *testing.T) {
 	t.Parallel()
 	_, admin := pgtest.SetUp(t)
@@ -162,7 +162,8 @@ func TestTriggersOfOthersRunNoCode(t *testing.T) {
 	})
 }
 
-// What a transaction sees of the catalog may be older than the table that it writes to.
+// The column's type changes after the transaction's snapshot, so the trigger still sees the old
+// type in the catalog. It must not run the new type's cast.
 func TestTypeThatChangesMeanwhileRunsNoCode(t *testing.T) {
 	t.Parallel()
 	_, admin := pgtest.SetUp(t)
@@ -244,8 +245,8 @@ func TestProtectRefusesBadArguments(t *testing.T) {
 	}
 }
 
-// A role to which the database gives the tables and functions of others by default could
-// lower marks, and run code as their owner.
+// ALTER DEFAULT PRIVILEGES must not give a role rights on fenced's tables. The role could lower
+// marks, or run code as the schema's owner.
 func TestDefaultPrivilegesGiveNothingAway(t *testing.T) {
 	t.Parallel()
 	_, admin := pgtest.SetUp(t)

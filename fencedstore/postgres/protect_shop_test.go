@@ -11,11 +11,11 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgtest"
 )
 
-// shop is a database with protected tables, and a role that may do with them
-// what an application may.
+// shop is a test database with protected tables. The pool app has only an
+// application's usual rights.
 type shop struct {
 	admin, app *pgxpool.Pool
-	store      *postgres.Store // of the application
+	store      *postgres.Store // uses the pool app
 	fences     map[string]fencedstore.Fence
 }
 
@@ -41,7 +41,7 @@ const shopTables = `
 	insert into heir values (1, 0);
 	grant select, insert, update, delete, truncate, references on all tables in schema public to public`
 
-// later are partitions that come after the protection.
+// laterPartitions creates partitions after their parent tables have been protected.
 const laterPartitions = `
 	create table part3 partition of part for values in (3);
 	create table part22 partition of part2 for values in (3);
@@ -78,12 +78,13 @@ func openShopAt(tb testing.TB, dbURL string, opts *postgres.ProtectOptions) *sho
 	return s
 }
 
-// enter is the statement with which another client shows a fence.
+// enter returns the SQL with which a non-Go client presents the resource's fence to the triggers.
 func (s *shop) enter(resource string) string {
 	return fmt.Sprintf("select fencedstore.enter('%s');", s.fences[resource].String())
 }
 
-// set shows a fence by hand, without any check.
+// set returns SQL that writes a fence directly into the setting that the triggers read,
+// bypassing the guard.
 func (s *shop) set(resource string, id int64, holder string) string {
 	return fmt.Sprintf("select set_config('fencedstore.shown', E'\\n=%s\\n:%d:%x;', true);", resource, id, holder)
 }

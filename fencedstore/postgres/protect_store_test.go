@@ -15,7 +15,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgtest"
 )
 
-// writes are all ways in which this package changes a protected table.
+// writes returns one function for each API through which this package can update a protected table.
 func (s *shop) writes(t *testing.T, level pgx.TxIsoLevel, f fencedstore.Fence) map[string]func(ctx context.Context) error {
 	t.Helper()
 	const update = "update inv set v = v + 1 where id = 1"
@@ -121,7 +121,9 @@ func TestGuardOfAnotherResourceIsNoFence(t *testing.T) {
 		err := write(t.Context())
 		var unfenced *postgres.UnfencedError
 		if name == "Guard" || name == "GuardSQL" {
-			if pgtest.SQLState(t, err) != "ZF004" { // the statement was the caller's own
+			// The test ran this statement directly on the driver, so the store could
+			// not wrap the error.
+			if pgtest.SQLState(t, err) != "ZF004" {
 				t.Errorf("%s: got %v, want SQLSTATE ZF004", name, err)
 			}
 			continue
@@ -133,7 +135,7 @@ func TestGuardOfAnotherResourceIsNoFence(t *testing.T) {
 	}
 }
 
-// Work without a lock has no fence, and is told so like any other.
+// RunOnce and Queue.Finish have no fence here, so their writes must fail with ErrNoFence.
 func TestWorkWithoutALockIsRefusedOnAProtectedTable(t *testing.T) {
 	t.Parallel()
 	q, pool := pgtest.SetUpQueue(t, 1)
@@ -141,7 +143,8 @@ func TestWorkWithoutALockIsRefusedOnAProtectedTable(t *testing.T) {
 		create function later() returns trigger language plpgsql as 'begin insert into inv values (1); return null; end';
 		create constraint trigger later after insert on late deferrable initially deferred for each row execute function later()`)
 	j := pgtest.TakeJob(t, q, time.Hour)
-	for _, table := range []string{"inv", "late"} { // late is found out by COMMIT
+	// An insert into late is refused only at COMMIT, by way of a deferred trigger.
+	for _, table := range []string{"inv", "late"} {
 		work := func(tx pgx.Tx) error { return pgtest.ExecTx(t, tx, "insert into "+table+" values (1)") }
 		_, once := postgres.RunOnce(t.Context(), pool, "k", work)
 		for name, err := range map[string]error{"RunOnce": once, "Finish": q.Finish(t.Context(), j, work)} {
@@ -153,8 +156,8 @@ func TestWorkWithoutALockIsRefusedOnAProtectedTable(t *testing.T) {
 	}
 }
 
-// Triggers that are the only guard still make a claim wait, and are refused
-// after it: the shown fence is compared under the lock.
+// Even without a call of the guard, the trigger takes the guard's lock and checks the fence. So a
+// claim waits for the transaction, and later writes are refused.
 func TestTriggerIsAGuardByItself(t *testing.T) {
 	t.Parallel()
 	s := openShop(t, nil)
@@ -182,8 +185,8 @@ func TestTriggerIsAGuardByItself(t *testing.T) {
 	}
 }
 
-// A statement that waits for a claim inside the trigger has a snapshot from
-// before it.
+// The trigger waits for a claim, so its statement's snapshot predates that claim. The write
+// must still fail.
 func TestTriggerThatWaitsForAClaimRefuses(t *testing.T) {
 	t.Parallel()
 	s := openShop(t, nil)

@@ -15,8 +15,8 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// The holders of TestPausedHoldersCannotHarm, whose writes nothing guards but the
-// triggers of the tables: they set by hand what a guard would have set.
+// This is TestPausedHoldersCannotHarm with only the tables' triggers as protection. The holders put
+// their fence into the session setting directly, and call no guard.
 func TestPausedHoldersCannotHarmProtectedTables(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)

@@ -103,7 +103,8 @@ func TestProtectedTableTakesTheNewestHolder(t *testing.T) {
 	})
 }
 
-// What a client sets is compared with what was claimed.
+// Any client can set fencedstore.shown, so the triggers must compare that setting with
+// the claimed fence.
 func TestShownFenceCannotBeForged(t *testing.T) {
 	t.Parallel()
 	s := openShop(t, nil)
@@ -133,8 +134,8 @@ func TestShownFenceCannotBeForged(t *testing.T) {
 	})
 }
 
-// A setting of the session must never outlive its transaction, however that
-// ends: the next user of the connection would be taken for the holder.
+// The setting that holds the fence must end with its transaction. Otherwise the connection's next
+// user could write as the holder.
 func TestShownFenceEndsWithItsTransaction(t *testing.T) {
 	t.Parallel()
 	s := openShop(t, nil)

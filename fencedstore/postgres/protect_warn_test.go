@@ -91,8 +91,8 @@ func TestWarnOnlyRecordsWhoASessionActsAs(t *testing.T) {
 	}
 }
 
-// Transactions that are warned about at the same time must not wait for each
-// other: protection that is being rolled out slows nobody down.
+// Concurrent transactions must not block each other when they record a warning, or WarnOnly would
+// slow down the application.
 func TestWarnOnlyMakesNobodyWait(t *testing.T) {
 	t.Parallel()
 	s := openShop(t, &postgres.ProtectOptions{WarnOnly: true})
@@ -132,8 +132,8 @@ func TestWarnOnlyMakesNobodyWait(t *testing.T) {
 	}
 }
 
-// Serializable transactions that have nothing else in common must not have the
-// record of warnings in common: one of them would be aborted.
+// Recording warnings must not cause a serialization conflict between otherwise
+// unrelated transactions.
 func TestWarnOnlyAbortsNoSerializableTransaction(t *testing.T) {
 	t.Parallel()
 	_, pool := pgtest.SetUp(t)
@@ -145,7 +145,9 @@ func TestWarnOnlyAbortsNoSerializableTransaction(t *testing.T) {
 		}
 	}
 	pgtest.Exec(t, pool, "insert into stock values (1)")
-	pgtest.Exec(t, pool, "analyze fencedstore.warned") // a small table is read as a whole from then on
+	// After ANALYZE, the planner prefers a sequential scan, which takes a predicate lock on
+	// the whole table.
+	pgtest.Exec(t, pool, "analyze fencedstore.warned")
 	var txs []pgx.Tx
 	for _, table := range tables {
 		tx, err := pool.BeginTx(t.Context(), pgx.TxOptions{IsoLevel: pgx.Serializable})
@@ -165,7 +167,6 @@ func TestWarnOnlyAbortsNoSerializableTransaction(t *testing.T) {
 	}
 }
 
-// One transaction over many resources costs a bounded number of records.
 func TestWarningsOfOneTransactionAreBounded(t *testing.T) {
 	t.Parallel()
 	s := openShop(t, &postgres.ProtectOptions{WarnOnly: true})

@@ -16,7 +16,8 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// heldRepo returns a Repo with one connection, the context of a holder, and another pool.
+// heldRepo returns a Repo on a pool of one connection, a context with a claimed fence,
+// and an admin pool.
 func heldRepo(t *testing.T, changes ...func(*pgxpool.Config)) (*postgres.Repo, context.Context, *pgxpool.Pool) {
 	t.Helper()
 	_, admin := pgtest.SetUp(t)
@@ -71,7 +72,8 @@ func TestSelectThatTimesOutRaisesNoAlert(t *testing.T) {
 				return repo.SendBatch(ctx, b).Close()
 			},
 		} {
-			pgtest.Must(t, call(held, 0)) // so that the deadline does not end while it is prepared
+			// Prepare the statement first, so that the deadline expires during its execution.
+			pgtest.Must(t, call(held, 0))
 			ctx, cancel := context.WithTimeout(held, 500*time.Millisecond)
 			err := call(ctx, 3)
 			cancel()
@@ -119,7 +121,7 @@ func TestCommitGuardsWritesThatTheRepoHasNotSeen(t *testing.T) {
 	}
 	wantNumber(t, admin, "select count(*) from pg_largeobject_metadata", 2)
 
-	// A holder may still record its failure without its fence.
+	// A stale holder can still write through WithoutFences, for example to record its failure.
 	tx, err := repo.Begin(t.Context())
 	pgtest.Must(t, err)
 	_, err = tx.Exec(fencedstore.WithoutFences(stale), "select lo_create(0)")

@@ -15,8 +15,8 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgtest"
 )
 
-// A helper with "defer cancel()" returns results, which its caller reads afterwards. Only a pool that
-// sends cancel requests may have cut the commit's wait for a standby.
+// The results are read after their context was cancelled. The outcome is unknown only if the pool
+// sends cancel requests, which can interrupt the commit's wait for a standby.
 func TestWrappedPoolJudgesALateReadAsTheBarePool(t *testing.T) {
 	t.Parallel()
 	pgtest.EachConstructor(t, testWrappedPoolJudgesALateReadAsTheBarePool)

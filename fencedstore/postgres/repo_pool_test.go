@@ -15,7 +15,8 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// poolCalls makes calls that do not fit into a batch with the guard, and prints their results.
+// poolCalls makes the calls that cannot share a batch with the guard, and returns their
+// results as text.
 func poolCalls(ctx context.Context, db postgres.DBTX) (results []string, errs []error) {
 	note := func(result any, err error) { results, errs = append(results, fmt.Sprint(result)), append(errs, err) }
 	for _, sql := range []string{"delete from kv; insert into kv values ('a'), ('b')", "call add('c')", "do 'begin end'", "analyze kv", "reindex table kv", "-- nothing"} {
@@ -40,7 +41,7 @@ func poolCalls(ctx context.Context, db postgres.DBTX) (results []string, errs []
 	err = errors.Join(br.Close(), br.Tx().Commit(ctx))
 	note(text, err)
 	note(db.CopyFrom(ctx, pgx.Identifier{"kv"}, []string{"key"}, pgx.CopyFromRows([][]any{{[]byte("g")}})))
-	note(db.Exec(ctx, "delete from kv")) // counts what was committed
+	note(db.Exec(ctx, "delete from kv")) // its row count shows what was committed
 	return results, errs
 }
 

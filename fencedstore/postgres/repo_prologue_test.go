@@ -38,7 +38,7 @@ func TestBatchThatBeginsSeesWhatItsTableLockHasWaitedFor(t *testing.T) {
 		b := &pgx.Batch{}
 		b.BeginTx(pgx.TxOptions{IsoLevel: pgx.RepeatableRead, AccessMode: c.access})
 		b.Queue("lock table kv in share mode")
-		// The comment keeps the query out of pgx's cache, so it is prepared before the batch runs.
+		// The SQL comment makes the query unique, so pgx has to prepare it before the batch runs.
 		query := b.Queue("select count(*), current_setting('transaction_read_only')::bool from kv -- " + name)
 		query.QueryRow(func(row pgx.Row) error { return row.Scan(&got, &readOnly) })
 		done := make(chan error, 1)
@@ -97,7 +97,7 @@ func TestEndedContextWithANewFenceFailsOnlyItsCall(t *testing.T) {
 
 	tx, err := s.RepoWith(nil).Begin(held)
 	pgtest.Must(t, err)
-	_ = tx.Conn() // Commit then checks the fences of its own context
+	_ = tx.Conn() // after Conn, Commit guards the fences of its own context
 	if err := tx.Commit(ended); !errors.Is(err, context.Canceled) {
 		t.Errorf("Commit: got %v, want context.Canceled", err)
 	}

@@ -33,7 +33,8 @@ func TestPreparedCommitIsRefusedAfterItsStringsAreReused(t *testing.T) {
 	}
 }
 
-// After a cancel request, only a query that writes nothing is known to have succeeded.
+// After a cancel request, only a read-only query is known to have succeeded. The store must still
+// recognize the query as read-only after the caller has overwritten the SQL string's memory.
 func TestLateReadSucceedsAfterItsSQLIsReused(t *testing.T) {
 	t.Parallel()
 	pool := pgtest.OpenPool(t, pgtest.Database(t), func(c *pgxpool.Config) {

@@ -13,7 +13,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgtest"
 )
 
-// everyCall makes each guarded call once, all with the fence in ctx.
+// everyCall calls each method of Repo once with ctx, and returns the errors by name.
 func everyCall(ctx context.Context, s *postgres.Store) map[string]error {
 	repo := s.Repo()
 	_, exec := repo.Exec(ctx, "select 1")
@@ -72,7 +72,7 @@ func TestEveryRepoCallIsRefusedWhenStale(t *testing.T) {
 	}
 }
 
-// queries is what sqlc generates, in short.
+// queries imitates the code that sqlc generates.
 type queries struct{ db postgres.DBTX }
 
 func (q queries) add(ctx context.Context, n int) (int64, error) {
@@ -140,7 +140,7 @@ func TestGeneratedCodeRunsGuarded(t *testing.T) {
 	}
 }
 
-// A constraint that is checked at commit fails after the row was returned.
+// A deferred constraint fails at commit, after the query has returned its row.
 func TestRowsReportAFailedCommit(t *testing.T) {
 	t.Parallel()
 	s, pool := pgtest.SetUp(t)
@@ -162,7 +162,7 @@ func TestRowsReportAFailedCommit(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	early.Close() // without a look
+	early.Close() // without reading a row
 	wrong := s.Repo().QueryRow(ctx, query).Scan(new(bool))
 	for name, err := range map[string]error{"Row": row, "Rows": rows.Err(), "closed early": early.Err(), "wrong type": wrong} {
 		var pg *pgconn.PgError
@@ -206,7 +206,7 @@ func TestRowsThatAreCutOffHaveAnUnknownOutcome(t *testing.T) {
 	}
 }
 
-// manyRows is more than the buffers on the way hold.
+// manyRows returns 100 MB, more than the network buffers can hold.
 const manyRows = "select repeat('x', 1000) from generate_series(1, 100000)"
 
 func TestOpenRowsKeepANewerClaimWaiting(t *testing.T) {

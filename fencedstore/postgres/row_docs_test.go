@@ -33,8 +33,8 @@ func samplesIn(t *testing.T, file, pattern string, n int) (samples []string) {
 const sqlBlock = "(?s)```sql\n(.*?)```"
 
 type sqlSamples struct {
-	byHand, claim, guard, rowClaim, rowWrite string // of the page
-	rowGuard, adopt                          string // of the comments
+	byHand, claim, guard, rowClaim, rowWrite string // from docs/sql.md
+	rowGuard, adopt                          string // from the comments in row.go
 }
 
 func readSQLSamples(t *testing.T) sqlSamples {
@@ -69,7 +69,8 @@ func TestStatementByHandHasTwoTraps(t *testing.T) {
 
 	pgtest.MustScript(t, pool, "update account set balance = 100, fence_id = 0")
 	lessOrEqual := strings.Replace(less, "<", "<=", 1)
-	wantRowCount(t, pool, 1, "select from account where balance = 100") // the successor reads
+	// The successor reads before the old holder writes.
+	wantRowCount(t, pool, 1, "select from account where balance = 100")
 	wantRowCount(t, pool, 1, lessOrEqual, 41, 90)
 	wantRowCount(t, pool, 1, lessOrEqual, 42, 70)
 	wantRowCount(t, pool, 0, lessOrEqual, 41, 90)
@@ -162,7 +163,7 @@ func TestAdoptionFiresNoTriggerAndFailsAsAWhole(t *testing.T) {
 	pgtest.Must(t, postgres.FenceRows(t.Context(), pool, "account", nil))
 	script := readSQLSamples(t).adopt
 	err := pool.AcquireFunc(t.Context(), func(conn *pgxpool.Conn) error {
-		for statement := range strings.SplitSeq(script, ";") { // as psql sends them
+		for statement := range strings.SplitSeq(script, ";") { // one at a time, as psql sends them
 			if _, err := conn.Exec(t.Context(), statement); err != nil {
 				return err
 			}
@@ -181,7 +182,7 @@ func TestAdoptionFiresNoTriggerAndFailsAsAWhole(t *testing.T) {
 
 func TestTriggersAloneFenceAJoinOrASubquery(t *testing.T) {
 	t.Parallel()
-	// Without indexes, every plan reads the row that is not written.
+	// Drop the index, so that every plan also scans account 2, which has a newer fence.
 	rows, pool := pgtest.SetUpAccounts(t)
 	pgtest.MustScript(t, pool, "alter table account drop constraint account_pkey; create table due as select 1 as account_id")
 	pgtest.Must(t, rows.Claim(t.Context(), pgtest.NewFence("account/2", 9), 2))

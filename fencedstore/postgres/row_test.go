@@ -36,7 +36,7 @@ func TestRowTakesNewerFencesOnly(t *testing.T) {
 		for name, call := range pgtest.RowCalls() {
 			f, other := pgtest.NewFence("account/1", 5), pgtest.NewFence("account/1", 5)
 			pgtest.MustScript(t, pool, "set fencedstore.purge = on; delete from account; insert into account values (1, 10)")
-			for range 2 { // the same holder writes as often as it wants
+			for range 2 { // a holder can write repeatedly with one fence
 				if changed, err := call(t.Context(), rows, f, 1); err != nil || !changed && name != "Delete" {
 					t.Fatalf("%v, %s: got changed %v and error %v, want a change (optional for Delete) and no error", mode, name, changed, err)
 				}
@@ -92,7 +92,7 @@ func TestStaleNotFoundAndUnchangedAreToldApart(t *testing.T) {
 	if changed, err := rows.Upsert(ctx, pgtest.NewFence("account", 7), pgtest.Balance(1), 1); !changed || err != nil || getAccount(t, pool, 1).Deleted {
 		t.Errorf("a newer Upsert: %v, %v", changed, err)
 	}
-	// a count of zero although the row is there, made by a trigger
+	// A trigger suppresses the update, so no row is affected although the row exists.
 	pgtest.MustScript(t, pool, "create function swallow() returns trigger language plpgsql as 'begin return null; end';"+
 		"create trigger swallow before update on account for each row execute function swallow()")
 	for name, call := range pgtest.RowCalls() {
@@ -105,7 +105,7 @@ func TestStaleNotFoundAndUnchangedAreToldApart(t *testing.T) {
 	}
 }
 
-// Only Upsert brings a deleted row back.
+// Only Upsert can restore a deleted row, so it must work with a GENERATED ALWAYS key.
 func TestRowWhoseKeyTheDatabaseNumbersIsBroughtBack(t *testing.T) {
 	t.Parallel()
 	_, pool := pgtest.SetUpAccounts(t)
@@ -124,7 +124,8 @@ func TestRowWhoseKeyTheDatabaseNumbersIsBroughtBack(t *testing.T) {
 	}
 }
 
-// Two holders write one row at the same time; whoever waited sees the other.
+// Two holders write one row concurrently. The holder that waits must be checked against
+// the other's fence.
 func TestRowCallsThatWaitSeeTheOtherHolder(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)
@@ -155,7 +156,7 @@ func TestRowCallsThatWaitSeeTheOtherHolder(t *testing.T) {
 	}
 }
 
-// There is no row to lock yet when two holders write it first.
+// Two holders insert the same row concurrently, so there is no row to lock yet.
 func TestFirstWritesOfARowMeet(t *testing.T) {
 	t.Parallel()
 	for _, level := range []string{"read committed", "repeatable read", "serializable"} {
@@ -183,7 +184,7 @@ func TestFirstWritesOfARowMeet(t *testing.T) {
 	}
 }
 
-// Whoever writes by other means is held to the marks as far as a trigger sees.
+// The triggers must stop plain SQL from lowering or deleting a row's mark.
 func TestMarksOfRowsNeverFall(t *testing.T) {
 	t.Parallel()
 	rows, pool := pgtest.SetUpAccounts(t)
@@ -310,8 +311,8 @@ func TestPartitionsAreInRowMode(t *testing.T) {
 	})
 }
 
-// PostgreSQL gives a partition the triggers of the whole, and there may be no other of
-// the same name.
+// ATTACH PARTITION clones the parent's triggers, and fails if the partition has triggers
+// of the same names.
 func TestTableInRowModeBecomesAPartition(t *testing.T) {
 	t.Parallel()
 	_, pool := pgtest.SetUpAccounts(t)
@@ -330,7 +331,7 @@ func TestTableInRowModeBecomesAPartition(t *testing.T) {
 	}
 }
 
-// PostgreSQL moves a row to another partition by removing it from the one that it is in.
+// Postgres moves a row between partitions by a DELETE and an INSERT, and row mode forbids DELETE.
 func TestRowThatMovesToAnotherPartitionIsRefusedUnlessItMayBeRemoved(t *testing.T) {
 	t.Parallel()
 	_, pool := pgtest.SetUpAccounts(t)

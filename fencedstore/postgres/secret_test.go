@@ -25,7 +25,7 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// traced collects what pgx logs of every query, its parameters included.
+// traced is a logger that collects pgx's query log, including the parameters.
 type traced struct {
 	sync.Mutex
 	text strings.Builder
@@ -63,7 +63,7 @@ func TestTracedParametersShowNoHolder(t *testing.T) {
 	}
 }
 
-// everyGuard works under fs in each way that sends a holder.
+// everyGuard calls each API that sends the holder's secret to the server, and returns the errors.
 func everyGuard(t *testing.T, pool *pgxpool.Pool, s *postgres.Store, fs []fencedstore.Fence) map[string]error {
 	t.Helper()
 	ctx := t.Context()
@@ -108,8 +108,8 @@ func TestLoggedEvictionShowsNoHolder(t *testing.T) {
 	}
 }
 
-// What pgx sends as a parameter the server neither shows nor, by default, logs with a
-// statement that fails. The simple protocol has no parameters.
+// The holder's secret is a bound parameter, so by default it appears in neither pg_stat_activity
+// nor the log. The simple protocol, however, puts it into the SQL text.
 func TestServerShowsTheHolderInTheSimpleProtocolOnly(t *testing.T) {
 	t.Parallel()
 	pg := testenv.NewPrimary(t)
@@ -133,7 +133,7 @@ func TestServerShowsTheHolderInTheSimpleProtocolOnly(t *testing.T) {
 		last := "after " + mode.String()
 		_, _ = look.Exec(t.Context(), fmt.Sprintf("select 1/0 as %q", last))
 		testenv.Eventually(t, pgtest.Within, "the log has the last statement", func() bool { return strings.Contains(pg.Log(), last) })
-		simple := mode == pgx.QueryExecModeSimpleProtocol // the documentation says so
+		simple := mode == pgx.QueryExecModeSimpleProtocol // the documented exception
 		if logged := strings.Contains(pg.Log(), secret); shown != simple || logged != simple {
 			t.Errorf("%v: the holder is in pg_stat_activity: %v, in the log: %v", mode, shown, logged)
 		}

@@ -71,7 +71,7 @@ func TestGuardTravelsWithBeginOnPgxsDriver(t *testing.T) {
 	}
 }
 
-// recorder is a wrapper that sees statements, and shows the pgx connection as pgx's driver does.
+// recorder is a connector that records statements. Like pgx's driver, it exposes the *pgx.Conn.
 type recorder struct {
 	driver.Connector
 	seen []string

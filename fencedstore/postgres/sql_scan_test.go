@@ -27,7 +27,8 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv/parity"
 )
 
-// Since Go 1.27, pgx's driver scans into slices, maps and structs. These tests run on each version of Go.
+// Since Go 1.27, pgx's driver can scan into slices, maps and structs. These tests check that the
+// wrapper scans like the bare driver, on any version of Go.
 
 const scanSchema = `
 CREATE TYPE mood AS ENUM ('sad', 'glad');
@@ -63,7 +64,8 @@ var scanDestinations = append([]any{
 	new(pgtype.Range[int32]), new(pgtype.Range[time.Time]), new([]pgtype.Range[int32]),
 }, parity.Destinations...)
 
-// byteDestinations are byte slices that pgx fills itself, by the value that each is made for.
+// byteDestinations maps an SQL value to extra scan targets for it: byte slice types that
+// pgx fills itself.
 var byteDestinations = map[string][]any{
 	`'\x00ff'::bytea`:       {new(pgtype.PreallocBytes)},
 	`'[0:1]={1,2}'::int2[]`: {new(pgtype.FlatArray[byte])},
@@ -88,10 +90,10 @@ func registerTypes(ctx context.Context, conn *pgx.Conn) error {
 	return nil
 }
 
-// scanTracer hides the type of the connections, as tracing libraries do.
+// scanTracer wraps the driver's connections and so hides their type, as tracing libraries do.
 type scanTracer struct {
 	driver.Connector
-	hidesRows bool // then database/sql converts all values
+	hidesRows bool // also wraps the rows, so database/sql converts all values
 }
 
 type forwardedConn interface {
@@ -120,14 +122,15 @@ func (c scanTracerConn) QueryContext(ctx context.Context, query string, args []d
 	return rows, err
 }
 
-// scanHandles are handles on one connector.
+// scanHandles holds the databases whose scans a test compares. All use the same connector.
 type scanHandles struct {
 	bare, wrapped *sql.DB
-	converting    *sql.DB // leaves all scans to database/sql, as the wrapper of 0.6.0 does
+	converting    *sql.DB // bypasses pgx's scanning, so database/sql converts all values
 	registers     bool
 }
 
-// forScanSetups runs test on several set-ups of pgx's driver. held has a fence.
+// forScanSetups runs test on several configurations of pgx's driver. The context held has
+// a claimed fence.
 func forScanSetups(t *testing.T, test func(held context.Context, t *testing.T, h scanHandles)) {
 	t.Helper()
 	for name, setup := range map[string]struct{ simple, registers, traced, hidesRows bool }{
@@ -184,7 +187,8 @@ func TestParityOfScans(t *testing.T) {
 			want := maps.Clone(converted)
 			maps.Copy(want, scan(t.Context(), h.bare, valueThenNull))
 			wantBuffered := want
-			if h.registers && strings.Contains(value, "::pair") { // its name does not tell it from tenant.pair
+			// A buffered result knows only the type's name, and two schemas have a type named pair.
+			if h.registers && strings.Contains(value, "::pair") {
 				wantBuffered = converted
 			}
 
@@ -196,7 +200,8 @@ func TestParityOfScans(t *testing.T) {
 	})
 }
 
-// The connection is still busy with the result when the first row is scanned.
+// The result exceeds the wrapper's buffer, so the connection is still busy when the
+// first row is scanned.
 func TestParityOfScansBeyondTheBuffer(t *testing.T) {
 	testenv.SkipIfShort(t)
 	forScanSetups(t, func(held context.Context, t *testing.T, h scanHandles) { //nolint:thelper // it is the test
@@ -207,7 +212,7 @@ func TestParityOfScansBeyondTheBuffer(t *testing.T) {
 	})
 }
 
-// cents can only be scanned by pgx.
+// cents implements pgx's Int64Scanner but not sql.Scanner, so only pgx can scan into it.
 type cents struct{ n int64 }
 
 func (c *cents) ScanInt64(v pgtype.Int8) error {
@@ -234,7 +239,8 @@ func TestParityOfRareScansNeedsATransaction(t *testing.T) {
 func TestParityOfScansIntoNil(t *testing.T) {
 	forScanSetups(t, func(held context.Context, t *testing.T, h scanHandles) { //nolint:thelper // it is the test
 		if h.bare.QueryRowContext(t.Context(), "SELECT '{a}'::text[]").Scan(new([]string)) != nil {
-			return // database/sql scans, and panics on a nil Scanner
+			// In this setup database/sql does the scanning, and it panics on a nil Scanner.
+			return
 		}
 		destinations := []any{nil}
 		for _, dest := range scanDestinations {

@@ -20,7 +20,7 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv/wrappertest"
 )
 
-// opaqueConnector hides the driver's connection, as a tracer does.
+// opaqueConnector hides the type of the driver's connection, as tracing libraries do.
 type opaqueConnector struct{ driver.Connector }
 
 func (c opaqueConnector) Connect(ctx context.Context) (driver.Conn, error) {
@@ -57,7 +57,7 @@ func TestDiscardedSessionDoesNotReturnToPgxsPool(t *testing.T) {
 			w := wrappertest.Open(t, wrappertest.Pgx, wrappertest.Database(t), false)
 			pool := poolOfOne(t, w.URL)
 			db := wrap(t, below(t, stdlib.GetPoolConnector(pool)), nil)
-			db.SetMaxIdleConns(0) // as GetPoolConnector demands
+			db.SetMaxIdleConns(0) // GetPoolConnector requires this
 			for _, overtaken := range []bool{false, true} {
 				held := w.Hold(t.Context(), t.Name(), map[bool]int64{false: 1, true: 2}[overtaken])
 				conn, err := db.Conn(held)

@@ -28,7 +28,7 @@ func testClaimGetsASpareWhenThePoolBelowTheConnectorIsFull(t *testing.T, open pg
 			pgtest.Must(t, err)
 			db := sql.OpenDB(connector)
 			defer func() { _ = db.Close() }()
-			db.SetMaxIdleConns(0) // as GetPoolConnector demands
+			db.SetMaxIdleConns(0) // GetPoolConnector requires this
 			if user == "database/sql with its own limit" {
 				db.SetMaxOpenConns(1)
 			}

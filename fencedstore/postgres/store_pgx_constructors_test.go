@@ -17,13 +17,14 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// These tests give the same inputs to pgx's two families of constructors.
+// These tests run on both of pgx's families of constructors, such as NewWithConfig and New2.
 
 func TestFullPoolOfEachConstructorGetsASpare(t *testing.T) {
 	t.Parallel()
 	pgtest.EachConstructor(t, func(t *testing.T, open pgtest.OpenFunc) {
 		t.Helper()
-		const size = 2 // as the minimums, which the spare must not inherit
+		// The store opens a spare connection, which must not inherit the pool's minimum of two.
+		const size = 2
 		pool := open(t, pgtest.Database(t)+"&pool_min_conns=2&pool_min_idle_conns=2", pgtest.MaxConns(size))
 		for range size {
 			conn, err := pool.Acquire(t.Context())
@@ -92,7 +93,7 @@ func TestExecWithoutArgumentsFollowsTheModeOfThePool(t *testing.T) {
 	})
 }
 
-// cancelAfterQuery is a tracer that ends a context as soon as a query has succeeded.
+// cancelAfterQuery is a tracer that cancels a context as soon as a query has succeeded.
 type cancelAfterQuery struct{ cancel func() }
 
 func (*cancelAfterQuery) TraceQueryStart(ctx context.Context, _ *pgx.Conn, _ pgx.TraceQueryStartData) context.Context {

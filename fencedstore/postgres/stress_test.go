@@ -27,15 +27,14 @@ const (
 
 var stressResources = []string{"north", "south"}
 
-// stressTime is how long each cell runs.
+// stressTime returns the duration of one stress run.
 func stressTime(tb testing.TB) time.Duration {
 	tb.Helper()
 	return testenv.Soak(tb, 3*time.Second)
 }
 
-// Holders with a lease far shorter than their pauses work as if nothing had
-// happened. In the order of commits that the server itself reports, no older
-// holder may follow a newer one, and nobody may overwrite what it has not seen.
+// Holders pause for much longer than their lease, and then go on writing. In the server's commit
+// order, no older fence may follow a newer one, and no update may be lost.
 func TestPausedHoldersCannotHarm(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)
@@ -52,8 +51,8 @@ func TestPausedHoldersCannotHarm(t *testing.T) {
 	}
 }
 
-// The same holders with a check that is not part of the write: the oracle must
-// see the harm that it is there to see.
+// This is a control: if the check and the write are not atomic, the stress test must
+// detect stale writes.
 func TestCheckBeforeTheWriteLetsHarmThrough(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)
@@ -68,7 +67,7 @@ func TestCheckBeforeTheWriteLetsHarmThrough(t *testing.T) {
 	}
 }
 
-// A lock service that forgets hands the same fence out twice.
+// A lock service that has lost its data can issue the same fence ID to two holders.
 func TestRepeatedFencesAreToldApart(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)
@@ -88,17 +87,17 @@ func TestRepeatedFencesAreToldApart(t *testing.T) {
 	})
 }
 
-// work is one way to guard what a holder does.
+// work is a strategy for guarding a holder's reads and writes.
 type work interface {
 	claim(ctx context.Context, f fencedstore.Fence) error
 	// read returns the resource's value.
 	read(ctx context.Context, f fencedstore.Fence) (int64, error)
-	// write replaces it; saw is what the holder believes it to be.
+	// write sets the value to wrote, and records saw, the value that the holder last knew.
 	write(ctx context.Context, f fencedstore.Fence, saw, wrote int64) error
 }
 
-// design makes a kind of work. rate is how many writes a second are enough in a
-// soak: the guarded cells of one of a minute make 20 000 together.
+// design is a guarding strategy under test. rate is the number of writes per second that a long run
+// must reach. The rates add up to 20,000 guarded writes for runs of one minute.
 type design struct {
 	work func(testing.TB, *pgxpool.Pool) work
 	rate float64
@@ -106,12 +105,12 @@ type design struct {
 
 var (
 	earlyGuard  = design{newFencedWork, 80}
-	lateGuard   = design{newLateWork, 25} // work that is refused has held row locks
+	lateGuard   = design{newLateWork, 25} // slower: stale holders lock rows before they are refused
 	checkBefore = design{newNaiveWork, 25}
 )
 
-// least is how many writes a cell of that length makes at the least. A short one
-// shows little, and must not fail on a busy machine.
+// least returns the minimum number of writes for a run of the given length. It is low for short
+// runs, so that they pass on a busy machine.
 func (d design) least(length time.Duration) int64 {
 	return 50 + int64(d.rate*max(0, length.Seconds()-10))
 }
@@ -120,14 +119,13 @@ type cell struct {
 	pool    *pgxpool.Pool
 	lock    *toyLock
 	work    work
-	least   int64        // writes
-	values  atomic.Int64 // every value is written once
+	least   int64        // the minimum number of writes
+	values  atomic.Int64 // the source of unique values to write
 	writes  atomic.Int64
 	refused atomic.Int64
 }
 
-// enough reports whether the cell shows something: on a busy machine that may take
-// longer than planned.
+// enough reports whether the run has had enough writes and refusals to be meaningful.
 func (c *cell) enough() bool { return c.writes.Load() >= c.least && c.refused.Load() >= 10 }
 
 func stress(t *testing.T, level pgx.TxIsoLevel, lock *toyLock, d time.Duration, how design) verdict {
@@ -160,8 +158,8 @@ func stress(t *testing.T, level pgx.TxIsoLevel, lock *toyLock, d time.Duration, 
 	return got
 }
 
-// tenure is one acquisition: claim, read, and a few writes, with pauses
-// anywhere. It ends at the first error.
+// tenure acquires a lock, claims, reads, and writes a few times, with random pauses in between. It
+// stops at the first error.
 func (c *cell) tenure(ctx context.Context) {
 	resource := stressResources[rand.IntN(len(stressResources))]
 	f, ok := c.lock.acquire(resource)
@@ -185,7 +183,7 @@ func (c *cell) tenure(ctx context.Context) {
 			return
 		}
 		c.writes.Add(1)
-		saw = wrote // the holder remembers, and does not read again
+		saw = wrote // the next write relies on this value, without a new read
 	}
 }
 
@@ -211,7 +209,7 @@ const (
 	journalSQL = "insert into journal values ($1, $2::bigint, $3, $4::bigint, $5::bigint)"
 )
 
-// fencedWork goes through the Store, each time by another method.
+// fencedWork reads and writes through randomly chosen methods of the Store.
 type fencedWork struct{ s *postgres.Store }
 
 func newFencedWork(tb testing.TB, pool *pgxpool.Pool) work {
@@ -248,8 +246,8 @@ func (w fencedWork) write(ctx context.Context, f fencedstore.Fence, saw, wrote i
 	})
 }
 
-// lateWork guards its transactions by their last statement: what a stale holder
-// did is rolled back then.
+// lateWork calls the guard last in each transaction, so a stale holder's writes run and are
+// then rolled back.
 type lateWork struct {
 	fencedWork
 	pool *pgxpool.Pool
@@ -284,8 +282,7 @@ func (w lateWork) write(ctx context.Context, f fencedstore.Fence, saw, wrote int
 	})
 }
 
-// naiveWork asks for the mark in the transaction that writes, and compares in
-// the program.
+// naiveWork reads the mark without a lock, and compares it in Go before it writes.
 type naiveWork struct{ pool *pgxpool.Pool }
 
 var errNaiveStale = errors.New("stale")

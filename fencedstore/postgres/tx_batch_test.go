@@ -53,7 +53,7 @@ func TestBatchRunsItsCallbacksInOrder(t *testing.T) {
 	var seen []string
 	b := &pgx.Batch{}
 	b.Queue(pgtest.UpsertSQL, []byte("k"), []byte("v")).Exec(func(tag tag) error { seen = append(seen, tag.String()); return nil })
-	b.Queue("select 1") // without one
+	b.Queue("select 1") // has no callback
 	b.Queue("select generate_series(1, 3)").Query(func(rows pgx.Rows) error {
 		ns, err := pgx.CollectRows(rows, pgx.RowTo[int])
 		seen = append(seen, fmt.Sprint(ns))
@@ -71,7 +71,7 @@ func TestBatchRunsItsCallbacksInOrder(t *testing.T) {
 		}
 		return nil
 	})
-	for range 2 { // a batch is left as it is
+	for range 2 { // SendBatch must leave the batch reusable
 		seen = nil
 		if err := s.SendBatch(t.Context(), f, b); err != nil {
 			t.Fatal(err)
@@ -145,7 +145,7 @@ func TestCallbackErrorSaysThatTheBatchIsCommitted(t *testing.T) {
 	}
 }
 
-// A callback may panic, as in pgx, and t.FailNow in it ends its goroutine.
+// A callback can exit by a panic, or by runtime.Goexit as in t.FailNow.
 func TestBatchWhoseCallbackDoesNotReturnGivesItsConnectionBack(t *testing.T) {
 	t.Parallel()
 	pool := pgtest.OpenPool(t, pgtest.Database(t), pgtest.MaxConns(1))
@@ -197,8 +197,8 @@ func TestServerErrorAfterACallbackErrorIsNoCommit(t *testing.T) {
 	}
 }
 
-// A value that cannot be sent is a mistake of the caller: nothing was sent, and
-// so the outcome is known.
+// An argument that cannot be encoded fails before anything is sent, so the error must not be
+// ErrUnknownOutcome.
 func TestUnsendableArgumentIsAPlainFailure(t *testing.T) {
 	t.Parallel()
 	url := pgtest.Database(t)

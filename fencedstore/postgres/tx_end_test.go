@@ -19,8 +19,8 @@ func (r rewriteTo) RewriteQuery(context.Context, *pgx.Conn, string, []any) (stri
 	return string(r), nil, nil
 }
 
-// waysToSend are all ways to get a text into a transaction. hidden says that its text
-// cannot be seen beforehand.
+// waysToSend lists all ways to run SQL in a transaction. hidden is true if the store cannot inspect
+// the SQL before it is sent.
 var waysToSend = map[string]struct {
 	hidden bool
 	send   func(ctx context.Context, tx pgx.Tx, sql string) error
@@ -58,7 +58,7 @@ func TestNoStatementOutlivesTheGuard(t *testing.T) {
 			key := name + ": " + sql
 			err := s.InTx(ctx, pgtest.Claim(t, s, key, 1), func(tx pgx.Tx) error {
 				_ = pgtest.Put(ctx, tx, "before "+key)
-				_ = way.send(ctx, tx, sql) // a careless caller goes on
+				_ = way.send(ctx, tx, sql) // a careless caller ignores the error
 				pgtest.Claim(t, s, key, 2)
 				_ = pgtest.Put(ctx, tx, key)
 				return nil
@@ -125,7 +125,7 @@ func TestTransactionCannotBeUsedAfterItsCallback(t *testing.T) {
 	}
 }
 
-// apart takes the transaction out of a batch, as a careless wrapper may.
+// apart is a faulty pool wrapper whose batch results do not return the batch's transaction.
 type apart struct {
 	*pgxpool.Pool
 	tx *pgx.Tx

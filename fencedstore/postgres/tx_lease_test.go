@@ -40,7 +40,7 @@ func TestRenewingHolderMayBeIdleForLongerThanItsLease(t *testing.T) {
 	}
 }
 
-// idleAtCommit notes under which idle timeout each COMMIT is sent.
+// idleAtCommit is a tracer that records idle_in_transaction_session_timeout at each COMMIT.
 type idleAtCommit struct{ timeouts []string }
 
 func (i *idleAtCommit) TraceQueryStart(ctx context.Context, conn *pgx.Conn, query pgx.TraceQueryStartData) context.Context {
@@ -57,12 +57,13 @@ func (i *idleAtCommit) TraceQueryStart(ctx context.Context, conn *pgx.Conn, quer
 
 func (*idleAtCommit) TraceQueryEnd(context.Context, *pgx.Conn, pgx.TraceQueryEndData) {}
 
-// A client that is paused right before COMMIT keeps nobody out for ever, whichever call
-// it is in. At serializable some calls begin a transaction that are one statement elsewhere.
+// Every transaction needs an idle timeout, or a client that pauses before COMMIT blocks others
+// forever. The test uses serializable, where more calls need an explicit transaction.
 func TestNoTransactionIsLeftOpenByAPausedClient(t *testing.T) {
 	t.Parallel()
 	admin := pgtest.OpenPool(t, pgtest.Database(t))
-	// what Take meets when somebody else has changed a job meanwhile
+	// The trigger simulates a serialization failure, so that Take retries in an
+	// explicit transaction.
 	pgtest.MustScript(t, admin, pgtest.JobsTableSQL+`; insert into jobs default values;
 		create function busy() returns trigger language plpgsql as $$ begin
 			if current_setting('transaction_isolation') <> 'read committed' and new.done_at is null then

@@ -47,11 +47,10 @@ func (f *fuse) RewriteQuery(ctx context.Context, _ *pgx.Conn, sql string, args [
 	return sql, args, nil
 }
 
-// panics says whether call does.
 func panics(call func()) bool { return testenv.PanicOf(call) != nil }
 
-// pgx calls code of the application's while it sends and reads: tracers, rewriters of
-// queries. Wherever that panics, the connection is given back, or closed.
+// pgx calls application code, such as tracers and query rewriters, during a request. If that code
+// panics, the connection must be released or closed.
 func TestPanicBelowACallLeaksNoConnection(t *testing.T) {
 	t.Parallel()
 	admin := pgtest.OpenPool(t, pgtest.Database(t))
@@ -89,7 +88,7 @@ func TestPanicBelowACallLeaksNoConnection(t *testing.T) {
 	}
 }
 
-// pgx panics for some of them, and has no result for others.
+// pgx panics on some empty statements, and returns no result for others.
 func TestTextWithoutAStatementIsRefusedBeforeAnythingIsSent(t *testing.T) {
 	t.Parallel()
 	s := pgtest.NewStore(t, pgtest.UnusedDB{TB: t}, nil)

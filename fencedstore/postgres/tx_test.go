@@ -65,7 +65,7 @@ func TestContextThatEndsInTheCallbackCommitsNothing(t *testing.T) {
 	err := s.InTx(ctx, f, func(tx pgx.Tx) error {
 		err := pgtest.Put(ctx, tx, "k")
 		cancel(lost)
-		return err // nil: it did not notice
+		return err // nil, as the callback has not noticed the cancellation
 	})
 	if !errors.Is(err, lost) || !errors.Is(err, context.Canceled) || errors.Is(err, fencedstore.ErrUnknownOutcome) {
 		t.Errorf("got %v, want the context's error and its cause", err)
@@ -150,8 +150,7 @@ func TestSavepointsKeepTheGuard(t *testing.T) {
 	}
 }
 
-// The successor's claim gets through while the holder is still paused: the
-// server ends the transaction that it left open.
+// The idle timeout ends the paused holder's open transaction, so the successor's claim succeeds.
 func TestPausedHolderIsEndedByTheServer(t *testing.T) {
 	t.Parallel()
 	s, pool := pgtest.SetUp(t)
@@ -177,8 +176,7 @@ func TestPausedHolderIsEndedByTheServer(t *testing.T) {
 	}
 }
 
-// The guard in SQL, all in one batch, so that nothing is idle for long enough to
-// be ended.
+// Each case runs as one batch, so that a very short idle timeout cannot end the session.
 func TestGuardLowersTheIdleTimeoutAndNeverRaisesIt(t *testing.T) {
 	t.Parallel()
 	pool := pgtest.OpenPool(t, pgtest.Database(t), pgtest.MaxConns(1))
@@ -192,7 +190,7 @@ func TestGuardLowersTheIdleTimeoutAndNeverRaisesIt(t *testing.T) {
 		{"0", 1500, "1500ms"},
 		{"0", 30_000, "30s"},
 		{"0", nil, "0"},
-		{"0", 0, "1ms"}, // and not for ever
+		{"0", 0, "1ms"}, // a timeout of 0 would mean no limit
 		{"0", -5, "1ms"},
 		{"0", int64(1) << 40, "2147483647ms"},
 		{"7ms", 8, "7ms"},
@@ -222,7 +220,7 @@ func TestDeadlineBoundsTheIdleTimeout(t *testing.T) {
 	t.Parallel()
 	s, pool := pgtest.SetUp(t)
 	f := pgtest.Claim(t, s, "r", 1)
-	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second) // below the default of 30
+	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second) // below the default IdleTimeout of 30s
 	defer cancel()
 	const query = "select extract(epoch from current_setting('idle_in_transaction_session_timeout')::interval)::float8"
 	check := func(what string) func(tx pgx.Tx) error {
@@ -249,7 +247,7 @@ func TestDeadlineBoundsTheIdleTimeout(t *testing.T) {
 	}
 }
 
-// Each way to end leaves the server session as it was.
+// However a call ends, the session's settings must be unchanged afterwards.
 func TestSettingsEndWithTheTransaction(t *testing.T) {
 	t.Parallel()
 	pool := pgtest.OpenPool(t, pgtest.Database(t), pgtest.MaxConns(1), pgtest.Setting("synchronous_commit", "off"))
@@ -288,8 +286,8 @@ func TestSettingsEndWithTheTransaction(t *testing.T) {
 	}
 }
 
-// A guard at repeatable read waits for a claim and then sees the world before
-// it. It must be told that it is stale, not that it should try again.
+// A guard waits for a claim, which its older snapshot does not show. The caller must get ErrStale,
+// and no serialization failure.
 func TestGuardWithAnOldSnapshotIsToldTheVerdict(t *testing.T) {
 	t.Parallel()
 	url := pgtest.Database(t)
@@ -319,7 +317,7 @@ func TestGuardWithAnOldSnapshotIsToldTheVerdict(t *testing.T) {
 	}
 }
 
-// The caller's own serialization failures are not repeated: its code has run.
+// InTxOptions must not retry a serialization failure once the callback has run.
 func TestSerializationFailureOfTheCallbackIsReturned(t *testing.T) {
 	t.Parallel()
 	s, pool := pgtest.SetUp(t)

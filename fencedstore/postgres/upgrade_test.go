@@ -25,14 +25,14 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// testdata has the statements of each release. Here they and those of today use
-// one database with the schema of today, as after a migration while old processes run.
+// testdata holds the SQL that each past release sends. These tests run that SQL and the current
+// code on the current schema, as in a rolling upgrade.
 //
-// Statements and functions may change. What a release has sent may not: leave its folder
-// alone, and if a test fails now, give the schema a new function beside the old one
-// (docs/internals/formats.md, which also says how to add a release).
+// Never edit a release's folder. If a test fails, add a new SQL function to the schema and keep the
+// old one. docs/internals/formats.md has the details, and says how to add a release.
 
-// TestFreeze makes a folder of testdata if it is told to. One that exists is never changed.
+// TestFreeze writes the current SQL to testdata/$FENCED_TEST_FREEZE if that variable is set. It
+// never overwrites a folder.
 func TestFreeze(t *testing.T) {
 	t.Parallel()
 	version := os.Getenv("FENCED_TEST_FREEZE")
@@ -50,8 +50,8 @@ func TestFreeze(t *testing.T) {
 	}
 }
 
-// sent returns the statements that need something of the schema. Those for rows are for the table
-// account, its key id and its column balance.
+// sent returns the current statements that depend on the schema, by name. The row statements use
+// the table account, with the key id and the column balance.
 func sent() map[string]string {
 	var f fencedstore.Fence
 	guard := func(fences, optional int) []pgsql.Statement {
@@ -80,14 +80,14 @@ func sent() map[string]string {
 	return texts
 }
 
-// release claims and works as one release does. Both return its refusals as errors of
-// fencedstore.
+// release is the client of one version of fenced. Both methods report refusals as
+// fencedstore errors.
 type release interface {
 	claim(ctx context.Context, f fencedstore.Fence) error
 	work(ctx context.Context, f fencedstore.Fence, fn func(tx pgx.Tx) error) error
 }
 
-// today is the code as it is.
+// today implements release with the current code.
 type today struct{ *postgres.Store }
 
 func (r today) claim(ctx context.Context, f fencedstore.Fence) error { return r.Claim(ctx, f) }
@@ -96,13 +96,13 @@ func (r today) work(ctx context.Context, f fencedstore.Fence, fn func(tx pgx.Tx)
 	return r.InTx(ctx, f, fn)
 }
 
-// frozen is a past release. It uses nothing that may change: arguments, SQLSTATEs and
-// details are written out.
+// frozen replays the SQL of a past release. It hard-codes arguments, SQLSTATEs and error details,
+// so that changes to the current code cannot affect it.
 type frozen struct {
 	testing.TB
 	*pgxpool.Pool
 	texts testenv.Release
-	guard string // the statement that it guards with
+	guard string // the name of the guard statement to use
 }
 
 func (r frozen) text(name string) string {
@@ -212,7 +212,8 @@ func excludeHolders(t *testing.T, texts testenv.Release) {
 	}
 }
 
-// refuses checks that a release is told why it may not work, when next is the newest.
+// refuses checks that r accepts the newest fence, next, and returns the right error for a stale,
+// reused or unclaimed fence.
 func refuses(t *testing.T, what string, r release, old, next fencedstore.Fence) {
 	t.Helper()
 	for _, err := range []error{r.claim(t.Context(), old), r.work(t.Context(), old, pgtest.Noop)} {
@@ -334,7 +335,7 @@ func shareOnce(t *testing.T, texts testenv.Release) {
 	}
 }
 
-// What operators call, and what a process asks when it starts.
+// This covers the administrative statements and the startup check.
 func TestOtherStatementsOfEachReleaseWork(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)
@@ -374,7 +375,7 @@ func runOtherStatements(t *testing.T, texts testenv.Release) {
 	needed := []string{"version", "claim", "guard", "guard_many", "holders"}
 	if texts.Number == 1 {
 		old.scan("check", nil, &role, &readOnly, &schema, &usage, &functions, &executable)
-	} else { // lines in place of arrays
+	} else { // releases after the first read the function names as text
 		var all, granted string
 		old.scan("check", nil, &role, &readOnly, &schema, &usage, &all, &granted)
 		functions, executable = strings.Fields(all), strings.Fields(granted)
@@ -387,7 +388,7 @@ func runOtherStatements(t *testing.T, texts testenv.Release) {
 	}
 }
 
-// decode runs a statement that returns JSON.
+// decode runs the named statement, and unmarshals its JSON output into result.
 func (r frozen) decode(name string, result any, args ...any) {
 	r.Helper()
 	var text string
@@ -487,7 +488,8 @@ func seeAndEvict(t *testing.T, texts testenv.Release) {
 	refuses(t, "after a takeover", today{s}, first, next)
 }
 
-// The release's DO block depends on the SQLSTATEs of fencedstore.guard, and on one of its messages.
+// The DO block that past releases send depends on the SQLSTATEs of fencedstore.guard and on one of
+// its error messages, so these must not change.
 func TestOptionalGuardOfEachReleaseSkipsOnlyUnclaimedFences(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)
@@ -507,7 +509,7 @@ func guardOptional(t *testing.T, texts testenv.Release, block string) {
 	s, pool := pgtest.SetUp(t)
 	old := frozen{t, pool, texts, ""}
 	var raised int64
-	old.scan("raise", []any{10}, &raised) // leaves a floor
+	old.scan("raise", []any{10}, &raised) // fences up to 10 are now stale for all resources
 	inner, outer := pgtest.Claim(t, s, "inner", 20), pgtest.Claim(t, s, "outer", 20)
 	for name, c := range map[string]struct {
 		required, optional fencedstore.Fence
@@ -543,7 +545,7 @@ func lookUpClaims(t *testing.T, texts testenv.Release) {
 	t.Helper()
 	s, pool := pgtest.SetUp(t)
 	old := frozen{t, pool, texts, ""}
-	old.scan("raise", []any{10}, nil) // leaves a floor
+	old.scan("raise", []any{10}, nil) // fences up to 10 are now stale for all resources
 	claimed := pgtest.Claim(t, s, "r", 20)
 	stale := pgtest.NewFence("r", 19)
 	unclaimed := pgtest.NewFence("r", 21)

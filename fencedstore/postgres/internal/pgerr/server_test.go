@@ -15,8 +15,8 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgtest"
 )
 
-// A locker takes its next fence above the mark that a refusal names. What is not
-// a fence ID is not a mark.
+// A Locker picks its next fence above StaleError.Newest, so a malformed detail must
+// leave Newest at 0.
 func TestRefusalWithAStrangeDetailNamesNoMark(t *testing.T) {
 	t.Parallel()
 	f := pgtest.NewFence("r", 5)
@@ -92,7 +92,7 @@ func TestServersErrorsAreSortedByWhatTheyMean(t *testing.T) {
 	}
 }
 
-// pqError is the shape of lib/pq's error.
+// pqError imitates lib/pq's error type.
 type pqError struct{ code, detail string }
 
 func (e pqError) Error() string    { return "pq: " + e.code }

@@ -15,7 +15,7 @@ func ender(sql string) (command string, unterminated bool) {
 	return text.Find(anyKind), text.Unterminated
 }
 
-// enders are texts and what they begin a statement with that may end a transaction.
+// enders maps SQL to the keywords in it that may end a transaction, or to "" if there are none.
 var enders = map[string]string{
 	"":                            "",
 	" ; ;":                        "",
@@ -33,7 +33,7 @@ var enders = map[string]string{
 	"release s":                   "RELEASE",
 	"call work()":                 "CALL",
 	"do $$begin end$$":            "DO",
-	"do$$begin end$$":             "", // one word, and an error
+	"do$$begin end$$":             "", // scans as one identifier, so it is a syntax error
 	"do 'begin end'":              "DO",
 	"prepare transaction 'x'":     "PREPARE TRANSACTION",
 	"prepare/**/TRANSACTION 'x'":  "PREPARE TRANSACTION",
@@ -81,7 +81,7 @@ var enders = map[string]string{
 	"copy kv from stdin": "COPY",
 	"COPY kv (key) FROM STDIN WITH (FORMAT csv)": "COPY",
 	"copy (select key from kv) to stdout":        "COPY",
-	"copy kv to stdin":                           "COPY", // the server takes either word
+	"copy kv to stdin":                           "COPY", // Postgres treats STDIN and STDOUT alike
 	"copy binary kv from stdout":                 "COPY",
 	"select 1; copy kv to/**/stdout":             "COPY",
 	"copy kv from '/stdin'":                      "",
