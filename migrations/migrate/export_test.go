@@ -1,4 +1,4 @@
 package migrate
 
-// UpFiles is Up with other migrations.
+// UpFiles is like Up, but takes the migration files as an argument.
 var UpFiles = up

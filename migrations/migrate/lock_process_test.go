@@ -19,11 +19,11 @@ func TestMain(m *testing.M) {
 
 type migratorConfig struct {
 	URL   string
-	Slow  bool // stays in the first step for a while
-	Gated bool // waits until the test lets all go at once
+	Slow  bool // runs a migration that sleeps for five seconds
+	Gated bool // waits until the test releases all processes at once
 }
 
-// migratorRole migrates, and sends the number of steps that it applied.
+// migratorRole is a child process that migrates, and reports the number of steps that it applied.
 var migratorRole = testenv.Role[migratorConfig]{Name: "migrator", Run: func(t *testing.T, c migratorConfig, parent *testenv.Parent) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), within)
@@ -50,8 +50,7 @@ func TestTenProcessesMigrateAnEmptyDatabaseAtOnce(t *testing.T) {
 	migrateTogether(t, testenv.Database(t))
 }
 
-// Here goose's version table is there already, so that its creation does not
-// keep the processes apart.
+// goose's version table already exists here, so its creation does not serialize the processes.
 func TestTenProcessesMigrateAnOldDatabaseAtOnce(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)

@@ -22,12 +22,12 @@ func withSetting(tb testing.TB, text, name, value string) string {
 	}
 	q := u.Query()
 	q.Set(name, value)
-	u.RawQuery = strings.ReplaceAll(q.Encode(), "+", "%20") // a plus is no space to pgx
+	u.RawQuery = strings.ReplaceAll(q.Encode(), "+", "%20") // pgx does not decode "+" as a space
 	return u.String()
 }
 
-// Behind a pooler that gives every transaction another server session, the lock
-// ends with its step, also when the migrator is killed inside it.
+// A transaction pooler may use another session for each transaction. So the migration lock must end
+// with each step's transaction, even if the migrator is killed.
 func TestNoLockIsLeftBehindATransactionPooler(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
@@ -63,7 +63,8 @@ func TestNoLockIsLeftBehindATransactionPooler(t *testing.T) {
 	}
 }
 
-// Who waits for the lock has no transaction open that others would wait for.
+// A migrator that waits for the lock must keep no transaction open, because that
+// could block others.
 func TestWaitingHoldsNothing(t *testing.T) {
 	t.Parallel()
 	direct := testenv.Database(t)
@@ -113,8 +114,8 @@ func TestStepThatCannotLockIsRefused(t *testing.T) {
 	}
 }
 
-// A step asks, under the lock, what was applied. With the snapshot of a higher level it
-// would see what was there before it got the lock, and run again what another has applied.
+// After it has the lock, a step checks which migrations were applied. Above read committed, its
+// snapshot would predate the lock, and it could apply a migration twice.
 func TestStepsRunAtReadCommittedAndAreNotLeftIdle(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct{ name, value, want string }{
@@ -135,7 +136,7 @@ func TestStepsRunAtReadCommittedAndAreNotLeftIdle(t *testing.T) {
 	}
 }
 
-// A wait inside the server would keep a transaction open, and LockTimeout would not end it.
+// Blocking on the lock in the server would keep a transaction open, and ignore LockTimeout.
 func TestRecordingInstalledVersionsPollsForTheLock(t *testing.T) {
 	t.Parallel()
 	address := testenv.Database(t)
@@ -170,7 +171,8 @@ func TestRecordingInstalledVersionsPollsForTheLock(t *testing.T) {
 	}
 }
 
-// With a snapshot from before the lock, two processes would both record the same versions.
+// At repeatable read the snapshot would predate the lock, so two processes could record
+// the same versions.
 func TestInstalledVersionsAreRecordedAtReadCommitted(t *testing.T) {
 	t.Parallel()
 	address := withSetting(t, testenv.Database(t), "default_transaction_isolation", "repeatable read")

@@ -28,14 +28,14 @@ func client(t *testing.T, program, url, stdin string, args ...string) string {
 	return string(out)
 }
 
-// dump leaves out the random key of psql's \restrict.
+// dump returns the output of pg_dump without the \restrict lines, which contain a random key.
 func dump(t *testing.T, url string, args ...string) string {
 	t.Helper()
 	return regexp.MustCompile(`(?m)^\\(un)?restrict .*`).ReplaceAllString(client(t, "pg_dump", url, "", args...), "")
 }
 
-// localDatabases makes databases on a server of pg_dump's version. Their default
-// privileges would give every new table away.
+// localDatabases starts a server of pg_dump's version, and returns a function that creates
+// databases there. Their default privileges grant every new table to the role app.
 func localDatabases(t *testing.T) func() string {
 	t.Helper()
 	server := testenv.NewPostgres(t)
@@ -99,7 +99,8 @@ func TestUpContinuesWhereAnotherToolStopped(t *testing.T) {
 	newDatabase := localDatabases(t)
 	reference := newDatabase()
 	all := len(mustUp(t, reference))
-	schema := []string{"--schema-only", "--exclude-table", migrations.TableName + "*"} // which differs between versions of goose
+	// Exclude the version table, which differs between releases of goose.
+	schema := []string{"--schema-only", "--exclude-table", migrations.TableName + "*"}
 	for name, c := range map[string]struct {
 		script  string
 		pending int

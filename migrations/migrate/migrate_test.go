@@ -75,7 +75,7 @@ func down(tb testing.TB, db *sql.DB) {
 	}
 }
 
-// step is a migration file with nothing to undo.
+// step returns a migration file that runs sql, and has an empty Down section.
 func step(sql string) *fstest.MapFile {
 	return &fstest.MapFile{Data: []byte("-- +goose Up\n" + sql + "\n-- +goose Down\n")}
 }
@@ -89,7 +89,7 @@ func sqlFiles(tb testing.TB) []string {
 	return names
 }
 
-// withMore is the real migrations and some after them.
+// withMore returns the real migration files plus those in more.
 func withMore(tb testing.TB, more fstest.MapFS) fstest.MapFS {
 	tb.Helper()
 	files := fstest.MapFS{}
@@ -199,7 +199,7 @@ func TestLockIsFreedOnItsOwnConnectionUnderLoad(t *testing.T) {
 	defer load.Wait()
 	defer cancel()
 	files := fstest.MapFS{}
-	for i := 1; i <= 200; i++ { // every round has something to do, so takes the lock
+	for i := 1; i <= 200; i++ { // each round adds a migration, so that Up takes the lock
 		files[fmt.Sprintf("%05d_round.sql", i)] = step("SELECT 1;")
 		if steps, err := migrate.UpFiles(t.Context(), db, files); err != nil || len(steps) != 1 {
 			t.Fatalf("round %d: %v, %v", i, steps, err)
@@ -268,7 +268,6 @@ func TestDownLeavesProtectedTablesUnprotected(t *testing.T) {
 	}
 }
 
-// What an application was granted before an upgrade is still enough after it.
 func TestUpgradeKeepsGrantsAndMarks(t *testing.T) {
 	t.Parallel()
 	db := open(t, testenv.Database(t))
@@ -301,7 +300,7 @@ func TestUpgradeKeepsGrantsAndMarks(t *testing.T) {
 	}
 }
 
-// forget_scratch refuses every caller that may not claim.
+// The grant to PUBLIC is safe, because forget_scratch refuses callers that have no right to claim.
 func TestOnlyForgetScratchIsGrantedToPublic(t *testing.T) {
 	t.Parallel()
 	db := open(t, testenv.Database(t))
@@ -338,8 +337,8 @@ func TestMissingArgumentIsAnError(t *testing.T) {
 	}
 }
 
-// outdatedCache makes to_regnamespace miss the schema in a plain query. The server's own function
-// does so for a moment after another session has committed the schema.
+// outdatedCache simulates a stale catalog cache: it makes to_regnamespace miss the schema in a
+// plain SELECT. Postgres does so briefly after another session has created the schema.
 const outdatedCache = `CREATE FUNCTION public.to_regnamespace(text) RETURNS regnamespace LANGUAGE sql
 	AS $$ SELECT pg_catalog.to_regnamespace($1) WHERE current_query() NOT LIKE 'SELECT%' $$`
 

@@ -86,10 +86,12 @@ func TestInstalledVersionsAreRecordedWithPreparedStatements(t *testing.T) {
 	}
 }
 
-// Test drivers such as go-txdb run all of a handle's statements in one transaction.
+// Up must work inside an open transaction, because test drivers such as go-txdb run all
+// statements in one.
 func TestInstalledVersionsAreRecordedInsideATransaction(t *testing.T) {
 	t.Parallel()
-	// The connector also hides ResetSession, in which pgx would discard the open transaction.
+	// openPreparing's connector hides ResetSession, in which pgx would discard the
+	// open transaction.
 	db := openPreparing(t)
 	db.SetMaxOpenConns(1)
 	const recorded = "SELECT count(*) FROM fencedstore.goose_version"

@@ -13,8 +13,8 @@ import (
 	"github.com/fenced-go/fenced/migrations/migrate"
 )
 
-// newRole makes a role that may create schemas in the database at link, and returns the
-// link with which it logs in.
+// newRole creates a role that may create schemas in the database at the URL link, and returns a URL
+// that logs in as that role.
 func newRole(tb testing.TB, link, name string) string {
 	tb.Helper()
 	u, err := url.Parse(link)
@@ -22,7 +22,7 @@ func newRole(tb testing.TB, link, name string) string {
 		tb.Fatal(err)
 	}
 	database := strings.TrimPrefix(u.Path, "/")
-	name += " " + database // roles are the server's, and the server is shared
+	name += " " + database // makes the name unique on the shared server
 	quoted := `"` + name + `"`
 	admin := open(tb, link)
 	mustExec(tb, admin, fmt.Sprintf("CREATE ROLE %s LOGIN PASSWORD 'x'; GRANT CREATE ON DATABASE %q TO %s", quoted, database, quoted))
@@ -43,7 +43,7 @@ func mustExec(tb testing.TB, db *sql.DB, text string) {
 	}
 }
 
-// Clouds name roles after people and services.
+// Cloud providers name roles after users and service accounts, so the names may need quoting.
 func TestRoleOfAnyNameMigrates(t *testing.T) {
 	t.Parallel()
 	for _, name := range []string{"Deploy", "sa@project.iam"} {
@@ -54,8 +54,8 @@ func TestRoleOfAnyNameMigrates(t *testing.T) {
 	}
 }
 
-// Whoever may create a schema could prepare this one: with functions of its own and a
-// version table that says that nothing is left to do, or that runs code when it is read.
+// Another role could create the schema first, with its own functions. Its version table could also
+// report all migrations as applied, or run code when it is read.
 func TestSchemaOfAnotherRoleIsRefused(t *testing.T) {
 	t.Parallel()
 	const lie = "CREATE TABLE fencedstore.goose_version (id int, version_id bigint, is_applied boolean, tstamp timestamp);" +
@@ -77,13 +77,15 @@ func TestSchemaOfAnotherRoleIsRefused(t *testing.T) {
 		if up == nil || !strings.Contains(up.Error(), c.want) {
 			t.Errorf("%s: got %v, want that it %s", name, up, c.want)
 		}
-		if _, err := migrate.Status(t.Context(), admin); (err == nil) != (name == "schema") { // which only says what is there
+		// Status accepts a schema of another owner, but not a suspicious version table.
+		if _, err := migrate.Status(t.Context(), admin); (err == nil) != (name == "schema") {
 			t.Errorf("%s: status: %v", name, err)
 		}
 	}
 }
 
-// pg_repack adds a trigger and drops it again. The catalogue's flags stay set until a VACUUM.
+// pg_repack adds a trigger and drops it again, but relhastriggers stays set until a VACUUM. That
+// leftover flag must not get the table refused.
 func TestVersionTableIsRefusedOnlyForWhatItHasNow(t *testing.T) {
 	t.Parallel()
 	for what, create := range map[string]string{

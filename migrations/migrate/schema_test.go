@@ -29,7 +29,7 @@ func TestUpRefusesVersionsThatWereOnlyRecorded(t *testing.T) {
 		if want := fmt.Sprintf("migration %d is recorded but not applied", installed+1); !strings.Contains(fmt.Sprint(err), want) {
 			t.Errorf("got %v, want that %s", err, want)
 		}
-		server.Do(t, name, migrations.UpSQL()) // the error's advice
+		server.Do(t, name, migrations.UpSQL()) // the remedy that the error recommends
 		mustUp(t, server.DirectURL(name))
 	}
 }

@@ -53,7 +53,7 @@ func open(t *testing.T, dsn string) *sql.DB {
 	return db
 }
 
-// wantUp checks Status, Up, and both again.
+// wantUp checks the results of Status and Up, and then that a second round finds nothing pending.
 func wantUp(ctx context.Context, t *testing.T, db *sql.DB, pending bool) {
 	t.Helper()
 	for _, pending := range []bool{pending, false} {
