@@ -10,7 +10,7 @@ import (
 	"testing"
 )
 
-// limitChange matches the one constant that may change, and only upwards.
+// limitChange matches apidiff's report that MaxResources has changed. That constant may be raised.
 var limitChange = regexp.MustCompile(`^- \./fencedlock\.MaxResources: value changed from (\d+) to (\d+)$`)
 
 func isRaisedLimit(change string) bool {
@@ -23,10 +23,10 @@ func isRaisedLimit(change string) bool {
 	return errFrom == nil && errTo == nil && to > from
 }
 
-// apidiff is the path of that tool.
+// apidiff is the path of the apidiff executable.
 type apidiff string
 
-// export writes the API of the module in the folder sub of tree, and returns the file.
+// export writes the API of the module in tree/sub to a file, and returns the file's path.
 func (a apidiff) export(t *testing.T, tree, sub string) string {
 	t.Helper()
 	file := filepath.Join(t.TempDir(), "api")
@@ -34,7 +34,8 @@ func (a apidiff) export(t *testing.T, tree, sub string) string {
 	return file
 }
 
-// breaks returns the incompatible changes between two exports. apidiff exits with 0 either way.
+// breaks returns the incompatible changes between two API files. It reads apidiff's output, because
+// the exit code is 0 even if there are some.
 func (a apidiff) breaks(t *testing.T, oldAPI, newAPI string) string {
 	t.Helper()
 	changes := strings.Split(run(t, ".", string(a), "-m", "-incompatible", oldAPI, newAPI), "\n")
@@ -55,7 +56,8 @@ func (r release) modules(t *testing.T) []string {
 
 func TestAPIIsCompatibleWithEachRelease(t *testing.T) {
 	tool := apidiff(run(t, ".", "go", "tool", "-n", "apidiff"))
-	t.Setenv("GOFLAGS", run(t, ".", "go", "env", "GOFLAGS")+" -trimpath") // all checkouts share the build cache
+	// With -trimpath, all checkouts share the build cache.
+	t.Setenv("GOFLAGS", run(t, ".", "go", "env", "GOFLAGS")+" -trimpath")
 	today := make(map[string]string)
 	for _, r := range releases {
 		for _, sub := range r.modules(t) {
@@ -66,10 +68,11 @@ func TestAPIIsCompatibleWithEachRelease(t *testing.T) {
 	}
 	eachRelease(t, "go.mod", func(t *testing.T, r release) {
 		t.Helper()
-		dir := t.TempDir() // this test changes the files
+		dir := t.TempDir() // a private clone, because this test changes files
 		r.cloneTo(t, dir)
 		for _, sub := range r.modules(t) {
-			// The check must be able to fail: this function is the only break that it may find.
+			// To prove that the check can fail, add a function to the old API. Its removal must be
+			// the only incompatible change.
 			pkg := sub
 			if sub == "." {
 				pkg = "migrations"

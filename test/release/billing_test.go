@@ -37,7 +37,7 @@ func copyBillingService(t *testing.T) (program string) {
 	return build(t, dir, "billingd", "./cmd/billingd")
 }
 
-// mailProvider fails its first request, and never answers its p.
+// mailProvider is a fake email API. It fails the first request, and never answers the third.
 type mailProvider struct {
 	mu       sync.Mutex
 	requests []string
@@ -62,7 +62,8 @@ func (p *mailProvider) seen() []string {
 	return slices.Clone(p.requests)
 }
 
-// checkRequests compares the requests with the outbox, which is sent in any order.
+// checkRequests checks that the provider got every email in the outbox, in any order, and a retry
+// of the last.
 func (p *mailProvider) checkRequests(t *testing.T, pg *testenv.Postgres, db string) {
 	t.Helper()
 	var want []string
@@ -108,7 +109,8 @@ func TestBillingServiceRunsInAnEmptyModule(t *testing.T) {
 	testenv.Eventually(t, within, "the outbox is empty", func() bool { return len(pg.Do(t, db, "SELECT 1 FROM outbox WHERE sent_at IS NULL")) == 0 })
 	awaitStatus(t, "http://"+port.Addr()+"/healthz", http.StatusOK)
 	redis.Proxy.Cut()
-	awaitStatus(t, "http://"+port.Addr()+"/healthz", http.StatusServiceUnavailable) // long before read_timeout
+	// The health check must fail long before the Redis client's read_timeout of one hour.
+	awaitStatus(t, "http://"+port.Addr()+"/healthz", http.StatusServiceUnavailable)
 	redis.Proxy.Heal()
 	terminate(t, second)
 
@@ -125,7 +127,8 @@ func TestBillingServiceRunsInAnEmptyModule(t *testing.T) {
 	checkSecondSignal(t, redis, pg, db, start)
 }
 
-// checkSecondSignal holds up the shutdown with a locked account, and wants a second signal to end it.
+// checkSecondSignal blocks the graceful shutdown with a row lock, and checks that a second SIGTERM
+// kills the service.
 func checkSecondSignal(t *testing.T, redis *testenv.Redis, pg *testenv.Postgres, db string, start func(...string) *testenv.Process) {
 	t.Helper()
 	const within = time.Minute
@@ -133,7 +136,7 @@ func checkSecondSignal(t *testing.T, redis *testenv.Redis, pg *testenv.Postgres,
 	check(t, err)
 	defer func() { _ = conn.Close(t.Context()) }()
 	pg.Do(t, db, "DELETE FROM invoices")
-	// The trigger waits for the account beyond the service's lock_timeout.
+	// The trigger makes the INSERT wait for the row lock, regardless of the service's lock_timeout.
 	pg.Do(t, db, `CREATE FUNCTION wait() RETURNS trigger LANGUAGE plpgsql SET lock_timeout = 0
 		AS 'BEGIN PERFORM FROM accounts FOR UPDATE; RETURN NEW; END';
 		CREATE TRIGGER wait BEFORE INSERT ON invoices FOR EACH ROW EXECUTE FUNCTION wait()`)
@@ -161,7 +164,8 @@ func wantFailedStart(t *testing.T, p *testenv.Process, says string) {
 	}
 }
 
-// terminateHolder terminates a service that is sending emails, and wants it to release their lock.
+// terminateHolder sends SIGTERM to a service that holds the outbox lock, and checks that it
+// releases the lock.
 func terminateHolder(t *testing.T, p *testenv.Process, redis *testenv.Redis) {
 	t.Helper()
 	const lock = "fenced:{billing/outbox}:lock"

@@ -33,7 +33,7 @@ func TestMakeIgnoresAWorkspaceAboveTheClone(t *testing.T) {
 	}
 }
 
-// overlayFlag returns a flag that makes go build read other texts in place of some files.
+// overlayFlag returns a "go build -overlay" flag that replaces the contents of the given files.
 func overlayFlag(t *testing.T, textsByPath map[string]string) string {
 	t.Helper()
 	dir := t.TempDir()
@@ -49,7 +49,7 @@ func overlayFlag(t *testing.T, textsByPath map[string]string) string {
 	return "-overlay=" + filepath.Join(dir, "overlay.json")
 }
 
-// embeddedFilesWithCRLF returns the converted text of each file that the root module embeds.
+// embeddedFilesWithCRLF returns each file that the root module embeds, converted to CRLF.
 func embeddedFilesWithCRLF(t *testing.T) map[string]string {
 	t.Helper()
 	paths := run(t, root, "go", "list", "-f", `{{range .EmbedFiles}}{{$.Dir}}/{{println .}}{{end}}`, "./...")
@@ -62,7 +62,8 @@ func embeddedFilesWithCRLF(t *testing.T) map[string]string {
 	return texts
 }
 
-// contendForALock runs two jobs. The first ends only when the second is in the queue.
+// contendForALock is a script that runs two jobs under one lock. The first ends only once the
+// second is waiting.
 const contendForALock = `set -e
 await() { for _ in {1..600}; do eval "$1" && return; sleep 0.05; done; return 1; }
 export -f await
@@ -75,7 +76,8 @@ touch queued
 wait $first
 wait $!`
 
-// Our .gitattributes does not reach a user's vendor folder.
+// Git may convert embedded files to CRLF in a user's vendor folder, where our .gitattributes does
+// not apply.
 func TestBuildWithConvertedLineEndsWorks(t *testing.T) {
 	fenced := build(t, root, "fenced", overlayFlag(t, embeddedFilesWithCRLF(t)), "./cmd/fenced")
 	postgres := testenv.SharedPostgres(t)
@@ -113,7 +115,7 @@ func TestBuildWithConvertedLineEndsWorks(t *testing.T) {
 	})
 }
 
-// Migration tools keep a checksum of the script. A new migration may only add to it.
+// Migration tools keep a checksum of the exported SQL, so a new release may only append to it.
 func TestExportedSQLBeginsWithThatOfTheLastRelease(t *testing.T) {
 	old := releases[len(releases)-1].program(t, "./cmd/fenced")
 	for dialect, today := range map[string]string{"postgres": migrations.UpSQL(), "mysql": mysqlmigrations.UpSQL()} {

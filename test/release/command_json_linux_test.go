@@ -12,11 +12,11 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// queries print JSON, and change nothing.
+// queries are the read-only commands whose JSON output is compared between versions.
 var queries = []struct {
 	line string
 	code int
-	// mayGrow allows more lines than the release prints.
+	// mayGrow allows the current version to print more lines than the release.
 	mayGrow bool
 	// since is the number of the first release that has the query.
 	since int
@@ -36,17 +36,19 @@ var queries = []struct {
 	{line: `fenced runs daily --json --max-age 1h`, code: 1, since: 4},
 }
 
-// unshownFields are only looked up in today's source. The first is stored but never printed, and
-// the others need a takeover or an outage.
+// unshownFields are JSON fields that no command here prints, so the test only looks for them in the
+// source. The first is never printed, and the others need a takeover or an outage.
 var unshownFields = []string{"kill_after_ms", "took_ms", "enough_ttl_ms"}
 
-// compareJSON lets both commands describe the same servers. old is the command of r.
+// compareJSON checks that the current binary (today) prints all JSON fields that the binary of
+// release r (old) prints.
 func compareJSON(t *testing.T, r release, old, today string) {
 	t.Helper()
 	s := newShell(t, testenv.NewPostgres(t, "-c", "max_prepared_transactions=1"))
 	s.run(t, old, `fenced run kept --keep-for 1h -- true`, 0)
 	s.run(t, old, `fenced run prepared -- bash -c 'sql "begin; select fencedstore.enter(\$\$$FENCED_FENCE\$\$); prepare transaction \$\$p\$\$"'`, 0)
-	defer s.run(t, old, `sql "rollback prepared 'p'"`, 0) // or the database cannot be dropped
+	// A prepared transaction would prevent dropping the database.
+	defer s.run(t, old, `sql "rollback prepared 'p'"`, 0)
 	if r.number >= 4 {
 		s.run(t, old, `fenced run daily --once monday -- false`, 1)
 		s.run(t, old, `fenced run daily --once tuesday -- true`, 0)
@@ -82,7 +84,8 @@ func compareJSON(t *testing.T, r release, old, today string) {
 	}
 }
 
-// decodeLines returns the objects of text, sorted by name because list has no order.
+// decodeLines parses one JSON object per line. It sorts them by name, because "fenced list" is
+// unordered.
 func decodeLines(t *testing.T, text string) (objects []any) {
 	t.Helper()
 	var all []map[string]any
@@ -104,11 +107,11 @@ func decodeLines(t *testing.T, text string) (objects []any) {
 	return objects
 }
 
-// comparison records the fields that it has compared.
+// comparison compares JSON values, and records the field names that it has seen.
 type comparison struct{ seen map[string]bool }
 
-// keeps reports whether got says all that the release said before and after it. Objects and
-// lists may gain entries, prose may be reworded, and a time must lie between the release's two.
+// keeps reports whether got is compatible with the release's output, sampled before and after got.
+// Objects and lists may gain entries, prose may change, and durations must lie between the samples.
 func (c comparison) keeps(field string, got, before, after any) bool {
 	c.seen[field] = true
 	switch before := before.(type) {

@@ -55,11 +55,11 @@ func TestCommandOfEachReleaseIsKept(t *testing.T) {
 
 var (
 	helpCommands = regexp.MustCompile(`(?s)Available Commands:\n(.*?)\n\n`)
-	helpWrap     = regexp.MustCompile(`\n {10,}`) // continues the description of a flag
+	helpWrap     = regexp.MustCompile(`\n {10,}`) // a line break inside a flag's description
 	helpFlag     = regexp.MustCompile(`(?m)^ +(?:-(\w), )?--([\w-]+)( \S+)?  .*?(?:\(default (.*)\))?$`)
 )
 
-// flag is what scripts rely on. The description may change.
+// flag has the properties of a command-line flag that scripts rely on.
 type flag struct {
 	short, byDefault string
 	hasValue         bool
@@ -82,7 +82,7 @@ func parseCommands(help string) (names []string) {
 	return names
 }
 
-// compareFlags compares the help of a command, and of all commands below it.
+// compareFlags checks that a command and its subcommands still have all flags of the old binary.
 func compareFlags(t *testing.T, old, today string, command []string) {
 	t.Helper()
 	args := append(slices.Clone(command), "--help")
@@ -95,7 +95,7 @@ func compareFlags(t *testing.T, old, today string, command []string) {
 	for name, want := range oldFlags {
 		got, exists := newFlags[name]
 		if want.short == "" {
-			got.short = "" // it may gain one
+			got.short = "" // a flag may gain a short form
 		}
 		if !exists || got != want {
 			t.Errorf("fenced %v --%s: exists: %v, got %+v, want %+v", command, name, exists, got, want)
@@ -104,14 +104,14 @@ func compareFlags(t *testing.T, old, today string, command []string) {
 	for _, name := range commands {
 		if !slices.Contains(parseCommands(newHelp), name) {
 			t.Errorf("fenced %v has lost the command %s", command, name)
-		} else if name != "completion" && name != "help" { // cobra's own
+		} else if name != "completion" && name != "help" { // cobra generates these two
 			compareFlags(t, old, today, append(slices.Clone(command), name))
 		}
 	}
 }
 
-// shell runs command lines on servers of its own. The database has today's schema, and the
-// table t, which the resource job protects.
+// shell runs command lines against a Redis and a database of its own. The database has the current
+// schema, and a table "t" that is protected by the lock "job".
 type shell struct {
 	redis *testenv.Redis
 	env   []string
@@ -127,7 +127,7 @@ func newShell(t *testing.T, server *testenv.Postgres) shell {
 	}}
 }
 
-// command returns line as a command, in which fenced is the given program.
+// command returns a bash command that runs line, with the given fenced binary first in PATH.
 func (s shell) command(t *testing.T, fenced, line string) *exec.Cmd {
 	t.Helper()
 	cmd := exec.CommandContext(t.Context(), "bash", "-c", line)
@@ -135,7 +135,7 @@ func (s shell) command(t *testing.T, fenced, line string) *exec.Cmd {
 	return cmd
 }
 
-// run returns the standard output of line, and ends the test on another exit code than wantCode.
+// run returns the standard output of line, and fails the test unless the exit code is wantCode.
 func (s shell) run(t *testing.T, fenced, line string, wantCode int) string {
 	t.Helper()
 	var stderr strings.Builder
@@ -148,14 +148,15 @@ func (s shell) run(t *testing.T, fenced, line string, wantCode int) string {
 	return strings.TrimSpace(string(out))
 }
 
-// shellStep is a command line, its exit code, and a regular expression for its whole standard output.
+// shellStep is a command line, its expected exit code, and a regexp for its whole standard output.
 type shellStep struct {
 	line   string
 	code   int
 	output string
 }
 
-// steps run in order, with the command of each release and with today's.
+// steps must give the same results with each released binary and the current one. They run in
+// order.
 var steps = []shellStep{
 	{`fenced --version`, 0, `fenced version \S+`},
 	{`fenced completion bash`, 0, `.*__start_fenced.*`},
@@ -166,7 +167,7 @@ var steps = []shellStep{
 	{`export FENCED_POSTGRES=$EMPTY_DB; fenced migrate up --json && fenced check >/dev/null`, 0, `.*"version":6,[^\n]*"applied".*`},
 	{`fenced migrate sql`, 0, `.*CREATE FUNCTION fencedstore\.marks.*`},
 
-	// The exit codes of run.
+	// The exit codes of "fenced run".
 	{`fenced run job -- sh -c 'echo out; exit 7'`, 7, `out`},
 	{`fenced run job -- sh -c 'kill -TERM $$'`, 143, ``},
 	{`fenced run job -- env -u FENCED_FENCES fenced run job --no-wait -- echo ran`, 75, ``},
@@ -180,7 +181,7 @@ var steps = []shellStep{
 	{`touch plain; fenced run job -- ./plain`, 126, ``},
 	{`fenced run job -- ./missing`, 127, ``},
 
-	// The child's environment. PGOPTIONS must pass the triggers of today's schema.
+	// The environment of the job. Its PGOPTIONS must satisfy the triggers of the current schema.
 	{`fenced run 'a b' -- sh -c 'echo $FENCED_FENCE | sed "s/^$FENCED_FENCE_ID:/ID:/"'`, 0, `ID:[^:]+:a%20b`},
 	{`fenced run a -- fenced run b -- printenv FENCED_FENCES`, 0, `\d+:[^:]+:a \d+:[^:]+:b`},
 	{`fenced run job -- fenced run $'a b\\\n' -- bash -c 'sql "insert into t values (1) returning v"'`, 0, `1`},
@@ -189,7 +190,7 @@ var steps = []shellStep{
 	{`fenced run job --no-pgoptions -- bash -c 'sql "insert into t values (1)"'`, 1, ``},
 	{`PGOPTIONS=$(fenced run job -- printenv PGOPTIONS); fenced run job -- true; export PGOPTIONS; sql "insert into t values (1)"`, 1, ``},
 
-	// The options of a lock, and the commands of operators.
+	// Lock options, and commands for operators.
 	{`fenced run job --ttl 10m --label me -- fenced status job --json`, 0, `.*"holder":"me".*"ttl_ms":[56]\d{5},.*`},
 	{`fenced run kept --prefix p: --keep-for 1h -- true; fenced list --json; FENCED_PREFIX=p: fenced list --json`, 0, `\{"name":"kept","state":"kept"[^\n]*"ttl_ms":3\d{6},[^\n]*`},
 	{`fenced list --prefix p: --json --watch --interval 100ms | head -n 3`, 0, `\{[^\n]*\n\n\{[^\n]*`},

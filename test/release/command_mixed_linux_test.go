@@ -12,7 +12,8 @@ import (
 	"github.com/fenced-go/fenced/migrations/mysql/migrate"
 )
 
-// lastRunSteps show the records ended, failed and started, with the fields that r knows. They run as mixedSteps do.
+// lastRunSteps checks that "fenced status" shows a run of the other version that ended, failed to
+// start or was killed. See mixedSteps for $OTHER.
 func lastRunSteps(r release) []shellStep {
 	var host, inPostgres string
 	if r.number >= 4 {
@@ -33,10 +34,10 @@ func lastRunSteps(r release) []shellStep {
 	}
 }
 
-// mixedSteps have what the command offers since 0.3.0. They run twice: either of fenced and $OTHER
-// is the command of a release, and the other is $TODAY.
+// mixedSteps test the features of 0.3.0 across versions. They run twice: with "fenced" as the
+// release and $OTHER as the current binary, and the reverse. $TODAY is always the current binary.
 var mixedSteps = []shellStep{
-	// The records once and stop.
+	// Each version must understand the other's Redis records for --once and for stopping a job.
 	{`$OTHER run 'a/b c' --once 'k/1 %' -- echo first; fenced run 'a/b c' --once 'k/1 %' -- echo second`, 0, `first`},
 	{`export FENCED_POSTGRES=; $OTHER run 'a/b c' --once 'k/2 %' -- echo first; fenced run 'a/b c' --once 'k/2 %' -- echo second`, 0, `first`},
 	{`$OTHER run mixed --once k -- echo first; FENCED_POSTGRES= $TODAY run mixed --once k -- echo second`, 0, `first`},
@@ -60,9 +61,10 @@ var mixedSteps = []shellStep{
 	},
 }
 
-// mixedStepsSince4 have what 0.4.0 has added. They run as mixedSteps do.
+// mixedStepsSince4 are like mixedSteps, for the features added in 0.4.0.
 var mixedStepsSince4 = []shellStep{
-	// The second run replaces the copies started and ended, so only tried/ has the failure.
+	// The second run overwrites the "started" and "ended" records, so the first run's failure must
+	// be read from its "tried/KEY" record.
 	{`$OTHER run daily --label me --once 'k/1 %' -- sh -c 'exit 3'`, 3, ``},
 	{`$OTHER run daily --label me --once k2 -- true`, 0, ``},
 	{
@@ -72,16 +74,18 @@ var mixedStepsSince4 = []shellStep{
 	},
 	{`fenced runs daily --max-age 1h >/dev/null`, 1, ``},
 
-	// A host without Postgres skips a key that is done, and refuses a key that only Postgres can judge.
+	// Without Postgres, a --once key that succeeded is skipped. A key that failed is refused,
+	// because only Postgres knows whether its job committed.
 	{`FENCED_POSTGRES= fenced run daily --once k2 -- echo again`, 0, ``},
 	{`FENCED_POSTGRES= fenced run daily --once 'k/1 %' -- echo again`, 125, ``},
 	{`fenced run daily --once 'k/1 %' -- echo again && $OTHER runs daily --max-age 1h >/dev/null`, 0, `again`},
 
-	// Runs without --once have the empty key. The last run replaces their copies.
+	// Runs without --once are recorded under the empty key, and must stay listed after a later run.
 	{`$OTHER run keyless -- true; $OTHER run keyless -- sh -c 'exit 4'; $OTHER run keyless --once k -- sh -c 'exit 5'`, 5, ``},
 	{`fenced runs keyless --json`, 0, `.*"last_success":\{[^}]*"done":true[^}]*\},.*"failures":\[\{[^}]*"exit_code":4,[^}]*\},\{[^}]*"exit_code":5,.*`},
 
-	// A job records its own success under FENCED_ONCE_KEY, and then fails.
+	// A job that records its success in Postgres under FENCED_ONCE_KEY, and then fails, must not
+	// rerun.
 	{`fenced run 'a/b c' --once 'k/3 %' -- printenv FENCED_ONCE_KEY`, 0, `run/a%2Fb%20c/once/k%2F3%20%25`},
 	{`$OTHER run 'a/b c' --once 'k/4 %' -- bash -c 'sql "select fencedstore.once(\$\$$FENCED_ONCE_KEY\$\$)"; exit 3'`, 3, `t`},
 	{`fenced run 'a/b c' --once 'k/4 %' -- echo again`, 0, ``},
@@ -92,14 +96,15 @@ var mixedStepsSince4 = []shellStep{
 	{`fenced grants app --for nobody`, 1, ``},
 }
 
-// mixedStepsSince5 have what 0.5.0 has added. They run as mixedSteps do.
+// mixedStepsSince5 are like mixedSteps, for the features added in 0.5.0.
 var mixedStepsSince5 = []shellStep{
-	// JSON cannot tell these keys apart, so only the name of the record has them.
+	// Both keys are invalid UTF-8 and look the same in JSON. Only their Redis keys tell them apart.
 	{`export FENCED_POSTGRES=; $OTHER run bytes --once $'\xff' -- echo first; fenced run bytes --once $'\xff' -- echo second`, 0, `first`},
 	{`FENCED_POSTGRES= fenced run bytes --once $'\xfe' -- echo other`, 0, `other`},
 }
 
-// mysqlSteps run on today's tables, while today's code has a guarded transaction on the resource held.
+// mysqlSteps run on the current MySQL schema, while the test keeps a guarded transaction open on
+// the resource "held".
 var mysqlSteps = []shellStep{
 	{`fenced migrate up >/dev/null && fenced migrate status --json`, 0, `\{"version":1,"file":"00001_fences.sql","state":"applied"\}.*`},
 	{`fenced migrate sql`, 0, `.*CREATE TABLE IF NOT EXISTS fenced_marks.*`},
@@ -114,7 +119,7 @@ var mysqlSteps = []shellStep{
 	{`$OTHER raise --to 4000000000000000 --yes >/dev/null; fenced run held -- printenv FENCED_FENCE_ID`, 0, `4000000\d{9}`},
 }
 
-// triggerSteps have the protected tables of 0.5.0. They run after mysqlSteps, and mysql is the server's client.
+// triggerSteps test the protected MySQL tables that 0.5.0 added. They run after mysqlSteps.
 var triggerSteps = []shellStep{
 	{`mysql -e 'CREATE TABLE orders (id int); CREATE TABLE stock (n int)'`, 0, ``},
 	{`$OTHER triggers orders order/ --by id | mysql && $OTHER triggers stock inventory | mysql`, 0, ``},
@@ -124,7 +129,8 @@ var triggerSteps = []shellStep{
 	{`mysql -e "` + admit("order/7") + `INSERT INTO orders VALUES (7)"`, 0, ``},
 	{`mysql -e "` + admit("order/7") + `INSERT INTO orders VALUES (8)" 2>&1`, 1, refusal},
 
-	// The script stops before it drops its stand-ins. The next script replaces all six triggers.
+	// Simulate an interrupted script, which leaves its temporary *_next triggers behind. The other
+	// version's script must replace all six triggers.
 	{`$OTHER triggers stock inventory | grep -v '^DROP .*_next' | mysql; fenced check --json`, 1, `.*` + tableFinding("critical", "stock") + `.*`},
 	{`fenced triggers stock depot | mysql && $OTHER check --json`, 0, `.*` + tableFinding("notice", "stock") + `.*`},
 	{`mysql -e "` + admit("inventory") + `DELETE FROM stock" 2>&1`, 1, refusal},
@@ -137,37 +143,39 @@ var triggerSteps = []shellStep{
 	{`fenced triggers stock`, 1, ``},
 }
 
-// refusal matches the client's output for a write that a trigger refuses.
+// refusal matches the mysql client's output when a trigger refuses a write.
 const refusal = `.*\(ZF004\).*`
 
-// tableFinding matches the finding of fenced check for a protected table.
+// tableFinding returns a pattern for the output of "fenced check" about a protected table.
 func tableFinding(severity, table string) string {
 	return `\{"severity":"` + severity + `","name":"tables","server":"MySQL","text":"[^"]*\b` + table + `\b`
 }
 
-// admit returns the manual's statement that lets a script write to the tables of a resource.
+// admit returns the SQL, from the manual, that lets a session write to the tables that resource
+// protects.
 func admit(resource string) string {
 	return `DO GET_LOCK(CONCAT('fenced:', LEFT(SHA2(CONCAT(HEX(DATABASE()), ':', '` + resource + `'), 256), 32), ':', CONNECTION_ID()), 0); `
 }
 
-// nestedSteps pass FENCED_FENCES from $OTHER to fenced.
+// nestedSteps check that a nested "fenced run" understands FENCED_FENCES from the other version.
 var nestedSteps = []shellStep{
 	{`$OTHER run 'a b' -- fenced run c -- $OTHER run d -- printenv FENCED_FENCES`, 0, `\d+:[^: ]+:a%20b \d+:[^: ]+:c \d+:[^: ]+:d`},
 
-	// An inner run that missed the outer fence would find the lock held, and exit with 75.
+	// The innermost run must see that an outer run holds the lock (exit 125), not just find it held
+	// (75).
 	{`$OTHER run 'a b' -- $OTHER run c -- fenced run 'a b' --no-wait -- echo ran`, 125, ``},
 
-	// Only the inner run sets PGOPTIONS, and the table needs the outer fence.
+	// Only the inner run sets PGOPTIONS, so it must include the outer fence, which the table needs.
 	{`$OTHER run job --no-pgoptions -- fenced run inner -- bash -c 'sql "insert into t values (1) returning v"'`, 0, `1`},
 }
 
-// runNestedSteps runs the command of a release around today's, and the reverse.
+// runNestedSteps runs the current binary as a job of the old one, and the reverse.
 func runNestedSteps(t *testing.T, old, today string) {
 	t.Helper()
 	s := newShell(t, testenv.SharedPostgres(t))
 	nest := func(t *testing.T, outer, inner string) {
 		t.Helper()
-		s.env = append(s.env, "OTHER="+outer) // the last value counts
+		s.env = append(s.env, "OTHER="+outer) // overrides any earlier OTHER
 		s.runAll(t, inner, nestedSteps)
 	}
 	t.Run("the release around today", func(t *testing.T) { nest(t, old, today) })
@@ -212,7 +220,7 @@ func runMixedSteps(t *testing.T, r release, other, fenced, today string) {
 	}
 }
 
-// isInMixedSteps reports whether a step expects the JSON field name.
+// isInMixedSteps reports whether the expected output of any step has the given JSON field.
 func isInMixedSteps(r release, name string) bool {
 	all := slices.Concat(lastRunSteps(r), mixedSteps, mysqlSteps)
 	return slices.ContainsFunc(all, func(s shellStep) bool { return strings.Contains(s.output, `"`+name+`":`) })

@@ -42,7 +42,8 @@ func checkMySQL(t *testing.T, w writer) {
 		t.Errorf("got %d, %v, want only the release's guarded increment", n, err)
 	}
 
-	// The release claims and guards on the migrated tables. Its named lock tells whom to evict.
+	// The current code must be able to evict the release's guarded transaction, which it finds by
+	// its MySQL named lock.
 	resource := fences["stock"].Resource
 	connection := w.start(t, "guard-mysql", dsn, resource).awaitID(t)
 	if got, err := store.Evict(ctx, resource); !slices.Equal(got, []int64{connection}) {

@@ -14,15 +14,15 @@ import (
 	"github.com/fenced-go/fenced/migrations/mysql/migrate"
 )
 
-// tableWrites fire each trigger of both tables. Accepted or refused, they leave a row with the id 7.
+// tableWrites fire every trigger of both tables. A row with id 7 always remains for the next round.
 var tableWrites = []string{
 	"UPDATE stock SET n = n + 1", "INSERT INTO stock VALUES (7, 0)", "DELETE FROM stock LIMIT 1",
 	"UPDATE orders SET n = n + 1", "INSERT INTO orders VALUES (7, 0)", "DELETE FROM orders LIMIT 1",
 }
 
-// tableUser is a release or today's code, at a database with the tables stock and orders.
+// tableUser operates on the tables stock and orders, through either a release or the current code.
 type tableUser interface {
-	// protect gives stock to the resource prefix+"7", and each row of orders to prefix and its id.
+	// protect assigns stock to the resource prefix+"7", and each row of orders to prefix+id.
 	protect(t *testing.T, prefix string)
 	unprotect(t *testing.T)
 	// write runs tableWrites under f, which may be nil, and returns "accepted" or "refused" for each.
@@ -87,7 +87,7 @@ func (u todaysTableUser) write(t *testing.T, f *fencedstore.Fence) (outcomes []s
 	return outcomes
 }
 
-// checkTriggers lets today's code use the tables that the release has protected, and the reverse.
+// checkTriggers checks that the current code works with the release's triggers, and the reverse.
 func checkTriggers(t *testing.T, w writer) {
 	t.Helper()
 	dsn := testenv.MySQLDatabase(t)
@@ -103,7 +103,8 @@ func checkTriggers(t *testing.T, w writer) {
 	t.Run("the release after today", func(t *testing.T) { checkTriggersOf(t, db, today, old) })
 }
 
-// checkTriggersOf lets user write to the tables that owner has protected, protect them again, and unprotect them.
+// checkTriggersOf checks that user can write to, re-protect and unprotect tables that owner has
+// protected.
 func checkTriggersOf(t *testing.T, db *sql.DB, owner, user tableUser) {
 	t.Helper()
 	for _, table := range []string{"stock", "orders"} {
@@ -134,7 +135,8 @@ func checkTriggersOf(t *testing.T, db *sql.DB, owner, user tableUser) {
 		}
 	}
 	both := []triggers.Table{{Name: "orders"}, {Name: "stock"}}
-	firstPrefix := t.Name() + `/{ü}: 100% \` // a trigger has it in hexadecimal
+	// Triggers embed the prefix in hexadecimal, so special characters must work.
+	firstPrefix := t.Name() + `/{ü}: 100% \`
 	secondPrefix := t.Name() + "/"
 	first := claim(firstPrefix)
 	second := claim(secondPrefix)

@@ -69,7 +69,8 @@ func checkExemptInserts(t *testing.T, pool *pgxpool.Pool, store *postgres.Store)
 	wantUnguarded(t, pool, "UPDATE signup SET n = 8")
 }
 
-// checkScratchMark checks that forgetting the mark of the release's rehearsal leaves the floor alone.
+// checkScratchMark checks that deleting the mark left by "fenced rehearse" does not raise the
+// floor, the ID that new claims must exceed.
 func checkScratchMark(t *testing.T, store *postgres.Store, forgotten fencedstore.Fence) {
 	t.Helper()
 	if n, err := store.Forget(t.Context(), time.Hour, nil); n != 1 {
@@ -104,8 +105,8 @@ func checkProtection(t *testing.T, pool *pgxpool.Pool, store *postgres.Store, fe
 	})
 }
 
-// schemaSQL defines each object that the migrations create. The functions rows_by_… come
-// from ProtectBy instead.
+// schemaSQL lists the definitions of all objects that the migrations create. It skips the rows_by_*
+// functions, which ProtectBy creates.
 const schemaSQL = `
 SELECT concat(pg_get_functiondef(oid), proacl) FROM pg_proc
  WHERE pronamespace = 'fencedstore'::regnamespace AND proname NOT LIKE 'rows\_by\_%'

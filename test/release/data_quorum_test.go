@@ -14,7 +14,8 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// checkQuorum reads the lock, the waiter and the list of members that the release leaves at three nodes.
+// checkQuorum checks that the current code understands the lock, waiter and member list that the
+// release leaves on three Redis nodes.
 func checkQuorum(t *testing.T, w writer) {
 	t.Helper()
 	ctx := t.Context()
@@ -33,7 +34,8 @@ func checkQuorum(t *testing.T, w writer) {
 	waiter := w.start(t, "hold", list, "r")
 	awaitKey(t, members, "fenced:{r}:waiters")
 	awaitKey(t, members, "fenced:quorums")
-	checkRegistration(t, nodes[1:], addrs[:3]) // before today's code registers the same members
+	// Check this before the current code registers the same members.
+	checkRegistration(t, nodes[1:], addrs[:3])
 
 	holder.Kill(t)
 	waiter.Pause(t)
@@ -52,8 +54,9 @@ func checkQuorum(t *testing.T, w writer) {
 	wantRising(t, id, waiter.finish(t))
 }
 
-// checkUsedTicket has one node with a ticket that the release has used, and one node that is down.
-// Only the key :passed of the third node shows that the ticket may be removed.
+// checkUsedTicket checks that a leftover hand-over ticket does not block a quorum. One node still
+// has the used ticket, and one is down. Only the third node's ":passed" key proves that the ticket
+// was used.
 func checkUsedTicket(t *testing.T, w writer) {
 	t.Helper()
 	servers := []*testenv.Redis{testenv.NewRedis(t), testenv.NewRedis(t), testenv.NewRedis(t)}
@@ -75,7 +78,7 @@ func checkUsedTicket(t *testing.T, w writer) {
 	wantRising(t, receiver.ID, lock.Fence().ID)
 }
 
-// checkRegistration checks that a quorum of other nodes warns of the quorum at addrs.
+// checkRegistration checks that a quorum on nodes warns that it overlaps the quorum at addrs.
 func checkRegistration(t *testing.T, nodes []redis.UniversalClient, addrs []string) {
 	t.Helper()
 	report, err := newQuorum(t, nodes).Check(t.Context())

@@ -13,7 +13,7 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// dyingClient cancels a call in place of its completion of the key "index".
+// dyingClient simulates a writer that crashes just before it completes the upload of "index".
 type dyingClient struct {
 	*s3.Client
 
@@ -28,8 +28,9 @@ func (c dyingClient) CompleteMultipartUpload(ctx context.Context, in *s3.Complet
 	return c.Client.CompleteMultipartUpload(ctx, in, opts...)
 }
 
-// checkUnfinishedPublish checks that the release does not claim past a committed upload. A release
-// that knows the register finishes the upload. An older one works again once today's code has done so.
+// checkUnfinishedPublish runs the release after a crashed writer has left a committed upload
+// unfinished. A release that knows register format 4 must finish the upload. An older one must fail
+// until the current code has finished it.
 func checkUnfinishedPublish(t *testing.T, w writer) {
 	t.Helper()
 	server := testenv.NewS3(t)

@@ -33,7 +33,8 @@ func checkS3(t *testing.T, w writer) {
 	client := newS3Client(server)
 	store, err := s3compat.Open(t.Context(), client, server.Bucket, nil)
 	check(t, err)
-	// Version 4 lasts only while a Publish is unfinished; see checkReleasedPublish.
+	// Test register formats 1 to 3. checkReleasedPublish covers format 4, which exists only during
+	// a Publish.
 	for i, entries := range []int{3, 6500, 6500}[:min(w.register, 3)] {
 		version := strconv.Itoa(i + 1)
 		key := "fenced/tenant%2F%7B%C3%BC%7D%3A%20100%25%20%5C" + version + "/register"
@@ -48,12 +49,13 @@ func checkS3(t *testing.T, w writer) {
 		checkMark(t, store, fences["stale "+version], fences[version], func(f fencedstore.Fence) error {
 			return store.Put(t.Context(), f, "new", strings.NewReader("new"), nil)
 		})
-		checkObjects(t, store, fences[version], entries) // rewriting the register lost nothing
+		checkObjects(t, store, fences[version], entries) // the writes must not have lost any entry
 	}
 	checkReleaseOnLaterFormat(t, w, server, client, fences["2"])
 }
 
-// checkLineage checks that the fields origin and takeovers each keep GC from deleting a lost value.
+// checkLineage checks that the release's register fields "origin" and "takeovers" each stop GC from
+// deleting a value whose key was lost.
 func checkLineage(t *testing.T, w writer) {
 	t.Helper()
 	server := testenv.NewS3(t)
@@ -70,7 +72,8 @@ func checkLineage(t *testing.T, w writer) {
 	}
 }
 
-// checkDoubt checks that the field doubt outlasts a claim, and keeps GC from deleting a restored value.
+// checkDoubt checks that the release's register field "doubt" survives a claim, and stops GC from
+// deleting a restored value.
 func checkDoubt(t *testing.T, w writer) {
 	t.Helper()
 	ctx, server := t.Context(), testenv.NewS3(t)
@@ -87,8 +90,8 @@ func checkDoubt(t *testing.T, w writer) {
 	}
 }
 
-// checkLog collects the 300 objects that the release has dropped, more than a register lists.
-// Within their own tenure, only the log tells that they are garbage.
+// checkLog checks that GC deletes 300 objects that the release has dropped. They do not all fit
+// into the register, so GC must read the release's log.
 func checkLog(t *testing.T, client *s3.Client, bucket string, f fencedstore.Fence) {
 	t.Helper()
 	store, err := s3compat.Open(t.Context(), client, bucket, &s3compat.Options{Grace: -1})
@@ -98,8 +101,8 @@ func checkLog(t *testing.T, client *s3.Client, bucket string, f fencedstore.Fenc
 	}
 }
 
-// checkReleaseOnLaterFormat runs the release on a resource that was converted to format 3, and
-// again after MaxVersion has converted it back.
+// checkReleaseOnLaterFormat converts a register to format 3, and back to 2. The release must work
+// on a format that it knows, and otherwise fail without changing anything.
 func checkReleaseOnLaterFormat(t *testing.T, w writer, server *testenv.S3, client *s3.Client, written fencedstore.Fence) {
 	t.Helper()
 	f := fencedstore.Fence{Resource: written.Resource, ID: written.ID + 10, Holder: fencedstore.NewHolder()}

@@ -18,7 +18,7 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// countingClient counts the completions of uploads.
+// countingClient counts calls of CompleteMultipartUpload.
 type countingClient struct {
 	*s3.Client
 
@@ -31,7 +31,7 @@ func (c *countingClient) CompleteMultipartUpload(ctx context.Context, in *s3.Com
 	return c.Client.CompleteMultipartUpload(ctx, in, opts...)
 }
 
-// unfinishedWrites is a bucket in which a release has left a Publish in each state.
+// unfinishedWrites is a store on a bucket where a release has left Publish calls unfinished.
 type unfinishedWrites struct {
 	*s3compat.Store
 	client *countingClient
@@ -46,21 +46,24 @@ func openUnfinishedWrites(t *testing.T, server *testenv.S3) unfinishedWrites {
 	return unfinishedWrites{store, client, server.Bucket}
 }
 
-// checkReleasedPublish lets today's code take over the release's registers of version 4.
+// checkReleasedPublish checks that the current code can take over from a release that stopped at
+// each stage of a Publish.
 func checkReleasedPublish(t *testing.T, w writer) {
 	t.Helper()
 	server := testenv.NewS3(t)
 	fences := w.write(t, "s3-publish", server.DirectURL(), server.Bucket, server.AccessKey, server.SecretKey)
 	u := openUnfinishedWrites(t, server)
 
-	// This record has every field but withdrawn. A claim would wait for its object for minutes.
+	// Only check the fields of the aborted upload's record, because claiming would block for
+	// minutes.
 	u.checkRecordIsKept(t, fences["aborted"], []string{"conditional", "fence", "over", "parts", "size", "until", "upload", "write"})
 	u.checkTakeover(t, fences["announced"], "old", 0)
 	u.checkTakeover(t, fences["committed"], "new", 1)
-	u.checkTakeover(t, fences["completed"], "new", 0) // the metadata fenced-write shows that it is done
+	// The object's "fenced-write" metadata shows the claim that this upload is already complete.
+	u.checkTakeover(t, fences["completed"], "new", 0)
 }
 
-// checkRecordIsKept checks that a write of today's code loses no field of the release's record.
+// checkRecordIsKept checks that a Put preserves all fields of the release's pending-upload record.
 func (u unfinishedWrites) checkRecordIsKept(t *testing.T, f fencedstore.Fence, fields []string) {
 	t.Helper()
 	_, before := readRecord(t, u.client.Client, u.bucket, f.Resource)
@@ -79,7 +82,8 @@ func (u unfinishedWrites) checkRecordIsKept(t *testing.T, f fencedstore.Fence, f
 	}
 }
 
-// checkTakeover claims the next fence. That must end the write, and keep the resource's entries.
+// checkTakeover claims the next fence. The claim must complete or abort the pending upload, and
+// keep all entries.
 func (u unfinishedWrites) checkTakeover(t *testing.T, f fencedstore.Fence, wantContent string, wantCompletions int64) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
@@ -116,7 +120,8 @@ func wantNoUploads(t *testing.T, client *s3.Client, bucket, key string) {
 	}
 }
 
-// readRecord returns the version of a resource's register, and its record for the key of the same name.
+// readRecord returns the format version of a resource's register, and its pending-upload record.
+// name is both the resource and the object key.
 func readRecord(t *testing.T, client *s3.Client, bucket, name string) (version string, record map[string]any) {
 	t.Helper()
 	header, rest, _ := strings.Cut(readObject(t, client, bucket, "fenced/"+name+"/register"), "\n")

@@ -13,7 +13,7 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// refusedClient has the store refuse each completion of the key "index".
+// refusedClient makes S3 reject CompleteMultipartUpload for the key "index".
 type refusedClient struct {
 	*s3.Client
 
@@ -37,8 +37,9 @@ func (c refusedClient) AbortMultipartUpload(ctx context.Context, in *s3.AbortMul
 	return c.Client.AbortMultipartUpload(ctx, in, opts...)
 }
 
-// checkWithdrawnPublish lets a release that ignores the field withdrawn take over just before
-// today's writer aborts. The release completes the upload, so the writer must not report a refusal.
+// checkWithdrawnPublish lets a release take over just before the current code aborts an upload.
+// This release ignores the "withdrawn" flag and completes the upload, so Publish must report an
+// unknown outcome.
 func checkWithdrawnPublish(t *testing.T, w writer) {
 	t.Helper()
 	server := testenv.NewS3(t)
@@ -72,8 +73,8 @@ func checkWithdrawnPublish(t *testing.T, w writer) {
 	}
 }
 
-// checkWithdrawnByRelease lets today's code take over from a release that has died just before its
-// abort. The claim must abort the upload, and send no completion.
+// checkWithdrawnByRelease takes over from a release that crashed just before aborting its upload.
+// The claim must abort the upload, not complete it.
 func checkWithdrawnByRelease(t *testing.T, w writer) {
 	t.Helper()
 	server := testenv.NewS3(t)
@@ -84,8 +85,8 @@ func checkWithdrawnByRelease(t *testing.T, w writer) {
 	u.checkTakeover(t, f, "unfenced", 0)
 }
 
-// checkWithdrawnByToday lets a release that knows the field withdrawn take over just before today's
-// writer aborts. The release's process fails if its claim sends a completion.
+// checkWithdrawnByToday lets a release take over just before the current code aborts an upload.
+// This release knows the "withdrawn" flag, so it must not complete the upload.
 func checkWithdrawnByToday(t *testing.T, w writer) {
 	t.Helper()
 	server := testenv.NewS3(t)
@@ -110,8 +111,8 @@ func checkWithdrawnByToday(t *testing.T, w writer) {
 	}
 }
 
-// replaceIndex writes the key "index" without a fence. Otherwise a claim that has aborted the upload
-// would wait for its object for minutes.
+// replaceIndex overwrites the object "index" without a fence. Otherwise a claim that aborts the
+// upload would wait minutes for that object to change.
 func replaceIndex(t *testing.T, client *s3.Client, bucket string) {
 	t.Helper()
 	_, err := client.PutObject(t.Context(), &s3.PutObjectInput{Bucket: &bucket, Key: new("index"), Body: strings.NewReader("unfenced")})

@@ -16,7 +16,7 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// writer is testdata/writer, built against a release.
+// writer is the program testdata/writer, built against a release.
 type writer struct {
 	release
 	path string
@@ -24,7 +24,7 @@ type writer struct {
 
 func buildWriter(t *testing.T, r release) writer {
 	t.Helper()
-	dir := t.TempDir() // the shared checkout must not get the writer's source
+	dir := t.TempDir() // a private clone, because the writer's source is copied into it
 	r.cloneTo(t, dir)
 	check(t, os.CopyFS(filepath.Join(dir, "writer"), os.DirFS("testdata/writer")))
 	var tags []string
@@ -34,7 +34,7 @@ func buildWriter(t *testing.T, r release) writer {
 	return writer{r, build(t, dir, "writer", "-tags="+strings.Join(tags, ","), "./writer")}
 }
 
-// write fills a server and returns the fences used, parsed from the release's fence text.
+// write runs the writer, which stores test data, and returns the fences that it used.
 func (w writer) write(t *testing.T, args ...string) map[string]fencedstore.Fence {
 	t.Helper()
 	var fences map[string]fencedstore.Fence
@@ -42,7 +42,8 @@ func (w writer) write(t *testing.T, args ...string) map[string]fencedstore.Fence
 	return fences
 }
 
-// useS3 has the release list, collect garbage, claim and put with f. It returns each call's error as text.
+// useS3 makes the release call List, GC, Claim and Put with f. It returns each call's error as
+// text.
 func (w writer) useS3(t *testing.T, server *testenv.S3, f fencedstore.Fence) map[string]string {
 	t.Helper()
 	text, err := f.MarshalText()
@@ -92,8 +93,8 @@ func TestDataOfEachReleaseOpens(t *testing.T) {
 	})
 }
 
-// checkMark checks a mark left by the release: it refuses the stale fence, and accepts the
-// current one until a successor claims.
+// checkMark checks that the store honors a claim that the release made: it must refuse stale, and
+// accept current until a successor claims.
 func checkMark(t *testing.T, store fencedstore.Claimer, stale, current fencedstore.Fence, write func(fencedstore.Fence) error) {
 	t.Helper()
 	wantError(t, "claim of the stale fence", store.Claim(t.Context(), stale), fencedstore.ErrStale)
@@ -108,7 +109,8 @@ func checkMark(t *testing.T, store fencedstore.Claimer, stale, current fencedsto
 	wantError(t, "write after a successor's", write(current), fencedstore.ErrStale)
 }
 
-// checkFloor checks that the floor is the ID of a fence that the release has forgotten.
+// checkFloor checks that the store refuses a fence whose mark the release has deleted with Forget,
+// but accepts the next ID.
 func checkFloor(t *testing.T, store fencedstore.Claimer, forgotten fencedstore.Fence) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)

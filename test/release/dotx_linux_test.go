@@ -60,7 +60,7 @@ func TestDoTxSharesNamesWithReleasedHolders(t *testing.T) {
 	})
 }
 
-// openDoTx returns a store, and a function that calls fn inside a DoTx on the name job.
+// openDoTx returns a store, and a function that runs fn in DoTx under the lock "job".
 func openDoTx(t *testing.T, redisAddr, url string) (*postgres.Store, func(fn func() error) error) {
 	t.Helper()
 	pool, err := pgxpool.New(t.Context(), url)

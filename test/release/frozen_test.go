@@ -16,7 +16,8 @@ func TestReleasedTestdataIsFrozen(t *testing.T) {
 		found := false
 		for _, pkg := range []string{"fencedlock", "fencedstore/postgres", "fencedstore/redisstore"} {
 			dir, base := fmt.Sprint(pkg, "/testdata/v", r.number), r.commit
-			if !r.has(t, dir) { // it was made after the release, or nothing had changed
+			// The folder may have been added after the release. Compare with its first commit.
+			if !r.has(t, dir) {
 				base, _, _ = strings.Cut(run(t, root, "git", "log", "--reverse", "--format=%H", r.commit+"..", "--", dir), "\n")
 			}
 			if base == "" {
@@ -33,8 +34,8 @@ func TestReleasedTestdataIsFrozen(t *testing.T) {
 	}
 }
 
-// checkTextsAreInherited freezes the release's scripts and statements in a copy, and compares
-// them with the folders of earlier releases.
+// checkTextsAreInherited checks a release without a testdata folder: its Lua scripts and SQL must
+// equal those saved for earlier releases.
 func checkTextsAreInherited(t *testing.T, r release) {
 	t.Helper()
 	r.skipIfInBetween(t, releases)
@@ -61,7 +62,8 @@ func checkTextsAreInherited(t *testing.T, r release) {
 	}
 }
 
-// inheritedTexts returns the newest text of each name in the folders that earlier releases have in pkg.
+// inheritedTexts returns the latest version of each file that releases before r have in
+// pkg/testdata.
 func (r release) inheritedTexts(t *testing.T, pkg string) map[string]string {
 	t.Helper()
 	texts := make(map[string]string)
@@ -71,7 +73,7 @@ func (r release) inheritedTexts(t *testing.T, pkg string) map[string]string {
 	return texts
 }
 
-// readRedisStoreScripts returns the scripts of redisstore in a checkout, each after its prelude.
+// readRedisStoreScripts returns the Lua scripts of redisstore in dir, with prelude.lua prepended.
 func readRedisStoreScripts(t *testing.T, dir string) map[string]string {
 	t.Helper()
 	scripts := readTexts(t, filepath.Join(dir, "fencedstore/redisstore/*.lua"))
@@ -97,8 +99,9 @@ func readTexts(t *testing.T, pattern string) map[string]string {
 	return texts
 }
 
-// The newest release has the migrations of all. TestDataOfEachReleaseOpens compares the schemas of the others.
-// The pattern also matches migrations/mysql.
+// Comparing with the newest release is enough, because it contains all earlier migrations.
+// TestDataOfEachReleaseOpens checks the schemas of older releases. The git pattern also matches
+// migrations/mysql.
 func TestReleasedMigrationsAreFrozen(t *testing.T) {
 	newest := releases[len(releases)-1]
 	changed := run(t, root, "git", "diff", "--name-only", "--no-renames", "--diff-filter=a", newest.commit, "--", "migrations/*.sql")
@@ -112,8 +115,8 @@ func TestReleasedMigrationsAreFrozen(t *testing.T) {
 	}
 }
 
-// ownerRefusal matches the text with which the first migration refuses another role's schema. No later
-// migration could correct its advice, and nothing that the migration creates contains it.
+// ownerRefusal matches the first migration's error for a schema that another role owns. That
+// message may change: it is not stored in the database, and no later migration could correct it.
 var ownerRefusal = regexp.MustCompile(`(?s)RAISE EXCEPTION 'the schema fencedstore must belong to .*?';\n`)
 
 func withoutOwnerRefusal(migration string) string {

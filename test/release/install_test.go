@@ -39,7 +39,7 @@ func TestServiceKeepsItsVersions(t *testing.T) {
 
 			after := linkedModules(t, dir)
 			delete(after, module)
-			if pkg != "fencedlock" { // the others bring their driver
+			if pkg != "fencedlock" { // the other packages may add their driver's modules
 				maps.DeleteFunc(after, func(path, _ string) bool { _, had := before[path]; return !had })
 			}
 			if !maps.Equal(before, after) {
@@ -82,7 +82,7 @@ func TestServiceKeepsItsVersionsWithContrib(t *testing.T) {
 	}
 }
 
-// snapshot returns a clone whose branch main has the working tree, committed or not.
+// snapshot returns a clone whose main branch has the working tree, including uncommitted changes.
 func snapshot(t *testing.T) (clone string) {
 	t.Helper()
 	clone = filepath.Join(t.TempDir(), "fenced")
@@ -95,7 +95,7 @@ func snapshot(t *testing.T) (clone string) {
 	return clone
 }
 
-// publish makes the go command fetch the module from a snapshot.
+// publish makes the go command download fenced from a local clone of the working tree.
 func publish(t *testing.T) {
 	t.Helper()
 	config := t.TempDir()
@@ -103,7 +103,8 @@ func publish(t *testing.T) {
 	t.Setenv("GIT_CONFIG_GLOBAL", filepath.Join(config, "git"))
 	t.Setenv("GIT_ALLOW_PROTOCOL", "file")
 
-	// The snapshot stays out of the user's module cache, which only serves the dependencies.
+	// Use a temporary module cache, to keep this version out of the user's. The user's cache only
+	// acts as a proxy for dependencies.
 	downloads := filepath.Join(run(t, ".", "go", "env", "GOMODCACHE"), "cache", "download")
 	t.Setenv("GOPROXY", "file://"+downloads+","+run(t, ".", "go", "env", "GOPROXY"))
 	t.Setenv("GOMODCACHE", t.TempDir())
@@ -111,8 +112,8 @@ func publish(t *testing.T) {
 	t.Setenv("GONOSUMDB", module)
 }
 
-// The go command packs the module into a zip, as for a published one, and builds from that.
-// The subtests share one snapshot: each further one is a new version, which is compiled anew.
+// The go command builds from a module zip, as it does for a published module. The subtests share
+// one snapshot, because each new snapshot needs a full recompile.
 func TestInstallFromGit(t *testing.T) {
 	publish(t)
 	t.Run("billing", checkInstalledBilling)
@@ -124,7 +125,7 @@ func checkInstalledBilling(t *testing.T) {
 	redis, database := testenv.NewRedis(t), testenv.Database(t)
 	bin := t.TempDir()
 	t.Setenv("GOBIN", bin)
-	// -trimpath lets the build cache serve the next run, whose module cache is elsewhere.
+	// With -trimpath, later test runs can reuse the build cache despite their different GOMODCACHE.
 	run(t, bin, "go", "install", "-modcacherw", "-trimpath", module+"/examples/billing@main")
 
 	out := run(t, bin, "./billing", "-redis", "redis://"+redis.DirectAddr(), "-postgres", database)
@@ -133,8 +134,8 @@ func checkInstalledBilling(t *testing.T) {
 	}
 }
 
-// Importers ignore a module's replace directive, so the root version that it requires must exist
-// and be new enough.
+// checkInstalledContrib installs each contrib module. Importers ignore its replace directive, so
+// the version of fenced that it requires must exist and be new enough.
 func checkInstalledContrib(t *testing.T) {
 	files, err := filepath.Glob(root + "/contrib/*/go.mod")
 	if err != nil || len(files) == 0 {

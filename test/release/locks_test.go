@@ -15,7 +15,7 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// mixedFleet is one Redis, with a Locker of today and processes of a release.
+// mixedFleet is a current Locker that shares one Redis with processes of an older release.
 type mixedFleet struct {
 	*fencedlock.Locker
 	writer writer
@@ -35,7 +35,8 @@ func checkMixedLocks(t *testing.T, w writer) {
 	t.Run("slots", f.checkSlots)
 }
 
-// checkAcceptedTicket has a waiter from before the hand-over, and one from during it.
+// checkAcceptedTicket checks that the release's waiters stay queued during a hand-over, whether
+// they arrived before or during it.
 func (f mixedFleet) checkAcceptedTicket(t *testing.T) {
 	ctx := t.Context()
 	sender, err := f.TryAcquire(ctx, "accepted", nil)
@@ -103,7 +104,8 @@ func (f mixedFleet) checkSlots(t *testing.T) {
 		t.Errorf("got %s, want %s", got, slots[1])
 	}
 	wantRising(t, before, lock.Fence().ID)
-	wantRising(t, stays.finish(t), behind.finish(t)) // the place that was left holds nobody up
+	// AcquireAny has left the queue of slot 0, and must not block the waiter behind it.
+	wantRising(t, stays.finish(t), behind.finish(t))
 }
 
 func (f mixedFleet) awaitQueued(t *testing.T, resource string, n int) {
@@ -125,7 +127,7 @@ func (f mixedFleet) startHolder(t *testing.T, resource string) oldHolder {
 	return f.writer.start(t, "hold", f.rdb.Options().Addr, resource)
 }
 
-// start runs a command of the writer that prints an ID, and then waits for the end of its input.
+// start launches the writer with a subcommand that prints an ID and then runs until stdin closes.
 func (w writer) start(t *testing.T, args ...string) oldHolder {
 	t.Helper()
 	cmd := exec.CommandContext(t.Context(), w.path, args...)
@@ -142,7 +144,7 @@ func (h oldHolder) awaitID(t *testing.T) int64 {
 	return id
 }
 
-// finish waits for the lock, releases it and returns its fence ID.
+// finish waits until the process has its lock, makes it release the lock, and returns the fence ID.
 func (h oldHolder) finish(t *testing.T) int64 {
 	t.Helper()
 	id := h.awaitID(t)

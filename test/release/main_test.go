@@ -22,15 +22,16 @@ const (
 // release is a version that users may still run.
 type release struct {
 	version string
-	// commit is missing from a shallow clone.
+	// commit is the release's Git hash. A shallow clone lacks that commit.
 	commit string
-	// number is N of its folders testdata/vN, and of its build tag vN in testdata/writer.
+	// number is the N in the release's testdata/vN folders and in the writer's build tag vN.
 	number int
-	// schema and register are the newest database schema and S3 register that it writes.
+	// schema and register are the newest versions of the Postgres schema and S3 register format
+	// that the release writes.
 	schema, register int
 }
 
-// releases are all releases, oldest first.
+// releases is sorted oldest first.
 var releases = []release{
 	{version: "0.1.0", commit: "e5cb35d5b1c949ccb6194d1e372a13d9eedd9f3f", number: 1, schema: 4, register: 2},
 	{version: "0.2.0", commit: "e6e725c12f4cff59e8100b533f710fd91e3959a4", number: 2, schema: 6, register: 3},
@@ -74,8 +75,8 @@ func (r release) has(t *testing.T, path string) bool {
 	return len(r.files(t, path)) > 0
 }
 
-// eachRelease runs test for the first and the last release that have path, and at full size for
-// those in between too.
+// eachRelease runs test for each release that contains path. Except under "make test-full", only
+// the oldest and the newest run.
 func eachRelease(t *testing.T, path string, test func(t *testing.T, r release)) {
 	t.Helper()
 	matching := slices.DeleteFunc(slices.Clone(releases), func(r release) bool { return !r.has(t, path) })
@@ -90,7 +91,8 @@ func eachRelease(t *testing.T, path string, test func(t *testing.T, r release)) 
 	}
 }
 
-// skipIfInBetween leaves the release to make test-full, unless it is the first or the last of all.
+// skipIfInBetween skips the test unless r is the first or last of all, or "make test-full" is
+// running.
 func (r release) skipIfInBetween(t *testing.T, all []release) {
 	t.Helper()
 	if r != all[0] && r != all[len(all)-1] {
@@ -106,7 +108,8 @@ func build(t *testing.T, dir, name string, args ...string) string {
 	return program
 }
 
-// buildTo uses -trimpath, with which all checkouts share the build cache.
+// buildTo builds an executable at the path program. -trimpath lets all checkouts share the build
+// cache.
 func buildTo(t *testing.T, dir, program string, args ...string) {
 	t.Helper()
 	run(t, dir, "go", append([]string{"build", "-trimpath", "-ldflags=-s", "-o", program}, args...)...)

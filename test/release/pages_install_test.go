@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// installPage has the parts of docs/install.md.
+// installPage is docs/install.md, split into sections.
 type installPage struct {
 	inClone, inModule, contrib      string
 	push, mirror, mirrorWithContrib string
@@ -32,12 +32,13 @@ func readInstallPage(t *testing.T) installPage {
 	return p
 }
 
-// importing returns a step that saves a file which imports a package of fenced.
+// importing returns Markdown that tells follow to save a Go file that imports pkg.
 func importing(file, pkg string) string {
 	return fmt.Sprintf("`%s`:\n\n```go\npackage main\n\nimport _ %q\n```\n", file, module+"/"+pkg)
 }
 
-// newModule returns the steps that enter a new module, whose program imports the lock and prints "built".
+// newModule returns Markdown steps that create and enter a module. Its program imports fencedlock
+// and prints "built".
 func newModule(t *testing.T) string {
 	t.Helper()
 	return shellBlock("cd '"+t.TempDir()+"'", "go mod init example.com/service") +
@@ -45,19 +46,20 @@ func newModule(t *testing.T) string {
 		importing("lock.go", "fencedlock")
 }
 
-// followInstalling ends each recipe with a build for which the clone is gone.
+// followInstalling runs each recipe of docs/install.md, and checks that the result builds without
+// the clone.
 func (n newcomer) followInstalling(t *testing.T) {
 	page := readInstallPage(t)
 	importContrib := importing("otel.go", "contrib/otelfence") + importing("grpc.go", "contrib/grpcfence")
 	removeClone := shellBlock("clone='"+n.clone+"'", `mv "$clone" "$clone.gone"`, `trap 'mv "$clone.gone" "$clone"' EXIT`)
 	runProgram := shellBlock("go run .", "# built")
 
-	// These recipes come first, because they download the dependencies that withGitHost serves. A module
-	// with the command and without contrib selects other versions.
+	// Run these recipes first, to download the dependencies that withGitHost later serves offline.
+	// Both are needed, because they select different versions.
 	n.follow(t, page.inClone+newModule(t)+page.inModule+importContrib+page.contrib+page.vendor+removeClone+runProgram)
 	n.follow(t, page.inClone+newModule(t)+page.inModule+page.addTool+runProgram)
 
-	// A colleague has only go.mod and go.sum, and an empty module cache.
+	// Simulate a colleague who has only go.mod and go.sum, and an empty module cache.
 	colleague := removeClone + shellBlock("export GOMODCACHE=$GOMODCACHE.colleague", "go mod download", "go mod tidy -diff") + runProgram
 	const printed = "github.com/your-team/fenced"
 	t.Run("mirror for a new module, and the command in CI", func(t *testing.T) {
@@ -80,8 +82,8 @@ func (n newcomer) followInstalling(t *testing.T) {
 	})
 }
 
-// withGitHost returns a newcomer for whom an empty local repository stands in for https://mirror.
-// Neither git nor Go uses the network: other modules come from the user's module cache.
+// withGitHost returns a copy of n in which git redirects the URL mirror to an empty local
+// repository. Nothing uses the network: other modules come from the user's module cache.
 func (n newcomer) withGitHost(t *testing.T, mirror string) newcomer {
 	t.Helper()
 	dir := t.TempDir()
@@ -100,7 +102,7 @@ func (n newcomer) withGitHost(t *testing.T, mirror string) newcomer {
 	n.env = append(slices.Clone(n.env),
 		"GIT_CONFIG_GLOBAL="+filepath.Join(dir, "gitconfig"),
 		"GOPROXY=file://"+downloads,
-		"GONOPROXY=", // the page's GOPRIVATE decides
+		"GONOPROXY=", // so that the GOPRIVATE from docs/install.md takes effect
 		"GOSUMDB=off",
 		"GOMODCACHE="+filepath.Join(dir, "modules"),
 		"GOFLAGS="+run(t, ".", "go", "env", "GOFLAGS")+" -trimpath -modcacherw",

@@ -15,7 +15,7 @@ import (
 )
 
 var (
-	// A shell block, or a Go block after a line that ends with the name of its file and a colon.
+	// step matches a Markdown shell block, or a Go block that follows "`name.go`:".
 	step     = regexp.MustCompile("(?s)```sh\n(.*?)```|`(\\w+\\.go)`:\n\n```go\n(.*?)```")
 	expected = regexp.MustCompile("(?m)^# (.*)")
 )
@@ -27,7 +27,7 @@ func readPage(t *testing.T, name string) string {
 	return string(page)
 }
 
-// cutPage returns the parts of page before and after a text that it must have.
+// cutPage is strings.Cut, but fails the test if page lacks text.
 func cutPage(t *testing.T, page, text string) (before, after string) {
 	t.Helper()
 	before, after, found := strings.Cut(page, text)
@@ -37,8 +37,8 @@ func cutPage(t *testing.T, page, text string) (before, after string) {
 	return before, after
 }
 
-// follow does what page says, in one shell: it runs the shell blocks and saves the files. The
-// comment lines of the shell blocks are the expected output, in order.
+// follow executes a Markdown page in one shell: it runs the sh blocks and saves the Go blocks as
+// files. Comment lines in the sh blocks are the expected output, in order.
 func follow(t *testing.T, dir string, env []string, page string) {
 	t.Helper()
 	var script strings.Builder
@@ -63,15 +63,15 @@ func follow(t *testing.T, dir string, env []string, page string) {
 	}
 }
 
-// The addresses of docs/install.md.
+// The server addresses that docs/install.md uses.
 const (
 	redisAddr    = "127.0.0.1:6379"
 	postgresAddr = "127.0.0.1:5432"
 	superuserURL = "postgres://postgres@" + postgresAddr + "/postgres"
 )
 
-// newcomer has a clone, and the servers that docs/install.md starts. Servers of the test stand in
-// for the containers, on other ports. All else is as the pages print it.
+// newcomer simulates a new user who follows the docs in a fresh clone. Test servers on other ports
+// replace the containers of docs/install.md.
 type newcomer struct {
 	clone     string
 	env       []string
@@ -85,7 +85,7 @@ func newNewcomer(t *testing.T) newcomer {
 	if len(started) != 2 || started[0][1] != redisAddr || started[1][1] != postgresAddr {
 		t.Fatalf("docs/install.md starts %q, want servers for %s and %s", started, redisAddr, postgresAddr)
 	}
-	server := testenv.NewPostgres(t) // the pages create roles
+	server := testenv.NewPostgres(t) // not shared, because the docs create roles
 	bin := t.TempDir()
 	return newcomer{
 		clone:    snapshot(t),
@@ -94,14 +94,15 @@ func newNewcomer(t *testing.T) newcomer {
 			redisAddr, testenv.NewRedis(t).DirectAddr(), superuserURL, server.DirectURL("postgres"), postgresAddr, server.DirectAddr(),
 		),
 		env: append(os.Environ(),
-			"GOFLAGS="+run(t, ".", "go", "env", "GOFLAGS")+" -trimpath", // all clones share the build cache
+			// With -trimpath, all clones share the build cache.
+			"GOFLAGS="+run(t, ".", "go", "env", "GOFLAGS")+" -trimpath",
 			"GOBIN="+bin, "PATH="+bin+":"+os.Getenv("PATH"),
-			"MAKEFLAGS=", "SUITES=", // make test runs no suite again
+			"MAKEFLAGS=", "SUITES=", // keeps the README's "make test" from running any suite
 		),
 	}
 }
 
-// follow begins in the clone.
+// follow executes pages in the clone, with the addresses of the test servers substituted.
 func (n newcomer) follow(t *testing.T, pages string) {
 	t.Helper()
 	other := strings.NewReplacer(redisAddr, "", postgresAddr, "").Replace(pages)
@@ -111,10 +112,10 @@ func (n newcomer) follow(t *testing.T, pages string) {
 	follow(t, n.clone, n.env, n.addresses.Replace(pages))
 }
 
-// shellBlock returns commands and their expected output as a page has them.
+// shellBlock wraps lines in a Markdown sh block.
 func shellBlock(lines ...string) string { return "```sh\n" + strings.Join(lines, "\n") + "\n```\n" }
 
-// lineOf returns the first line of a file that begins with prefix, apart from the marks of a comment.
+// lineOf returns the first line of file that begins with prefix, ignoring a leading "//\t".
 func lineOf(t *testing.T, file, prefix string) string {
 	t.Helper()
 	m := regexp.MustCompile(`(?m)^(?://\t)?(` + regexp.QuoteMeta(prefix) + `.*)`).FindStringSubmatch(readPage(t, file))
@@ -162,7 +163,8 @@ func (n newcomer) runExamples(t *testing.T) {
 	))
 }
 
-// followRepository takes the page's Go blocks from the example's files, of which they are excerpts.
+// followRepository follows examples/repository/README.md. Its Go blocks are only excerpts, so the
+// test copies the example's files instead.
 func (n newcomer) followRepository(t *testing.T) {
 	steps, demo := cutPage(t, readPage(t, "examples/repository/README.md"), "\n## See a refusal\n")
 	n.follow(t, demo)

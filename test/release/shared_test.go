@@ -14,10 +14,10 @@ var shared struct {
 	created sync.Map // a *sync.Once for each name
 }
 
-// withSharedDir runs the tests, and then removes what they have shared.
+// withSharedDir wraps testing.M to create shared.dir before the tests, and remove it afterwards.
 type withSharedDir struct{ *testing.M }
 
-// Run returns the exit code.
+// Run runs the tests and returns their exit code.
 func (m withSharedDir) Run() int {
 	dir, err := os.MkdirTemp("", "fenced-release")
 	if err != nil {
@@ -29,7 +29,7 @@ func (m withSharedDir) Run() int {
 	return m.M.Run()
 }
 
-// sharedPath returns a path that outlives the test. The first caller of a name creates its content.
+// sharedPath returns a path that all tests share. Only the first call for each name runs create.
 func sharedPath(t *testing.T, name string, create func(path string)) string {
 	t.Helper()
 	path := filepath.Join(shared.dir, name)

@@ -11,7 +11,7 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// What the two ends of testdata/peer print.
+// The expected output of testdata/peer's client and server.
 const (
 	clientResults = `claim: <nil>
 leased claim: <nil>
@@ -36,12 +36,13 @@ write 43 "h:1" "a/ü, 100%;&"
 `
 )
 
-// conversation is a command of testdata/peer's client, and what the two ends print for it.
+// conversation is a client command of testdata/peer, with the expected output of client and server.
 type conversation struct{ command, results, requests string }
 
 var (
 	everyKind = conversation{"call", clientResults, serverRequests}
-	// An older client understands today's answers to late failures, and repeats no request.
+	// These writes fail after the handler has started. An older client must understand the errors,
+	// and must not retry.
 	lateFailures = conversation{"fail", "lost: unknown\nlate: not claimed", `write 1 "lost" "a/ü, 100%;&"
 write 1 "late" "a/ü, 100%;&"
 `}
@@ -49,7 +50,8 @@ write 1 "late" "a/ü, 100%;&"
 	acknowledged = conversation{"ack", "write: <nil>", `claim 41 "h:1" "a/ü, 100%;&" leased=false limited=true
 write 41 "h:1" "a/ü, 100%;&"
 `}
-	// A service of 0.2.0 refuses fences in several headers before its handler runs, and acknowledges nothing.
+	// A 0.2.0 server rejects fences that span several headers, and never acknowledges a fenced
+	// write.
 	refusedSet     = conversation{"set", "large set: invalid", ""}
 	unacknowledged = conversation{"ack", "write: unknown", acknowledged.requests}
 )
