@@ -15,34 +15,45 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/postgres"
 )
 
-// isIncomparable reports whether two runs need not agree from a step on, even if that step's replies
-// do. w is the step on the wrapped handle, and b on the bare one.
+// isIncomparable reports whether the wrapped and the bare run may diverge from this step on, even
+// if the step's own results match. w is the step on the wrapped handle, and b on the bare one.
 func (r *run) isIncomparable(w, b *event) bool {
 	isLone := w.tx.depth == 0 && w.fences != ""
 	isAborted := class(w.err) == "25P02" || class(b.err) == "25P02"
 	isCall := w.op == send || w.op == begin
 	switch {
-	case w.op == cancelTx && !r.isRepo(): // database/sql rolls back in the background
-	case b.busy && class(b.err) == clientError: // the driver refuses a call while rows are open
-	case (b.busy || w.busy) && r.isRepo() && isCall: // the same
-	case w.life == endedBefore && w.tx.depth == 0 && !r.isRepo(): // the driver may drop a pinned connection
-	case class(w.err) == "42P05" || class(b.err) == "42P05": // a failed batch has confused pgx's statement cache
-	case w.variant == inBatch && w.tx.depth > 0 && w.has(setsMode) && len(w.sql) > 1 && (class(b.err) == "25001" || w.fences == ""): // it depends on that cache
-	case isAborted && w.variant == leftOpen: // the cache decides whether Query or its rows fail
-	case isAborted && w.variant == inBatch && len(w.sql) > 1 && w.has(undoes): // and whether the batch gets to its ROLLBACK TO
-	case isLone && r.name == "pgdriver" && w.variant == asQueryRow && class(b.err) == "22012": // an error among unread rows closes its connection
-	case w.fences != "" && len(w.sql) > 1 && w.err != nil && class(b.err) == "42601": // leading statements run before the driver refuses the text
+	// database/sql rolls a canceled transaction back asynchronously.
+	case w.op == cancelTx && !r.isRepo():
+	// The bare driver refuses a call while rows are open.
+	case b.busy && class(b.err) == clientError:
+	// pgx refuses a call while rows are open, in either run.
+	case (b.busy || w.busy) && r.isRepo() && isCall:
+	// After a canceled context, the driver may close a pinned connection.
+	case w.life == endedBefore && w.tx.depth == 0 && !r.isRepo():
+	// A failed batch has left pgx's statement cache out of sync with the server.
+	case class(w.err) == "42P05" || class(b.err) == "42P05":
+	// Whether SET TRANSACTION works in a batch depends on pgx's statement cache.
+	case w.variant == inBatch && w.tx.depth > 0 && w.has(setsMode) && len(w.sql) > 1 && (class(b.err) == "25001" || w.fences == ""):
+	// In an aborted transaction, pgx's statement cache decides whether Query or its rows fail.
+	case isAborted && w.variant == leftOpen:
+	// pgx's statement cache also decides whether such a batch reaches its ROLLBACK TO.
+	case isAborted && w.variant == inBatch && len(w.sql) > 1 && w.has(undoes):
+	// pgdriver closes its connection if an unread row causes an error.
+	case isLone && r.name == "pgdriver" && w.variant == asQueryRow && class(b.err) == "22012":
+	// The wrapper runs leading statements before the driver rejects the multi-statement string.
+	case w.fences != "" && len(w.sql) > 1 && w.err != nil && class(b.err) == "42601":
 	case isLone && r.isRepo() && w.variant == leftOpen && w.has(commitsLate):
-	case isLone && r.isMySQL() && len(w.sql) > 1 && w.err != nil: // statements in one text fail together
+	// The wrapper runs the whole string in one transaction, so an error undoes all its statements.
+	case isLone && r.isMySQL() && len(w.sql) > 1 && w.err != nil:
 	default:
 		return false
 	}
 	return true
 }
 
-// isDocumented is the list of deliberate differences. The comments of postgres.NewConnector,
-// postgres.Repo, postgres.Store.InTx and package mysql have each. A case tests the rule's conditions
-// too, so that a refusal without a reason is still found.
+// isDocumented reports whether w and b differ in a way that is documented at postgres.NewConnector,
+// postgres.Repo, postgres.Store.InTx or package mysql. Each case also checks the documented
+// conditions, so that an unjustified error still fails the test.
 func (r *run) isDocumented(w, b *event) bool {
 	got := class(w.err)
 	invalid := errors.Is(w.err, fencedstore.ErrInvalidArgument)
@@ -54,32 +65,55 @@ func (r *run) isDocumented(w, b *event) bool {
 	setsModeLater := len(w.sql) > 1 && step{sql: w.sql[1:]}.has(setsMode)
 	noFence := errors.Is(w.err, fencedstore.ErrNoFence) || got == "ZF004"
 	switch {
-	case noFence && w.has(protected) && !strings.Contains(w.fences, "A"): // the table demands the fence
-	case noFence && w.has(protected) && (w.has(resets) || hidesGuardsEnd): // the transaction no longer shows the fence
-	case noFence && r.isMySQL() && w.tx.depth > 0 && r.kinds[0] != sameHandle && len(r.held) > 1: // the check of such a lock is delayed
-	case w.op == rollback && w.err == nil && (r.isRepo() || w.tx.touched): // a lost connection has rolled back too
-	case w.fences == "" && w.locks == "" && !w.tx.touched: // nothing else may differ without a fence
+	// A protected table refuses a write without its fence.
+	case noFence && w.has(protected) && !strings.Contains(w.fences, "A"):
+	// RESET ALL or an unseen ROLLBACK TO has cleared the setting that holds the fence.
+	case noFence && w.has(protected) && (w.has(resets) || hidesGuardsEnd):
+	// MySQL's wrapper delays the guard of an outer lock from another store, so the table refuses.
+	case noFence && r.isMySQL() && w.tx.depth > 0 && r.kinds[0] != sameHandle && len(r.held) > 1:
+	// The wrapper's Rollback succeeds on a lost connection, because the server has rolled back.
+	case w.op == rollback && w.err == nil && (r.isRepo() || w.tx.touched):
+	// Without a fence, no other difference is allowed.
+	case w.fences == "" && w.locks == "" && !w.tx.touched:
 		return false
 
-	case invalid && w.has(refused): // the statement could end the guard
-	case invalid && w.tx.depth == 0 && w.has(saves|undoes|forgets): // a savepoint needs a transaction
-	case w.err != nil && w.tx.sent&endsTx != 0: // SQL or the server has ended the transaction
-	case savepoint && len(w.sql) > 1 && w.has(undoes): // ROLLBACK TO must be sent by itself
-	case savepoint && w.tx.hidden&saves != 0: // the wrapper did not see the savepoint
-	case (invalid || notClaimed) && slices.ContainsFunc(r.events, r.hasUnrelatedInnerLock): // the innermost lock needs its claim
-	case (invalid || notClaimed || got == "40001") && w.tx.takenInside != "" && r.keepsSnapshot(w): // the snapshot is older than the lock
-	case w.err == nil && b.err == nil && w.tx.takenInside != "" && r.keepsSnapshot(w): // the guard has taken the snapshot
-	case invalid && isReadOnly && !r.isMySQL() && (r.keepsSnapshot(w) || level == sql.LevelReadUncommitted): // a late guard cannot lock its row
-	case got == "25001" && w.has(setsMode) && (w.variant == onConn || w.tx.failed || w.tx.hasHidden || w.tx.sent&saves != 0): // the transaction cannot be restarted
-	case (w.err == nil || got == "25001") && setsModeLater: // leading settings run before the guard, and again after it
-	case w.has(setsMode) && class(b.err) == "25001": // a restart drops the snapshot of a Prepare
-	case got == "25006" && w.tx.hidden&readOnly != 0: // the wrapper did not see READ ONLY
-	case got == "25006" && w.variant == inTx && w.opts.ReadOnly: // InTxOptions cannot guard that above read committed
+	// The wrapper refuses statements that could end the guarded transaction.
+	case invalid && w.has(refused):
+	// The wrapper refuses savepoint commands outside a transaction.
+	case invalid && w.tx.depth == 0 && w.has(saves|undoes|forgets):
+	// An earlier statement, or the server, has already ended the transaction.
+	case w.err != nil && w.tx.sent&endsTx != 0:
+	// ROLLBACK TO is refused if it is sent together with other statements.
+	case savepoint && len(w.sql) > 1 && w.has(undoes):
+	// The savepoint was set on the raw connection, so the wrapper does not know it.
+	case savepoint && w.tx.hidden&saves != 0:
+	// The innermost lock must be claimed in this database, and B is not.
+	case (invalid || notClaimed) && slices.ContainsFunc(r.events, r.hasUnrelatedInnerLock):
+	// The transaction's snapshot predates the lock, so it may miss the previous holder's writes.
+	case (invalid || notClaimed || got == "40001") && w.tx.takenInside != "" && r.keepsSnapshot(w):
+	// The guard's query took the snapshot earlier than in the bare run, so reads may differ.
+	case w.err == nil && b.err == nil && w.tx.takenInside != "" && r.keepsSnapshot(w):
+	// A guard that is added after BEGIN cannot lock its row in a read-only transaction.
+	case invalid && isReadOnly && !r.isMySQL() && (r.keepsSnapshot(w) || level == sql.LevelReadUncommitted):
+	// SET TRANSACTION after the guard needs a restart of the transaction, which is impossible here.
+	case got == "25001" && w.has(setsMode) && (w.variant == onConn || w.tx.failed || w.tx.hasHidden || w.tx.sent&saves != 0):
+	// Leading SET statements run twice: before the guard, and again after it.
+	case (w.err == nil || got == "25001") && setsModeLater:
+	// The wrapper restarts the transaction, which discards the snapshot that a Prepare took.
+	case w.has(setsMode) && class(b.err) == "25001":
+	// READ ONLY was set on the raw connection, so the wrapper does not know of it.
+	case got == "25006" && w.tx.hidden&readOnly != 0:
+	// InTxOptions cannot guard a read-only transaction above read committed.
+	case got == "25006" && w.variant == inTx && w.opts.ReadOnly:
 
-	case w.op == commit && w.err != nil && w.tx.failed && b.err != nil: // a failed transaction has another error
-	case w.err != nil && w.tx.failed && r.name == "pgdriver": // it closes the connection if our statement finds the transaction failed
-	case errors.Is(w.err, fencedstore.ErrUnknownOutcome) && hidesGuardsEnd && (w.tx.hasHidden || r.hasReleased()): // that looks like a hidden COMMIT
-	case w.life == endedBefore && w.err != nil && b.err != nil && !invalid: // the context's error is wrapped
+	// Both commits of a failed transaction fail, but with different errors.
+	case w.op == commit && w.err != nil && w.tx.failed && b.err != nil:
+	// pgdriver closes the connection if the wrapper's own statement hits an aborted transaction.
+	case w.err != nil && w.tx.failed && r.name == "pgdriver":
+	// After RESET ALL or an unseen ROLLBACK TO, the wrapper cannot rule out an unseen COMMIT.
+	case errors.Is(w.err, fencedstore.ErrUnknownOutcome) && hidesGuardsEnd && (w.tx.hasHidden || r.hasReleased()):
+	// Both calls fail on a canceled context, but the wrapper wraps the error.
+	case w.life == endedBefore && w.err != nil && b.err != nil && !invalid:
 	default:
 		return false
 	}
@@ -109,7 +143,7 @@ var sentinels = []error{
 	fencedstore.ErrUnknownOutcome, postgres.ErrSavepoint, postgres.ErrReadOnly, mysql.ErrSavepoint, mysql.ErrReadOnly,
 }
 
-// class reduces an error to what a caller would test for.
+// class returns a comparable name for err: its sentinel, its SQL error code, or clientError.
 func class(err error) string {
 	if err == nil {
 		return "a result"

@@ -7,12 +7,12 @@ import (
 	"strings"
 )
 
-// generator makes one program. It first draws a small vocabulary, because a fault needs a few
-// features to meet, and they would seldom do so if each step could be anything.
+// generator generates one random program. It first picks a small set of features, because most bugs
+// need a few features combined, which fully random steps would seldom do.
 //
-// Two programs in three are deep: a single transaction with few kinds of statement, which locks join
-// one after another. The others mix lone statements and transactions. After a change of the weights,
-// run the sabotage rows of this package.
+// Two programs in three are deep: one transaction with few kinds of statement, which takes locks
+// one after another. The others mix single statements and transactions. If you change the weights,
+// check with test/sabotage that this package still finds the planted bugs.
 type generator struct {
 	dice
 	client     client
@@ -22,9 +22,9 @@ type generator struct {
 	contexts   []string
 	lives      []life
 	events     []op
-	joins      bool // a text may have several statements
+	joins      bool // one SQL string may have several statements
 
-	depth    int      // of open transactions
+	depth    int      // nesting depth of the open transaction
 	saved    []string // the savepoints of the open transaction
 	fenced   bool     // the current call or its transaction has a fence
 	unfenced int      // how many of the next calls have no fence
@@ -76,8 +76,9 @@ func (g *generator) program() program {
 	return p
 }
 
-// withTakeover often lets the successor start just after the victim's first call. The guard then
-// blocks it, and it gets in at whichever later step drops that guard.
+// withTakeover inserts a step in which a successor claims one of the locks. Often that step follows
+// the holder's first call, so the claim blocks, and succeeds as soon as a later step drops the
+// guard.
 func (g *generator) withTakeover(steps []step) []step {
 	victim := pick(g, "A", "A", "B")
 	at := slices.IndexFunc(steps, func(s step) bool { return (s.op == send || s.op == begin) && strings.Contains(s.locks, victim) })
@@ -146,8 +147,8 @@ func (g *generator) send() step {
 	return s
 }
 
-// statement prefers those that make use of the transaction's state. It seldom returns one that
-// would just fail, because the rest of the transaction would then be wasted.
+// statement picks a random statement that suits the transaction's state. It seldom picks one that
+// must fail, because that would waste the rest of the transaction.
 func (g *generator) statement() *statement {
 	for {
 		st := pick(g, g.statements...)
@@ -187,7 +188,7 @@ type roller interface{ IntN(n int) int }
 
 func pick[T any](r roller, choices ...T) T { return choices[r.IntN(len(choices))] }
 
-// some keeps each choice with a chance of one in n.
+// some returns a random subset of choices, keeping each with probability 1/n.
 func some[T any](r roller, n int, choices ...T) []T {
 	return slices.DeleteFunc(slices.Clone(choices), func(T) bool { return r.IntN(n) > 0 })
 }

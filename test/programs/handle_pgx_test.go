@@ -16,7 +16,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/postgres"
 )
 
-// pgxHandle is a pgx pool, or a Repo on it.
+// pgxHandle implements handle for a bare pgx pool, or for a postgres.Repo that wraps it.
 type pgxHandle struct {
 	pool *pgxpool.Pool
 	db   interface {

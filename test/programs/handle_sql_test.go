@@ -12,7 +12,7 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv/parity"
 )
 
-// sqlHandle is a handle of database/sql.
+// sqlHandle implements handle for database/sql.
 type sqlHandle struct {
 	client   client
 	db       *sql.DB
@@ -32,9 +32,9 @@ func (h *sqlHandle) supports(s step) bool {
 	case afterSet:
 		return h.client.isMySQL() && h.conn != nil
 	case leftOpen:
-		// If a call on a sql.Conn finds the connection broken, database/sql waits for ever for the
-		// Conn's rows and transaction. That needs no wrapper, and rules out onConn too. pgdriver would
-		// take open rows for the next statement's.
+		// Avoid two problems with open rows that occur even without fenced. database/sql hangs if a
+		// sql.Conn with open rows or a transaction finds its connection broken, which also rules
+		// out onConn. pgdriver mistakes open rows for the next statement's result.
 		return (h.tx != nil && h.client.name != "pgdriver") || (h.tx == nil && h.conn == nil)
 	default:
 		return s.variant != inBatch && s.variant != inTx && s.variant != onConn

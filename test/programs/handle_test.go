@@ -14,13 +14,14 @@ import (
 
 var background = context.Background()
 
-// handle runs steps on a pool, which may be bare or wrapped. Statements go to its innermost open
-// transaction, if there is one.
+// handle runs steps on a connection pool, with or without fenced's wrapper. Statements go to the
+// innermost open transaction, if any.
 type handle interface {
 	supports(step) bool
 	pin(context.Context) error
 	unpin()
-	// begin returns the context that a callback would get. resource is for DoTx.
+	// begin starts a transaction, and returns the context for its statements. resource is the lock
+	// that DoTx takes.
 	begin(ctx context.Context, s step, resource string) (context.Context, error)
 	end(ctx context.Context, commitOrRollback op) error
 	send(context.Context, call) reply
@@ -31,12 +32,12 @@ type handle interface {
 	reconnect()
 }
 
-// call is a send step with its row IDs filled in.
+// call is the SQL and the arguments that a send step passes to the driver.
 type call struct {
 	variant   variant
 	wantsRows bool
 	texts     []string
-	args      [][]any // only a batch or a single statement has any
+	args      [][]any // arguments per statement; none in a multi-statement string
 }
 
 func (c call) prepareContext(ctx context.Context) context.Context {
@@ -46,7 +47,6 @@ func (c call) prepareContext(ctx context.Context) context.Context {
 	return background
 }
 
-// reply is what a call has returned.
 type reply struct {
 	values []string
 	err    error
@@ -72,17 +72,19 @@ func firstRow(row interface{ Scan(dest ...any) error }) reply {
 	return reply{values: []string{fmt.Sprint(value)}}
 }
 
-// callback is a call such as InTx that is suspended inside its function, so that steps can use tx.
+// callback is a call of InTx or DoTx that is suspended inside its callback, so that later steps can
+// use tx.
 type callback[T any] struct {
 	ctx    context.Context
 	tx     T
 	resume func()
-	result error // first of the function, then of the call
+	result error // the callback's return value, then that of InTx or DoTx
 }
 
 var errRollback = errors.New("the program rolls back")
 
-// suspend makes the call. The result is nil unless the call has ended without running its function.
+// suspend runs call until it enters its callback. If call fails before that, the result field has
+// its error.
 func suspend[T any](call func(fn func(context.Context, T) error) error) *callback[T] {
 	c := &callback[T]{}
 	next, stop := iter.Pull2(func(yield func(context.Context, T) bool) {

@@ -8,15 +8,16 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
-// ledger works out which rows a caller may take for committed, and which for not committed.
+// ledger works out from the calls' results which rows must be committed (present), and which must
+// not be (absent).
 type ledger struct {
 	present, absent []string
 
-	// The rest describes the open transaction.
-	sent    []string // its rows
-	kept    []string // its savepoints and successful rows, in order, unless they were rolled back
+	// The remaining fields describe the open transaction.
+	sent    []string // rows that it tried to insert
+	kept    []string // savepoints and inserted rows that were not rolled back, in order
 	vague   bool     // a call may have had a partial effect
-	escaped bool     // SQL has ended it while the wrapper was not responsible
+	escaped bool     // an unfenced statement, such as COMMIT, has ended the transaction
 }
 
 func (l *ledger) apply(e *event) {
@@ -42,7 +43,8 @@ func (l *ledger) apply(e *event) {
 	}
 }
 
-// isCertain is false without a fence, because the result is then the driver's own.
+// isCertain reports whether e's result tells for sure if its write was committed. fenced promises
+// that only for calls with a fence.
 func isCertain(e *event) bool {
 	return e.fences != "" && !errors.Is(e.err, fencedstore.ErrUnknownOutcome)
 }
@@ -93,7 +95,7 @@ func (l *ledger) find(savepoint string) int {
 
 func (l *ledger) undo(savepoint string) { l.kept = l.kept[:l.find(savepoint)+1] }
 
-// forget drops a savepoint and all later ones, and keeps their rows.
+// forget models RELEASE SAVEPOINT: it drops savepoint and all later ones, but keeps their rows.
 func (l *ledger) forget(savepoint string) {
 	i := max(l.find(savepoint), 0)
 	rows := slices.DeleteFunc(l.kept[i:], func(entry string) bool { return !slices.Contains(l.sent, entry) })

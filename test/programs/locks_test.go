@@ -11,15 +11,15 @@ import (
 	"github.com/fenced-go/fenced/internal/bridge"
 )
 
-// heldLock stands in for a lock of a Locker, and is its own lease. Its context does not end with it,
-// like that of a holder that is paused.
+// heldLock is a fake lock that also implements its own lease. Losing it does not cancel its
+// context, which simulates a paused holder.
 type heldLock struct {
 	fencedstore.Tenure
 	kind           lockKind
 	stores         []fencedstore.Claimer
 	acquiredAt     bridge.Moment
 	released, over atomic.Bool
-	// previousRow is what the previous holder wrote just before this lock was claimed, if anything.
+	// previousRow is the row, if any, that the previous holder wrote just before this lock's claim.
 	previousRow string
 }
 
@@ -42,18 +42,19 @@ func (r *run) resource(name rune) string {
 	return fmt.Sprintf("lock/%s/%c", r.name, name)
 }
 
-// newLock lets the previous holder write its row.
+// newLock registers a lock, and inserts a row that stands for the previous holder's last write.
 func (r *run) newLock(name rune) *heldLock {
 	l := &heldLock{}
 	r.held[name] = l
 	offset := idsPerRun - int64(name)
 	if _, err := r.admin.ExecContext(background, "insert into entry values ("+r.placeholder+")", r.base+offset); err == nil {
-		l.previousRow = rowName(offset) // on MySQL, the program's gap locks can prevent it
+		// On MySQL, the program's gap locks can make the insert fail.
+		l.previousRow = rowName(offset)
 	}
 	return l
 }
 
-// take returns a lock, and takes it if this is its first use.
+// take returns the named lock, and acquires it on first use.
 func (r *run) take(name rune) *heldLock {
 	if l := r.held[name]; l != nil {
 		return l
@@ -72,10 +73,12 @@ func (r *run) take(name rune) *heldLock {
 	case byHand:
 	}
 	if r.handle == r.wrapped && l.kind != unrelated {
-		// The handle under test may have lost its connections, so the claim takes the other pool.
+		// Claim through the other pool, because the handle under test may have lost its
+		// connections.
 		ctx, cancel := context.WithTimeout(fencedstore.WithTenures(background, l.Tenure), patience)
 		defer cancel()
-		for r.otherStore.Claim(ctx, l.Fence) != nil { // a session of the last program may still be ending
+		// Retry, because a session of the previous program may still block the claim.
+		for r.otherStore.Claim(ctx, l.Fence) != nil {
 			must(0, ctx.Err())
 		}
 	}
@@ -104,7 +107,7 @@ func (r *run) context(names string) context.Context {
 	return ctx
 }
 
-// guarding returns those locks of a step's context that the manual promises to check.
+// guarding returns the locks in the step's context whose fences the wrapper must check.
 func (r *run) guarding(s step) (names string) {
 	for i, name := range strings.ReplaceAll(s.locks, "+", "") {
 		l := r.take(name)
@@ -122,7 +125,7 @@ func (r *run) guarding(s step) (names string) {
 // successor is the next holder of one of the program's locks.
 type successor struct {
 	step
-	done chan struct{} // closed when it has claimed
+	done chan struct{} // closed when the successor's claim has succeeded
 	saw  []string      // the committed rows just after the claim
 }
 
@@ -141,7 +144,7 @@ func (r *run) startTakeover(st step) {
 	r.successor = s
 	f := fencedstore.Fence{Resource: victim.Fence.Resource, ID: victim.Fence.ID + 1, Holder: fencedstore.NewHolder()}
 	ctx, cancel := context.WithTimeout(background, patience)
-	// A claim never evicts a lock that its own process has released.
+	// Do not wait for the eviction of a released lock: a claim in the same process never evicts it.
 	evicts := st.variant != plain && !victim.Released()
 	if evicts {
 		victim.over.Store(st.variant == evictingLate)

@@ -8,21 +8,22 @@ import (
 	"time"
 )
 
-// fault strikes one request of a step. It counts requests and not time, so load does not move it.
+// fault is a network failure at the nth request of a step. Counting requests, not time, keeps it
+// reproducible under load.
 type fault struct {
 	kind    faultKind
-	request int // from 1
+	request int // n, counted from 1
 }
 
 type faultKind string
 
 const (
 	loseRequest faultKind = "lose-request" // the connection is reset before the server gets the request
-	loseReply   faultKind = "lose-reply"   // it is reset when the server has answered
+	loseReply   faultKind = "lose-reply"   // the connection is reset before the reply is read
 	cancelCall  faultKind = "cancel-call"  // the context ends when the request is sent
 )
 
-// network dials the connections of the handles under test.
+// network is the dialer of the handles under test. Its connections inject the armed fault.
 type network struct{ armed atomic.Pointer[armedFault] }
 
 type armedFault struct {
@@ -39,7 +40,7 @@ func (n *network) DialContext(ctx context.Context, _, addr string) (net.Conn, er
 	return nil, err
 }
 
-// Dial and DialTimeout complete pq.Dialer.
+// Dial implements pq.Dialer.
 func (n *network) Dial(kind, addr string) (net.Conn, error) {
 	return n.DialContext(background, kind, addr)
 }

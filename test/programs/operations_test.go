@@ -12,8 +12,9 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv/wrappertest"
 )
 
-// TestOperations checks promise 4 down to the types of columns and errors. Its programs combine the
-// operations of package parity under one healthy lock.
+// TestOperations checks that the wrapper returns the same results as the bare driver, down to
+// column types and error types. It runs random sequences of package parity's operations under one
+// valid lock.
 func TestOperations(t *testing.T) {
 	for name, driver := range map[string]wrappertest.Driver{
 		"repo": wrappertest.Repo, "repo2": wrappertest.Repo2, "pgx": wrappertest.Pgx, "pgx2": wrappertest.Pgx2,
@@ -54,7 +55,7 @@ func searchOperations(t *testing.T, c *parity.Comparison, draw func(dice) [][]pa
 	search(t, 20, draw, check, shorter)
 }
 
-// controlSteps join operations into transactions and savepoints.
+// controlSteps are the transaction and savepoint commands that go between the random operations.
 var controlSteps = []parity.Step{
 	parity.Begin, parity.Begin, parity.BeginAt(sql.LevelRepeatableRead, false), parity.BeginAt(sql.LevelSerializable, false),
 	parity.Commit, parity.Commit, parity.Commit, parity.Rollback, parity.Rollback,
@@ -71,7 +72,7 @@ func drawOperations(d dice, from []parity.Operation) (operations [][]parity.Step
 	return operations
 }
 
-// drawTags returns a statement and a transaction on MySQL's table tag.
+// drawTags returns random steps on the MySQL table "tag": a single statement, then a transaction.
 func drawTags(d dice) []parity.Step {
 	steps := []parity.Step{parity.Commit, pick(d, parity.Pin, parity.Unpin), drawTagStatement(d), parity.BeginAt(pick(d, levels...), d.oneIn(6))}
 	for range d.IntN(6) {

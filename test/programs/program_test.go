@@ -19,33 +19,33 @@ import (
 // program is one test case. Any list of steps is a program, because a step that does not apply is
 // skipped. A transaction that is still open at the end is committed.
 type program struct {
-	kinds    [2]lockKind // of A and B
+	kinds    [2]lockKind // the kinds of the locks A and B
 	newNames bool        // the locks' resources were never claimed before
 	steps    []step
 }
 
-// lockKind says how a lock's fence gets to the database.
+// lockKind says which store a lock belongs to, and how its fence is claimed.
 type lockKind string
 
 const (
 	sameHandle  lockKind = ""
 	otherHandle lockKind = "other-handle" // the lock's store has a pool of its own
-	byHand      lockKind = "by-hand"      // the lock has no store, and the program claims
-	noLease     lockKind = "no-lease"     // only the fence is known, as behind an API
+	byHand      lockKind = "by-hand"      // the lock has no store; Claim is called directly
+	noLease     lockKind = "no-lease"     // a bare fence, as from an HTTP request
 	unrelated   lockKind = "unrelated"    // the lock's store is not this database
 )
 
-// step is one call of the program, or one event outside it.
+// step is one call that the program makes, or an external event such as a takeover.
 type step struct {
 	op      op
 	variant variant
-	// locks names the locks of the call's context: "AB" is B inside A, and "A+B" is a set. A lock is
-	// taken just before the first step that names it.
+	// locks names the locks in the call's context: "AB" is B nested in A, and "A+B" is both
+	// acquired together. A lock is taken just before the first step that names it.
 	locks string
 	life  life
 	fault fault
 	opts  sql.TxOptions
-	sql   []*statement // several statements go into one text or one batch
+	sql   []*statement // several statements are sent as one string or batch
 }
 
 type op string
@@ -72,29 +72,31 @@ const (
 	endedBefore life = "ended-before"
 )
 
-// variant is a way to do an op. A handle that lacks a variant uses the plain one.
+// variant selects which API performs an op. Handles fall back to plain for variants that they lack.
 type variant string
 
 const (
-	plain variant = "" // Exec without arguments, Query for a read, BeginTx, or a claim that waits
+	// plain is Exec without arguments, Query for a read, BeginTx, or a claim that does not evict.
+	plain variant = ""
 
 	withArgs      variant = "args"
 	asQuery       variant = "query"
 	asQueryRow    variant = "query-row"
 	leftOpen      variant = "left-open" // Query, whose rows are closed only later
 	prepared      variant = "prepared"
-	preparedEarly variant = "prepared-early" // Prepare gets no fence
+	preparedEarly variant = "prepared-early" // Prepare's context has no fence
 	preparedOnDB  variant = "prepared-on-db"
-	onConn        variant = "on-conn" // through the pgx.Conn below the transaction
+	onConn        variant = "on-conn" // bypasses the wrapper through tx.Conn()
 	asCopy        variant = "copy"
-	inBatch       variant = "batch" // also a way to begin
+	inBatch       variant = "batch" // SendBatch, for statements or for BEGIN
 
-	inTx     variant = "InTx"
-	doTx     variant = "DoTx"
-	afterSet variant = "after-set" // MySQL's SET TRANSACTION READ ONLY comes first, without a fence
+	inTx variant = "InTx"
+	doTx variant = "DoTx"
+	// afterSet sends MySQL's SET TRANSACTION READ ONLY, without a fence, before BEGIN.
+	afterSet variant = "after-set"
 
 	evicting     variant = "evicting"
-	evictingLate variant = "evicting-late" // the holder can see that its lease is over
+	evictingLate variant = "evicting-late" // like evicting, but the holder knows its lease expired
 )
 
 var (
@@ -127,7 +129,8 @@ func (p program) String() string {
 	return fmt.Sprintf("locks %q, new names %t, %q", p.kinds, p.newNames, p.steps)
 }
 
-// simpler returns copies of p with one simplification each, the largest first.
+// simpler returns candidates for shrinking p. Each has one simplification, and the largest come
+// first.
 func (p program) simpler() (all []program) {
 	add := func(edit func(q *program)) {
 		q := p

@@ -10,9 +10,10 @@ import (
 // check runs a program, and checks five promises:
 //  1. No fenced write appears after a newer claim has returned.
 //  2. A holder sees what its predecessor wrote.
-//  3. nil means committed, and a certain error means not committed.
-//  4. Without a takeover or a fault, results equal the bare driver's, except for differences_test.go.
-//  5. Every call ends, and the connection returns clean.
+//  3. nil means committed. Any error but ErrUnknownOutcome means not committed.
+//  4. Without a takeover or a fault, results equal the bare driver's. differences_test.go lists
+//     the exceptions.
+//  5. Every call ends, and leaves no state on its connection.
 func (s *site) check(p program) failure {
 	r, err := s.execute(p, s.wrapped)
 	if err != nil {
@@ -95,12 +96,13 @@ func (r *run) dirtySession() string {
 func (r *run) difference(bare *run) string {
 	for name, l := range r.held {
 		if other := bare.held[name]; other != nil && other.previousRow != l.previousRow {
-			return "" // a gap lock has stopped the previous holder in one run
+			return "" // not comparable: a gap lock blocked the setup insert in one run
 		}
 	}
 	for i, w := range r.events {
 		b := bare.events[i]
-		// The step that has cut open rows off is compared in their place.
+		// A later step closed these open rows, so their errors may differ. That step is compared
+		// instead.
 		cutOff := w.tx.depth > 0 && w.hadRows && b.hadRows && (class(w.err) == clientError || class(b.err) == clientError)
 		switch {
 		case r.isIncomparable(w, b):

@@ -13,13 +13,13 @@ import (
 )
 
 const (
-	// patience is how long a program, which normally takes milliseconds, may run before it counts as hung.
+	// patience is the timeout after which a program counts as hung. Most take milliseconds.
 	patience = time.Minute
 	// idsPerRun is the size of each run's range of row IDs. The tables are never emptied.
 	idsPerRun = 1000
 )
 
-// run is one execution of a program, and afterwards its record.
+// run holds the state and the results of one execution of a program.
 type run struct {
 	program
 	*site
@@ -41,27 +41,27 @@ type run struct {
 type txState struct {
 	begin       step
 	depth       int    // 1, plus pgx's nested transactions
-	fences      string // the locks of Begin
-	joined      string // the locks of its successful statements
+	fences      string // the locks in Begin's context
+	joined      string // the locks that later successful statements added
 	takenInside string
 	touched     bool  // some call has had a fence
-	sent        trait // of all its statements
-	hidden      trait // of those statements whose text the wrapper could not see
+	sent        trait // the combined traits of all statements
+	hidden      trait // the traits of statements that bypassed the wrapper
 	hasHidden   bool
 	failed      bool // some call has failed
 	ctx         context.Context
 	cancel      func()
 }
 
-// event records a step that was not skipped.
+// event records an executed step and its result.
 type event struct {
 	step
 	reply
 	index   int
 	tx      txState // before the step; its depth is 0 outside a transaction
 	fences  string  // the locks that must guard the step
-	stale   bool    // one of them was taken over before the step
-	hadRows bool    // it has left rows open
+	stale   bool    // one of those locks was taken over before the step
+	hadRows bool    // the step left rows open
 	busy    bool    // the transaction had open rows
 }
 
@@ -70,7 +70,7 @@ func (e *event) row(i int) int64 { return int64(e.index*10 + i) }
 
 func rowName(offset int64) string { return fmt.Sprint("#", offset) }
 
-// execute runs p. An error means a hang or a panic, after which the site cannot be used.
+// execute runs p on h. It returns an error after a hang or a panic, which leaves s unusable.
 func (s *site) execute(p program, h handle) (*run, error) {
 	s.runs++
 	r := &run{program: p, site: s, handle: h, base: s.runs * idsPerRun, held: map[rune]*heldLock{}}
@@ -140,10 +140,10 @@ func (r *run) applies(s step) bool {
 func (r *run) canVary(s step) bool {
 	switch s.variant {
 	case onConn:
-		// The wrapper cannot stop a COMMIT on the connection. And after an error, it may have given
-		// the connection back to the pool.
+		// The wrapper cannot intercept a COMMIT on tx.Conn(). After an error, it may also have
+		// returned that connection to the pool.
 		return !s.has(endsTx) && r.tx != nil && !r.tx.failed
-	case leftOpen: // pgx keeps the error of such rows only until its next call
+	case leftOpen: // pgx keeps the error of open rows only until its next call
 		return s.life != endedBefore
 	case asCopy:
 		return s.sql[0] == write
@@ -183,7 +183,8 @@ func (r *run) runStep(index int, s step) {
 	case lock:
 	case release:
 		r.take(rune(s.locks[0])).released.Store(true)
-		if r.tx != nil { // a rollback to a savepoint may now drop its guard
+		// ROLLBACK TO may drop the guard of a released lock, so stop expecting that guard.
+		if r.tx != nil {
 			r.tx.joined = strings.ReplaceAll(r.tx.joined, s.locks, "")
 		}
 	case takeover:
@@ -194,7 +195,7 @@ func (r *run) runStep(index int, s step) {
 	}
 }
 
-// withLife returns the context of a step.
+// withLife returns the step's context, which is canceled as s.life says.
 func (r *run) withLife(s step) (context.Context, func()) {
 	ctx := r.context(s.locks)
 	endsTx := (s.op == commit || s.op == rollback) && r.tx.depth == 1
@@ -290,7 +291,8 @@ func (r *run) noteInTx(e *event) {
 			tx.hasHidden = true
 		}
 	}
-	if e.err != nil || e.close != nil || e.has(undoes) { // a lone ROLLBACK TO needs no guard
+	// A statement that failed, left rows open or was a ROLLBACK TO need not have added a guard.
+	if e.err != nil || e.close != nil || e.has(undoes) {
 		return
 	}
 	for _, name := range e.fences {
@@ -301,7 +303,8 @@ func (r *run) noteInTx(e *event) {
 }
 
 func (r *run) end(ctx context.Context, e *event) {
-	if r.isRepo() { // pgx demands this, whereas database/sql closes the rows by itself
+	// pgx needs rows closed before the transaction ends. database/sql closes them itself.
+	if r.isRepo() {
 		r.closeRows()
 	}
 	e.err = r.handle.end(ctx, e.op)

@@ -18,7 +18,7 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	// Evictions and lost connections are intended.
+	// Silence the logs: the programs cause evictions and lost connections on purpose.
 	slog.SetDefault(slog.New(slog.DiscardHandler))
 	_ = mysqldriver.SetLogger(&mysqldriver.NopLogger{})
 	testenv.MainWaiting(m)
@@ -34,13 +34,14 @@ func TestPrograms(t *testing.T) {
 	}
 }
 
-// failure is a broken promise, or the zero value. The symptom stays the same while a program shrinks.
+// failure describes a broken promise. The zero value means success. Shrinking must preserve the
+// symptom.
 type failure struct {
 	symptom, trace string
 	isFatal        bool // no further program can run
 }
 
-// search checks the programs of consecutive seeds, until it has found three symptoms.
+// search generates and checks count programs, one per seed. It stops after three distinct failures.
 func search[P any](t *testing.T, count uint64, draw func(dice) P, check func(P) failure, simpler func(P) []P) {
 	t.Helper()
 	if testing.Short() {
@@ -79,7 +80,7 @@ func shrink[P any](p P, f failure, check func(P) failure, simpler func(P) []P) f
 	return f
 }
 
-// shorter returns copies of list that lack some neighbouring elements, but not all.
+// shorter returns copies of list, each with one run of adjacent elements removed.
 func shorter[T any](list []T) (all [][]T) {
 	for n := len(list) / 2; n > 0; n /= 2 {
 		for i := len(list) - n; i >= 0; i -= n {
@@ -98,7 +99,7 @@ func setting(t *testing.T, name string, fallback uint64) uint64 {
 	return value
 }
 
-// must panics, because programs do not run on their test's goroutine.
+// must panics on an error. Programs run outside the test's goroutine, so they cannot call t.Fatal.
 func must[T any](value T, err error) T {
 	if err != nil {
 		panic(err)

@@ -24,7 +24,7 @@ import (
 	migrations "github.com/fenced-go/fenced/migrations/mysql"
 )
 
-// client is a postgres.Repo, or a driver of database/sql.
+// client names the driver under test: a postgres.Repo, or a database/sql driver.
 type client struct {
 	name, params    string
 	joinsStatements bool
@@ -35,7 +35,7 @@ var clients = []client{
 	{"repo-simple", "&default_query_exec_mode=simple_protocol", true},
 	{"pgx", "", true},
 	{"pq", "", true},
-	{"pgdriver", "", false}, // it cannot read several results
+	{"pgdriver", "", false}, // pgdriver cannot read multiple result sets
 	{"mysql", "", false},
 	{"mysql-multi", "?multiStatements=true&interpolateParams=true", true},
 }
@@ -43,7 +43,7 @@ var clients = []client{
 func (c client) isMySQL() bool { return strings.HasPrefix(c.name, "mysql") }
 func (c client) isRepo() bool  { return strings.HasPrefix(c.name, "repo") }
 
-// site is a database with its handles. It runs one program at a time.
+// site is a test database with a bare and a wrapped handle. It runs one program at a time.
 type site struct {
 	client
 	dialect
@@ -53,19 +53,20 @@ type site struct {
 	runs          int64
 	cleanSession  string
 
-	store      fencedstore.Claimer // on the wrapped handle
-	otherStore fencedstore.Claimer // on another pool; evicts at once
+	store      fencedstore.Claimer // uses the wrapped handle
+	otherStore fencedstore.Claimer // uses another pool, and evicts without delay
 }
 
 type dialect struct {
 	placeholder string
-	// session describes what a session could pass on to its next user.
+	// session is a query for the session state that could leak to a connection's next user.
 	session string
-	// waitingClaims returns a row if a claim is blocked.
+	// waitingClaims is a query that returns a row if a claim is blocked.
 	waitingClaims string
 }
 
-// claimTimeout ends a waiting claim, in case the program waits behind it on a second connection.
+// claimTimeout limits the wait of a blocked claim. Otherwise a program could deadlock, if its
+// second connection queues behind the claim.
 const claimTimeout = 200 * time.Millisecond
 
 func newSite(t *testing.T, c client) *site {
@@ -113,7 +114,8 @@ func (s *site) openPostgres(t *testing.T) {
 	t.Helper()
 	s.dialect = dialect{
 		placeholder: "$1",
-		// A second call sees the value of programs.open if a transaction is open.
+		// The setting programs.open reveals a leaked transaction: it survives until the next query
+		// only if a transaction is open.
 		session: `select concat(current_setting('programs.open', true), set_config('programs.open', 'open,', true), current_setting('fencedstore.shown', true),
 			current_setting('transaction_isolation'), current_setting('transaction_read_only'), current_setting('role'),
 			current_setting('idle_in_transaction_session_timeout'), current_setting('lock_timeout'), current_setting('work_mem'))`,
@@ -158,19 +160,19 @@ func (s *site) openPostgres(t *testing.T) {
 	s.store = store
 }
 
-// ask returns the first column of a query in another session.
+// ask runs query on the admin connection, and returns the first column.
 func (s *site) ask(query string, args ...any) []string {
 	r := sqlRows(s.admin.QueryContext(background, query, args...))
 	return must(r.values, r.err)
 }
 
-// dirt says what a finished program has left in the pool, or returns "".
+// dirt describes any session state that a program has left on pooled connections, or returns "".
 func (s *site) dirt(h handle) string {
-	for h.inUse() > 0 { // a leak counts as a hang
+	for h.inUse() > 0 { // a leaked connection makes the run time out
 		<-time.After(time.Millisecond)
 	}
 	for _, r := range h.askIdle(s.session) {
-		// A driver may keep a dead connection until its next use.
+		// Ignore client errors: a driver may keep a dead connection until its next use.
 		if class(r.err) != clientError && (r.err != nil || r.values[0] != s.cleanSession) {
 			h.reconnect()
 			return fmt.Sprint(r.values, r.err)

@@ -8,25 +8,25 @@ type statement struct {
 	savepoint string
 }
 
-// trait is what the checks know about a statement. It is not derived from the text, so that the
-// checks do not share the mistakes of the product's SQL scanners.
+// trait is a set of flags that describe a statement. Traits are declared, not parsed from the SQL,
+// so that the checks do not share bugs with fenced's SQL scanners.
 type trait uint
 
 const (
 	writes      trait = 1 << iota // inserts its row
-	protected                     // into a table that demands the fence of A
+	protected                     // writes to a table that requires lock A's fence
 	shows                         // returns rows
 	saves                         // sets its savepoint
 	undoes                        // rolls back to its savepoint
 	forgets                       // releases its savepoint
 	endsTx                        // ends the transaction on the server
-	refused                       // the manual says that it is refused under a fence
+	refused                       // the wrapper must refuse it under a fence
 	needsTx                       // is skipped outside a transaction
 	setsMode                      // SET TRANSACTION, in any spelling
-	raisesLevel                   // makes the transaction keep a snapshot
+	raisesLevel                   // raises the isolation level to repeatable read or higher
 	readOnly                      // makes the transaction read-only
 	resets                        // clears the transaction's settings
-	commitsLate                   // outside a transaction, a Repo commits it when its rows are closed
+	commitsLate                   // outside a transaction, commits only when rows are closed
 )
 
 func (st *statement) is(traits trait) bool { return st.traits&traits != 0 }
@@ -111,7 +111,8 @@ var mysqlTopics = []topic{
 		{text: "call adds(?)", traits: writes | refused},
 	},
 	{
-		// The row is always locked, so the server rolls the transaction back, as after a deadlock.
+		// Another session locks this row, so the server rolls the transaction back, as after a
+		// deadlock.
 		{text: "select id from locked for update nowait", traits: endsTx},
 		{text: "drop table if exists missing", traits: endsTx | refused},
 		{text: "begin", traits: endsTx | refused | needsTx},
@@ -121,11 +122,11 @@ var mysqlTopics = []topic{
 		{text: "set @v = put(?)", traits: writes},
 		{text: "select row_count() is null", traits: shows},
 		{text: "drop temporary table if exists scratch"},
-		{text: "select count(*) from aria", traits: shows}, // an engine without savepoints
+		{text: "select count(*) from aria", traits: shows}, // Aria tables do not support savepoints
 	},
 }
 
-// The bare driver writes to the table unprotected, in place of protected.
+// The bare driver has no fence, so its runs use the table "unprotected" instead of "protected".
 const (
 	commonSchema = `
 create table entry (id bigint primary key);
