@@ -24,7 +24,7 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// outcome describes how a call ends.
+// outcome runs call, and summarizes its error or panic as a string that tests can compare.
 func outcome(call func() error) (text string) {
 	defer func() {
 		if p := recover(); p != nil {
@@ -43,7 +43,7 @@ func outcome(call func() error) (text string) {
 	return text
 }
 
-// afterDeposit is work that deposits, and then ends as then does.
+// afterDeposit returns a job that makes a deposit, and then calls the function then.
 func afterDeposit(then work) work {
 	return func(ctx context.Context, tx handle) error {
 		if err := tx.exec(ctx, deposit); err != nil {
@@ -119,7 +119,8 @@ func TestCancelledJobIsRolledBack(t *testing.T) {
 	})
 }
 
-// A caller that repeats a transfer after an error must not make it twice.
+// Redis loses the lock before the commit. DoTx must still return nil, or a caller that retries
+// after errors would deposit twice.
 func TestCommitIsASuccessWhateverTheReleaseFinds(t *testing.T) {
 	forEach(t, allWays, func(t *testing.T, w way) {
 		s, lost := newSite(t), make(chan struct{})
@@ -270,7 +271,7 @@ func TestEveryIsolationLevelSeesTheLastWriteOfTheOlderHolder(t *testing.T) {
 	})
 }
 
-// The observer is process-wide, so this test has names of its own.
+// fencedstore.Observe sees all tests of the process, so this test uses unique lock names.
 func TestRaisedMarkIsHealedWithOneClaimAndNoRefusedWrite(t *testing.T) {
 	forEach(t, allWays, func(t *testing.T, w way) {
 		s, names := newSite(t), []string{"healed/1/" + string(w), "healed/2/" + string(w)}
@@ -401,10 +402,12 @@ func readThenDeposit(ctx context.Context, tx handle) error {
 	return tx.exec(ctx, "UPDATE account SET balance = $1 WHERE id = 1", n+1)
 }
 
-// The inner lock is released before the commit, so only its guard keeps the next holder from reading too early.
+// The inner lock is released before the commit. Its guard must block the next holder until the
+// commit, or that holder reads an old balance.
 func TestLockTakenInsideGuardsTheTransaction(t *testing.T) {
 	forEach(t, allWays, func(t *testing.T, w way) {
-		// The process knows such locks by name alone, and lets no other test evict a holder of that name.
+		// Use a unique name. While a transaction has an inner lock, no other test in the process
+		// can evict a holder of that name.
 		s, wallet := newSite(t), "wallet/"+string(w)
 		var wg sync.WaitGroup
 		for i := range 4 {
@@ -441,7 +444,7 @@ func TestLockCannotBeHandedOverBeforeTheCommit(t *testing.T) {
 	})
 }
 
-// tracedConnector counts the failures of BeginTx, as a tracer above the wrapper would.
+// tracedConnector counts failed BeginTx calls, like a tracing driver around fenced's connector.
 type tracedConnector struct {
 	driver.Connector
 	failures *atomic.Int64

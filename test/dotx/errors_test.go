@@ -18,7 +18,7 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// wantOnly fails unless err matches class, and says that nothing was committed.
+// wantOnly fails the test unless err matches class and is not an unknown outcome.
 func wantOnly(t *testing.T, err, class error) {
 	t.Helper()
 	_, details := errors.AsType[*fencedstore.UnknownOutcomeError](err)
@@ -27,7 +27,8 @@ func wantOnly(t *testing.T, err, class error) {
 	}
 }
 
-// wantNotRun is wantOnly for a call that has not run its function. The text must agree with the class.
+// wantNotRun checks the error of a DoTx that never called its function. It is like wantOnly, but
+// also rejects the word "unknown" in the message.
 func wantNotRun(t *testing.T, err, class error) {
 	t.Helper()
 	wantOnly(t, err, class)

@@ -16,7 +16,8 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// newLazySite has a server of its own, whose log only a commit flushes for seconds.
+// newLazySite starts a Postgres with a 10 s WAL writer delay, so that only commits flush the WAL
+// promptly.
 func newLazySite(t *testing.T) site {
 	t.Helper()
 	return newSiteOn(t, testenv.NewPostgres(t, "-c", "wal_writer_delay=10s", "-c", "synchronous_commit=on", "-c", "fsync=on", "-c", "autovacuum=off"))
@@ -39,8 +40,8 @@ func TestTakesTheRoundTripsOfABareTransaction(t *testing.T) {
 	})
 }
 
-// claimsUnflushed reports whether the log has an unflushed end when a job begins. The server's own
-// processes flush it now and then, so it tries several jobs.
+// claimsUnflushed reports whether jobs usually start before their claim is flushed to the WAL. It
+// tries several jobs, because background processes sometimes flush the WAL.
 func claimsUnflushed(t *testing.T, c *client, names []string) bool {
 	t.Helper()
 	const tries, query = 9, "SELECT pg_current_wal_flush_lsn() < pg_current_wal_insert_lsn()"
@@ -89,7 +90,7 @@ func (s site) crash(t *testing.T) {
 func TestCrashThatUndoesTheClaimAlsoEndsTheJob(t *testing.T) {
 	forEach(t, quickWays, func(t *testing.T, w way) {
 		s := newLazySite(t)
-		for range 10 { // until a claim is lost
+		for range 10 { // retry until the crash loses the unflushed claim
 			c := s.open(t, w, config{})
 			older := c.olderHolder(t, one[0])
 			resume := paused(t, c.doTx, one, statements("UPDATE account SET balance = 0"))
@@ -115,7 +116,7 @@ func TestCrashThatUndoesTheClaimAlsoEndsTheJob(t *testing.T) {
 	})
 }
 
-// proxied returns the site's URL through a proxy.
+// proxied starts a proxy in front of Postgres, and returns a database URL that uses it.
 func (s site) proxied(t *testing.T) (string, *testenv.Proxy) {
 	t.Helper()
 	u, err := url.Parse(s.url())

@@ -1,5 +1,5 @@
-// Package dotx_test runs fencedlock.DoTx on real servers, with pgx and database/sql, on its quick
-// and its ordinary way.
+// Package dotx_test runs fencedlock.DoTx on real servers, with pgx and database/sql. It covers the
+// quick path, which sends the claim with BEGIN, and the ordinary path, which claims first.
 package dotx_test
 
 import (
@@ -44,7 +44,7 @@ var (
 	quiet   = slog.New(slog.DiscardHandler)
 )
 
-// way is a client library, and how DoTx claims through it.
+// way selects the SQL driver, and whether DoTx sends its claim with BEGIN (quick) or before it.
 type way string
 
 const (
@@ -77,7 +77,7 @@ func must(t *testing.T, err error) {
 	}
 }
 
-// site is a Redis and a database with four accounts of 100.
+// site is a Redis and a database with four accounts, each with a balance of 100.
 type site struct {
 	redis    *testenv.Redis
 	postgres *testenv.Postgres
@@ -95,7 +95,7 @@ func newSiteOn(t *testing.T, server *testenv.Postgres) site {
 
 func (s site) url() string { return s.postgres.DirectURL(s.database) }
 
-// query returns the first value, if there is any.
+// query runs SQL and returns the first column of the first row, or "".
 func (s site) query(t *testing.T, query string) string {
 	t.Helper()
 	if rows := s.postgres.Do(t, s.database, query); len(rows) > 0 {
@@ -111,7 +111,7 @@ func (s site) wantBalance(t *testing.T, want string) {
 	}
 }
 
-// config describes a client. The zero value has the defaults.
+// config has the options of a test client. The zero value selects the defaults.
 type config struct {
 	url      string
 	poolSize int
@@ -121,11 +121,11 @@ type config struct {
 	lock     fencedlock.Options
 }
 
-// client is a Locker with a store. Its calls hide the library.
+// client is a Locker with a Postgres store. Its methods work on both pgx and database/sql.
 type client struct {
 	locker *fencedlock.Locker
 	store  fencedstore.Claimer
-	db     handle // guarded by the context
+	db     handle // checks the fence in each call's context
 	trips  atomic.Int64
 	closes []func()
 
@@ -134,7 +134,7 @@ type client struct {
 	sqlDB    *sql.DB
 }
 
-// open returns a client that has made its first claim, which is never a quick one.
+// open returns a warmed-up client, because a store's first claim never takes the quick path.
 func (s site) open(t *testing.T, w way, c config) *client {
 	t.Helper()
 	if c.url == "" {
@@ -219,7 +219,7 @@ func (c *client) close() {
 	}
 }
 
-// dial counts writes, each of which is one round trip of pgx.
+// dial opens a connection that counts its writes. In pgx, each write is one round trip.
 func (c *client) dial(ctx context.Context, network, addr string) (net.Conn, error) {
 	conn, err := new(net.Dialer).DialContext(ctx, network, addr)
 	return countedConn{conn, &c.trips}, err
@@ -244,7 +244,7 @@ func (c *client) doTx(ctx context.Context, names []string, fn work) error {
 	return fencedlock.DoTx(ctx, c.locker, c.sqlStore, names, nil, fn.onSQL)
 }
 
-// do is the same job under DoMany.
+// do is like doTx, but uses DoMany and a separate transaction.
 func (c *client) do(ctx context.Context, names []string, fn work) error {
 	return c.locker.DoMany(ctx, names, nil, func(ctx context.Context, fences []fencedstore.Fence) error {
 		if c.pgxStore != nil {
@@ -265,7 +265,7 @@ func (c *client) do(ctx context.Context, names []string, fn work) error {
 func (w work) onPgx(ctx context.Context, tx pgx.Tx) error  { return w(ctx, pgxHandle{tx, tx}) }
 func (w work) onSQL(ctx context.Context, tx *sql.Tx) error { return w(ctx, sqlHandle{tx, tx}) }
 
-// statements is work that sends them in turn.
+// statements returns a job that executes queries in order.
 func statements(queries ...string) work {
 	return func(ctx context.Context, tx handle) error {
 		for _, query := range queries {
@@ -277,7 +277,7 @@ func statements(queries ...string) work {
 	}
 }
 
-// handle is a transaction or a pool. Only a transaction can end.
+// handle is a transaction or a pool. commit and rollback work only on a transaction.
 type handle interface {
 	exec(ctx context.Context, query string, args ...any) error
 	scan(ctx context.Context, dest any, query string, args ...any) error
@@ -322,7 +322,8 @@ func (h sqlHandle) scan(ctx context.Context, dest any, query string, args ...any
 func (h sqlHandle) commit(context.Context) error   { return h.tx.Commit() }
 func (h sqlHandle) rollback(context.Context) error { return h.tx.Rollback() }
 
-// olderHolder returns the context of a holder that has claimed name, and believes that it still has the lock.
+// olderHolder acquires and releases name. It returns a context that still carries the fence, like
+// that of a holder that has not noticed its loss.
 func (c *client) olderHolder(t *testing.T, name string) context.Context {
 	t.Helper()
 	lock, err := c.locker.Acquire(t.Context(), name, nil)
@@ -331,7 +332,8 @@ func (c *client) olderHolder(t *testing.T, name string) context.Context {
 	return fencedstore.NewContext(t.Context(), lock.Fence())
 }
 
-// paused runs a job up to the end of its statements. resume lets it commit, and returns its result.
+// paused starts a job and blocks it just before its commit. resume lets the job commit, and returns
+// its result.
 func paused(t *testing.T, call func(context.Context, []string, work) error, names []string, fn work) (resume func() error) {
 	t.Helper()
 	reached, woken, result := make(chan struct{}), make(chan struct{}), make(chan error, 1)

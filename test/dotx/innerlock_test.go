@@ -16,7 +16,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/postgres"
 )
 
-// The tests here are about locks that are taken inside InTx, which keeps the rule of DoTx.
+// These tests take a second lock inside InTx. As in DoTx, that lock must guard the transaction.
 
 type inTxFunc func(ctx context.Context, s *postgres.Store, f fencedstore.Fence, fn func(pgx.Tx) error) error
 
@@ -42,7 +42,8 @@ func (c *client) inTx(ctx context.Context, name string, fn work) error {
 	})
 }
 
-// hold returns the context of a new lock, which is held until the test ends. The context does not end.
+// hold acquires a lock for the rest of the test. The returned context carries the lock's fence, and
+// is never canceled.
 func (c *client) hold(ctx context.Context, t *testing.T, name string, opts *fencedlock.AcquireOptions) (context.Context, *fencedlock.Lock) {
 	t.Helper()
 	lock, err := c.locker.Acquire(ctx, name, opts)
@@ -52,7 +53,7 @@ func (c *client) hold(ctx context.Context, t *testing.T, name string, opts *fenc
 	return context.WithoutCancel(held), lock
 }
 
-// overtake claims a newer fence behind the back of lock.
+// overtake makes lock stale by claiming a newer fence, without telling its holder.
 func (c *client) overtake(t *testing.T, lock *fencedlock.Lock) {
 	t.Helper()
 	f := lock.Fence()
@@ -60,7 +61,8 @@ func (c *client) overtake(t *testing.T, lock *fencedlock.Lock) {
 	must(t, c.store.Claim(t.Context(), f))
 }
 
-// The inner lock is released before the commit, so only its guard keeps the next holder from reading too early.
+// The inner lock is released before the commit. Its guard must block the next holder until the
+// commit, or that holder reads an old balance.
 func TestLockTakenInsideInTxLosesNoUpdate(t *testing.T) {
 	t.Parallel()
 	for form, inTx := range formsOfInTx {
@@ -116,7 +118,7 @@ func TestOvertakenLockInsideInTxRollsItBack(t *testing.T) {
 	s.wantBalance(t, "100")
 }
 
-// Each of these locks would be refused if it guarded the transaction.
+// Each context has a fence that is stale or unclaimed, so the write fails if InTx checks it.
 func TestInTxIgnoresOtherLocksOfAStatementsContext(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
@@ -154,7 +156,8 @@ func TestInTxIgnoresOtherLocksOfAStatementsContext(t *testing.T) {
 	s.wantBalance(t, "106")
 }
 
-// The slot limits calls to an API, and protects no row. So one transaction may take it many times.
+// The inner lock only limits calls to an API, and protects no row. One transaction must be able to
+// take it repeatedly.
 func TestWithoutFencesKeepsAnInnerLockOutOfInTx(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
@@ -219,7 +222,8 @@ func TestInTxGoesOnAfterAStatementThatALostLockKeptFromTheServer(t *testing.T) {
 	s.wantBalance(t, "101")
 }
 
-// onRepo returns the calls that keep the rule only on a Repo. Each may be made once for an id.
+// onRepo returns RunOnce and Queue.Finish on a Repo, which they need for inner locks to guard their
+// transaction. Call each function at most once per id.
 func onRepo(t *testing.T, s site, c *client) map[string]func(id int64, fn func(pgx.Tx) error) error {
 	t.Helper()
 	s.query(t, `CREATE TABLE jobs (id bigint PRIMARY KEY, attempt bigint DEFAULT 1, due timestamptz DEFAULT now(), done_at timestamptz);

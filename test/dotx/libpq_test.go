@@ -9,7 +9,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
-// This test fails if DoTx on lib/pq claims as on pgx, on its transaction's session.
+// The pool has one connection. On lib/pq, DoTx must not hold it yet when the Acquired hook runs.
 func TestHookOnLibpqCanUseTheLastConnection(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)

@@ -40,13 +40,13 @@ func newPair(t *testing.T) pair {
 	return pair{s, standby, new(atomic.Bool)}
 }
 
-// stall cuts the standby off.
+// stall cuts the network link to the standby, so that commits block.
 func (p pair) stall() {
 	p.standby.Link.Cut()
 	p.stalled.Store(true)
 }
 
-// resume ends a stall, and waits for the commits that it has held up.
+// resume reconnects the standby, and waits until the blocked commits finish.
 func (p pair) resume(t *testing.T) {
 	t.Helper()
 	p.stalled.Store(false)
@@ -54,7 +54,7 @@ func (p pair) resume(t *testing.T) {
 	p.awaitStuckCommits(t, "0")
 }
 
-// awaitStuckCommits waits until count commits wait for a synchronous standby.
+// awaitStuckCommits waits until exactly count commits are blocked on the synchronous standby.
 func (s site) awaitStuckCommits(t *testing.T, count string) {
 	t.Helper()
 	testenv.Eventually(t, patience, count+" commits wait for the standby", func() bool {
@@ -62,8 +62,8 @@ func (s site) awaitStuckCommits(t *testing.T, count string) {
 	})
 }
 
-// cancelWhenStuck ends the context of call when a commit waits for the stalled standby. It returns the
-// result of call, also if no commit has waited.
+// cancelWhenStuck runs call, and cancels its context once a commit blocks on the stalled standby.
+// It returns call's error, even if no commit blocked.
 func (p pair) cancelWhenStuck(t *testing.T, call func(context.Context) error) error {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
@@ -82,7 +82,7 @@ func (p pair) cancelWhenStuck(t *testing.T, call func(context.Context) error) er
 	return err
 }
 
-// sendCancelRequests makes pgx cancel at the server when a context ends, as lib/pq does.
+// sendCancelRequests makes pgx send Postgres a cancel request when a context ends, as lib/pq does.
 func sendCancelRequests(c *pgx.ConnConfig) {
 	c.BuildContextWatcherHandler = func(conn *pgconn.PgConn) ctxwatch.Handler {
 		return &pgconn.CancelRequestContextWatcherHandler{Conn: conn, DeadlineDelay: patience}
@@ -92,8 +92,8 @@ func sendCancelRequests(c *pgx.ConnConfig) {
 // call is the method do or doTx of a client.
 type call func(ctx context.Context, names []string, fn work) error
 
-// forEachCall runs test for Do and DoTx, with one name and with two. The standby follows at the start
-// of each run.
+// forEachCall runs test with Do, with DoTx on one lock, and with DoTx on two. It reconnects the
+// standby after each run.
 func (p pair) forEachCall(t *testing.T, c *client, test func(t *testing.T, call call, names []string)) {
 	t.Helper()
 	for _, run := range []struct {
@@ -115,13 +115,15 @@ func TestStalledStandby(t *testing.T) {
 		t.Run("a repeated job waits", func(t *testing.T) { p.repeatedJobWaits(t, w) })
 		t.Run("a cancelled commit is unknown", func(t *testing.T) { p.cancelledCommitIsUnknown(t, w) })
 		t.Run("a cancelled claim fails", func(t *testing.T) { p.cancelledClaimFails(t, w) })
-		if slices.Contains(quickWays, w) { // the other ways may send several claims at once
+		// The subtest expects one blocked claim, but the ordinary path may send several at once.
+		if slices.Contains(quickWays, w) {
 			t.Run("a claim that an operator cancels is repeated", func(t *testing.T) { p.claimIsRepeatedAfterAnOperator(t, w) })
 		}
 	})
 }
 
-// The repeated job finds its row and writes nothing, so only its claim can wait for the standby.
+// repeatedJobWaits checks that a retry does not succeed while the standby lacks the first attempt's
+// row. The retry writes nothing, so only its claim can wait for the standby.
 func (p pair) repeatedJobWaits(t *testing.T, w way) {
 	t.Helper()
 	p.forEachCall(t, p.open(t, w, config{}), func(t *testing.T, call call, names []string) {

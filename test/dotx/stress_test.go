@@ -46,8 +46,8 @@ var workerRole = testenv.Role[worker]{Name: "worker", Run: func(t *testing.T, w 
 	}
 }}
 
-// move reads both balances, and writes them in one statement. It would change the total
-// if another holder wrote in between.
+// move transfers 1 between two accounts by read-modify-write. A concurrent write by another holder
+// would change the total.
 func move(ctx context.Context, db handle, from, to int) error {
 	const query = "SELECT balance FROM account WHERE id = $1"
 	var source, target int
@@ -65,7 +65,8 @@ func transfer(ctx context.Context, c *client, order []int) error {
 	})
 }
 
-// bill takes many fees under one lock. It goes on after errors and after the lock's loss.
+// bill makes 15 transfers under one lock. It ignores the loss of the lock, and every error except
+// ErrStale.
 func bill(ctx context.Context, c *client) error {
 	names := []string{"account/1", "account/2", "account/3", "account/4"}
 	return c.locker.DoMany(ctx, names, nil, func(ctx context.Context, _ []fencedstore.Fence) error {

@@ -38,7 +38,8 @@ func (c *client) useLogger(t *testing.T, s site, logger *slog.Logger) {
 	must(t, err)
 }
 
-// newLog gives the client an empty log, and unused quotas of warnings.
+// newLog gives the client a new Locker with an empty log, which also resets the rate limit on
+// warnings.
 func (c *client) newLog(t *testing.T, s site) *testenv.Log {
 	t.Helper()
 	log := new(testenv.Log)
@@ -54,7 +55,7 @@ func wantWarnings(t *testing.T, what string, log *testenv.Log, unused, refusals 
 	}
 }
 
-// depositAndAudit deposits through tx, and ignores the error of a repository on the wrapped handle.
+// depositAndAudit deposits through tx. It also wrongly writes outside tx, and ignores the refusal.
 func (c *client) depositAndAudit(ctx context.Context, tx handle) error {
 	_ = c.db.exec(ctx, audit)
 	return tx.exec(ctx, deposit)
@@ -108,7 +109,8 @@ func TestIgnoredRefusalIsLogged(t *testing.T) {
 			for _, names := range [][]string{one, two} {
 				log := c.newLog(t, s)
 				must(t, c.doTx(t.Context(), names, fn))
-				must(t, c.doTx(t.Context(), names, fn)) // a name gets one warning a day
+				// The second call must not warn again: each lock gets at most one warning a day.
+				must(t, c.doTx(t.Context(), names, fn))
 				wantWarnings(t, name, log, 0, 1)
 			}
 		}
@@ -134,7 +136,8 @@ func TestEarlyReturnsHideNoOtherWarningWithoutALogger(t *testing.T) {
 	wantWarnings(t, "then Do without a guarded query", log, 11, 1)
 }
 
-// A write that has bypassed tx stays although DoTx fails, so a retry would repeat it.
+// A write that bypassed tx stays committed when DoTx fails, and a retry would repeat it. So DoTx
+// must still log its warning.
 func TestFailedCommitDoesNotHideABypassedTx(t *testing.T) {
 	forEach(t, allWays, func(t *testing.T, w way) {
 		s := newSite(t)
@@ -212,8 +215,8 @@ func (c tenantConn) BeginTx(ctx context.Context, opts driver.TxOptions) (driver.
 	return tx, nil
 }
 
-// The connector's query comes before DoTx begins to watch. It must neither hide the function's
-// queries, nor count as one of them.
+// DoTx warns if its function sends no query through tx. A connector's own query after BEGIN must
+// neither cause nor suppress that warning.
 func TestQueryOfAnOuterConnectorDoesNotChangeTheWarning(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
@@ -233,7 +236,8 @@ func TestQueryOfAnOuterConnectorDoesNotChangeTheWarning(t *testing.T) {
 	for want, fn := range []work{statements(deposit), bypass} {
 		log := c.newLog(t, s)
 		must(t, c.doTx(t.Context(), one, fn))
-		must(t, c.doTx(t.Context(), one, fn)) // only a store's later claims take the quick way
+		// Run again, because a store's first claim never takes the quick path.
+		must(t, c.doTx(t.Context(), one, fn))
 		wantWarnings(t, "below a connector that sets the tenant", log, want, 0)
 	}
 	s.wantBalance(t, "104")
