@@ -16,7 +16,8 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
-// leadScheduler replaces gocron's Elector. docs/locks.md shows it.
+// leadScheduler runs a gocron scheduler only while this process is the leader. It is the sample in
+// docs/locks.md that replaces gocron's Elector.
 func leadScheduler(ctx context.Context, locker *fencedlock.Locker, schedule gocron.JobDefinition, task func(context.Context) error) error {
 	return locker.Elect(ctx, "scheduler", nil, func(ctx context.Context, _ fencedstore.Fence) error {
 		s, err := gocron.NewScheduler()

@@ -1,5 +1,5 @@
-// Package droppedcontext_test checks, on real servers, that a job which writes without its lock's
-// fence is noticed, and that a correct job is not reported.
+// Package droppedcontext_test checks on real servers that fenced reports a job that writes without
+// its lock's fence, and does not report a correct job.
 package droppedcontext_test
 
 import (
@@ -33,7 +33,8 @@ const (
 	writeHash   = "UPDATE users SET hash = 'rehashed' WHERE id = 1"
 )
 
-// service has a table that its handlers write without a lock, and a Locker that claims there.
+// service is a test application with a Locker and a users table. Its request handlers write to the
+// table without a lock.
 type service struct {
 	db     *sql.DB // wrapped
 	bare   *sql.DB
@@ -42,7 +43,7 @@ type service struct {
 	store  fencedstore.Claimer
 	locker *fencedlock.Locker
 	log    *logText
-	// protect is the manual's recipe.
+	// protect makes the table refuse unfenced writes, as the manual shows.
 	protect func(t *testing.T, db *sql.DB)
 }
 
@@ -101,7 +102,7 @@ func onEachDatabase(t *testing.T, test func(t *testing.T, s *service)) {
 	}
 }
 
-// do runs job under the lock name.
+// do runs job while holding the named lock.
 func (s *service) do(ctx context.Context, name string, job func(context.Context) error) error {
 	return s.locker.Do(ctx, name, nil, func(ctx context.Context, _ fencedstore.Fence) error { return job(ctx) })
 }
@@ -128,7 +129,7 @@ func (s *service) wantNoWarning(t *testing.T) {
 	}
 }
 
-// logText is a log that a test reads while it is written.
+// logText is a log buffer that is safe for concurrent use.
 type logText struct {
 	mu   sync.Mutex
 	text strings.Builder
@@ -141,7 +142,7 @@ func (l *logText) Write(p []byte) (int, error) {
 	return l.text.Write(p)
 }
 
-// warnings returns the lines about locks that have guarded nothing.
+// warnings returns the log lines that say "the lock guarded no write".
 func (l *logText) warnings() (lines []string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -173,7 +174,7 @@ func must[T any](v T, err error) func(*testing.T) T {
 	}
 }
 
-// closing is must for a value that is closed when the test ends.
+// closing is like must, but also closes v when the test ends.
 func closing[T interface{ Close() error }](v T, err error) func(*testing.T) T {
 	return func(t *testing.T) T {
 		t.Helper()

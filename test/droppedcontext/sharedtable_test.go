@@ -12,7 +12,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
-// mistakes returns jobs under which no guard runs.
+// mistakes returns jobs that each bypass the fence check in a different way.
 func (s *service) mistakes() map[string]func(context.Context) error {
 	jobs := map[string]func(context.Context) error{
 		"ignored-context": func(ctx context.Context) error { return s.write(fencedstore.WithoutFences(ctx)) },

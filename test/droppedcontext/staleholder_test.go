@@ -18,7 +18,7 @@ import (
 	"github.com/fenced-go/fenced/migrations/migrate"
 )
 
-// docs/testing.md shows the helpers, and the test without its first line.
+// docs/testing.md quotes these helpers, and TestStaleHolderIsRefused without its first line.
 
 // testDatabaseURL creates an empty database, and drops it after the test.
 func testDatabaseURL(t *testing.T) string {
@@ -84,7 +84,7 @@ func saveInvoice(ctx context.Context, db *sql.DB) error {
 	return err
 }
 
-// The clock of a bubble stands still while code runs, as that of Windows does between its ticks.
+// On Windows, the clock stands still between ticks. synctest's fake clock imitates that.
 func TestLockContextsRiseOnACoarseClock(t *testing.T) {
 	t.Parallel()
 	const microsecondsPerTick = 15_625

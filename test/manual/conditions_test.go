@@ -20,9 +20,9 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// These tests run the samples with a crash, a slow run or a busy inner lock.
+// These tests run the manual's samples with a crash, a slow job, or an inner lock that is held.
 
-// needsBusyLock returns a job that fails, because another holder has its inner lock.
+// needsBusyLock holds the lock "inner", and returns a job that fails to acquire it.
 func needsBusyLock(t *testing.T, locker *fencedlock.Locker) func(context.Context) error {
 	t.Helper()
 	lock, err := locker.Acquire(t.Context(), "inner", nil)
@@ -65,7 +65,7 @@ func TestGracePeriodBeginsWithTheShutdown(t *testing.T) {
 	}
 }
 
-// createJobs makes the table of docs/postgres.md, with its one job.
+// createJobs runs the SQL from docs/postgres.md that creates the jobs table and inserts one job.
 func (b bank) createJobs(t *testing.T) {
 	t.Helper()
 	page, err := os.ReadFile("../../docs/postgres.md")
@@ -74,7 +74,7 @@ func (b bank) createJobs(t *testing.T) {
 	must(t, err)
 }
 
-// crashAtFirstJob is a tracer that ends the goroutine which works on job 1.
+// crashAtFirstJob is a pgx tracer that simulates a crash by ending the goroutine that runs job 1.
 type crashAtFirstJob struct{}
 
 func (crashAtFirstJob) TraceQueryStart(ctx context.Context, _ *pgx.Conn, query pgx.TraceQueryStartData) context.Context {
@@ -107,7 +107,8 @@ func TestJobThatCrashesItsWorkerSparesTheOthers(t *testing.T) {
 			}
 		})
 		worker.Wait()
-		_, err := b.pool.Exec(ctx, "UPDATE jobs SET due = due - interval '1 minute'") // the leases end
+		// Make the leases of unfinished jobs expire.
+		_, err := b.pool.Exec(ctx, "UPDATE jobs SET due = due - interval '1 minute'")
 		must(t, err)
 	}
 	var fees, attempts int

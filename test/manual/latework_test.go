@@ -15,9 +15,10 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
-// These tests follow the advice of docs/locks.md on work that finishes after the call.
+// These tests check the advice of docs/locks.md on work that continues after Do has returned.
 
-// wantFee writes to a table that is not protected. The row must be stored only if want is nil.
+// wantFee inserts a row into an unprotected table, and checks that the error is want. The row must
+// be stored only if want is nil.
 func (b bank) wantFee(ctx context.Context, t *testing.T, name string, want error) {
 	t.Helper()
 	_, err := b.db.ExecContext(ctx, "INSERT INTO fee VALUES (7, $1)", name)
@@ -116,7 +117,7 @@ func TestWorkAfterARequestNeedsTheOuterContextWithoutCancel(t *testing.T) {
 	request, endRequest := context.WithCancel(t.Context())
 	must(t, transfer(request, b.locker, b.db))
 	endRequest()
-	must(t, transfer(t.Context(), b.locker, b.db)) // another holder comes
+	must(t, transfer(t.Context(), b.locker, b.db)) // a second holder makes the first fence stale
 	b.wantFee(request, t, "the request's context", context.Canceled)
 	b.wantFee(context.WithoutCancel(request), t, "WithoutCancel of it", nil)
 }

@@ -33,7 +33,7 @@ func must(t *testing.T, err error) {
 	}
 }
 
-// bank has two accounts of 100. Their table is protected, so each accepted write was guarded.
+// bank has two accounts with a balance of 100 each. Their table refuses unfenced writes.
 type bank struct {
 	url    string
 	rdb    *redis.Client

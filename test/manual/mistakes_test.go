@@ -45,10 +45,11 @@ func TestClaimThroughARepoAsksForThePool(t *testing.T) {
 
 	f := fencedstore.Fence{Resource: "by hand", ID: 1, Holder: fencedstore.NewHolder()}
 	wantAdvice("by hand", newStore(strict, nil).Claim(ctx, f), fencedstore.ErrNoFence)
-	must(t, newStore(lenient, nil).Claim(ctx, f)) // such a store works, so New must accept a Repo
+	// A direct claim through a Repo with AllowUnfenced works, so New cannot reject all Repos.
+	must(t, newStore(lenient, nil).Claim(ctx, f))
 }
 
-// cancelingDB imitates an errgroup, in which another call fails during the claim.
+// cancelingDB cancels the context during a claim, as an errgroup does when another goroutine fails.
 type cancelingDB struct {
 	fencedpg.DB
 

@@ -41,7 +41,7 @@ func scheduleBilling(s gocron.Scheduler, locker *fencedlock.Locker, bill func(co
 	}))
 }
 
-// runOnReplica runs the job once in a scheduler of its own, and returns the job's error.
+// runOnReplica runs the billing job once in a new gocron scheduler, and returns the job's error.
 func runOnReplica(t *testing.T, locker *fencedlock.Locker, bill func(context.Context, fencedstore.Fence) error) error {
 	t.Helper()
 	done := make(chan error, 1)

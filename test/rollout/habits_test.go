@@ -23,12 +23,13 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv/wrappertest"
 )
 
-// Each test here plays one habit of docs/moving.md, first on an old library and then as the page
-// converts it.
+// Each test here takes one locking habit from docs/moving.md. It runs the habit on redsync or
+// redislock, and then its replacement on fenced.
 
 func TestMain(m *testing.M) { testenv.MainWaiting(m) }
 
-// scene has the service before and after its move. The two use different keys of one Redis.
+// scene has a wallet service in two versions, on redsync and on fenced. They share one Redis, but
+// use different keys.
 type scene struct {
 	wallet
 
@@ -38,7 +39,8 @@ type scene struct {
 	rdb    *redis.Client
 }
 
-// newScene also returns a context that no call may outwait. Account 7 has 100.
+// newScene returns a scene in which account 7 has a balance of 100. The test fails if the returned
+// context times out.
 func newScene(t *testing.T) (context.Context, *scene) {
 	t.Helper()
 	return newSceneOn(t, wrappertest.Database(t))
@@ -100,7 +102,7 @@ func (s *scene) obtain(ctx context.Context, names ...string) error {
 	return err
 }
 
-// occupy holds a name for both services, until the test ends.
+// occupy holds the named lock in both the old library and fenced until the test ends.
 func (s *scene) occupy(ctx context.Context, name string) {
 	s.t.Helper()
 	must(s.t, s.obtain(ctx, name))
@@ -109,7 +111,7 @@ func (s *scene) occupy(ctx context.Context, name string) {
 	s.t.Cleanup(func() { _ = lock.Release(ctx) })
 }
 
-// needsBusyLock returns a job that fails, because another holder has its inner lock.
+// needsBusyLock holds the lock "inner", and returns a job that fails to acquire it.
 func (s *scene) needsBusyLock(ctx context.Context) func(context.Context, fencedstore.Fence) error {
 	s.t.Helper()
 	s.occupy(ctx, "inner")
@@ -153,7 +155,7 @@ func TestHabitOfIgnoringAFailedUnlock(t *testing.T) {
 	t.Parallel()
 	ctx, s := newScene(t)
 	for _, withdraw := range []func(context.Context, string, int64) error{s.old.Withdraw, s.Withdraw, s.withdrawWithFlag} {
-		// A row lock holds the debit back, until Redis has lost the holder's lock.
+		// Block the debit with a row lock until the holder's Redis key has been deleted.
 		blocker, err := s.db.BeginTx(ctx, nil)
 		must(t, err)
 		_, err = blocker.ExecContext(ctx, "SELECT FROM account FOR UPDATE")
@@ -218,7 +220,8 @@ func TestHabitOfRetryingForLongerThanClientsWait(t *testing.T) {
 	var served [2]atomic.Int64
 	var clients sync.WaitGroup
 	for range 200 {
-		<-time.After(clientTimeout / 50) // five times what the name can serve
+		// Send requests five times as fast as one lock can serve them.
+		<-time.After(clientTimeout / 50)
 		for i, serve := range []job{old, moved} {
 			clients.Go(func() {
 				request, disconnect := context.WithCancel(ctx)
@@ -239,7 +242,8 @@ func TestHabitOfRetryingForLongerThanClientsWait(t *testing.T) {
 func TestHabitOfFailingWhileRedisIsDown(t *testing.T) {
 	t.Parallel()
 	ctx, s := newScene(t)
-	must(t, s.Withdraw(ctx, "7", 1)) // a Locker that has never had an answer gives up anyway
+	// Connect first: a Locker that has never reached Redis gives up even without MaxOutage.
+	must(t, s.Withdraw(ctx, "7", 1))
 	s.server.Proxy.Refuse()
 	s.server.Proxy.Reset()
 	err := s.old.Withdraw(ctx, "7", 1)
@@ -403,7 +407,7 @@ func TestHabitOfIgnoringTheErrorOfCommit(t *testing.T) {
 	s.want("redsync", s.old.Withdraw(request, "7", 30), nil)
 	s.wantBalance(ctx, 70)
 	s.want("Do with a flag", s.withdrawWithFlag(request, "7", 30), nil)
-	s.wantBalance(ctx, 70) // the page says that this success has stored nothing
+	s.wantBalance(ctx, 70) // unchanged despite the nil error, as docs/moving.md warns
 }
 
 func TestHabitOfListingANameTwice(t *testing.T) {

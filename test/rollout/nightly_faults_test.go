@@ -27,7 +27,7 @@ import (
 
 const (
 	tonight = "2026-03-09"
-	// The invoices have no unique key, which would hide a duplicate.
+	// The invoice table has no unique key, so that tests can see duplicate invoices.
 	billingTables = `CREATE TABLE account AS SELECT n::bigint AS id, 100 * n::bigint AS fee, 0::bigint AS owed,
 			date '2026-01-01' AS opened FROM generate_series(1, 10) n;
 		CREATE TABLE invoice (account bigint, night date, amount bigint)`
@@ -44,7 +44,8 @@ type nightScene struct {
 	bucket   string
 }
 
-// newNightScene also returns a context that ends a job which would retry for hours.
+// newNightScene returns a scene and a context with a timeout, which stops a failing job from
+// retrying for hours.
 func newNightScene(t *testing.T) (context.Context, *nightScene) {
 	t.Helper()
 	n := &nightScene{t: t, redis: testenv.NewRedis(t), postgres: testenv.SharedPostgres(t)}
@@ -69,11 +70,11 @@ func (n *nightScene) query(sql string) [][]string {
 	return n.postgres.Do(n.t, n.database, sql)
 }
 
-// replica has the limits of the page's set-up, and a proxy of its own before Postgres.
+// replica is one instance of the billing service. It reaches Postgres through its own proxy.
 type replica struct {
 	biller
 	link       *testenv.Proxy
-	hasGivenUp *atomic.Bool // a wait for the lock has ended with ErrHeld
+	hasGivenUp *atomic.Bool // set once an acquire has failed with ErrHeld
 }
 
 func (n *nightScene) newReplica() replica {
@@ -99,7 +100,7 @@ func (n *nightScene) newReplica() replica {
 	return replica{b, link, hasGivenUp}
 }
 
-// afterThree returns a context in which the job calls fault once, when it has written three invoices.
+// afterThree returns a context that makes the billing job call fault once, after its third invoice.
 func afterThree(ctx context.Context, fault func(context.Context) error) context.Context {
 	calls := 0
 	return context.WithValue(ctx, beforeRenderKey{}, func(ctx context.Context) error {
@@ -120,7 +121,7 @@ func (n *nightScene) start(job func() error) (wait func() error) {
 	return wait
 }
 
-// oldJob bills without a fence. It skips finished work, as the page demands.
+// oldJob is the billing job without fenced. It skips billed accounts, as docs/moving.md requires.
 func (n *nightScene) oldJob(ctx context.Context) error {
 	conn, err := pgx.Connect(ctx, n.postgres.DirectURL(n.database))
 	if err != nil {
@@ -151,7 +152,7 @@ func invoiceKey(account int64) *string {
 	return aws.String(fmt.Sprintf("invoices/%s/%d.pdf", tonight, account))
 }
 
-// wantWritten checks the numbers of rows and objects, and that no account has two rows.
+// wantWritten checks the number of invoice rows and S3 objects, and that no account has two rows.
 func (n *nightScene) wantWritten(rows, objects int) {
 	n.t.Helper()
 	got := n.query("SELECT count(*), count(DISTINCT account) FROM invoice")[0]
@@ -165,7 +166,7 @@ func (n *nightScene) wantWritten(rows, objects int) {
 	}
 }
 
-// wantBilled checks that each account has one invoice and its object.
+// wantBilled checks that each account has exactly one invoice row and one S3 object.
 func (n *nightScene) wantBilled() {
 	n.t.Helper()
 	n.wantWritten(10, 10)
@@ -183,7 +184,7 @@ func (n *nightScene) wantBilled() {
 	}
 }
 
-// restartRedis is a fault that loses all locks. It returns when the holder has noticed.
+// restartRedis restarts Redis, which loses all locks, and waits until the holder's context ends.
 func (n *nightScene) restartRedis(work context.Context) error {
 	n.redis.Kill(n.t)
 	n.redis.Start(n.t)
@@ -220,7 +221,8 @@ func TestLoneReplicaFinishesItsNightAfterRedisRestarts(t *testing.T) {
 	n.wantBilled()
 }
 
-// The manual warns of this difference between the old lock and TryDo.
+// TryDo stops the job when its lock is lost, while a SETNX holder never notices. The manual warns
+// of this difference.
 func TestRestartOfRedisStopsTheNightUnderTryDoButNotUnderSetNX(t *testing.T) {
 	t.Parallel()
 	ctx, n := newNightScene(t)
@@ -250,7 +252,8 @@ func TestCrashBetweenObjectAndRowLosesNeither(t *testing.T) {
 	process, crash := context.WithCancel(ctx)
 	defer crash()
 	process = afterThree(process, func(context.Context) error {
-		crashing.link.OnRequest(func([]byte) { // the next request is for the fourth row
+		// Crash at the next Postgres request: the fourth invoice is then in S3, but has no row.
+		crashing.link.OnRequest(func([]byte) {
 			crash()
 			crashing.link.Reset()
 		})
@@ -282,7 +285,7 @@ func TestRetryAfterALostReplyToTheCommitBillsNobodyTwice(t *testing.T) {
 	}
 }
 
-// The rival's first wait ends with MaxWait, so only its retry can finish the night.
+// The rival's first acquire times out after MaxWait, so it must retry to finish the billing.
 func TestRivalFinishesTheNightOfASlowReplicaThatGivesUp(t *testing.T) {
 	t.Parallel()
 	ctx, n := newNightScene(t)
@@ -304,8 +307,8 @@ func TestRivalFinishesTheNightOfASlowReplicaThatGivesUp(t *testing.T) {
 	n.wantBilled()
 }
 
-// The holder pauses after it has published its fourth object, and has not noticed its loss when it
-// wakes up. So only the guard of its transaction can prevent a duplicate.
+// A rival takes over between the holder's fourth S3 upload and its INSERT. The holder does not
+// notice, so only the database's fence check can prevent a duplicate invoice.
 func TestOvertakenReplicaAddsNoInvoice(t *testing.T) {
 	t.Parallel()
 	ctx, n := newNightScene(t)
@@ -334,7 +337,9 @@ func TestRivalTakesOverFromAStuckReplica(t *testing.T) {
 	stuck, rival := n.newReplica(), n.newReplica()
 	stuck.maxHold = 3 * time.Second
 	process := afterThree(ctx, func(context.Context) error {
-		must(t, rival.billNight(ctx, tonight)) // the stuck replica ignores its context meanwhile
+		// The first replica is stuck in this callback, and ignores its context, while the rival
+		// runs.
+		must(t, rival.billNight(ctx, tonight))
 		return nil
 	})
 	must(t, stuck.billNight(process, tonight))
@@ -350,7 +355,7 @@ func TestRestartBillsNoAccountForANightBeforeItWasOpened(t *testing.T) {
 	n.wantWritten(10, 10)
 }
 
-// An old replica has no fence, so only the unique key can refuse its invoices.
+// A replica that still uses SETNX has no fence, so only the unique key can refuse its invoices.
 func TestUniqueKeyStopsAnOldReplicaThatOutlastsItsExpiry(t *testing.T) {
 	t.Parallel()
 	ctx, n := newNightScene(t)

@@ -19,7 +19,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/s3compat"
 )
 
-// This file has the nightly job of docs/moving.md, before and after its move.
+// This file has the nightly billing job of docs/moving.md, both with SETNX and with fenced.
 
 func underSetNX(ctx context.Context, rdb *redis.Client, bill func(context.Context) error) error {
 	ok, err := rdb.SetNX(ctx, "lock:billing", "1", 10*time.Minute).Result()
@@ -110,8 +110,8 @@ func openBiller(ctx context.Context, pool *pgxpool.Pool, client *s3.Client, buck
 	return biller{locker: locker, repo: store.RepoWith(nil), bucket: bucket, maxHold: time.Hour}, err
 }
 
-// beforeRenderKey is the context key of a func(context.Context) error that render calls first. It
-// lets a test put a fault inside the job without changing the job's text.
+// beforeRenderKey is the context key of a hook that render calls first. Tests use the hook to
+// inject faults without changing the sample's code.
 type beforeRenderKey struct{}
 
 func render(ctx context.Context, account, fee int64) ([]byte, error) {

@@ -37,7 +37,7 @@ func printedSQL(t *testing.T, start string) string {
 	return string(regexp.MustCompile(start + "[^`]*").Find(page))
 }
 
-// newPayoutScene is a scene with the tables that the page prints.
+// newPayoutScene returns a scene with the payout table of docs/moving.md.
 func newPayoutScene(t *testing.T) (context.Context, *scene) {
 	t.Helper()
 	ctx, s := newScene(t)
@@ -46,7 +46,7 @@ func newPayoutScene(t *testing.T) (context.Context, *scene) {
 	return ctx, s
 }
 
-// payThenRecord is the habit that the page warns of.
+// payThenRecord pays first and records the payment afterwards, which docs/moving.md warns against.
 func (s *scene) payThenRecord(ctx context.Context, p payout, pay payFunc) error {
 	var isPaid bool
 	err := s.db.QueryRowContext(ctx, "SELECT EXISTS (SELECT FROM payout WHERE key = $1)", p.key).Scan(&isPaid)
@@ -75,7 +75,7 @@ func (s *scene) payThenRecordOnFenced(ctx context.Context, p payout, pay payFunc
 	})
 }
 
-// provider is a payment API. Its fault strikes after the first payment, before the answer.
+// provider is a fake payment API. It calls fault after making the first payment, before it replies.
 type provider struct {
 	hasKeys  bool
 	fault    func()
@@ -108,7 +108,7 @@ func (s *scene) newReplica(maxHold time.Duration) *fencedlock.Locker {
 	return newLocker(s.t, s.rdb, &fencedlock.Options{Stores: []fencedstore.Claimer{store}, MaxHold: maxHold})
 }
 
-// takeOver lets another replica lock the account, after Redis has lost the holder's lock.
+// takeOver locks the account from another replica. Call it after Redis has lost the first lock.
 func (s *scene) takeOver(ctx context.Context) {
 	replica := s.newReplica(0)
 	must(s.t, replica.Do(ctx, "account/7", nil, func(ctx context.Context, _ fencedstore.Fence) error {
@@ -116,7 +116,8 @@ func (s *scene) takeOver(ctx context.Context) {
 	}))
 }
 
-// lockLosses prepare a scene, and return the fault that costs the payer its lock.
+// lockLosses are ways to lose the lock during a payment. Each prepares the scene, and returns a
+// function that causes the loss.
 var lockLosses = map[string]func(ctx context.Context, s *scene) (fault func()){
 	"a slow API": func(_ context.Context, s *scene) func() {
 		testenv.SkipIfShort(s.t)
@@ -159,7 +160,7 @@ func TestPaymentThatLosesItsLock(t *testing.T) {
 				api := &provider{hasKeys: c.hasKeys, fault: prepare(ctx, s), payments: map[string]int{}}
 				s.want("the first attempt", c.service(s, ctx, rent, api.pay), c.firstErr)
 				s.want("the retry", c.service(s, ctx, rent, api.pay), nil)
-				api.hasKeys = false // the provider forgets its keys
+				api.hasKeys = false // the provider's idempotency keys expire
 				s.want("a late retry", c.service(s, ctx, rent, api.pay), nil)
 				s.wantPaid(ctx, api, c.payments)
 			})

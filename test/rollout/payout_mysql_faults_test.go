@@ -17,7 +17,8 @@ import (
 	"github.com/fenced-go/fenced/migrations/mysql/migrate"
 )
 
-// mysqlScene has two replicas, and uses only the assertions of scene. Account 7 has 100.
+// mysqlScene has two wallet replicas on MySQL, where account 7 has a balance of 100. It embeds
+// scene only for its assertions.
 type mysqlScene struct {
 	*scene
 
@@ -60,7 +61,7 @@ func TestMySQLPaymentThatASecondReplicaOvertakes(t *testing.T) {
 		must(t, s.second.PayOut(ctx, rent, s.api.pay))
 	}
 	s.want("the slow attempt", s.first.PayOut(ctx, rent, s.api.pay), fencedlock.ErrLost)
-	s.api.hasKeys = false // the provider forgets its keys
+	s.api.hasKeys = false // the provider's idempotency keys expire
 	must(t, s.first.PayOut(ctx, rent, s.api.pay))
 	s.wantPaid(ctx, s.api, 1)
 }

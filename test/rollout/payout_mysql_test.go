@@ -9,7 +9,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
-// This file is "A payment inside the lock" of docs/moving.md, for MySQL and MariaDB.
+// This file ports the samples of "A payment inside the lock" in docs/moving.md to MySQL.
 
 // mysqlPayoutSchema has a binary key, because the default collations ignore case.
 var mysqlPayoutSchema = []string{
@@ -27,8 +27,8 @@ type mysqlWallet struct {
 	db     *sql.DB // from mysql.OpenSQL
 }
 
-// reserve stores the intent and debits the account, in one commit and once for each key. If another
-// payout has the key, the INSERT fails with a duplicate entry.
+// reserve records the payout and debits the account in one transaction, at most once per key. If a
+// different payout has the same key, the INSERT fails with a duplicate-key error.
 func (w mysqlWallet) reserve(ctx context.Context, p payout) (isNew, isPaid bool, err error) {
 	tx, err := w.db.BeginTx(ctx, nil)
 	if err != nil {
@@ -51,7 +51,8 @@ func (w mysqlWallet) reserve(ctx context.Context, p payout) (isNew, isPaid bool,
 	return true, false, tx.Commit()
 }
 
-// PayOut differs from the page only in its UPDATE. Make the same change to PayOutAtMostOnce.
+// PayOut is the sample from docs/moving.md, with its UPDATE adapted to MySQL. To port
+// PayOutAtMostOnce, make the same change.
 func (w mysqlWallet) PayOut(ctx context.Context, p payout, pay func(context.Context, payout) error) error {
 	return w.locker.Do(ctx, "account/"+p.account, nil, func(ctx context.Context, _ fencedstore.Fence) error {
 		_, isPaid, err := w.reserve(ctx, p)

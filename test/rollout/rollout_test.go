@@ -28,7 +28,7 @@ const (
 	patience = 30 * time.Second
 )
 
-// tryLock takes the old lock without waiting. It returns nil if the lock is held.
+// tryLock takes a redsync or redislock lock without waiting. unlock is nil if the lock is held.
 type tryLock func(ctx context.Context) (unlock func() error, err error)
 
 func viaRedsync(servers []redis.UniversalClient) tryLock {
@@ -56,7 +56,7 @@ func viaRedislock(servers []redis.UniversalClient) tryLock {
 	}
 }
 
-// forEachLibrary runs test with each old lock on new servers.
+// forEachLibrary runs test with redislock and with redsync, each on new Redis servers.
 func forEachLibrary(t *testing.T, test func(t *testing.T, servers []redis.UniversalClient, old tryLock)) {
 	t.Helper()
 	for _, c := range []struct {
@@ -90,7 +90,8 @@ func newLocker(t *testing.T, rdb redis.UniversalClient, opts *fencedlock.Options
 	return locker
 }
 
-// bridgingLocker is the Locker of the first step of the rollout.
+// bridgingLocker returns a Locker that also takes the old library's lock, as in the first step of a
+// rollout.
 func bridgingLocker(t *testing.T, oldServers []redis.UniversalClient, store fencedstore.Claimer) *fencedlock.Locker {
 	t.Helper()
 	return newLocker(t, oldServers[0], &fencedlock.Options{
@@ -148,7 +149,8 @@ func TestNewHolderWaitsForAnOldOne(t *testing.T) {
 	})
 }
 
-// Taking the old lock inside Do fails here: neither library renews it.
+// The Locker must renew the old library's lock too, because neither redsync nor redislock renews
+// it.
 func TestOldHolderStaysOutOfWorkThatOutlastsTheTTL(t *testing.T) {
 	t.Parallel()
 	forEachLibrary(t, func(t *testing.T, servers []redis.UniversalClient, old tryLock) { //nolint:thelper // it is the test
@@ -165,7 +167,7 @@ func TestOldHolderStaysOutOfWorkThatOutlastsTheTTL(t *testing.T) {
 	})
 }
 
-// counter loses an update if two workers are inside at once.
+// counter detects overlapping lock holders: concurrent increments are counted, and lose updates.
 type counter struct{ value, inside, overlaps atomic.Int64 }
 
 func (c *counter) increment(ctx context.Context) {
@@ -183,7 +185,8 @@ type worker func(ctx context.Context, c *counter) error
 func oldWorker(old tryLock) worker {
 	return func(ctx context.Context, c *counter) error {
 		for {
-			if unlock, err := old(ctx); unlock != nil && err == nil { // redsync also fails when votes are split
+			// Retry after errors too: redsync returns one if no contender wins a majority.
+			if unlock, err := old(ctx); unlock != nil && err == nil {
 				c.increment(ctx)
 				return unlock()
 			}
@@ -203,8 +206,8 @@ func newWorker(locker *fencedlock.Locker) worker {
 	}
 }
 
-// compete runs two goroutines for each worker, so that those of a Locker also take turns in
-// memory.
+// compete checks that workers exclude each other. Each worker gets two goroutines, so that a
+// Locker's in-process queue is tested too.
 func compete(t *testing.T, step string, workers ...worker) {
 	t.Helper()
 	const goroutines, rounds = 2, 10
@@ -249,7 +252,7 @@ func TestQuorumOnTheServersOfRedsync(t *testing.T) {
 	compete(t, "old and bridging", oldWorker(viaRedsync(servers)), newWorker(locker))
 }
 
-// Old callers poll, and give up after 32 tries.
+// redsync polls, and gives up after 32 tries, so busy fenced workers could starve it.
 func TestRedsyncIsServedBesideBusyWorkersAsBesideItsOwn(t *testing.T) {
 	t.Parallel()
 	var served [3]int
@@ -276,7 +279,7 @@ func TestRedsyncIsServedBesideBusyWorkersAsBesideItsOwn(t *testing.T) {
 
 const jobLength = 20 * time.Millisecond
 
-// job takes a lock, works and releases.
+// job acquires a lock, does some work, and releases the lock.
 type job func(ctx context.Context) error
 
 func redsyncJob(rs *redsync.Redsync) job {
@@ -291,7 +294,7 @@ func redsyncJob(rs *redsync.Redsync) job {
 	}
 }
 
-// countServed makes 20 requests while the workers loop.
+// countServed calls request 20 times while workers compete for the lock, and counts the successes.
 func countServed(ctx context.Context, request job, workers []job) (served int) {
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup

@@ -22,10 +22,10 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv/wrappertest"
 )
 
-// These tests put the five questions of CONTRIBUTING.md to the two samples with DoTx: Withdraw, and
-// the request handler.
+// These tests run the two DoTx samples, Withdraw and serveWithdrawal, under the five conditions in
+// CONTRIBUTING.md: a second replica, a crash, a retry, a slow run and a busy inner lock.
 
-// outcome is what each of the samples must report.
+// outcome is an expected result: the error of Withdraw, and the HTTP status of serveWithdrawal.
 type outcome struct {
 	err    error
 	status int
@@ -39,7 +39,7 @@ var (
 
 func notCommitted(err error) outcome { return outcome{err, http.StatusServiceUnavailable} }
 
-// teller runs one of the samples on account 42, which has 100.
+// teller runs Withdraw or serveWithdrawal on account 42, which starts with a balance of 100.
 type teller struct {
 	*scene
 
@@ -48,7 +48,7 @@ type teller struct {
 	legacy    *fencedlock.Legacy
 }
 
-// restartWithTTL replaces the Locker of the page's set-up.
+// restartWithTTL replaces the scene's Locker with a new one that has the given TTL.
 func (s teller) restartWithTTL(ttl time.Duration) {
 	must(s.t, s.locker.Close())
 	s.locker = newLocker(s.t, s.rdb, &fencedlock.Options{
@@ -85,7 +85,7 @@ func forEachSample(t *testing.T, test func(context.Context, teller)) {
 	}
 }
 
-// withdraw runs the sample around work, and checks what the sample reports.
+// withdraw runs the sample with work as its transaction body, and checks the result against want.
 func (s teller) withdraw(ctx context.Context, want outcome, work txWork) {
 	s.t.Helper()
 	if s.isHandler {
@@ -107,7 +107,8 @@ func (s teller) withdraw(ctx context.Context, want outcome, work txWork) {
 func (s teller) wantOneDebitAfterRetry(ctx context.Context) {
 	s.t.Helper()
 	s.wantBalance(ctx, 100)
-	must(s.t, s.locker.Do(ctx, "account/42", nil, noWork)) // a slow release must not make the retry busy
+	// Wait until the first attempt has released the lock, or the retry could time out.
+	must(s.t, s.locker.Do(ctx, "account/42", nil, noWork))
 	s.withdraw(ctx, committed, debit30)
 	s.wantBalance(ctx, 70)
 }
@@ -168,7 +169,7 @@ func TestWithdrawalThatCrashesBeforeItsCommit(t *testing.T) {
 func TestWithdrawalInvitesNoRetryAfterItsCommit(t *testing.T) {
 	t.Parallel()
 	forEachSample(t, func(ctx context.Context, s teller) {
-		s.restartWithTTL(time.Hour) // no renewal notices the loss
+		s.restartWithTTL(time.Hour) // so that no renewal detects the lost lock
 		s.withdraw(ctx, committed, func(ctx context.Context, tx querier) error {
 			defer s.expireLock() // the release will find the lock lost
 			return debit30(ctx, tx)
@@ -238,7 +239,8 @@ func TestWithdrawalThatOutlastsItsLeaseAndIgnoresItsErrors(t *testing.T) {
 	}
 }
 
-// commitCarelessly is what remains of a function that had its own transaction before the move.
+// commitCarelessly commits and ignores the error, like code that managed its own transaction before
+// it was ported to DoTx.
 func commitCarelessly(q querier) {
 	if tx, ok := q.(*sql.Tx); ok {
 		_ = tx.Commit()
@@ -248,7 +250,7 @@ func commitCarelessly(q querier) {
 func TestWithdrawalThatIsEvictedAndIgnoresTheErrorOfCommit(t *testing.T) {
 	t.Parallel()
 	forEachSample(t, func(ctx context.Context, s teller) {
-		s.restartWithTTL(time.Hour) // no renewal notices the loss
+		s.restartWithTTL(time.Hour) // so that no renewal detects the lost lock
 		s.withdraw(ctx, inDoubt, func(locked context.Context, tx querier) error {
 			must(s.t, debit30(locked, tx))
 			s.expireLock()

@@ -15,7 +15,7 @@ import (
 	fencedpg "github.com/fenced-go/fenced/fencedstore/postgres"
 )
 
-// This file has the service of docs/moving.md, before and after its move.
+// This file has the wallet service of docs/moving.md, both with redsync and with fenced.
 
 var (
 	errInsufficient = errors.New("insufficient funds")
@@ -28,11 +28,11 @@ type querier interface {
 	ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error)
 }
 
-// txWork is the user's part of a withdrawal.
+// txWork is the body of a withdrawal's transaction.
 type txWork func(context.Context, querier) error
 
-// workKey is the context key of a txWork that runs in place of readAndDebit. It lets a test put a
-// fault inside a sample without changing the sample's text.
+// workKey is the context key of a txWork that replaces readAndDebit. Tests use it to inject faults
+// without changing the sample's code.
 type workKey struct{}
 
 func readAndDebit(ctx context.Context, db querier, id string, amount int64) error {
@@ -98,7 +98,8 @@ func (w wallet) Withdraw(ctx context.Context, id string, amount int64) error {
 	})
 }
 
-// withdrawWithFlag is the Withdraw of released manuals, which users have copied.
+// withdrawWithFlag is Withdraw as older manuals show it. Users have copied it, so it must keep
+// working.
 func (w wallet) withdrawWithFlag(ctx context.Context, id string, amount int64) error {
 	opts := &fencedlock.AcquireOptions{MaxHold: 8 * time.Second} // the old expiry
 	finished := false
@@ -108,7 +109,8 @@ func (w wallet) withdrawWithFlag(ctx context.Context, id string, amount int64) e
 		return err
 	})
 	if finished {
-		return nil // as before, a failed unlock must not make the client retry
+		// The debit is committed, so a failed unlock must not make the client retry.
+		return nil
 	}
 	return err
 }

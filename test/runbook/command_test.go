@@ -12,7 +12,7 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv/testdb"
 )
 
-// host runs the command against a Redis of its own.
+// host runs the fenced command against its own Redis server.
 type host struct {
 	t       *testing.T
 	program string
@@ -26,7 +26,7 @@ func (h host) start(args ...string) *testenv.Process {
 	return testenv.Start(h.t, cmd)
 }
 
-// startJob returns once a job runs that does not end by itself.
+// startJob starts "fenced run" with a long-running job, and waits until the job is running.
 func (h host) startJob(flags ...string) *testenv.Process {
 	h.t.Helper()
 	args := append([]string{"run", "job"}, flags...)
@@ -35,7 +35,7 @@ func (h host) startJob(flags ...string) *testenv.Process {
 	return p
 }
 
-// wantSection looks up the last line of a failed command.
+// wantSection waits for p to fail, and checks that the runbook maps its last line to section.
 func (h host) wantSection(p *testenv.Process, section string, d diagnosis) {
 	h.t.Helper()
 	if p.Wait(h.t, 2*patience) == nil {
@@ -45,7 +45,7 @@ func (h host) wantSection(p *testenv.Process, section string, d diagnosis) {
 	wantSection(h.t, lines[len(lines)-1], section, d)
 }
 
-// checkFinds expects a finding that matches pattern.
+// checkFinds returns a diagnosis that runs "fenced check" and expects output matching pattern.
 func (h host) checkFinds(pattern string, flags ...string) diagnosis {
 	return func() {
 		h.t.Helper()

@@ -24,11 +24,11 @@ import (
 
 const insert = "INSERT INTO stock VALUES (1)"
 
-// store is a store behind a proxy, with a write to it.
+// store is a store under test, with a proxy for injecting faults and a function that writes to it.
 type store struct {
 	claimer fencedstore.Claimer
 	proxy   *testenv.Proxy
-	flag    string // names the store to the command; empty for S3
+	flag    string // selects this store in "fenced check"; empty for S3
 	write   func(context.Context, fencedstore.Fence) error
 }
 
@@ -158,7 +158,9 @@ func TestFailuresOfEachStoreHaveTheirRows(t *testing.T) {
 		for name, f := range failures {
 			t.Run(storeName+" "+name, func(t *testing.T) {
 				t.Parallel()
-				if storeName == "S3" && f.section == released { // its calls take the fence as an argument
+				// S3 calls take the fence as an argument, so they cannot see that its lock was
+				// released.
+				if storeName == "S3" && f.section == released {
 					f.section = stale
 				}
 				s := open(t)

@@ -1,5 +1,5 @@
-// Package runbook_test provokes the ordinary failures of each server, and looks their messages up in
-// the runbook. Package conventions checks the other direction.
+// Package runbook_test provokes common server failures, and checks that the runbook lists their
+// error messages. Package conventions checks that the listed messages exist in the source.
 package runbook_test
 
 import (
@@ -18,7 +18,7 @@ func TestMain(m *testing.M) { testenv.MainWaiting(m) }
 
 const patience = time.Minute
 
-// The sections that the failures lead to.
+// Links to the sections that the runbook's table can point to.
 const (
 	cannotTake   = "#a-job-cannot-take-its-lock"
 	doesNotStart = "#a-job-does-not-start"
@@ -60,8 +60,8 @@ func firstRow(t *testing.T, message string) string {
 	return ""
 }
 
-// wantSection follows the page's rule that the first row counts. If the message or its row sends the
-// reader to fenced check, the test must give a diagnosis.
+// wantSection checks that the first runbook row that matches message links to section, and runs d.
+// d is required if the reader is told to run "fenced check".
 func wantSection(t *testing.T, message, section string, d diagnosis) {
 	t.Helper()
 	t.Log(message)
@@ -76,10 +76,10 @@ func wantSection(t *testing.T, message, section string, d diagnosis) {
 	}
 }
 
-// diagnosis runs fenced check, and fails the test unless a finding names the cause.
+// diagnosis runs "fenced check", and fails the test unless the output names the failure's cause.
 type diagnosis func()
 
-// What fenced check says of a server that is down.
+// Patterns for the output of "fenced check" when a server is down.
 const (
 	redisIsDown    = `critical connection \(Redis\)`
 	databaseIsDown = `critical connection \((Postgres|MySQL)\)`
@@ -97,7 +97,7 @@ func newPostgres(t *testing.T) (string, *testenv.Proxy) {
 	return strings.Replace(server.DirectURL(db), server.DirectAddr(), proxy.Addr(), 1), proxy
 }
 
-// newMySQL is newPostgres for MySQL.
+// newMySQL is like newPostgres, but for MySQL.
 func newMySQL(t *testing.T) (string, *testenv.Proxy) {
 	t.Helper()
 	server := testenv.SharedMySQL(t)
@@ -106,7 +106,8 @@ func newMySQL(t *testing.T) (string, *testenv.Proxy) {
 	return testenv.ProxyMySQL(t, server.DirectDSN(name))
 }
 
-// redisOutages keep Redis from granting a lock.
+// redisOutages are ways to make Redis unable to grant locks, each with the expected output of
+// "fenced check".
 var redisOutages = map[string]struct {
 	finding string
 	begin   func(*testing.T, *testenv.Redis)
