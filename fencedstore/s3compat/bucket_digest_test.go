@@ -11,7 +11,8 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/s3test"
 )
 
-// The fake does not check signatures, as no store does with an unsigned payload over TLS.
+// Only the write's checksum can reveal the flipped bit. The fake checks no signatures, just as a
+// real store cannot verify an unsigned payload over TLS.
 func TestWriteThatIsDamagedOnTheWayIsSentAgain(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
@@ -43,7 +44,7 @@ func TestWriteThatIsDamagedOnTheWayIsSentAgain(t *testing.T) {
 	}
 }
 
-// writeEveryKind makes a Store send each kind of write that it has.
+// writeEveryKind opens a Store and makes it send every kind of write request.
 func writeEveryKind(t *testing.T, srv s3test.Server, opts s3compat.Options) *s3compat.Store {
 	t.Helper()
 	opts.PartSize = s3compat.MinPartSize
@@ -102,7 +103,8 @@ func TestDataIsHashedOnceWhereTheStoreChecksItsSignature(t *testing.T) {
 	if md5s.Load() != 0 || damage.Load() {
 		t.Errorf("%d writes had an MD5; one was left to damage: %t", md5s.Load(), damage.Load())
 	}
-	objectLock.Store(true) // turned on after Open
+	// Simulate Object Lock being enabled after Open: uploads now need a Content-MD5.
+	objectLock.Store(true)
 	write()
 	if md5s.Load() != 3 {
 		t.Errorf("%d writes had an MD5, want all three", md5s.Load())

@@ -24,7 +24,7 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// notFounds are answers of something before the store, which knows no key.
+// notFounds are bodies of 404 responses that come from a proxy rather than from S3.
 var notFounds = map[string]string{
 	"text":     "default backend - 404",
 	"nothing":  "",
@@ -40,8 +40,8 @@ func sayNotFound(p *s3test.Proxy, body string) {
 	})
 }
 
-// Only the store knows that there is no register. A 404 of a proxy says nothing
-// about the keys of a resource.
+// A proxy's 404 does not prove that the register is missing. Calls must fail instead of treating
+// the resource as empty.
 func TestNotFoundOfAProxyIsNotAbsence(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)
@@ -67,7 +67,7 @@ func TestNotFoundOfAProxyIsNotAbsence(t *testing.T) {
 	}
 }
 
-// A read that a proxy has answered is made again, a write as well.
+// Reads and writes are retried after a proxy's 404.
 func TestNotFoundOfAProxyPasses(t *testing.T) {
 	t.Parallel()
 	s, p, _ := s3test.Wired(t, s3test.Clone(s3test.Patient))
@@ -92,7 +92,7 @@ func TestNotFoundOfAProxyPasses(t *testing.T) {
 	}
 }
 
-// data that a proxy says is not there is not missing.
+// A proxy's 404 for a value's object must not be reported as lost data.
 func TestNotFoundOfAProxyIsNoMissingData(t *testing.T) {
 	t.Parallel()
 	s, p, _ := s3test.Wired(t, nil)
@@ -107,8 +107,8 @@ func TestNotFoundOfAProxyIsNoMissingData(t *testing.T) {
 	s3test.NoVerdict(t, "get", err)
 }
 
-// noRole is how the credentials of a machine fail: with an answer of another
-// service than the store.
+// noRole returns the SDK's error for a machine without an IAM role. It wraps a 404 from the EC2
+// metadata service, which must not be mistaken for a 404 from S3.
 func noRole() error {
 	return fmt.Errorf("no EC2 IMDS role found, %w", &smithy.OperationError{
 		ServiceID: "ec2imds", OperationName: "GetMetadata", Err: &smithyhttp.ResponseError{
@@ -118,7 +118,6 @@ func noRole() error {
 	})
 }
 
-// withCredentials opens a Store whose credentials fail as soon as fail says so.
 func withCredentials(t *testing.T, srv s3test.Server, fail func() error) *s3compat.Store {
 	t.Helper()
 	client := s3.New(srv.Client().Options(), func(o *s3.Options) {
@@ -133,8 +132,8 @@ func withCredentials(t *testing.T, srv s3test.Server, fail func() error) *s3comp
 	return s
 }
 
-// What is not sent for want of credentials has no effect, and says nothing about
-// the store.
+// Without credentials no request is sent, so the error must not be ErrUnknownOutcome, or say
+// anything about the fence or the key.
 func TestFailureOfCredentialsIsNoAnswerOfTheStore(t *testing.T) {
 	t.Parallel()
 	for name, failure := range map[string]error{"answered by IMDS": noRole(), "expired": errors.New("the token has expired")} {
@@ -166,7 +165,7 @@ func TestFailureOfCredentialsIsNoAnswerOfTheStore(t *testing.T) {
 	}
 }
 
-// A write without an answer stays in doubt when the credentials fail after it.
+// The reply to a write is lost, and the credentials expire before the retry.
 func TestWriteThatWasSentBeforeCredentialsFailedIsInDoubt(t *testing.T) {
 	t.Parallel()
 	srv := s3test.NewFake(t)
@@ -185,8 +184,8 @@ func TestWriteThatWasSentBeforeCredentialsFailedIsInDoubt(t *testing.T) {
 	s3test.WantErr(t, "put", err, fencedstore.ErrUnknownOutcome)
 }
 
-// punctual is a server with a clock of its own, which refuses requests of another
-// time.
+// punctual returns a server whose clock is now(). Like S3, it rejects requests whose timestamp is
+// more than 15 minutes off.
 func punctual(t *testing.T, srv s3test.Server, now func() time.Time) s3test.Server {
 	t.Helper()
 	const stamp = "20060102T150405Z"
@@ -199,15 +198,15 @@ func punctual(t *testing.T, srv s3test.Server, now func() time.Time) s3test.Serv
 			s3test.Answer(w, http.StatusForbidden, "RequestTimeTooSkewed")
 			return
 		}
-		r.Header.Set("X-Amz-Date", time.Now().UTC().Format(stamp)) // which is srv's
+		r.Header.Set("X-Amz-Date", time.Now().UTC().Format(stamp)) // srv itself uses real time
 		p.ServeHTTP(w, r)
 	}))
 	t.Cleanup(h.Close)
 	return srv.Via(h.URL)
 }
 
-// The refusal tells the SDK the store's time, and the next request is signed with
-// it.
+// The SDK learns the server's time from a RequestTimeTooSkewed response, and signs the retry with
+// that time.
 func TestClockThatIsWrongIsCorrected(t *testing.T) {
 	t.Parallel()
 	var ahead atomic.Int64
@@ -288,7 +287,7 @@ func TestListingThatContradictsItselfIsAnError(t *testing.T) {
 	}
 }
 
-// tokens issues session tokens, and lets a server refuse all but the newest.
+// tokens issues numbered session tokens, and expires one at a chosen request.
 type tokens struct {
 	issued, expired atomic.Int64
 	expireAt        atomic.Int64 // requests until the token in use expires
@@ -324,7 +323,8 @@ func TestExpiredTokenIsReplacedAtAnyRequest(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)
 	value := s3test.Pattern(s3compat.MinPartSize + 1)
-	for request := range int64(10) { // claim: 2; put: begin, 2 parts, end, HEAD, commit; get: 2
+	// Expire the token at each request in turn: Claim sends 2, Put sends 6, and Get sends 2.
+	for request := range int64(10) {
 		k := new(tokens)
 		s := k.open(t, request != 3)
 		k.expireAt.Store(request + 1)

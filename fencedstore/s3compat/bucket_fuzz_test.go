@@ -51,7 +51,6 @@ type liar struct {
 	body                       []byte
 }
 
-// RoundTrip implements [http.RoundTripper].
 func (l *liar) RoundTrip(req *http.Request) (*http.Response, error) {
 	if req.Body != nil {
 		_, _ = io.Copy(io.Discard, req.Body)
@@ -70,8 +69,7 @@ func (l *liar) RoundTrip(req *http.Request) (*http.Response, error) {
 	}, nil
 }
 
-// Whatever a store answers: no panic, and no value that is not what the answer
-// itself proves.
+// No server response may cause a panic, or make Get return bytes that the server did not send.
 func FuzzReplies(f *testing.F) {
 	small := sample(f, 3, 3)
 	f.Add(uint16(200), `"e"`, small.Register.Write, "1", "", small.Body)
@@ -115,7 +113,7 @@ func FuzzReplies(f *testing.F) {
 	})
 }
 
-// checkRead wants what is read to be in the one body that there is.
+// checkRead reads every key, and fails if it gets bytes that are not in the server's response body.
 func checkRead(ctx context.Context, t *testing.T, s *Store, resource string, body []byte) {
 	t.Helper()
 	list, err := s.List(ctx, resource, "")

@@ -19,7 +19,7 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// Each request of the probe fails in turn, before and after it has taken effect.
+// Fail each of Open's requests in turn, either before or after the server has executed it.
 func TestOpenSurvivesOneFailureOfAnyRequest(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)
@@ -55,7 +55,7 @@ type rejection struct {
 	code   string
 }
 
-// outages are answers after which the providers ask for another try.
+// outages are the transient errors that S3 providers expect a client to retry.
 var outages = []rejection{
 	{http.StatusServiceUnavailable, "SlowDown"},      // AWS, Ceph
 	{http.StatusServiceUnavailable, "SlowDownWrite"}, // MinIO
@@ -87,7 +87,8 @@ func TestOutageOfTwoSecondsIsWaitedOut(t *testing.T) {
 			s3test.Claim(t, s, f)
 			s3test.Put(t, s, f, "k", s3test.Pattern(20_000))
 			calls := everyCall(t.Context(), s, f)
-			if o.status != 0 { // Open gives up quickly on an endpoint that has never answered
+			// Open does not wait out connection resets from an endpoint that has never answered.
+			if o.status != 0 {
 				calls["open"] = func() error { return s3test.Second(s3compat.Open(t.Context(), srv.Client(), srv.Bucket, nil)) }
 			}
 			until.Store(new(time.Now().Add(2 * time.Second)))
@@ -100,7 +101,7 @@ func TestOutageOfTwoSecondsIsWaitedOut(t *testing.T) {
 	}
 }
 
-// everyCall has one call of each kind. The key k has to exist.
+// everyCall returns the Store's main operations by name. The key "k" must exist.
 func everyCall(ctx context.Context, s *s3compat.Store, f fencedstore.Fence) map[string]func() error {
 	other := fencedstore.Fence{Resource: "other", ID: 1, Holder: s3test.Alice}
 	return map[string]func() error{
@@ -179,7 +180,7 @@ func TestOpenReturnsTheStoresOwnRefusal(t *testing.T) {
 		{http.StatusBadRequest, "AuthorizationHeaderMalformed"},
 		{http.StatusBadRequest, "KMS.DisabledException"},
 		{http.StatusBadRequest, "InvalidRequest"},
-		{http.StatusNotImplemented, "NotImplemented"}, // of an encryption header, for instance
+		{http.StatusNotImplemented, "NotImplemented"}, // e.g. for an encryption header
 		{http.StatusForbidden, "AccessDenied"},
 	} {
 		srv := s3test.Rejecting(t, s3test.NewFake(t), func(r *http.Request) (int, string) {
@@ -206,7 +207,8 @@ func TestOpenRecognisesA400AboutTheCondition(t *testing.T) {
 	s3test.WantErr(t, "open", s3test.Second(s3compat.Open(t.Context(), srv.Client(), srv.Bucket, nil)), s3compat.ErrConditionsUnsupported)
 }
 
-// MinIO locks a key, for readers too, before it reads the body of a conditional PUT.
+// MinIO locks a key, even against readers, before it reads the body of a conditional PUT. Open
+// stalls such a PUT on purpose, and must not deadlock on that lock.
 func TestOpenDoesNotWaitForItself(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)
@@ -226,7 +228,8 @@ func TestOpenDoesNotWaitForItself(t *testing.T) {
 	})
 	ctx, cancel := context.WithTimeout(t.Context(), 3*s3test.Within)
 	defer cancel()
-	for range 5 { // a request that waits for its timeout outlasts ctx
+	// AttemptTimeout is an hour, so a single blocked request makes Open miss ctx's deadline.
+	for range 5 {
 		s, err := s3compat.Open(ctx, srv.Client(), srv.Bucket, &s3compat.Options{AttemptTimeout: time.Hour})
 		if err != nil {
 			t.Fatal(err)

@@ -21,15 +21,16 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// demanding is a bucket whose policy denies creating an object without these headers. As on
-// AWS, a part must not have them.
+// demanding returns a server whose bucket policy requires these headers when an object is created.
+// As on AWS, the parts of a multipart upload must not have them.
 func demanding(t *testing.T, headers map[string]string) s3test.Server {
 	t.Helper()
 	return s3test.Rejecting(t, s3test.NewFake(t), func(r *http.Request) (int, string) {
 		query := r.URL.Query()
 		creates := r.Method == http.MethodPut && !query.Has("uploadId") || r.Method == http.MethodPost && query.Has("uploads")
 		for name, want := range headers {
-			switch got := cmp.Or(r.Header.Get(name), query.Get(name), query.Get(strings.ToLower(name))); { // presigning moves some
+			// A presigned URL carries some headers as query parameters.
+			switch got := cmp.Or(r.Header.Get(name), query.Get(name), query.Get(strings.ToLower(name))); {
 			case creates && got != want:
 				return http.StatusForbidden, "AccessDenied"
 			case !creates && got != "":
@@ -97,7 +98,8 @@ func TestReadOnlyCredentials(t *testing.T) {
 	getOnly := s3test.Rejecting(t, srv, func(r *http.Request) (int, string) {
 		if r.Method != http.MethodGet {
 			writes.Add(1)
-		} else if !strings.Contains(r.URL.Path, "~probe") { // without s3:ListBucket, absence is denied
+			// Without s3:ListBucket, S3 answers 403 for a missing key, such as Open's "~probe" key.
+		} else if !strings.Contains(r.URL.Path, "~probe") {
 			return 0, ""
 		}
 		return http.StatusForbidden, "AccessDenied"
@@ -126,7 +128,7 @@ func TestReadOnlyCredentials(t *testing.T) {
 	}
 }
 
-// checksummed records how a PUT would be protected, and sends nothing.
+// checksummed is a mock S3 API that records the checksum settings of the last PutObject.
 type checksummed struct {
 	s3compat.API
 
@@ -158,7 +160,8 @@ func TestDirectoryBucketsGetTheChecksumOfTheSDK(t *testing.T) {
 	}
 }
 
-// Such a policy has to exempt parts, which take no condition.
+// The bucket policy requires If-Match or If-None-Match on every write. It exempts the parts of
+// multipart uploads, which cannot have such a header.
 func TestPolicyThatDemandsAConditionOnEveryWrite(t *testing.T) {
 	t.Parallel()
 	for _, scope := range []string{"/", "/d/"} {
@@ -174,7 +177,9 @@ func TestPolicyThatDemandsAConditionOnEveryWrite(t *testing.T) {
 		})
 		p := s3test.NewProxy(t, srv.URL)
 		s := writeEveryKind(t, srv.Via(p.URL), s3compat.Options{Presigner: s3.NewPresignClient(srv.Client())})
-		p.Next(s3test.IsData, s3test.DoReset) // a page is sent again under its name
+		// Lose the reply to an index page's upload, so that the retry finds the object already
+		// there.
+		p.Next(s3test.IsData, s3test.DoReset)
 		s3test.Fill(t, s, s3test.By(s3test.Alice, 5))
 		s3test.Put(t, s, s3test.By(s3test.Alice, 5), "small", []byte("v"))
 		for range 2 {

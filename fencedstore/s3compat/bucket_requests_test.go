@@ -11,7 +11,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/s3test"
 )
 
-// line is a request as the tests below spell it; names of data are cut.
+// line formats a request for comparison in tests, without random object names and upload IDs.
 func line(r *s3test.Request) string {
 	path := strings.TrimPrefix(r.Path, "/tests/p/")
 	if i := strings.Index(path, "/d/"); i >= 0 {
@@ -33,7 +33,8 @@ func line(r *s3test.Request) string {
 
 func wantLines(t *testing.T, what string, p *s3test.Proxy, want ...string) {
 	t.Helper()
-	seen := slices.DeleteFunc(p.Take(), s3test.IsNoticeLook) // whether a busy writer looks depends on time
+	// Ignore polls for waiting claims and writers, because their number depends on timing.
+	seen := slices.DeleteFunc(p.Take(), s3test.IsNoticeLook)
 	got := make([]string, len(seen))
 	for i, r := range seen {
 		got[i] = line(r)

@@ -64,7 +64,7 @@ func TestLargeRegisterHasTimeForItsData(t *testing.T) {
 	})
 	s := s3test.Open(t, srv, &s3compat.Options{AttemptTimeout: timeout, SettleTimeout: timeout})
 	f := claimAs(t, s, 5)
-	for i := range 17 { // the last one passes 128 KiB
+	for i := range 17 { // the last Put grows the register beyond 128 KiB
 		s3test.Put(t, s, f, fmt.Sprint(i), s3test.Pattern(7800))
 	}
 }

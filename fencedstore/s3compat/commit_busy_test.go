@@ -20,8 +20,8 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// An older holder that commits without a pause has the ETag at hand, and a claim
-// has to read it first. It wins nevertheless, and then the older one is done.
+// A holder that commits nonstop has the register's ETag cached, whereas a claim must read it first,
+// and so tends to lose the race. The claim must still succeed.
 func TestClaimComesThroughAgainstABusyHolder(t *testing.T) {
 	t.Parallel()
 	s3test.BothServers(t, func(t *testing.T, srv s3test.Server) {
@@ -57,7 +57,6 @@ func TestClaimComesThroughAgainstABusyHolder(t *testing.T) {
 	})
 }
 
-// One process may write from many goroutines: they take turns and lose nothing.
 func TestWritersOfOneTenureLoseNothing(t *testing.T) {
 	t.Parallel()
 	s3test.BothServers(t, func(t *testing.T, srv s3test.Server) {
@@ -86,14 +85,15 @@ func TestWritersOfOneTenureLoseNothing(t *testing.T) {
 	})
 }
 
-// losing is a Store whose every write of the register but the last that it tries
-// comes second. The last one lands, and its reply is lost with the context.
+// losing returns a Store s whose register writes lose the race against other, until its last
+// allowed attempt. That attempt is applied, but its reply is lost and ctx is canceled.
 func losing(t *testing.T) (ctx context.Context, s, other *s3compat.Store) {
 	t.Helper()
 	srv := s3test.NewFake(t)
 	s, h := s3test.OpenHooked(t, srv, nil)
 	other = s3test.Open(t, s3test.Rejecting(t, srv, func(r *http.Request) (int, string) {
-		if strings.HasSuffix(r.URL.Path, "/write") { // it sees no notice, and so never pauses
+		// Hide the notice in which s asks other to pause, so that other keeps winning.
+		if strings.HasSuffix(r.URL.Path, "/write") {
 			return http.StatusNotFound, "NoSuchKey"
 		}
 		return 0, ""
@@ -115,8 +115,8 @@ func losing(t *testing.T) (ctx context.Context, s, other *s3compat.Store) {
 	return ctx, s, other
 }
 
-// The last attempt of a loser is as much in doubt as any other one: what it
-// refers to stays.
+// The last attempt may have been applied, so the call must not return ErrContended, or delete the
+// data that it has uploaded.
 func TestLastAttemptOfManyIsInDoubtWhenItsReplyIsLost(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)

@@ -20,8 +20,8 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// together starts calls, in order, while a commit of alice is in flight, so that they form one
-// group. rule is the proxy's for the commits after that one.
+// together queues calls, in order, behind a commit that is in flight, so that they share the next
+// commit. rule selects the proxy's faults from then on.
 func together(t *testing.T, s *s3compat.Store, p *s3test.Proxy, rule func(*s3test.Request) s3test.Fault, calls ...func() error) []error {
 	t.Helper()
 	errs := make([]error, len(calls))
@@ -59,7 +59,8 @@ func TestConcurrentWritesShareACommitAndFailSeparately(t *testing.T) {
 	s3test.WantValue(t, s, "b", []byte("b"))
 }
 
-// The Store claims a newer fence, and uses it, while a write of the older one is being prepared.
+// An Update under an old fence is queued after the same Store has claimed a newer fence. It must be
+// refused, not committed together with the newer fence's Put.
 func TestWriteOfAnOlderFenceDoesNotRideWithAGroup(t *testing.T) {
 	t.Parallel()
 	s, p, _ := s3test.Wired(t, &s3compat.Options{AttemptTimeout: time.Hour})
@@ -173,7 +174,8 @@ func TestBatchUploadsInParallelWithinABound(t *testing.T) {
 	err := s.Update(t.Context(), s3test.By(s3test.Alice, 5), func(b *s3compat.Batch) (err error) {
 		body := make([]byte, 1)
 		for i := 0; err == nil && i < 50; i++ {
-			ctx, cancel := context.WithCancel(t.Context()) // context and body end with the call
+			// The caller may cancel ctx and reuse body as soon as Put returns.
+			ctx, cancel := context.WithCancel(t.Context())
 			body[0] = byte(i)
 			err = b.Put(ctx, s3test.ManyKey(i), bytes.NewReader(body), nil)
 			cancel()

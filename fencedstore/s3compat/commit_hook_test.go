@@ -14,7 +14,8 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/s3test"
 )
 
-// A tracer, for instance, that cannot cope with the answer.
+// Client middleware, such as a tracer, panics after the commit was applied. The Store must not
+// delete the uploaded value.
 func TestPanicInTheClientKeepsWhatWasCommitted(t *testing.T) {
 	t.Parallel()
 	srv := s3test.NewFake(t)
@@ -27,7 +28,8 @@ func TestPanicInTheClientKeepsWhatWasCommitted(t *testing.T) {
 	s3test.WantValue(t, s3test.Open(t, srv, &s3compat.Options{Prefix: "p"}), "k", s3test.Pattern(50_000))
 }
 
-// An HTTP client that repeats requests by itself tells only of the last one.
+// An HTTP client with its own retries reports only its last error. So a dial error does not prove
+// that the write was never sent.
 func TestFailureToDialAfterARequestWasSentIsUnknown(t *testing.T) {
 	t.Parallel()
 	s, h := s3test.OpenHooked(t, s3test.NewFake(t), &s3compat.Options{Prefix: "p", SettleTimeout: s3test.Briefly})

@@ -10,7 +10,6 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/s3test"
 )
 
-// fillInline gives the register thirty values of 8 KiB.
 func fillInline(t *testing.T, s *s3compat.Store) {
 	t.Helper()
 	s3test.Claim(t, s, s3test.By(s3test.Alice, 5))

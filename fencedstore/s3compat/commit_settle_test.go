@@ -21,8 +21,7 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// A reply that is lost, or that leaves open what happened, does not change the
-// outcome, and the write is made once.
+// After a lost reply or an ambiguous error, a write must still succeed, and be applied only once.
 func TestLostAndAmbiguousRepliesAreSettled(t *testing.T) {
 	t.Parallel()
 	for name, faults := range map[string][]s3test.Fault{
@@ -65,8 +64,8 @@ func TestLostAndAmbiguousRepliesAreSettled(t *testing.T) {
 	}
 }
 
-// The SDK's own retries turn the effect of the first attempt into a refusal of
-// the second. With them a write that succeeded is reported as refused.
+// If the reply to a conditional PUT is lost, the SDK's retry conflicts with the first attempt, and
+// gets a 412 although the write succeeded. The Store must report success.
 func TestRetriesOfTheSDKHideTheOwnWrite(t *testing.T) {
 	t.Parallel()
 	srv := s3test.NewFake(t)
@@ -92,8 +91,8 @@ func TestRetriesOfTheSDKHideTheOwnWrite(t *testing.T) {
 	s3test.WantValue(t, s, "k", []byte("mine"))
 }
 
-// A single answer is taken as it is, however the client is configured: when the Store
-// sends a write again, that is a call of its own.
+// The Store does its own retries of conditional writes, so it must disable the SDK's, however the
+// client is configured.
 func TestConditionalWritesAreSentOnceByTheSDK(t *testing.T) {
 	t.Parallel()
 	srv := s3test.NewFake(t)
@@ -111,7 +110,7 @@ func TestConditionalWritesAreSentOnceByTheSDK(t *testing.T) {
 		return s3test.Pass
 	})
 	s3test.WantErr(t, "claim", s.Claim(t.Context(), s3test.By(s3test.Alice, 5)), fencedstore.ErrUnknownOutcome)
-	sent := map[string]int{} // by call of the SDK
+	sent := map[string]int{} // number of PUTs, by SDK invocation ID
 	for _, r := range p.Take() {
 		if r.Method == http.MethodPut {
 			sent[r.Header.Get("Amz-Sdk-Invocation-Id")]++
@@ -127,8 +126,8 @@ func TestConditionalWritesAreSentOnceByTheSDK(t *testing.T) {
 	}
 }
 
-// A negative look is not final: the request may still be on its way. What is on
-// its way is dead only once the ETag that it names is gone.
+// After a lost reply, reading the old ETag does not prove that the write failed: the request may
+// still be in flight. Only a change of the ETag stops it from being applied later.
 func TestALookThatFindsNothingIsNotFinal(t *testing.T) {
 	t.Parallel()
 	srv := s3test.NewFake(t)
@@ -167,8 +166,8 @@ func TestALookThatFindsNothingIsNotFinal(t *testing.T) {
 	}
 }
 
-// A claim alone bars what an older holder has on its way, also what that holder
-// has given up on.
+// An old holder's write has ended in ErrUnknownOutcome, and may still be in flight. After a newer
+// claim, it can no longer be applied.
 func TestAClaimMakesTheFateOfAnUnknownWriteFinal(t *testing.T) {
 	t.Parallel()
 	for name, landsFirst := range map[string]bool{"it landed": true, "it has not landed": false} {
@@ -213,8 +212,8 @@ func TestAClaimMakesTheFateOfAnUnknownWriteFinal(t *testing.T) {
 	}
 }
 
-// The own write landed, its reply was lost, and others have written since: a
-// write ID in the metadata is gone then, the history in the bytes is not.
+// The reply to a Put is lost, and others overwrite the register before the writer reads it back.
+// The register's history of write IDs must tell whether the Put was applied.
 func TestHistoryTellsOfAWriteThatWasWrittenOver(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
@@ -236,7 +235,7 @@ func TestHistoryTellsOfAWriteThatWasWrittenOver(t *testing.T) {
 				p.Next(s3test.Conditional, doResetThen(landed))
 				others := c.others
 				if !landed {
-					others++ // so that as many came after where ours would be
+					others++ // one more write fills the history slot that ours would have
 				}
 				overwritten := make(chan struct{})
 				p.After(func() {
@@ -256,8 +255,8 @@ func TestHistoryTellsOfAWriteThatWasWrittenOver(t *testing.T) {
 	}
 }
 
-// A writer whose view of the register is older than the history is refused once
-// and then goes on; it is not in doubt.
+// An idle writer has missed more commits than the register's history holds. Its write gets a
+// definite 412, so it must retry rather than return ErrUnknownOutcome.
 func TestIdleWriterIsNotInDoubt(t *testing.T) {
 	t.Parallel()
 	srv := s3test.NewFake(t)
@@ -283,7 +282,8 @@ func doResetThen(landed bool) s3test.Fault {
 	return s3test.SayReset
 }
 
-// The reply is lost and a newer holder claims before the loser looks.
+// The reply to a Put is lost, and a newer holder claims before the writer reads the register back.
+// The Put must return ErrStale only if it was not applied.
 func TestWriteThatLandedBeforeANewerClaimIsReportedAsDone(t *testing.T) {
 	t.Parallel()
 	for name, landed := range map[string]bool{"it landed": true, "it was lost": false} {
@@ -309,7 +309,7 @@ func TestWriteThatLandedBeforeANewerClaimIsReportedAsDone(t *testing.T) {
 	}
 }
 
-// Nothing is removed while the outcome is unknown: the write may land yet.
+// The write may still be applied later, so its uploaded data must stay.
 func TestNothingIsCleanedUpOnAnUnknownOutcome(t *testing.T) {
 	t.Parallel()
 	s, p, srv := s3test.Wired(t, &s3compat.Options{SettleTimeout: s3test.Briefly})
@@ -333,14 +333,14 @@ func TestNothingIsCleanedUpOnAnUnknownOutcome(t *testing.T) {
 	s3test.WantValue(t, s3test.Open(t, srv, &s3compat.Options{Prefix: "p"}), "k", value)
 }
 
-// What was uploaded for a commit that certainly failed is removed at once.
 func TestUploadsOfARefusedCommitAreRemoved(t *testing.T) {
 	t.Parallel()
 	s, p, srv := s3test.Wired(t, nil)
 	b := s3test.Open(t, srv, &s3compat.Options{Prefix: "p"})
 	s3test.Claim(t, s, s3test.By(s3test.Alice, 5))
 	p.Next(s3test.IsData, s3test.Stall)
-	p.After(func() { s3test.Claim(t, b, s3test.By(s3test.Bob, 6)) }) // between upload and commit
+	// Take over between the Put's upload and its commit.
+	p.After(func() { s3test.Claim(t, b, s3test.By(s3test.Bob, 6)) })
 	err := s.Put(t.Context(), s3test.By(s3test.Alice, 5), "k", bytes.NewReader(s3test.Pattern(100_000)), nil)
 	s3test.WantErr(t, "put", err, fencedstore.ErrStale)
 	if left := s3test.Objects(t, srv, "p/invoices/d/"); len(left) != 0 {
@@ -348,7 +348,6 @@ func TestUploadsOfARefusedCommitAreRemoved(t *testing.T) {
 	}
 }
 
-// Answers that will not change are returned, and say that nothing happened.
 func TestRefusalsOfTheStoreAreReturnedAtOnce(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
@@ -373,7 +372,7 @@ func TestRefusalsOfTheStoreAreReturnedAtOnce(t *testing.T) {
 			if n := len(p.Take()); n != 1 {
 				t.Errorf("%d requests, want 1", n)
 			}
-			// A refusal after an open attempt says nothing about that one.
+			// If an earlier attempt got no reply, it may have been applied despite this error.
 			p.Next(s3test.Conditional, s3test.SayReset, c.f)
 			err = s.Put(t.Context(), s3test.By(s3test.Alice, 5), "k", strings.NewReader("v"), nil)
 			s3test.WantErr(t, "refused after an open attempt", err, fencedstore.ErrUnknownOutcome)
@@ -381,8 +380,8 @@ func TestRefusalsOfTheStoreAreReturnedAtOnce(t *testing.T) {
 	}
 }
 
-// A conflict that does not end is not a verdict about the fence, and known to
-// have had no effect.
+// If the server keeps answering 409, the write was not applied, and the fence may be valid. So the
+// error must be neither a fencing error nor ErrUnknownOutcome.
 func TestConflictsWithoutEndAreNotAVerdict(t *testing.T) {
 	t.Parallel()
 	s, p, _ := s3test.Wired(t, &s3compat.Options{SettleTimeout: s3test.Briefly})
@@ -423,8 +422,6 @@ func TestAContextThatEndsMeanwhileLeavesTheOutcomeUnknown(t *testing.T) {
 	s3test.WantErr(t, "put", err, cause)
 }
 
-// Fault injection must not be what makes these tests pass: the proxy itself
-// changes nothing.
 func TestTheProxyPassesWhatItShould(t *testing.T) {
 	t.Parallel()
 	s, p, srv := s3test.Wired(t, nil)
@@ -460,8 +457,8 @@ func TestSettleTimeoutAlsoBoundsTheLookAtWhatCameFirst(t *testing.T) {
 	}
 }
 
-// A refusal that takes longer than SettleTimeout is one nevertheless: the only copy of the
-// write had no effect, and it is made anew over what came first.
+// A 412 arrives only after SettleTimeout. It still proves that the write had no effect, so the
+// Store must retry on top of the newer register.
 func TestRefusalThatArrivesLateIsNoUnknownOutcome(t *testing.T) {
 	t.Parallel()
 	s, p, srv := s3test.Wired(t, &s3compat.Options{SettleTimeout: s3test.Briefly})
@@ -473,7 +470,6 @@ func TestRefusalThatArrivesLateIsNoUnknownOutcome(t *testing.T) {
 	s3test.WantValue(t, s, "k", []byte("w"))
 }
 
-// storedVersion is the number and write ID of the register.
 func storedVersion(t *testing.T, srv s3test.Server, prefix string) string {
 	t.Helper()
 	r, err := register.Decode(s3test.Download(t, srv, prefix+"/invoices/register"))
@@ -483,7 +479,8 @@ func storedVersion(t *testing.T, srv s3test.Server, prefix string) string {
 	return fmt.Sprint(r.Seq, " ", r.Write)
 }
 
-// Ceph 16 does so once versioning is on, and versitygw over a delete marker.
+// The server answers 412 although the condition holds. Ceph 16 does so once bucket versioning is
+// on, and versitygw does so for a key with a delete marker.
 func TestConditionThatFailsOnAnUnchangedRegisterNamesVersioning(t *testing.T) {
 	t.Parallel()
 	var refusing atomic.Bool
@@ -496,7 +493,8 @@ func TestConditionThatFailsOnAnUnchangedRegisterNamesVersioning(t *testing.T) {
 	f := s3test.By(s3test.Alice, 5)
 	s3test.Claim(t, s, f)
 	refusing.Store(true)
-	ctx := t.Context() // a call that went on until SettleTimeout would have an unknown outcome
+	// The calls must give up early. Retrying until SettleTimeout would end in ErrUnknownOutcome.
+	ctx := t.Context()
 	for name, err := range map[string]error{
 		"put":         s3test.Putting(ctx, s, f, "k")(),
 		"claim":       s.Claim(ctx, s3test.By(s3test.Bob, 6)),

@@ -23,26 +23,24 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// stressTime is how long a stress test runs.
 func stressTime(tb testing.TB) time.Duration {
 	tb.Helper()
 	return testenv.Soak(tb, 2*time.Second)
 }
 
-// oracle stands between the faults and the store and so knows the truth: every
-// version of the register that the store has accepted.
+// oracle is a proxy directly in front of the server. It records every version of the register that
+// the server accepts, even if the client never gets the reply.
 type oracle struct {
 	*s3test.Proxy
 
-	fronts []*httptest.Server // those of lossy
+	fronts []*httptest.Server // the servers that lossy has started
 
 	mu       sync.Mutex
 	versions []accepted
 	pending  sync.WaitGroup
-	calm     atomic.Bool // nothing is lost
+	calm     atomic.Bool // if true, lossy injects no faults
 }
 
-// accepted is one version.
 type accepted struct {
 	*register.Register
 	values map[string]string
@@ -73,14 +71,14 @@ func newOracle(tb testing.TB, upstream string) *oracle {
 	return o
 }
 
-// lossy is a way to the oracle that loses 12 % of the replies and delivers 12 %
-// of the requests after their caller has given up.
+// lossy starts an unreliable proxy in front of o, and returns its URL. It drops 12 % of the
+// replies, and delivers 12 % of the requests only after resetting the connection.
 func (o *oracle) lossy(tb testing.TB) string {
 	tb.Helper()
 	srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, in *http.Request) {
 		dice := rand.IntN(100)
 		if in.Method == http.MethodGet {
-			dice *= 4 // a read gives up when it fails eight times in a row
+			dice *= 4 // fail GETs less often, because a read gives up after eight failures
 		}
 		switch {
 		case o.calm.Load():
@@ -98,7 +96,6 @@ func (o *oracle) lossy(tb testing.TB) string {
 	return srv.URL
 }
 
-// later delivers a request after a while.
 func (o *oracle) later(in *http.Request) {
 	body, err := io.ReadAll(in.Body)
 	if err != nil {
@@ -113,8 +110,8 @@ func (o *oracle) later(in *http.Request) {
 	})
 }
 
-// drain delivers the late requests. A look for notices outlives its write, and could add one more,
-// so the fronts close first.
+// drain waits until all delayed requests are delivered. It closes the lossy proxies first, because
+// a Store's background poll could still add a request.
 func (o *oracle) drain() {
 	for _, front := range o.fronts {
 		front.Close()
@@ -122,18 +119,16 @@ func (o *oracle) drain() {
 	o.pending.Wait()
 }
 
-// tally counts outcomes.
 type tally struct{ applied, refused, unknown, claims atomic.Int64 }
 
-// holder is one process: it claims and writes until it is refused, over and
-// over.
+// holder simulates a process that repeatedly claims a new fence and writes until it is refused.
 type holder struct {
 	t     *testing.T
-	s     [2]*s3compat.Store // two handles, so that writers of one tenure meet
-	next  *atomic.Int64      // fence IDs
+	s     [2]*s3compat.Store // two Stores, so that writes under one fence race
+	next  *atomic.Int64      // source of fence IDs, shared by all holders
 	tally *tally
 	mu    sync.Mutex
-	said  map[string]error // by token: what its write has returned
+	said  map[string]error // the result of each Put, by the value that it wrote
 }
 
 func (h *holder) run(ctx context.Context) {
@@ -182,7 +177,8 @@ func (h *holder) tenure(ctx context.Context, s *s3compat.Store, f fencedstore.Fe
 	}
 }
 
-// unknown counts an outcome that may be unknown for one reason only.
+// unknown counts an ErrUnknownOutcome. The only acceptable cause is that the write has dropped out
+// of the register's history.
 func (h *holder) unknown(err error) {
 	h.tally.unknown.Add(1)
 	if !strings.Contains(err.Error(), "more writes came since than the register remembers") {
@@ -190,7 +186,7 @@ func (h *holder) unknown(err error) {
 	}
 }
 
-// check compares what was said with the truth.
+// check compares the result of each Put with what the server really accepted.
 func (o *oracle) check(t *testing.T, said map[string]error) {
 	t.Helper()
 	o.drain()
@@ -229,7 +225,7 @@ func TestStressOverALossyNetwork(t *testing.T) {
 		var tally tally
 		said := map[string]error{}
 		holders := make([]*holder, 3)
-		o.calm.Store(true) // the probe is not what this is about
+		o.calm.Store(true) // inject no faults during Open
 		for i := range holders {
 			lossy := srv.Via(o.lossy(t))
 			holders[i] = &holder{t: t, next: &next, tally: &tally, said: map[string]error{}}
@@ -256,8 +252,8 @@ func TestStressOverALossyNetwork(t *testing.T) {
 		o.check(t, said)
 		t.Logf("%d claims, %d puts applied, %d refused, %d unknown, %d versions",
 			tally.claims.Load(), tally.applied.Load(), tally.refused.Load(), tally.unknown.Load(), len(o.versions))
-		// A writer that hears nothing for as long as others take for 64 commits,
-		// half a second here, is told so.
+		// A few unknown outcomes are expected. They occur when others make more than 64 commits,
+		// the length of the register's history, while a writer gets no reply.
 		if unknown, applied := tally.unknown.Load(), tally.applied.Load(); unknown > 2+applied/20 {
 			t.Errorf("%d outcomes stayed unknown beside %d that were applied", unknown, applied)
 		}

@@ -17,7 +17,8 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// The claim is farther away than the holder, and would lose every race.
+// The new holder has four times the old holder's latency, so its claim would lose every race unless
+// the old holder pauses.
 func TestBusyHolderGivesWayToAClaim(t *testing.T) {
 	t.Parallel()
 	srv := s3test.NewFake(t)
@@ -35,14 +36,16 @@ func TestBusyHolderGivesWayToAClaim(t *testing.T) {
 	s3test.WantErr(t, "older put", <-stopped, fencedstore.ErrStale)
 }
 
-// lookCounter counts calls as a Store makes them. A proxy would see a cancelled read late.
+// lookCounter counts a Store's reads, and its polls for waiting claims. It wraps the client,
+// because a proxy might see a canceled read too late.
 type lookCounter struct {
 	*s3.Client
 	looks, reads atomic.Int64
 }
 
 func (c *lookCounter) HeadObject(ctx context.Context, in *s3.HeadObjectInput, opts ...func(*s3.Options)) (*s3.HeadObjectOutput, error) {
-	if strings.HasSuffix(*in.Key, "/claim") { // the first of a look's two requests
+	// Each poll sends two HEADs. Count only the one for the "claim" object.
+	if strings.HasSuffix(*in.Key, "/claim") {
 		c.looks.Add(1)
 	}
 	return c.Client.HeadObject(ctx, in, opts...)
@@ -80,7 +83,8 @@ func TestNoticeOfAClaimThatNeverComesStopsNobody(t *testing.T) {
 	}
 }
 
-// keepBusy has s put in a loop until that fails. It returns the count of commits, and the error.
+// keepBusy calls Put in a background loop until it fails. It returns a commit counter, and a
+// channel for the final error.
 func keepBusy(ctx context.Context, t *testing.T, s *s3compat.Store) (*atomic.Int64, <-chan error) {
 	t.Helper()
 	commits, stopped := new(atomic.Int64), make(chan error, 1)
@@ -136,7 +140,8 @@ func TestClaimDoesNotWaitForAWriteOfItsStore(t *testing.T) {
 	}
 }
 
-// Where the notice cannot be written, a claim still stops the writers of its own Store.
+// A claim normally asks a busy holder to pause by writing the "claim" object. If the server denies
+// that write, writers in the same Store must still pause.
 func TestBusyHolderGivesWayToAClaimOfItsStore(t *testing.T) {
 	t.Parallel()
 	s := s3test.Open(t, s3test.Front(t, s3test.NewFake(t), func(w http.ResponseWriter, r *http.Request, next http.Handler) {
@@ -146,7 +151,7 @@ func TestBusyHolderGivesWayToAClaimOfItsStore(t *testing.T) {
 		}
 		next.ServeHTTP(w, r)
 		if r.Method == http.MethodGet {
-			<-time.After(50 * time.Millisecond) // as on Ceph, a read takes several writes
+			<-time.After(50 * time.Millisecond) // as on Ceph, reads are much slower than writes
 		}
 	}), nil)
 	s3test.Claim(t, s, s3test.By(s3test.Alice, 5))

@@ -13,7 +13,8 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/s3test"
 )
 
-// naive is the SDK alone, as the simple designs use it.
+// naive uses the bare SDK to implement simpler fencing designs, which these tests show to be
+// unsafe.
 type naive struct {
 	t   *testing.T
 	api *s3.Client
@@ -28,7 +29,6 @@ func newNaive(t *testing.T, srv s3test.Server) naive {
 	return naive{t, srv.Client(), srv, s3test.FreshPrefix() + "/", s3test.Open(t, srv, nil).Report().Unquoted}
 }
 
-// againstNaive is bothServers for a test that begins with a simple design.
 func againstNaive(t *testing.T, test func(t *testing.T, srv s3test.Server, n naive)) {
 	t.Helper()
 	s3test.BothServers(t, func(t *testing.T, srv s3test.Server) {
@@ -37,8 +37,8 @@ func againstNaive(t *testing.T, test func(t *testing.T, srv s3test.Server, n nai
 	})
 }
 
-// put writes a body with a fence in the metadata, over the version with etag,
-// or where nothing is when etag is empty, and says whether it was accepted.
+// put writes body, with fence in its metadata, if the object's ETag is etag. An empty etag means
+// that the key must not exist.
 func (n naive) put(key, body, fence, etag string) (newETag string, accepted bool) {
 	n.t.Helper()
 	in := &s3.PutObjectInput{
@@ -83,7 +83,6 @@ func (n naive) get(key string) (body, fence string) {
 	return string(b), out.Metadata["fence-id"]
 }
 
-// delete removes key.
 func (n naive) delete(key string) {
 	n.t.Helper()
 	_, err := n.api.DeleteObject(n.t.Context(), &s3.DeleteObjectInput{Bucket: &n.srv.Bucket, Key: aws.String(n.dir + key)})
@@ -92,7 +91,7 @@ func (n naive) delete(key string) {
 	}
 }
 
-// hole wants the last step of a simple design to let A through.
+// hole fails the test unless the naive design has accepted the stale write.
 func hole(t *testing.T, accepted bool) {
 	t.Helper()
 	if !accepted {
@@ -100,7 +99,8 @@ func hole(t *testing.T, accepted bool) {
 	}
 }
 
-// pair opens two Stores on one server: processes A and B. A has claimed.
+// pair opens two Stores on one server, for the old holder A and its successor B. Only A has
+// claimed.
 func pair(t *testing.T, srv s3test.Server) (a, b *s3compat.Store) {
 	t.Helper()
 	opts := &s3compat.Options{Prefix: s3test.FreshPrefix()}
@@ -109,8 +109,8 @@ func pair(t *testing.T, srv s3test.Server) (a, b *s3compat.Store) {
 	return a, b
 }
 
-// takenOver is pair after A has put old under k, if it is not empty, and B has
-// claimed.
+// takenOver returns two Stores: a has stored old (if not empty) under "k", and b has then claimed a
+// newer fence.
 func takenOver(t *testing.T, srv s3test.Server, old string) (a, b *s3compat.Store) {
 	t.Helper()
 	a, b = pair(t, srv)
@@ -122,8 +122,8 @@ func takenOver(t *testing.T, srv s3test.Server, old string) (a, b *s3compat.Stor
 	return a, b
 }
 
-// closed wants A's put to be refused, and key to hold want, or nothing when it
-// is empty.
+// closed checks that A's Put is refused as stale, and that key still has the value want. An empty
+// want means that key must not exist.
 func closed(t *testing.T, a, b *s3compat.Store, key, want string) {
 	t.Helper()
 	s3test.WantErr(t, "A's put", a.Put(t.Context(), s3test.By(s3test.Alice, 5), key, strings.NewReader("A"), nil), fencedstore.ErrStale)
@@ -135,7 +135,8 @@ func closed(t *testing.T, a, b *s3compat.Store, key, want string) {
 	s3test.WantErr(t, "get", err, fencedstore.ErrNotFound)
 }
 
-// An ETag is a hash of the bytes: who writes equal bytes leaves it as it was.
+// An ETag is a hash of the content. If the successor writes the same bytes, the ETag does not
+// change, and the old holder's If-Match still succeeds.
 func TestSuccessorThatWritesEqualBytes(t *testing.T) {
 	t.Parallel()
 	againstNaive(t, func(t *testing.T, srv s3test.Server, n naive) {
@@ -153,7 +154,7 @@ func TestSuccessorThatWritesEqualBytes(t *testing.T) {
 	})
 }
 
-// A fence per key knows nothing of a successor that wrote other keys only.
+// With a fence per key, the old holder can still write any key that its successor has not written.
 func TestSuccessorThatHasNotWrittenTheKey(t *testing.T) {
 	t.Parallel()
 	againstNaive(t, func(t *testing.T, srv s3test.Server, n naive) {
@@ -167,7 +168,7 @@ func TestSuccessorThatHasNotWrittenTheKey(t *testing.T) {
 	})
 }
 
-// No touch reaches a key that does not exist yet.
+// The successor cannot fence a key that does not exist yet, so the old holder can create it.
 func TestKeyThatNobodyHasSeen(t *testing.T) {
 	t.Parallel()
 	againstNaive(t, func(t *testing.T, srv s3test.Server, n naive) {
@@ -180,8 +181,7 @@ func TestKeyThatNobodyHasSeen(t *testing.T) {
 	})
 }
 
-// Absence has no memory: a key that was made and deleted is as absent as one
-// that never was.
+// Deleting a key also deletes its fence, so the old holder's If-None-Match succeeds again.
 func TestKeyThatTheSuccessorHasDeleted(t *testing.T) {
 	t.Parallel()
 	againstNaive(t, func(t *testing.T, srv s3test.Server, n naive) {
@@ -199,8 +199,8 @@ func TestKeyThatTheSuccessorHasDeleted(t *testing.T) {
 	})
 }
 
-// A fence object that is checked before each write is a check of its own: the
-// successor comes between the two.
+// Checking a separate fence object and then writing is not atomic: the successor can take over
+// between the two steps.
 func TestFenceObjectCheckedBeforeTheWrite(t *testing.T) {
 	t.Parallel()
 	againstNaive(t, func(t *testing.T, srv s3test.Server, n naive) {
@@ -218,7 +218,8 @@ func TestFenceObjectCheckedBeforeTheWrite(t *testing.T) {
 	})
 }
 
-// Touching the metadata of every key on take-over moves no ETag.
+// Updating each key's metadata on takeover does not change its ETag, so the old holder's If-Match
+// still succeeds.
 func TestTouchOfTheMetadata(t *testing.T) {
 	t.Parallel()
 	againstNaive(t, func(t *testing.T, srv s3test.Server, n naive) {
@@ -241,8 +242,8 @@ func TestTouchOfTheMetadata(t *testing.T) {
 	})
 }
 
-// Writing the bytes anew with the fence inside does bar A, but only for keys
-// that B knows.
+// Rewriting each object with the new fence in its content does change the ETag. But the old holder
+// can still create new keys.
 func TestTouchOfTheBytes(t *testing.T) {
 	t.Parallel()
 	againstNaive(t, func(t *testing.T, srv s3test.Server, n naive) {
@@ -260,8 +261,8 @@ func TestTouchOfTheBytes(t *testing.T) {
 	})
 }
 
-// The claim writes the register before B reads anything, so that what A has in
-// flight, conditioned on the version before, is refused when it arrives.
+// A's write is in flight while B claims. The claim changes the register's ETag, so the write is
+// refused when it arrives.
 func TestWriteInFlightDuringAClaim(t *testing.T) {
 	t.Parallel()
 	s3test.BothServers(t, func(t *testing.T, srv s3test.Server) {
@@ -278,8 +279,7 @@ func TestWriteInFlightDuringAClaim(t *testing.T) {
 	})
 }
 
-// Large data of A arrives after the take-over: nobody sees it, and its commit is
-// refused.
+// B takes over while A uploads a large value. A's commit is refused, so the value stays invisible.
 func TestUploadInFlightDuringAClaim(t *testing.T) {
 	t.Parallel()
 	s3test.BothServers(t, func(t *testing.T, srv s3test.Server) {
@@ -298,7 +298,7 @@ func TestUploadInFlightDuringAClaim(t *testing.T) {
 	})
 }
 
-// inFlight holds back the next conditional write until fn is done.
+// inFlight delays the next conditional write until fn has returned.
 func inFlight(t *testing.T, p *s3test.Proxy, fn func()) {
 	t.Helper()
 	p.Next(s3test.Conditional, s3test.Hold)

@@ -19,9 +19,8 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv/reusetest"
 )
 
-// values drives a Store through the small interface of the contract. There a
-// key has one value, whichever resource wrote it; here each resource has keys
-// of its own, so it remembers who wrote a key last, as a caller of Get knows.
+// values adapts a Store to fencedstore.Store. That interface's Read takes no resource, but Get
+// needs one, so values remembers which resource last wrote each key.
 type values struct {
 	*s3compat.Store
 	owner *sync.Map // key to resource
@@ -40,7 +39,8 @@ func (v *values) Write(ctx context.Context, f fencedstore.Fence, key string, val
 	ctx, healed := v.lose(ctx)
 	defer healed()
 	if fencedstore.ValidateResource(f.Resource) == nil {
-		v.owner.LoadOrStore(strings.Clone(key), strings.Clone(f.Resource)) // others may read it before this write returns
+		// Record the owner first, because a concurrent Read may see the value before Write returns.
+		v.owner.LoadOrStore(strings.Clone(key), strings.Clone(f.Resource))
 	}
 	var err error
 	if value == nil {
@@ -67,8 +67,8 @@ func (v *values) Read(ctx context.Context, key string) ([]byte, error) {
 	return io.ReadAll(o.Body)
 }
 
-// lose lets the next call of a lossy handle take effect and hear of nothing
-// afterwards, until its time to settle is over.
+// lose makes the proxy apply the next commit, drop its reply, and fail all later requests until the
+// returned function is called. It does nothing unless v.lossy is set.
 func (v *values) lose(ctx context.Context) (context.Context, func()) {
 	if !v.lossy {
 		return ctx, func() {}
@@ -93,14 +93,13 @@ func (v *values) at(tb testing.TB, srv s3test.Server) *values {
 	return &values{Store: s3test.Open(tb, srv, &v.opts), owner: v.owner, opts: v.opts}
 }
 
-// behindProxy returns another handle on the state of s, and the proxy that it uses.
 func behindProxy(tb testing.TB, s fencedstore.Store, srv s3test.Server) (*values, *s3test.Proxy) {
 	tb.Helper()
 	p := s3test.NewProxy(tb, srv.URL)
 	return s.(*values).at(tb, srv.Via(p.URL)), p //nolint:errcheck,forcetypeassert // New made it
 }
 
-// hooks are the optional parts of a harness.
+// hooks implements the optional callbacks of storetest.Harness.
 type hooks struct{ srv s3test.Server }
 
 func (h hooks) readOnly(tb testing.TB, s fencedstore.Store) (fencedstore.Store, func()) {
@@ -115,7 +114,8 @@ func (h hooks) readOnly(tb testing.TB, s fencedstore.Store) (fencedstore.Store, 
 	return v, func() {}
 }
 
-// interrupt loses the answer to a commit, and holds the next request until meanwhile has returned.
+// interrupt returns a store that loses the reply to its first commit. meanwhile runs before that
+// store's next request reaches the server.
 func (h hooks) interrupt(tb testing.TB, s fencedstore.Store, meanwhile func()) fencedstore.Store {
 	tb.Helper()
 	v, p := behindProxy(tb, s, h.srv)
@@ -135,11 +135,12 @@ func (h hooks) interrupt(tb testing.TB, s fencedstore.Store, meanwhile func()) f
 	return v
 }
 
-// checkConditions returns the verdict of Open, on a store that ignores conditions if unsafe is set.
+// checkConditions returns the error of Open. If unsafe is set, the server ignores If-Match and
+// If-None-Match.
 func (h hooks) checkConditions(tb testing.TB, unsafe bool) error {
 	tb.Helper()
 	if unsafe {
-		h.srv = s3test.NewFake(tb) // a real server notices that signed headers are missing
+		h.srv = s3test.NewFake(tb) // a real server would reject requests that lack signed headers
 		p := s3test.NewProxy(tb, h.srv.URL)
 		s3test.Always(s3test.Strip)(p)
 		h.srv = h.srv.Via(p.URL)
@@ -151,7 +152,7 @@ func (h hooks) checkConditions(tb testing.TB, unsafe bool) error {
 	return err
 }
 
-// harness makes stores at the front ends of one server.
+// harness returns a storetest.Harness for servers, which are gateways to the same bucket.
 func harness(opts s3compat.Options, servers ...s3test.Server) storetest.Harness {
 	return storetest.Harness{
 		Reports: true,
@@ -184,7 +185,6 @@ func harness(opts s3compat.Options, servers ...s3test.Server) storetest.Harness 
 	}
 }
 
-// Nothing is inline, so that every value takes the way of a large one.
 func TestConformanceOnAFakeWithEveryValueAsAnObject(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)
@@ -193,8 +193,7 @@ func TestConformanceOnAFakeWithEveryValueAsAnObject(t *testing.T) {
 	reusetest.Run(t, h)
 }
 
-// The second handle of each case goes through the second gateway, where there is
-// one.
+// If the server has two gateways, each test case opens its second Store through the second gateway.
 func TestConformanceOnARealServer(t *testing.T) {
 	t.Parallel()
 	one, two := s3test.NewGateways(t)

@@ -39,7 +39,7 @@ func TestFS(t *testing.T) {
 				s3test.Put(t, s, f, key, []byte(key))
 			}
 			s3test.Put(t, s, f, "empty", nil)
-			for i := range padding / 50 { // few files, with entries that overflow the register
+			for i := range padding / 50 { // large metadata pushes the key index out of the register
 				opts := &s3compat.PutOptions{Metadata: map[string]string{"m": string(bytes.Repeat([]byte("x"), padding))}}
 				s3test.WantErr(t, "put", s.Put(t.Context(), f, s3test.ManyKey(i), bytes.NewReader(nil), opts), nil)
 			}

@@ -22,7 +22,7 @@ import (
 
 const registerKey = "p/invoices/register"
 
-// restart opens a Store as a new process does, a day later.
+// restart opens a fresh Store, as a new process would. Its clock is ahead by the given days.
 func restart(t *testing.T, srv s3test.Server, days int) *s3compat.Store {
 	t.Helper()
 	s := s3test.Open(t, srv, &s3compat.Options{Prefix: "p"})
@@ -30,7 +30,7 @@ func restart(t *testing.T, srv s3test.Server, days int) *s3compat.Store {
 	return s
 }
 
-// putTen stores ten values that do not fit a register, in commits of that many.
+// putTen stores ten values that are too large to be inline, perCommit of them in each commit.
 func putTen(t *testing.T, s *s3compat.Store, f fencedstore.Fence, perCommit int) {
 	t.Helper()
 	for first := 0; first < 10; first += perCommit {
@@ -50,7 +50,8 @@ func claimAs(t *testing.T, s *s3compat.Store, id int64) fencedstore.Fence {
 	return f
 }
 
-// accidents leave ten values that the register has forgotten. Fence 5 has claimed.
+// accidents each claim fence 5 and store ten values. They then delete the register or restore an
+// old copy, so that nothing refers to the values.
 var accidents = map[string]func(t *testing.T, s *s3compat.Store, srv s3test.Server){
 	"deleted": func(t *testing.T, s *s3compat.Store, srv s3test.Server) {
 		t.Helper()
@@ -90,7 +91,8 @@ func wantRefusedGC(t *testing.T, s *s3compat.Store, srv s3test.Server, f fenceds
 	}
 }
 
-// Version numbers alone do not tell: the new register soon passes those of the old one.
+// GC must notice that the register was deleted or restored, even after new writes have raised its
+// version number beyond the lost one.
 func TestGCRefusesAfterTheRegisterWentBack(t *testing.T) {
 	t.Parallel()
 	for name, accident := range accidents {
@@ -105,7 +107,7 @@ func TestGCRefusesAfterTheRegisterWentBack(t *testing.T) {
 					s3test.Put(t, s, f, "small", []byte("v"))
 				}
 				wantRefusedGC(t, s, srv, f)
-				for night := range int64(40) { // nobody reads the job's errors
+				for night := range int64(40) { // 40 more nightly runs, without a Repair
 					f = claimAs(t, s, 1000*(night+1))
 				}
 				wantRefusedGC(t, s, srv, f)
@@ -114,7 +116,8 @@ func TestGCRefusesAfterTheRegisterWentBack(t *testing.T) {
 	}
 }
 
-// A job that runs every minute and collects once a day.
+// A job that takes the lock every minute but runs GC once a day makes many claims between a loss of
+// the register and the next GC. GC must still notice the loss.
 func TestGCRefusesManyTenuresAfterTheAccident(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)
@@ -132,7 +135,8 @@ func TestGCRefusesManyTenuresAfterTheAccident(t *testing.T) {
 	}
 }
 
-// Holders that crash, stall and are overtaken leave garbage, and never look like an accident.
+// Holders that crash or lose the lock leave unreferenced objects. GC must remove these, and not
+// mistake them for signs of a lost register.
 func TestGCSuspectsNothingWhileTheRegisterIsIntact(t *testing.T) {
 	t.Parallel()
 	srv, rnd := s3test.NewFake(t), rand.New(rand.NewPCG(1, 2))
@@ -172,7 +176,6 @@ func TestGCSuspectsNothingWhileTheRegisterIsIntact(t *testing.T) {
 	}
 }
 
-// pagesOf returns the keys of the pages that begin with some bytes.
 func pagesOf(t *testing.T, srv s3test.Server, beginning string) []string {
 	t.Helper()
 	return slices.DeleteFunc(s3test.Objects(t, srv, "p/invoices/d/"), func(key string) bool {
@@ -180,7 +183,6 @@ func pagesOf(t *testing.T, srv s3test.Server, beginning string) []string {
 	})
 }
 
-// damages are what may happen to a page.
 var damages = map[string]func(tb testing.TB, srv s3test.Server, key string){
 	"deleted": s3test.Remove,
 	"overwritten": func(tb testing.TB, srv s3test.Server, key string) {
@@ -244,8 +246,9 @@ func TestGCPassesOverALostLog(t *testing.T) {
 	}
 }
 
-// No name gives these away: all values were staged at the version that comes back. But the
-// object of a restored register is younger than the time in its bytes, as is that of a copied one.
+// All values were uploaded at the register version that is then restored, so their object names do
+// not reveal the restore. GC must infer it from the register's Last-Modified, which is later than
+// the timestamp in its content.
 func TestGCKeepsValuesAfterARestoreThatNamesDoNotShow(t *testing.T) {
 	t.Parallel()
 	for _, sameTenure := range []bool{false, true} {

@@ -44,7 +44,8 @@ func TestGarbageIsCollectedAfterTheGracePeriod(t *testing.T) {
 		if err := s.Copy(t.Context(), a, "replaced", "copy"); err != nil {
 			t.Fatal(err)
 		}
-		if err := s.Delete(t.Context(), a, "replaced"); err != nil { // the copy still refers to it
+		// The object must survive this Delete, because "copy" still refers to it.
+		if err := s.Delete(t.Context(), a, "replaced"); err != nil {
 			t.Fatal(err)
 		}
 		orphan(t, srv, data+"00000000000000000005/000000000003-ORPHAN")
@@ -53,7 +54,9 @@ func TestGarbageIsCollectedAfterTheGracePeriod(t *testing.T) {
 		begin(t, srv, data+"00000000000000000005/000000000004-HALF")
 		begin(t, srv, data+"00000000000000000006/000000000004-HALF")
 
-		collected(t, s, a, s3compat.Collected{Waiting: 1}) // of its own tenure only what was dropped
+		// Only the replaced value counts as garbage. Uncommitted uploads of the current fence do
+		// not.
+		collected(t, s, a, s3compat.Collected{Waiting: 1})
 		s3test.Claim(t, s, b)
 		collected(t, s, b, s3compat.Collected{Waiting: 3})
 		s3test.WantErr(t, "older gc", s3test.Second(s.GC(t.Context(), a)), fencedstore.ErrStale)
@@ -72,8 +75,8 @@ func TestGarbageIsCollectedAfterTheGracePeriod(t *testing.T) {
 	})
 }
 
-// Ages are those of the store. A holder whose clock is years ahead would otherwise put off
-// the end of what it drops for as long, and one whose clock is behind would not wait.
+// The grace period must be measured by the server's clock. With a wrong local clock, GC would
+// otherwise delete too early or years too late.
 func TestGraceIsThatOfTheStoresClock(t *testing.T) {
 	t.Parallel()
 	for _, wrong := range []time.Duration{-10 * 365 * 24 * time.Hour, 10 * 365 * 24 * time.Hour} {
@@ -81,7 +84,7 @@ func TestGraceIsThatOfTheStoresClock(t *testing.T) {
 			t.Parallel()
 			srv := s3test.NewFake(t)
 			p := s3test.NewProxy(t, srv.URL)
-			var passed atomic.Int64 // by the clock of the store
+			var passed atomic.Int64 // simulated time that has passed on the server
 			p.Alter(func(_ *s3test.Request, resp *s3test.Response) {
 				resp.Header.Set("Date", time.Now().Add(wrong+time.Duration(passed.Load())).UTC().Format(http.TimeFormat))
 			})
@@ -105,7 +108,8 @@ func TestStoresClockIsUsedWithoutTheSDKsSkewCorrection(t *testing.T) {
 		resp.Header.Set("Date", time.Now().Add(ahead).UTC().Format(http.TimeFormat))
 	})
 	client := s3.New(srv.Via(p.URL).Client().Options(), func(o *s3.Options) {
-		if option := reflect.ValueOf(o).Elem().FieldByName("DisableClockSkewCorrection"); option.IsValid() { // older SDKs lack it
+		// Use reflection, because older SDK versions lack this option.
+		if option := reflect.ValueOf(o).Elem().FieldByName("DisableClockSkewCorrection"); option.IsValid() {
 			option.SetBool(true)
 		}
 	})
@@ -122,7 +126,8 @@ func TestStoresClockIsUsedWithoutTheSDKsSkewCorrection(t *testing.T) {
 	}
 }
 
-// What a Store has learnt of the time is worth nothing after a step of its own clock.
+// After the local clock jumps, the known offset to the server's clock is wrong. The next Put must
+// send an extra GET to learn the server's time.
 func TestTimeIsAskedForAgainAfterAStepOfTheClock(t *testing.T) {
 	t.Parallel()
 	s, p, _ := s3test.Wired(t, nil)
@@ -142,7 +147,7 @@ func TestTimeIsAskedForAgainAfterAStepOfTheClock(t *testing.T) {
 	}
 }
 
-// A store that ignores the marker would be asked for ever.
+// A server that ignores the pagination token returns the same page forever. GC must not loop.
 func TestGCEndsWhereAPageComesAgain(t *testing.T) {
 	t.Parallel()
 	for _, query := range []string{"list-type=2", "uploads"} {
@@ -161,7 +166,7 @@ func TestGCEndsWhereAPageComesAgain(t *testing.T) {
 	}
 }
 
-// orphan puts what a holder has uploaded and never committed.
+// orphan creates an object like one that a holder has uploaded but never committed.
 func orphan(t *testing.T, srv s3test.Server, key string) {
 	t.Helper()
 	_, err := srv.Client().PutObject(t.Context(), &s3.PutObjectInput{Bucket: &srv.Bucket, Key: &key, Body: strings.NewReader("orphan")})
@@ -170,7 +175,6 @@ func orphan(t *testing.T, srv s3test.Server, key string) {
 	}
 }
 
-// begin begins an upload that nobody completes.
 func begin(t *testing.T, srv s3test.Server, key string) {
 	t.Helper()
 	_, err := srv.Client().CreateMultipartUpload(t.Context(), &s3.CreateMultipartUploadInput{Bucket: &srv.Bucket, Key: &key})
@@ -179,7 +183,8 @@ func begin(t *testing.T, srv s3test.Server, key string) {
 	}
 }
 
-// What a GC has removed before it failed is not missed by the next one.
+// A GC fails after its first delete. The next GC must delete the rest, and not fail on the object
+// that is already gone.
 func TestGCThatWasInterruptedGoesOn(t *testing.T) {
 	t.Parallel()
 	s, p, srv := s3test.Wired(t, &s3compat.Options{Grace: -1})
@@ -213,8 +218,8 @@ func TestGCThatWasInterruptedGoesOn(t *testing.T) {
 	s3test.WantValue(t, s, "k", s3test.Pattern(20_002))
 }
 
-// Credentials may lack a right that only GC needs. What it can remove it removes,
-// and takes off the register's list.
+// Without permission to list multipart uploads, GC returns an error. It must still delete unused
+// objects, and remove them from the register's Dropped list.
 func TestGCWithoutTheRightToListUploadsRemovesObjects(t *testing.T) {
 	t.Parallel()
 	s, p, _ := s3test.Wired(t, &s3compat.Options{Grace: -1})
@@ -238,8 +243,8 @@ func TestGCWithoutTheRightToListUploadsRemovesObjects(t *testing.T) {
 	}
 }
 
-// A collector takes away what an older holder is still uploading, and the
-// register, which bars that holder, stays for ever.
+// GC deletes the upload of a stalled old holder, when the resource has no keys left. The register
+// must survive, so that the old holder's commit is still refused.
 func TestGCNeverOpensTheDoorToAStalledWriter(t *testing.T) {
 	t.Parallel()
 	srv := s3test.NewFake(t)
@@ -268,7 +273,6 @@ func TestGCNeverOpensTheDoorToAStalledWriter(t *testing.T) {
 	s3test.WantErr(t, "get", err, fencedstore.ErrNotFound)
 }
 
-// Entries have a bound, and what exceeds it is refused before anything is sent.
 func TestEntriesBeyondTheBoundAreRefusedBeforeTheyAreSent(t *testing.T) {
 	t.Parallel()
 	s, p, _ := s3test.Wired(t, &s3compat.Options{MaxVersion: 2})
@@ -290,7 +294,7 @@ func TestEntriesBeyondTheBoundAreRefusedBeforeTheyAreSent(t *testing.T) {
 	wantLines(t, "put after it", p, "PUT invoices/register PutObject If-Match")
 }
 
-// overflow drops one more object than the register's list of them has room for.
+// overflow overwrites a key until the replaced objects no longer fit the register's Dropped list.
 func overflow(t *testing.T, s *s3compat.Store, f fencedstore.Fence) {
 	t.Helper()
 	for n := range register.MaxDropped + 2 {
@@ -298,8 +302,8 @@ func overflow(t *testing.T, s *s3compat.Store, f fencedstore.Fence) {
 	}
 }
 
-// What falls off the list of dropped data has its grace as well: its readers are
-// no faster.
+// An object that has overflowed the register's Dropped list may still have readers, so GC must wait
+// for its grace period too.
 func TestDataThatFellOffTheListHasItsGrace(t *testing.T) {
 	t.Parallel()
 	srv := s3test.NewFake(t)
@@ -307,10 +311,11 @@ func TestDataThatFellOffTheListHasItsGrace(t *testing.T) {
 	s3test.Claim(t, s, a)
 	s3test.Put(t, s, a, "old", []byte("precious"))
 	s3test.Put(t, s, a, "kept", []byte("in use"))
-	late := time.Now().Add(2 * time.Hour) // the data is older than the grace
+	// Advance the clock, so that both objects are older than the grace period.
+	late := time.Now().Add(2 * time.Hour)
 	s3compat.SetNow(s, func() time.Time { return late })
 	s3test.Claim(t, s, b)
-	s3test.Put(t, s, b, "old", []byte("new")) // dropped only now
+	s3test.Put(t, s, b, "old", []byte("new")) // the old object's grace period starts only now
 	overflow(t, s, b)
 	older := "fenced/invoices/d/00000000000000000005/"
 	if left := s3test.Objects(t, srv, older); len(left) != 2 {
@@ -329,8 +334,8 @@ func TestDataThatFellOffTheListHasItsGrace(t *testing.T) {
 	s3test.WantValue(t, s, "kept", []byte("in use"))
 }
 
-// A tenure does not collect its own data that fell off the list, which looks like
-// an upload that is about to be committed. It says so, and the next one does.
+// An object that has overflowed the Dropped list looks like an upload that the current holder is
+// about to commit. GC counts it as Waiting, and only the next holder's GC deletes it.
 func TestOwnDataThatFellOffTheListWaitsForTheNextTenure(t *testing.T) {
 	t.Parallel()
 	srv := s3test.NewFake(t)
@@ -361,7 +366,6 @@ func TestOwnDataThatFellOffTheListWaitsForTheNextTenure(t *testing.T) {
 	}
 }
 
-// So it is with data that is read, and with all that a GC asks for.
 func TestReadsAndGCOnAConnectionThatWentSilentGoOn(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)

@@ -23,7 +23,7 @@ func readRange(t *testing.T, s *s3compat.Store, key string, offset, length int64
 	return io.ReadAll(o.Body)
 }
 
-// A bucket that was copied or encrypted anew has the same bytes under other ETags. Some tools
+// Copying or re-encrypting a bucket changes the objects' ETags, but not their content. Some tools
 // also drop the metadata.
 func TestValuesInACopiedBucketAreReadable(t *testing.T) {
 	t.Parallel()
@@ -68,7 +68,7 @@ func TestRangeOfAnObjectThatWasOverwrittenIsCorrupt(t *testing.T) {
 	s3test.WantErr(t, "range", s3test.Second(readRange(t, s, "k", 100, 10)), s3compat.ErrCorrupt)
 }
 
-// The register gets another ETag, with the same bytes, while a write is in doubt.
+// The register's ETag changes, but not its content, while a write is retried after a 500.
 func TestRegisterWhoseETagChangedIsWritten(t *testing.T) {
 	t.Parallel()
 	s, p, srv := s3test.Wired(t, nil)

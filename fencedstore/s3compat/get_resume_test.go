@@ -18,7 +18,8 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/s3test"
 )
 
-// cutting returns a Store with a value whose downloads end after n bytes, by cut.
+// cutting returns a Store with value under "k". The server sends only n bytes of each download, and
+// then calls cut.
 func cutting(t *testing.T, value []byte, n int, cut func(r *http.Request)) (*s3compat.Store, s3test.Server) {
 	t.Helper()
 	srv := s3test.NewFake(t)
@@ -92,7 +93,7 @@ func TestDownloadIsNotResumedFromOtherBytes(t *testing.T) {
 	}
 }
 
-// Many callers take context.Canceled for their own shutdown, and do not report it.
+// The error must not match context.Canceled, which many callers treat as a shutdown and ignore.
 func TestDownloadThatIsNeverAnsweredTimesOut(t *testing.T) {
 	t.Parallel()
 	srv := s3test.NewFake(t)

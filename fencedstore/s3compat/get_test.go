@@ -166,8 +166,8 @@ func TestUpdateIsOneStep(t *testing.T) {
 	})
 }
 
-// A failed body fails the Put, and leaves nothing. What the error wraps may be
-// what ends a body otherwise.
+// A read error in the body must fail the Put, even if that error is io.ErrUnexpectedEOF or wraps
+// io.EOF.
 func TestBodyThatFailsLeavesNothing(t *testing.T) {
 	t.Parallel()
 	for name, failure := range map[string]error{
@@ -212,7 +212,8 @@ type failing struct{ err error }
 
 func (f failing) Read([]byte) (int, error) { return 0, f.err }
 
-// The reader has the old register in hand when the data goes.
+// The value is replaced and garbage-collected just after Get has read the register. Get must read
+// the register again, and return the new value.
 func TestReaderFollowsDataThatWasReplaced(t *testing.T) {
 	t.Parallel()
 	s, p, srv := s3test.Wired(t, nil)
@@ -267,8 +268,8 @@ func TestDataThatIsMissingOrChangedIsCorrupt(t *testing.T) {
 	}
 }
 
-// Whoever knows the size of a value reads so many bytes and stops: then no end
-// tells that they are wrong.
+// A caller that knows the size may read exactly that many bytes, and never see io.EOF. So the
+// checksum must be verified with the last byte.
 func TestWrongBytesAreNoticedBeforeTheEndIsRead(t *testing.T) {
 	t.Parallel()
 	const size = 50_000
@@ -291,8 +292,6 @@ func TestWrongBytesAreNoticedBeforeTheEndIsRead(t *testing.T) {
 	}
 }
 
-// A store that answers with another range than was asked for, in other words the
-// wrong bytes of the right object.
 func TestRangeThatIsAnotherOneIsCorrupt(t *testing.T) {
 	t.Parallel()
 	value := s3test.Pattern(50_000)
@@ -329,8 +328,6 @@ func TestRangeThatIsAnotherOneIsCorrupt(t *testing.T) {
 	}
 }
 
-// Whatever a store answers, no other value than the one that was put comes out,
-// and nobody panics.
 func TestRegisterThatIsNotWhatWasWrittenIsRefused(t *testing.T) {
 	t.Parallel()
 	for name, change := range map[string]func(resp *s3test.Response){
@@ -360,7 +357,7 @@ func TestRegisterThatIsNotWhatWasWrittenIsRefused(t *testing.T) {
 			fresh := openAfter(t, p, srv)
 			s3test.WantErr(t, "put", fresh.Put(t.Context(), f, "k", strings.NewReader("x"), nil), s3compat.ErrCorrupt)
 			s3test.WantErr(t, "claim", fresh.Claim(t.Context(), s3test.By(s3test.Bob, 6)), s3compat.ErrCorrupt)
-			// A torn read is made again.
+			// If the damage is transient, Get retries and succeeds.
 			left := 2
 			p.Alter(func(r *s3test.Request, resp *s3test.Response) {
 				if r.Method == http.MethodGet && left > 0 {
@@ -373,7 +370,7 @@ func TestRegisterThatIsNotWhatWasWrittenIsRefused(t *testing.T) {
 	}
 }
 
-// openAfter opens a Store through a proxy that spares the probe.
+// openAfter opens a Store through p, and suspends p's altering of responses during Open.
 func openAfter(t *testing.T, p *s3test.Proxy, srv s3test.Server) *s3compat.Store {
 	t.Helper()
 	p.Mu.Lock()
@@ -406,7 +403,6 @@ func TestRegisterOfALaterReleaseIsLeftAlone(t *testing.T) {
 	}
 }
 
-// A register that vanishes or goes back is not made anew by those who knew it.
 func TestRegisterThatIsGoneOrOlderIsNotMadeAnew(t *testing.T) {
 	t.Parallel()
 	srv := s3test.NewFake(t)
@@ -427,8 +423,7 @@ func TestRegisterThatIsGoneOrOlderIsNotMadeAnew(t *testing.T) {
 	s3test.WantErr(t, "claim over an older one", s.Claim(t.Context(), s3test.By(s3test.Bob, 6)), s3compat.ErrRegisterGone)
 }
 
-// A write over a register that has just been removed is refused with 412 by some
-// stores, and with 404 by others.
+// For an If-Match write to a register that was just deleted, some servers answer 412, others 404.
 func TestRegisterThatIsGoneHoweverTheStorePutsIt(t *testing.T) {
 	t.Parallel()
 	for code, status := range map[string]int{"PreconditionFailed": http.StatusPreconditionFailed, "NoSuchKey": http.StatusNotFound} {
@@ -470,8 +465,8 @@ func TestRegisterThatIsGoneHoweverTheStorePutsIt(t *testing.T) {
 	}
 }
 
-// This is a limit that doc.go and docs/internals/s3-layout.md name, not a promise: only who has
-// seen a register notices that a lifecycle rule has removed it.
+// This is a documented limitation: a new process cannot tell that the register was deleted, for
+// example by a lifecycle rule. It therefore accepts a stale fence.
 func TestNewProcessStartsFromNothingWhenTheRegisterIsGone(t *testing.T) {
 	t.Parallel()
 	srv, opts := s3test.NewFake(t), &s3compat.Options{Prefix: "p"}
@@ -481,7 +476,7 @@ func TestNewProcessStartsFromNothingWhenTheRegisterIsGone(t *testing.T) {
 	s3test.Claim(t, s3test.Open(t, srv, opts), s3test.By(s3test.Alice, 5))
 }
 
-// Work on many other resources does not make a Store forget that it knew one.
+// A Store must notice a deleted register even after evicting that register from its cache.
 func TestRegisterThatIsGoneIsNotedAfterWorkOnManyOthers(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)
@@ -530,7 +525,8 @@ func TestErrorsSayWhere(t *testing.T) {
 	s3test.WantErr(t, "no resource", err, fencedstore.ErrInvalidFence)
 }
 
-// A misuse of a batch is told once, whether the function returns it or not.
+// The error of a Batch method appears exactly once in Update's error, whether or not the callback
+// returns it.
 func TestMisuseOfABatchIsToldOnce(t *testing.T) {
 	t.Parallel()
 	s, f := s3test.Open(t, s3test.NewFake(t), nil), s3test.By(s3test.Alice, 5)
@@ -565,7 +561,6 @@ func TestMisuseOfABatchIsToldOnce(t *testing.T) {
 	}
 }
 
-// version is the sequence number and write of the register, in its own words.
 func version(t *testing.T, s *s3compat.Store) string {
 	t.Helper()
 	r, err := s3compat.ReadRegister(t.Context(), s, s3test.Resource)

@@ -13,7 +13,7 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// fusedClient panics after the PutObject that counts putsLeft down to zero.
+// fusedClient decrements putsLeft after each PutObject, and panics when it reaches zero.
 type fusedClient struct {
 	*s3.Client
 
@@ -58,7 +58,7 @@ func TestPanicInASharedCommitReachesOneCaller(t *testing.T) {
 	f := s3test.By(s3test.Alice, 5)
 	s3test.Claim(t, s, f)
 
-	client.putsLeft.Store(2) // the group follows one other commit
+	client.putsLeft.Store(2) // panic in the second commit, which the two calls below share
 	var got any
 	first := func() (err error) {
 		got = testenv.PanicOf(func() { err = s3test.Putting(t.Context(), s, f, "a")() })

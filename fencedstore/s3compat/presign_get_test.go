@@ -16,7 +16,6 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/s3test"
 )
 
-// fetch downloads as a browser does.
 func fetch(t *testing.T, d s3compat.Download, want []byte) http.Header {
 	t.Helper()
 	req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, d.URL, http.NoBody)
@@ -36,7 +35,7 @@ func fetch(t *testing.T, d s3compat.Download, want []byte) http.Header {
 
 func TestPresignedDownload(t *testing.T) {
 	t.Parallel()
-	srv, _ := s3test.NewGateways(t) // it checks signatures
+	srv, _ := s3test.NewGateways(t) // unlike the fake, a real server checks signatures
 	opts := &s3compat.Options{Prefix: s3test.FreshPrefix(), Grace: -1, Presigner: s3.NewPresignClient(srv.Client())}
 	s, f := s3test.Open(t, srv, opts), s3test.By(s3test.Alice, 5)
 	s3test.Claim(t, s, f)
@@ -116,5 +115,6 @@ func TestLinkToASmallValueOutlastsARename(t *testing.T) {
 	s3test.WantErr(t, "rename", errors.Join(s.Copy(t.Context(), f, "old", "new"), s.Delete(t.Context(), f, "old")), nil)
 	collected(t, restart(t, srv, 6), f, s3compat.Collected{})
 	fetch(t, d, []byte("v"))
-	collected(t, restart(t, srv, 8), f, s3compat.Collected{Objects: 1, Bytes: 1}) // no link lasts so long
+	// A presigned URL lasts at most seven days, so on day 8 GC may delete its object.
+	collected(t, restart(t, srv, 8), f, s3compat.Collected{Objects: 1, Bytes: 1})
 }

@@ -114,8 +114,8 @@ func TestChecksumOfAnUploadIsCheckedBeforeItIsCommitted(t *testing.T) {
 	}
 }
 
-// What an upload was committed as may be deleted and collected after it was seen
-// and before it is committed once more. Then the key must not refer to nothing.
+// An upload is committed under a second key. Between that call's HEAD and its commit, the first key
+// is deleted and GC removes the object. The call must fail, not leave a dangling key.
 func TestUploadThatIsCollectedMeanwhileIsNotCommitted(t *testing.T) {
 	t.Parallel()
 	for name, cached := range map[string]bool{"known to be committed": true, "committed by another process": false} {
@@ -151,7 +151,8 @@ func TestUploadThatIsCollectedMeanwhileIsNotCommitted(t *testing.T) {
 	}
 }
 
-// An upload that is still there is committed over whatever others have written.
+// Another Store's write makes the cached register stale. CommitUpload must retry, and keep that
+// write.
 func TestUploadIsCommittedOnTopOfOthers(t *testing.T) {
 	t.Parallel()
 	srv, f := s3test.NewFake(t), s3test.By(s3test.Alice, 5)
@@ -168,14 +169,15 @@ func TestUploadIsCommittedOnTopOfOthers(t *testing.T) {
 	s3test.WantValue(t, s, "other", []byte("x"))
 }
 
-// A GC that began when an upload's key was deleted long ago may be about to take
-// it. That it fell off the list meanwhile does not make it an upload like others.
+// GC is about to delete an upload whose key was deleted. CommitUpload must refuse that upload, even
+// if the register's Dropped list overflows meanwhile.
 func TestUploadThatFellOffTheListIsNotCommitted(t *testing.T) {
 	t.Parallel()
 	srv, f := s3test.NewFake(t), s3test.By(s3test.Alice, 5)
 	p := s3test.NewProxy(t, srv.URL)
 	s := s3test.Open(t, srv, &s3compat.Options{InlineLimit: -1, Presigner: s3.NewPresignClient(srv.Client())})
-	collector := s3test.Open(t, srv.Via(p.URL), &s3compat.Options{AttemptTimeout: time.Hour}) // the answer takes as long as overflow
+	// The long timeout lets the proxy hold the collector's DELETE while overflow runs.
+	collector := s3test.Open(t, srv.Via(p.URL), &s3compat.Options{AttemptTimeout: time.Hour})
 	s3compat.SetNow(collector, func() time.Time { return time.Now().Add(2 * time.Hour) })
 	s3test.Claim(t, s, f)
 	u := s3test.Uploaded(t, s)
@@ -194,8 +196,8 @@ func TestUploadThatFellOffTheListIsNotCommitted(t *testing.T) {
 	s3test.WantErr(t, "get", s3test.Second(s.Get(t.Context(), s3test.Resource, "two", nil)), fencedstore.ErrNotFound)
 }
 
-// What fell off the list cannot be told from an upload of that time that was
-// never committed. A younger one is none of them.
+// After the Dropped list has overflowed, an old upload may be garbage that GC is deleting, so
+// CommitUpload refuses it. An upload made after the overflow is safe to commit.
 func TestUploadIsCommittedWhenItIsYoungerThanWhatFellOffTheList(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)
@@ -215,8 +217,8 @@ func TestUploadIsCommittedWhenItIsYoungerThanWhatFellOffTheList(t *testing.T) {
 	s3test.WantValue(t, s, "again", s3test.Pattern(30_000))
 }
 
-// A permission does not know that its object was collected. What it brings then
-// is seen by nobody, like the first.
+// A presigned URL can still be valid after GC has deleted its object. A second upload then
+// succeeds, but must not become visible under any key.
 func TestPresignedUploadThatOutlivesItsObject(t *testing.T) {
 	t.Parallel()
 	srv, f := s3test.NewFake(t), s3test.By(s3test.Alice, 5)

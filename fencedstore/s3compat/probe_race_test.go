@@ -12,7 +12,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/s3test"
 )
 
-// bothCreate is a store that lets both of two creators through.
+// bothCreate simulates a server that lets two racing writers both create the same key.
 func bothCreate(p *s3test.Proxy) {
 	p.Set(func(r *s3test.Request) s3test.Fault {
 		if s3test.Conditional(r) && raced(r) {
@@ -22,8 +22,8 @@ func bothCreate(p *s3test.Proxy) {
 	})
 }
 
-// bothReplace lets all writers with If-Match through, as soon as the probe has
-// let the last creators race.
+// bothReplace simulates a server that lets two racing If-Match writes both succeed. It behaves
+// correctly until Open's earlier checks have passed.
 func bothReplace(p *s3test.Proxy) {
 	began := false
 	p.Set(func(r *s3test.Request) s3test.Fault {
@@ -35,7 +35,7 @@ func bothReplace(p *s3test.Proxy) {
 	})
 }
 
-// raced reports whether a request is about a key for which creators race.
+// raced reports whether r is for one of the keys that Open creates from two writers at once.
 func raced(r *s3test.Request) bool { return strings.Contains(r.Path, "-") }
 
 func TestOpenRefusesStoresThatDoNotDecideRaces(t *testing.T) {
@@ -61,7 +61,7 @@ func TestOpenRefusesStoresThatDoNotDecideRaces(t *testing.T) {
 	}
 }
 
-// A loser that hears of an error of the server instead is a loser.
+// Some servers answer the loser of a race with 500 instead of 412. That is still safe.
 func TestOpenAcceptsStoresWhoseLosersHearOfAnError(t *testing.T) {
 	t.Parallel()
 	s, _, err := openVia(t, func(p *s3test.Proxy) {
@@ -78,7 +78,8 @@ func TestOpenAcceptsStoresWhoseLosersHearOfAnError(t *testing.T) {
 	}
 }
 
-// before is a server that does something to a request before it reads the body.
+// before returns a proxy for srv that calls fn before it reads each request's body. It calls fn's
+// result after the request.
 func before(t *testing.T, srv s3test.Server, fn func(in *http.Request) (after func())) s3test.Server {
 	t.Helper()
 	p := s3test.NewProxy(t, srv.URL)
@@ -91,22 +92,22 @@ func before(t *testing.T, srv s3test.Server, fn func(in *http.Request) (after fu
 	return srv.Via(front.URL)
 }
 
-// slowWriter tells the two writers of the probe's last question apart, and has
-// the fast one arrive second.
+// slowWriter recognizes the two requests of Open's last check, in which a fast write tries to
+// overtake a stalled one.
 type slowWriter struct {
 	swaps   atomic.Int64
 	arrived chan struct{}
 }
 
-// otherSwaps is how many writes with If-Match the probe sends before.
+// otherSwaps is the number of If-Match writes that Open sends before the fast write.
 const otherSwaps = 12
 
-// is reports whether a request is the one that the probe sends in two halves.
+// is reports whether the request is the large write that Open stalls halfway.
 func (*slowWriter) is(in *http.Request) bool {
 	return in.Method == http.MethodPut && in.ContentLength > 100_000
 }
 
-// beats reports whether a request is the one that goes by it.
+// beats reports whether the request is the fast write, and if so waits for the stalled one.
 func (s *slowWriter) beats(in *http.Request) bool {
 	if in.Method != http.MethodPut || in.Header.Get("If-Match") == "" || s.swaps.Add(1) <= otherSwaps {
 		return false
@@ -138,7 +139,7 @@ func TestOpenRefusesAStoreThatComparesBeforeItHasTheBody(t *testing.T) {
 	}
 }
 
-// A store that lets others wait for a slow body is slow, not unsafe.
+// A server that blocks other writes while it waits for a stalled request body is slow, but safe.
 func TestReportTellsOfAStoreThatWaitsForSlowWriters(t *testing.T) {
 	t.Parallel()
 	srv := s3test.NewFake(t)
@@ -160,7 +161,8 @@ func TestReportTellsOfAStoreThatWaitsForSlowWriters(t *testing.T) {
 	}
 }
 
-// A store that refuses such a write at once has not been tried.
+// If the server rejects Open's stalled write outright, that check proves nothing, so the report
+// must show the rejection.
 func TestReportTellsOfAStoreThatTakesNoSlowWrite(t *testing.T) {
 	t.Parallel()
 	s, _, err := openVia(t, func(p *s3test.Proxy) {
@@ -177,8 +179,7 @@ func TestReportTellsOfAStoreThatTakesNoSlowWrite(t *testing.T) {
 	}
 }
 
-// A store that turns others away while a write is half-sent, with a conflict, is
-// slow in the same way.
+// A server that answers 409 to other writes while one write is stalled is slow, but safe.
 func TestOpenAcceptsAStoreWhoseSlowWritersTurnOthersAway(t *testing.T) {
 	t.Parallel()
 	srv := s3test.NewFake(t)

@@ -13,7 +13,6 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/s3test"
 )
 
-// openVia opens a Store through a proxy that was set up by harm.
 func openVia(t *testing.T, harm func(p *s3test.Proxy)) (*s3compat.Store, s3test.Server, error) {
 	t.Helper()
 	srv := s3test.NewFake(t)
@@ -23,7 +22,7 @@ func openVia(t *testing.T, harm func(p *s3test.Proxy)) (*s3compat.Store, s3test.
 	return s, srv, err
 }
 
-// acceptAbsent is a store that skips If-Match where there is nothing to match.
+// acceptAbsent simulates a server that ignores If-Match if the key does not exist.
 func acceptAbsent(p *s3test.Proxy) {
 	there := map[string]bool{}
 	p.Set(func(r *s3test.Request) s3test.Fault {
@@ -35,7 +34,7 @@ func acceptAbsent(p *s3test.Proxy) {
 	})
 }
 
-// stripOnly ignores one of the two conditions.
+// stripOnly simulates a server that ignores the named conditional header.
 func stripOnly(name string) func(p *s3test.Proxy) {
 	return func(p *s3test.Proxy) {
 		p.Set(func(r *s3test.Request) s3test.Fault {
@@ -47,7 +46,7 @@ func stripOnly(name string) func(p *s3test.Proxy) {
 	}
 }
 
-// cached is a store that goes on to show what it showed first.
+// cached simulates a stale cache, which repeats the first successful GET response for each key.
 func cached(p *s3test.Proxy) {
 	first := map[string]s3test.Response{}
 	p.Alter(func(r *s3test.Request, resp *s3test.Response) {
@@ -62,7 +61,6 @@ func cached(p *s3test.Proxy) {
 	})
 }
 
-// etags changes the ETags of answers.
 func etags(change func(etag string) string) func(p *s3test.Proxy) {
 	return func(p *s3test.Proxy) {
 		p.Alter(func(_ *s3test.Request, resp *s3test.Response) {
@@ -73,7 +71,7 @@ func etags(change func(etag string) string) func(p *s3test.Proxy) {
 	}
 }
 
-// writesAnyway refuses what it should, and writes it nevertheless.
+// writesAnyway simulates a server that answers 412 to a conditional write, but applies it anyway.
 func writesAnyway(p *s3test.Proxy) {
 	created := false
 	p.Set(func(r *s3test.Request) s3test.Fault {
@@ -167,7 +165,7 @@ func TestOpenNamesNoStepForAWrongSetting(t *testing.T) {
 	}
 }
 
-// AWS tells that a key does not exist only to who may list the bucket.
+// Without s3:ListBucket, AWS answers 403 instead of 404 for a missing key.
 func TestOpenNamesTheRightToList(t *testing.T) {
 	t.Parallel()
 	_, _, err := openVia(t, func(p *s3test.Proxy) {
@@ -183,21 +181,20 @@ func TestOpenNamesTheRightToList(t *testing.T) {
 	}
 }
 
-// One transient conflict is no reason to refuse a store.
 func TestOpenAsksAgainAfterAConflict(t *testing.T) {
 	t.Parallel()
 	_, _, err := openVia(t, func(p *s3test.Proxy) { p.Next(s3test.Conditional, s3test.Say409, s3test.Say409) })
 	s3test.WantErr(t, "open", err, nil)
 }
 
-// Some stores take one write a second of a key.
+// Some servers allow only one write per second to a key, and answer 429 to the rest.
 func TestOpenIsPatientWithAStoreThatAsksForIt(t *testing.T) {
 	t.Parallel()
 	_, _, err := openVia(t, func(p *s3test.Proxy) { p.Next(s3test.Conditional, slices.Repeat([]s3test.Fault{s3test.Say429}, 10)...) })
 	s3test.WantErr(t, "open", err, nil)
 }
 
-// unquotedOnly matches an ETag only when it comes without quotes.
+// unquotedOnly simulates a server on which If-Match works only with an unquoted ETag.
 func unquotedOnly(p *s3test.Proxy) {
 	p.Set(func(r *s3test.Request) s3test.Fault {
 		etag := r.Header.Get("If-Match")
@@ -246,8 +243,7 @@ func TestReportTellsWhatWasFound(t *testing.T) {
 	}
 }
 
-// What a real server with signatures and two front ends answers; for a server
-// that was given by URL, what is to be known about it.
+// Open must accept both gateways of a real server. The logged reports show how the server behaves.
 func TestRealServersAreTrusted(t *testing.T) {
 	t.Parallel()
 	one, two := s3test.NewGateways(t)

@@ -19,14 +19,14 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// Positions in writeSteps.
+// These are indexes into writeSteps.
 const (
 	createStep   = 2
 	commitStep   = 4
 	completeStep = 5
 )
 
-// failAt lets one of Alice's next requests suffer fault, and all that follow it rest.
+// failAt injects fault into Alice's request at index step. All later requests get the fault "rest".
 func (s *site) failAt(step int, fault, rest s3test.Fault) {
 	n := -1
 	s.proxy.Set(func(r *s3test.Request) s3test.Fault {
@@ -44,7 +44,8 @@ func (s *site) failAt(step int, fault, rest s3test.Fault) {
 	})
 }
 
-// crashAt runs a call of Alice's Store, whose process seems to end: no request after one has an effect.
+// crashAt runs call, and simulates a crash of Alice's process: the request at index step gets the
+// fault "last", and all later requests are denied.
 func (s *site) crashAt(step int, last s3test.Fault, call func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(s.t.Context(), s3test.Within)
 	defer cancel()
@@ -59,7 +60,8 @@ func (s *site) crashInWrite(step int, last s3test.Fault) error {
 	})
 }
 
-// leaveCommitted leaves a committed upload, whose completion the proxy can deliver later.
+// leaveCommitted crashes a Publish after its upload is committed in the register. The proxy holds
+// back the CompleteMultipartUpload request until Deliver is called.
 func (s *site) leaveCommitted() {
 	s.t.Helper()
 	wantOnly(s.t, "the write that crashes", s.crashInWrite(completeStep, s3test.Late), fencedstore.ErrUnknownOutcome)
@@ -71,8 +73,8 @@ func (s *site) claimWithin(store *s3compat.Store, f fencedstore.Fence, d time.Du
 	return store.Claim(ctx, f)
 }
 
-// The last request of the crashed holder is executed at once, after the successor's claim, or
-// after the successor has written the old bytes again.
+// The crashed holder's last request arrives at one of three times: at once, after the successor's
+// claim, or after the successor has published the old content again.
 func TestClaimFinishesAPublishThatCrashedAtAnyStep(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)
@@ -240,7 +242,8 @@ func TestPublishAfterAnUnknownOutcomeComesLast(t *testing.T) {
 	})
 }
 
-// A claim that was paused lists the uploads of a later holder.
+// A claim stalls before it lists the uploads to abort. Meanwhile a newer holder claims and starts
+// an upload, which the stale claim must leave alone.
 func TestStaleClaimAbortsNoUploadOfItsSuccessor(t *testing.T) {
 	t.Parallel()
 	s := fakeSite(t)
@@ -266,7 +269,8 @@ func TestStaleClaimAbortsNoUploadOfItsSuccessor(t *testing.T) {
 	s3test.WantErr(t, "the third holder's write", <-result, nil)
 }
 
-// wantWaiting has store claim until it has noted for how long it will wait, and gives up then.
+// wantWaiting checks that claims through store block, because an unfinished upload may still
+// complete. It cancels the first claim, and tries again two simulated minutes later.
 func (s *site) wantWaiting(store *s3compat.Store) {
 	s.t.Helper()
 	ctx, cancel := context.WithCancel(s.t.Context())
@@ -303,8 +307,8 @@ func TestClaimOutwaitsAnUploadThatALifecycleRuleHasAborted(t *testing.T) {
 	})
 }
 
-// whileJoining returns a Store that is told "done" for each completion of the site's key, as
-// versitygw says while another completion runs, and after a gateway has died inside one.
+// whileJoining returns a Store whose CompleteMultipartUpload requests for s.key report success but
+// do nothing. versitygw behaves so while another completion runs, or after a gateway died in one.
 func (s *site) whileJoining() *s3compat.Store {
 	return s3test.Open(s.t, s3test.Front(s.t, s.srv, func(w http.ResponseWriter, r *http.Request, next http.Handler) {
 		if r.Method == http.MethodPost && r.URL.Query().Has("uploadId") && strings.HasSuffix(r.URL.Path, s.key) {
@@ -344,7 +348,8 @@ func TestConditionStopsACompletionThatOutlastsTheWait(t *testing.T) {
 	s.want("afterwards", "newer")
 }
 
-// The gateway is killed once the upload has left the listing, which is usually while it joins the parts.
+// The gateway is killed as soon as the upload is no longer listed. At that point it is usually
+// still assembling the parts.
 func TestClaimOutlivesAGatewayThatDiesInsideACompletion(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)
@@ -445,7 +450,7 @@ func TestRefusedCompletionIsAnOrdinaryErrorAndBlocksNoClaim(t *testing.T) {
 		s.want("afterwards", "old")
 		s.wantTidy("afterwards")
 
-		s.key += "/below a file" // which a store on a file system cannot have
+		s.key += "/below a file" // impossible on a server that keeps objects as files
 		if err := s.publish(s.alice, s.older, "new"); errors.Is(err, fencedstore.ErrUnknownOutcome) {
 			t.Errorf("got %v, want a success or a refusal", err)
 		}
@@ -472,7 +477,8 @@ func TestClaimWithoutRightsToTheKeyFailsAndKeepsTheRecord(t *testing.T) {
 	s.want("afterwards", "new")
 }
 
-// oddStore is a handler before a fake, and what Publish says of it.
+// oddStore is a test case: middleware that gives the fake server a quirk, and the error that
+// Publish should then return.
 type oddStore struct {
 	store func(srv s3test.Server) func(http.ResponseWriter, *http.Request, http.Handler)
 	want  error

@@ -24,7 +24,8 @@ func asksToAbort(r *http.Request) bool {
 	return r.Method == http.MethodDelete && r.URL.Query().Has("uploadId")
 }
 
-// Ceph answers 500 while another completion joins the parts. An abort then destroys the object.
+// Ceph answers 500 to a retried CompleteMultipartUpload while the first request is still assembling
+// the parts. Aborting the upload then would destroy the object.
 func TestSlowCompletionIsNeverAborted(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)
@@ -78,7 +79,8 @@ func TestSuccessorCompletesNoUploadThatItsWriterIsAborting(t *testing.T) {
 	}
 }
 
-// A store may still execute a completion that it has answered with 500.
+// A CompleteMultipartUpload that got a 500 may still take effect. So claims must fail as long as
+// the upload cannot be aborted.
 func TestClaimFailsUntilAWithdrawnUploadIsAborted(t *testing.T) {
 	t.Parallel()
 	s := fakeSite(t)
@@ -97,7 +99,8 @@ func TestClaimFailsUntilAWithdrawnUploadIsAborted(t *testing.T) {
 	}
 }
 
-// versitygw answers 500 for a key that is a folder, and a job's deadline may be shorter than the retries.
+// versitygw answers 500 to every CompleteMultipartUpload if the key is a directory. A Publish that
+// is canceled during these retries must not block claims forever.
 func TestWriterThatIsCancelledWhileTheStoreFailsBlocksNoClaimForGood(t *testing.T) {
 	t.Parallel()
 	s := fakeSite(t)
@@ -170,7 +173,8 @@ func TestClaimNamesTheCommandThatAbortsADeadWritersUpload(t *testing.T) {
 	}
 }
 
-// After any write of the key, AWS answers 409 to each conditional completion of an earlier upload.
+// Once a key has been written, AWS answers 409 to every conditional CompleteMultipartUpload of an
+// earlier upload, so retrying cannot help.
 func TestUploadThatAlwaysConflictsIsAborted(t *testing.T) {
 	t.Parallel()
 	s := fakeSite(t)
@@ -191,7 +195,8 @@ func TestUploadThatAlwaysConflictsIsAborted(t *testing.T) {
 	s.wantTidy("after the claim")
 }
 
-// Cloudflare decompresses an object for a client that does not ask for gzip.
+// Cloudflare decompresses an object for a client that does not ask for gzip. The response then has
+// a weak ETag and no Content-Length.
 func TestPublishBehindAProxyThatDecompresses(t *testing.T) {
 	t.Parallel()
 	one, two := s3test.NewGateways(t)
@@ -218,8 +223,8 @@ func TestPublishBehindAProxyThatDecompresses(t *testing.T) {
 	s.wantTidy("afterwards")
 }
 
-// withChangingUploadIDs returns the site behind a front that gives an upload a new ID in each
-// listing, as Cloudflare R2 is reported to do. Each of these IDs is valid.
+// withChangingUploadIDs returns a copy of s whose server gives an upload a new ID in each listing,
+// as Cloudflare R2 reportedly does. All of these IDs are valid.
 func (s *site) withChangingUploadIDs() *site {
 	var listings atomic.Int64
 	other := *s
@@ -258,7 +263,8 @@ func TestChangingUploadIDsDoNotAbortTheOwnUpload(t *testing.T) {
 	s.wantTidy("afterwards")
 }
 
-// A claim that took the upload for gone would let its paused writer complete it at any later time.
+// The upload's ID is missing from the listing, but the upload is still open. If a claim assumed
+// that it was gone, the old holder could complete it at any later time.
 func TestChangingUploadIDsDoNotHideAnOpenUpload(t *testing.T) {
 	t.Parallel()
 	s := fakeSite(t)
@@ -270,7 +276,8 @@ func TestChangingUploadIDsDoNotHideAnOpenUpload(t *testing.T) {
 		}
 		return 0, ""
 	})
-	s3compat.SetNow(store, func() time.Time { // each completion takes four minutes
+	// Advance the clock by four minutes with each CompleteMultipartUpload.
+	s3compat.SetNow(store, func() time.Time {
 		return time.Now().Add(time.Duration(completions.Load()) * 4 * time.Minute)
 	})
 	testenv.Eventually(t, s3test.Within, "a claim succeeds", func() bool {

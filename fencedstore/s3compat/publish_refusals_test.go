@@ -21,7 +21,8 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// failure is an answer to a completion. Without a code it comes from a proxy, and its body is no XML.
+// failure is an error response to CompleteMultipartUpload. An empty code stands for a proxy's
+// response, which has no XML body.
 type failure struct {
 	status        int
 	code, message string
@@ -53,8 +54,9 @@ func (f failure) send(w http.ResponseWriter, r *http.Request) {
 // interceptor returns true if it has answered a request itself.
 type interceptor func(w http.ResponseWriter, r *http.Request, next http.Handler) bool
 
-// failing returns a Store that gives up soon. Its completions of the site's key get the failures in
-// turn, and then the last one again. handled may be nil.
+// failing returns a Store with a short SettleTimeout. Its CompleteMultipartUpload requests for
+// s.key get the failures in order, and the last one repeats. The optional interceptor sees each
+// request first.
 func (s *site) failing(handled interceptor, failures ...failure) *s3compat.Store {
 	var sent atomic.Int64
 	return s3test.Open(s.t, s3test.Front(s.t, s.srv, func(w http.ResponseWriter, r *http.Request, next http.Handler) {
@@ -69,7 +71,8 @@ func (s *site) failing(handled interceptor, failures ...failure) *s3compat.Store
 	}), &s3compat.Options{Prefix: s.prefix, SettleTimeout: s3test.Briefly})
 }
 
-// wantLeftToTheNextClaim wants an upload that was neither withdrawn nor aborted.
+// wantLeftToTheNextClaim checks that the upload is still open, and that the next claim completes
+// it.
 func (s *site) wantLeftToTheNextClaim() {
 	s.t.Helper()
 	if n := len(s.uploads()); n != 1 {
@@ -108,7 +111,7 @@ func TestWriterWithdrawsAnUploadThatTheStoreRefusesWithAServerError(t *testing.T
 	}
 }
 
-// The joined copy of another upload may have taken the room.
+// A disk can be full only briefly, such as while the server assembles another upload's parts.
 func TestPublishOutlastsADiskThatIsFullForAMoment(t *testing.T) {
 	t.Parallel()
 	s := fakeSite(t)
@@ -147,7 +150,8 @@ func TestWriterLeavesAnUploadThatACompletionMayBeJoining(t *testing.T) {
 	}
 }
 
-// A request of the writer may still be on its way.
+// The claim must not abort the upload, because the old holder's request to complete it may still be
+// in flight.
 func TestClaimLeavesAnUploadForWhichTheStoreHasNoRoom(t *testing.T) {
 	t.Parallel()
 	s := fakeSite(t)
@@ -156,7 +160,7 @@ func TestClaimLeavesAnUploadForWhichTheStoreHasNoRoom(t *testing.T) {
 	s.wantLeftToTheNextClaim()
 }
 
-// A store may still execute a completion that it has answered with 500.
+// A CompleteMultipartUpload that got a 500 may still take effect, even if the retry is refused.
 func TestRefusalAfterAnInternalErrorIsAnUnknownOutcome(t *testing.T) {
 	t.Parallel()
 	s := fakeSite(t)
@@ -170,8 +174,8 @@ func TestRefusalAfterAnInternalErrorIsAnUnknownOutcome(t *testing.T) {
 	s.want("afterwards", "old")
 }
 
-// A load balancer has sent the completion twice, and passes on the failure of one copy. The other
-// copy is joining the parts. Meanwhile versitygw neither lists nor aborts the upload.
+// A load balancer has sent CompleteMultipartUpload twice, and returns the error of one copy. While
+// the other copy assembles the parts, versitygw neither lists nor aborts the upload.
 func TestRefusalOfAnUploadThatIsNotListedIsAnUnknownOutcome(t *testing.T) {
 	t.Parallel()
 	for _, refusal := range []failure{diskFull, accessDenied} {
@@ -191,7 +195,8 @@ func TestRefusalOfAnUploadThatIsNotListedIsAnUnknownOutcome(t *testing.T) {
 	}
 }
 
-// The other copy of a repeated completion begins to join the parts just before the writer's abort.
+// The abort gets NoSuchUpload, so a duplicate of the refused CompleteMultipartUpload may be
+// assembling the parts.
 func TestRefusalIsAnUnknownOutcomeIfTheAbortFindsNoUpload(t *testing.T) {
 	t.Parallel()
 	for _, refusal := range []failure{diskFull, accessDenied} {
@@ -214,7 +219,7 @@ func TestCancelledWriterLeavesItsRecordIfTheAbortFindsNoUpload(t *testing.T) {
 	s.wantWaiting(s.failing(s.refuseAbort, diskFull))
 }
 
-// refuseAbort answers an abort as versitygw does while it joins the parts.
+// refuseAbort answers an abort as versitygw does while it assembles the parts.
 func (s *site) refuseAbort(w http.ResponseWriter, r *http.Request, _ http.Handler) bool {
 	isAbort := asksToAbort(r) && strings.HasSuffix(r.URL.Path, s.key)
 	if isAbort {
@@ -223,7 +228,8 @@ func (s *site) refuseAbort(w http.ResponseWriter, r *http.Request, _ http.Handle
 	return isAbort
 }
 
-// publishUntil cancels a Publish at a later request than its last completion. Each completion gets the failure.
+// publishUntil runs a Publish whose CompleteMultipartUpload requests all fail with f. After the
+// given number of them, it cancels the Publish at the next request with the HTTP method "later".
 func (s *site) publishUntil(handled interceptor, completions int64, later string, f failure) {
 	s.t.Helper()
 	ctx, cancel := context.WithCancel(s.t.Context())
@@ -238,7 +244,8 @@ func (s *site) publishUntil(handled interceptor, completions int64, later string
 		}
 		cancels := sent.Load() == completions && r.Method == later && ctx.Err() == nil
 		if cancels {
-			_, _ = io.Copy(io.Discard, r.Body) // until then, the server does not notice that the client has left
+			// net/http notices a client's disconnect only after the body has been read.
+			_, _ = io.Copy(io.Discard, r.Body)
 			cancel()
 			<-r.Context().Done()
 		}
@@ -301,7 +308,8 @@ func TestCancelledWriterWithdrawsOnlyWhatNoCompletionCanBeJoining(t *testing.T) 
 	}
 }
 
-// Ceph gives the same answer whenever it cannot lock an upload: while it joins the parts, and if the upload is gone.
+// The Store recognizes Ceph's "already in progress" error by its text, so check that text. Ceph
+// also returns this error for an upload that does not exist, which is easier to provoke.
 func TestCephSaysThatACompletionIsInProgress(t *testing.T) {
 	t.Parallel()
 	server := testenv.NewS3(t)

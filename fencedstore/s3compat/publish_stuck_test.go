@@ -16,7 +16,8 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// rejecting returns a Store that gives up soon, and for whose requests on the site's key reject may answer.
+// rejecting returns a Store with a short SettleTimeout. Its requests for s.key fail with the status
+// and code from reject, unless that status is 0.
 func (s *site) rejecting(reject func(r *http.Request) (status int, code string)) *s3compat.Store {
 	return s3test.Open(s.t, s3test.Rejecting(s.t, s.srv, func(r *http.Request) (int, string) {
 		if !strings.HasSuffix(r.URL.Path, s.key) {
@@ -30,7 +31,7 @@ func asksToComplete(r *http.Request) bool {
 	return r.Method == http.MethodPost && r.URL.Query().Has("uploadId")
 }
 
-// versitygw answers so for a key that is a folder.
+// versitygw answers 500 to every CompleteMultipartUpload if the key is a directory.
 func TestCompletionThatAlwaysFailsBlocksNoClaimForGood(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)
@@ -55,7 +56,7 @@ func TestCompletionThatAlwaysFailsBlocksNoClaimForGood(t *testing.T) {
 	})
 }
 
-// On a versioned bucket, versitygw takes a delete marker for an object.
+// On a versioned bucket, versitygw treats a delete marker as an object, so If-None-Match fails.
 func TestPublishCreatesAKeyThatHasADeleteMarker(t *testing.T) {
 	t.Parallel()
 	s := fakeSite(t)
@@ -88,7 +89,7 @@ func TestBare404OfAProxyDoesNotEndTheWaitForACompletion(t *testing.T) {
 
 func TestMorePublishesThanFitTheRegisterWaitTheirTurn(t *testing.T) {
 	t.Parallel()
-	const calls = 300 // of 2 KiB each
+	const calls = 300 // each call takes about 2 KiB of the register while it runs
 	s := fakeSite(t)
 	s3test.Claim(t, s.bob, s.newer)
 	folder := strings.Repeat("folder/", 140)

@@ -25,8 +25,8 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/s3test"
 )
 
-// site is an ordinary object that has the content "old", with two Stores. Alice has claimed, and her
-// requests pass a proxy. Bob has not claimed, and uses the second gateway if there is one.
+// site is the fixture of the Publish tests: an S3 object with the content "old", and two Stores.
+// Alice has claimed, and connects through proxy. Bob has not, and uses the second gateway, if any.
 type site struct {
 	t            *testing.T
 	srv          s3test.Server
@@ -47,7 +47,6 @@ func newSite(t *testing.T, one, two s3test.Server) *site {
 	return s
 }
 
-// reset goes on with a new key and a new resource.
 func (s *site) reset() {
 	s.t.Helper()
 	s.proxy.Set(nil)
@@ -59,7 +58,6 @@ func (s *site) reset() {
 	s.proxy.Take()
 }
 
-// eachSite runs a test on the fake, and on a real server with two gateways.
 func eachSite(t *testing.T, test func(t *testing.T, s *site)) {
 	t.Helper()
 	t.Run("fake", func(t *testing.T) {
@@ -122,7 +120,7 @@ func (s *site) wantTidy(what string) {
 	}
 }
 
-// stepOf names a request of a write.
+// stepOf returns the name that r has in writeSteps, or "" for a background poll.
 func stepOf(r *s3test.Request) string {
 	switch {
 	case s3test.IsNoticeLook(r):
@@ -141,7 +139,7 @@ func stepOf(r *s3test.Request) string {
 
 func isCompletion(r *s3test.Request) bool { return stepOf(r) == "complete" }
 
-// writeSteps are the requests of a small write.
+// writeSteps are the requests that a small Publish sends, in order.
 var writeSteps = []string{"commit", "HEAD", "create", "part", "commit", "complete", "HEAD", "commit"}
 
 func stepsOf(requests []*s3test.Request) (steps []string) {
@@ -153,7 +151,7 @@ func stepsOf(requests []*s3test.Request) (steps []string) {
 	return steps
 }
 
-// wantOnly wants err to be of one class, and of no other that says what has happened.
+// wantOnly checks that err matches class, and no other error that describes a write's outcome.
 func wantOnly(t *testing.T, what string, err, class error) {
 	t.Helper()
 	s3test.WantErr(t, what, err, class)
@@ -164,7 +162,8 @@ func wantOnly(t *testing.T, what string, err, class error) {
 	}
 }
 
-// served is what a reader learns of an object, apart from its ETag, its time and the write ID.
+// served downloads an object. It omits the headers that differ between two writes of the same
+// content.
 func served(t *testing.T, srv s3test.Server, key string) (headers map[string]string, body []byte) {
 	t.Helper()
 	out, err := srv.Client().GetObject(t.Context(), &s3.GetObjectInput{Bucket: &srv.Bucket, Key: &key})
@@ -206,7 +205,7 @@ func TestPublishShowsWhatABarePutObjectShows(t *testing.T) {
 			opts s3compat.PublishOptions
 		}{
 			{"index.json", 1, s3compat.PublishOptions{}},
-			{"index.json", 4 << 10, all}, // over the first
+			{"index.json", 4 << 10, all}, // overwrites the previous case's object
 			{"index.json", 9, s3compat.PublishOptions{ContentType: "text/plain"}},
 			{"empty", 0, all},
 			{`ü & <b>/100% "a+b"?#\`, 100, all},
@@ -219,7 +218,7 @@ func TestPublishShowsWhatABarePutObjectShows(t *testing.T) {
 				Bucket: &s.srv.Bucket, Key: &bare, Body: bytes.NewReader(body), Metadata: o.Metadata, CacheControl: header(o.CacheControl),
 				ContentType: header(o.ContentType), ContentEncoding: header(o.ContentEncoding), ContentDisposition: header(o.ContentDisposition),
 			})
-			stream := iotest.HalfReader(bytes.NewReader(body)) // no length, no Seek
+			stream := iotest.HalfReader(bytes.NewReader(body)) // hides Len and Seek from Publish
 			if err = cmp.Or(err, s.alice.Publish(t.Context(), s.older, fenced, stream, &o)); err != nil {
 				t.Fatalf("%s: %v", c.name, err)
 			}
@@ -297,7 +296,7 @@ func TestPublishRefusesBadInputBeforeAnyRequest(t *testing.T) {
 	s3test.WantErr(t, "before a claim", s.Publish(ctx, f, "prefix-like", body, nil), fencedstore.ErrNotClaimed)
 }
 
-// stalling is a body that calls a function before it ends.
+// stalling is an empty reader that calls the function, and returns its error or io.EOF.
 type stalling func() error
 
 func (fn stalling) Read([]byte) (int, error) { return 0, cmp.Or(fn(), io.EOF) }
@@ -415,5 +414,5 @@ func TestProgramsThatNeverPublishKeepFormatRightsAndRequests(t *testing.T) {
 		}
 	}
 	s3test.WantErr(t, "publish", s.Publish(t.Context(), f, "k", strings.NewReader("v"), nil), nil)
-	use(s3test.By(s3test.Bob, 6)) // a finished write leaves no trace
+	use(s3test.By(s3test.Bob, 6)) // the finished Publish has left nothing in the register
 }

@@ -10,7 +10,7 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// stream is a body that is never in memory as a whole. It watches the heap.
+// stream generates a random body on the fly, and records the peak heap size while it is read.
 type stream struct {
 	left int64
 	rnd  *rand.ChaCha8
@@ -35,7 +35,7 @@ func (s *stream) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// It does not run beside others, whose memory it would count.
+// The test is not parallel, because it measures the heap of the whole process.
 func TestLargeValueNeedsLittleMemory(t *testing.T) {
 	const size, bound = 256 << 20, 64 << 20
 	testenv.SkipIfShort(t)
@@ -43,7 +43,7 @@ func TestLargeValueNeedsLittleMemory(t *testing.T) {
 	s := s3test.Open(t, one, nil)
 	f := s3test.By(s3test.Alice, 5)
 	s3test.Claim(t, s, f)
-	// The garbage of earlier tests would count too. Buffers in a sync.Pool survive one collection.
+	// Free the garbage of earlier tests. It takes two collections to empty a sync.Pool.
 	runtime.GC()
 	runtime.GC()
 	body := newStream(size)
@@ -56,7 +56,8 @@ func TestLargeValueNeedsLittleMemory(t *testing.T) {
 	}
 	defer func() { _ = o.Body.Close() }()
 	watch := &watcher{}
-	if n, err := io.Copy(watch, o.Body); err != nil || n != size { // the reader checks the checksum
+	// Body verifies the checksum, so the content needs no comparison.
+	if n, err := io.Copy(watch, o.Body); err != nil || n != size {
 		t.Errorf("read %d bytes, %v, want %d", n, err, size)
 	}
 	t.Logf("peak of the heap: %d MiB writing, %d MiB reading", body.peak>>20, watch.peak>>20)
@@ -68,7 +69,7 @@ func TestLargeValueNeedsLittleMemory(t *testing.T) {
 	}
 }
 
-// watcher watches the heap while something is read.
+// watcher is a writer that discards its input, and records the peak heap size.
 type watcher struct {
 	n    int64
 	peak uint64

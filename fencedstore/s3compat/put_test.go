@@ -10,7 +10,8 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/s3test"
 )
 
-// What a reader of the bucket finds in the register does not let it write.
+// The register stores only a hash of Fence.Holder. Someone who can read the bucket must not be able
+// to write by using that hash as the holder.
 func TestTheStoredHashIsNoHolder(t *testing.T) {
 	t.Parallel()
 	srv := s3test.NewFake(t)
@@ -27,7 +28,7 @@ func TestTheStoredHashIsNoHolder(t *testing.T) {
 	s3test.WantErr(t, "put", forged.Put(t.Context(), s3test.By(hash, 5), "k", strings.NewReader("x"), nil), fencedstore.ErrFenceReused)
 }
 
-// sizes are values that are kept in each of the ways there are.
+// sizes has value sizes for each way of storing a value: inline, single PUT and multipart upload.
 var sizes = map[string]int{
 	"empty": 0, "small": 100, "largest inline": s3compat.DefaultInlineLimit, "smallest object": s3compat.DefaultInlineLimit + 1,
 	"one part less a byte": s3compat.MinPartSize - 1, "one part": s3compat.MinPartSize, "two parts": s3compat.MinPartSize + 1,

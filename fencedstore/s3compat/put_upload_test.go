@@ -24,7 +24,6 @@ func completes(r *s3test.Request) bool {
 	return r.Method == http.MethodPost && strings.Contains(r.Query, "uploadId=")
 }
 
-// heads counts the questions about objects among requests.
 func heads(seen []*s3test.Request) int {
 	n := 0
 	for _, r := range seen {
@@ -35,8 +34,8 @@ func heads(seen []*s3test.Request) int {
 	return n
 }
 
-// The reply to the end of an upload is trusted once it has told the ETag that
-// the object then had: from then on only the register is written besides.
+// Once a HEAD has confirmed an ETag from CompleteMultipartUpload, the Store trusts such ETags. A
+// large Put then needs only the upload and one write of the register.
 func TestLargeValueTakesOneRequestMoreThanItsData(t *testing.T) {
 	t.Parallel()
 	one, _ := s3test.NewGateways(t)
@@ -45,7 +44,8 @@ func TestLargeValueTakesOneRequestMoreThanItsData(t *testing.T) {
 	s3test.Claim(t, s, s3test.By(s3test.Alice, 5))
 	var looks atomic.Int64
 	p.Alter(func(r *s3test.Request, resp *s3test.Response) {
-		if completes(r) && bytes.Contains(resp.Body, []byte("<ETag></ETag>")) { // Ceph 16 does not tell
+		// Ceph 16 returns an empty ETag, so every Put needs a HEAD.
+		if completes(r) && bytes.Contains(resp.Body, []byte("<ETag></ETag>")) {
 			looks.Store(1)
 		}
 	})
@@ -60,7 +60,7 @@ func TestLargeValueTakesOneRequestMoreThanItsData(t *testing.T) {
 	}
 }
 
-// Without a reply the object itself is asked.
+// If the reply to CompleteMultipartUpload is lost, the Store finds the object with a HEAD.
 func TestLargeValueWhoseLastReplyIsLost(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)
@@ -78,8 +78,8 @@ func TestLargeValueWhoseLastReplyIsLost(t *testing.T) {
 	})
 }
 
-// A store that tells another ETag than its objects have, or none, is asked each
-// time. The fake tells a wrong one by itself.
+// If CompleteMultipartUpload returns a wrong ETag or none, every Put needs a HEAD. The "wrong" case
+// alters nothing, because the fake's own ETag is wrong.
 func TestLargeValueOfAStoreThatTellsWrongETags(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)
@@ -110,8 +110,8 @@ func TestLargeValueOfAStoreThatTellsWrongETags(t *testing.T) {
 	}
 }
 
-// uniqueETags gives the data of a store another ETag with each write, whatever its
-// bytes. Stores that encrypt do so.
+// uniqueETags simulates an encrypting server, where each write gets a new ETag even for equal
+// content.
 func uniqueETags(p *s3test.Proxy) {
 	writes, etags := 0, map[string]string{}
 	p.Alter(func(r *s3test.Request, resp *s3test.Response) {
@@ -125,8 +125,8 @@ func uniqueETags(p *s3test.Proxy) {
 	})
 }
 
-// A request whose reply was lost may be executed after the one that was sent
-// instead. It must not change the ETag that readers expect.
+// A delayed upload may arrive after its retry. It must not overwrite the retry's object, whose ETag
+// readers expect.
 func TestDataThatArrivesLateIsNotTheData(t *testing.T) {
 	t.Parallel()
 	for name, faults := range map[string][]s3test.Fault{
@@ -159,8 +159,8 @@ func TestDataThatArrivesLateIsNotTheData(t *testing.T) {
 	}
 }
 
-// Each sending of data has a name of its own. Those that have
-// failed are removed, and it ends.
+// Each retry of an upload uses a new object name. Objects of failed attempts are deleted, and the
+// number of retries is limited.
 func TestDataIsSentOnceUnderAName(t *testing.T) {
 	t.Parallel()
 	s, p, srv := s3test.Wired(t, &s3compat.Options{SettleTimeout: 100 * time.Millisecond})
@@ -212,8 +212,8 @@ func TestDataIsSentOnceUnderAName(t *testing.T) {
 	}
 }
 
-// A connection may go silent without being closed, as behind a gateway that has
-// forgotten it. The next one works.
+// A connection can hang without being closed, as when a NAT gateway drops it. The request must time
+// out and be retried.
 func TestRequestsOnAConnectionThatWentSilentAreSentAgain(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)
@@ -241,7 +241,8 @@ func TestRequestsOnAConnectionThatWentSilentAreSentAgain(t *testing.T) {
 	}
 }
 
-// What has failed is removed for as long as its caller waits, and hardly longer.
+// A failed Put deletes its upload. If the server hangs, that cleanup must not delay a canceled Put
+// for long.
 func TestPutWhoseContextHasEndedDoesNotWaitForItsCleanUp(t *testing.T) {
 	t.Parallel()
 	for name, size := range map[string]int{"object": 20_000, "in parts": s3compat.MinPartSize + 10} {
@@ -292,7 +293,8 @@ func TestPartsOfOneValueAreSentInParallelWithinABound(t *testing.T) {
 				filled()
 			}
 		}
-		next.ServeHTTP(w, r) // an empty answer leaves when the handler returns
+		// The response is sent only when the handler returns, after running is decremented.
+		next.ServeHTTP(w, r)
 	}), &s3compat.Options{PartSize: s3compat.MinPartSize})
 	s3test.Claim(t, s, s3test.By(s3test.Alice, 5))
 	value := s3test.Pattern(6*s3compat.MinPartSize + 1)

@@ -16,8 +16,8 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// recipe is the script of docs/internals/s3-layout.md, with a stand-in for the AWS command
-// line.
+// recipe returns the shell script from docs/internals/s3-layout.md, with the "aws" command replaced
+// by a stub that copies local files.
 func recipe(t *testing.T, resource, key string) string {
 	t.Helper()
 	doc, err := os.ReadFile("../../docs/internals/s3-layout.md")
@@ -33,7 +33,6 @@ func recipe(t *testing.T, resource, key string) string {
 	return "aws() { cp \"store/${3#s3://bucket/}\" \"$4\"; }\n" + script
 }
 
-// mirror copies what a server holds into files below a folder.
 func mirror(t *testing.T, srv s3test.Server, dir string) {
 	t.Helper()
 	n := naive{t: t, api: srv.Client(), srv: srv, dir: ""}
@@ -82,8 +81,6 @@ func TestAShellReadsAValue(t *testing.T) {
 	}
 }
 
-// shellReads runs the recipe. It leaves the value in a file, and prints the
-// checksum of that last.
 func shellReads(t *testing.T, dir, script string, want []byte) {
 	t.Helper()
 	cmd := exec.CommandContext(t.Context(), "bash", "-c", script)

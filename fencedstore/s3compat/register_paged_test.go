@@ -17,7 +17,6 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// putMany puts value under the first n of the many keys, in one batch.
 func putMany(ctx context.Context, s *s3compat.Store, f fencedstore.Fence, n int, value string) error {
 	return s.Update(ctx, f, func(b *s3compat.Batch) error {
 		for i := range n {
@@ -130,7 +129,8 @@ func TestPagesAreSentAgainAfterAFailure(t *testing.T) {
 	wantMany(t, s3test.Open(t, srv, &s3compat.Options{Prefix: "p"}), s3test.Many)
 }
 
-// Reader and writer have the old register in hand when its pages go.
+// The index pages are replaced and garbage-collected just after a call has read the register. The
+// call must start over with the new register.
 func TestPagesThatWereReplacedAreFollowed(t *testing.T) {
 	t.Parallel()
 	s, p, srv := s3test.Wired(t, &s3compat.Options{AttemptTimeout: time.Hour, CacheSize: -1})
@@ -176,7 +176,7 @@ func TestFormatFollowsMaxVersion(t *testing.T) {
 	s3test.Claim(t, stores[2], f)
 	s3test.Fill(t, stores[2], f)
 	s3test.Claim(t, stores[3], f)
-	wantFormat(t, srv, "fenced/invoices/", 2) // a claim converts nothing
+	wantFormat(t, srv, "fenced/invoices/", 2) // a claim keeps the format version
 	for _, version := range []int{3, 2} {
 		s3test.Put(t, stores[version], f, "k", fmt.Append(nil, version))
 		wantFormat(t, srv, "fenced/invoices/", version)
@@ -201,7 +201,8 @@ func TestNightlyReplacementIsCollected(t *testing.T) {
 		s3test.Claim(t, s, f)
 		s3test.WantErr(t, "update", putMany(t.Context(), s, f, files, fmt.Sprint(id)), nil)
 		collect(t, s, f)
-		// Tonight's files, and last night's in their grace period; a few pages besides.
+		// Expect tonight's files, last night's files (still in their grace period), and a few index
+		// pages.
 		if n, want := len(s3test.Objects(t, srv, "")), int(min(id+1, 2))*files; n < want || n > want+20 {
 			t.Fatalf("night %d: %d objects, want about %d", f.ID, n, want)
 		}
@@ -210,7 +211,8 @@ func TestNightlyReplacementIsCollected(t *testing.T) {
 	s3test.WantValue(t, s, s3test.ManyKey(0), []byte("6"))
 }
 
-// A leader may hold its fence for months.
+// A leader may hold one fence for months, so GC must not need a new fence to delete replaced
+// values.
 func TestOneTenureCollectsAllThatItReplaces(t *testing.T) {
 	t.Parallel()
 	srv, f := s3test.NewFake(t), s3test.By(s3test.Alice, 5)
@@ -218,7 +220,8 @@ func TestOneTenureCollectsAllThatItReplaces(t *testing.T) {
 	s3test.Claim(t, s, f)
 	overflow(t, s, f)
 	collected(t, s, f, s3compat.Collected{Waiting: register.MaxDropped + 1})
-	for _, later := range []time.Duration{2 * time.Hour, 4 * time.Hour} { // the data, then the log of it
+	// The first GC deletes the values, and the second deletes the log pages that listed them.
+	for _, later := range []time.Duration{2 * time.Hour, 4 * time.Hour} {
 		s3compat.SetNow(s, func() time.Time { return time.Now().Add(later) })
 		collect(t, s, f)
 	}

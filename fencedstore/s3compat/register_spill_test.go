@@ -25,7 +25,6 @@ func wantMany(t *testing.T, s *s3compat.Store, want int) {
 	}
 }
 
-// wantFormat wants the register to be written in a version of the format.
 func wantFormat(t *testing.T, srv s3test.Server, dir string, version int) {
 	t.Helper()
 	register, _ := naive{t: t, api: srv.Client(), srv: srv, dir: dir}.get("register")
@@ -57,7 +56,8 @@ func TestEntriesThatDoNotFitTheRegisterObeyTheSameRules(t *testing.T) {
 
 		s3compat.SetNow(b, func() time.Time { return time.Now().Add(2 * time.Hour) })
 		got, err := b.GC(t.Context(), s3test.By(s3test.Bob, 6))
-		if err != nil || got.Objects != 2 || got.Waiting != 0 { // what the two later puts have replaced
+		// Each of the two Puts has replaced the manifest, so two old manifests are garbage.
+		if err != nil || got.Objects != 2 || got.Waiting != 0 {
 			t.Errorf("gc: got %+v, %v, want two objects", got, err)
 		}
 		if left := s3test.Objects(t, srv, dir+"d/"); len(left) != 2 {
@@ -87,8 +87,8 @@ func TestRequestsWithEntriesThatDoNotFitTheRegister(t *testing.T) {
 	s3test.Put(t, s, s3test.By(s3test.Alice, 5), "k", []byte("v"))
 	wantLines(t, "put", p, entries, swap)
 	s3test.WantValue(t, s, "k", []byte("v"))
-	wantLines(t, "get", p, read)                 // the entries are cached
-	s3test.Claim(t, s, s3test.By(s3test.Bob, 6)) // needs no entries
+	wantLines(t, "get", p, read)                 // the manifest is cached
+	s3test.Claim(t, s, s3test.By(s3test.Bob, 6)) // a claim does not read the manifest
 	wantLines(t, "claim", p, read, swap)
 	fresh := s3test.Open(t, srv.Via(p.URL), &s3compat.Options{MaxVersion: 2, Prefix: "p"})
 	p.Take()
@@ -98,7 +98,8 @@ func TestRequestsWithEntriesThatDoNotFitTheRegister(t *testing.T) {
 	wantLines(t, "refused put", p, read)
 }
 
-// A claim writes a register that is a little larger than the one before.
+// Each claim makes the register slightly larger. A full register must then move its entries to a
+// separate object, rather than fail the claim.
 func TestRegisterThatIsFullIsClaimed(t *testing.T) {
 	t.Parallel()
 	s, _, srv := s3test.Wired(t, &s3compat.Options{MaxVersion: 2})
@@ -122,12 +123,12 @@ func TestRegisterThatIsFullIsClaimed(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	const about = 300 // bytes of an entry, and of what a commit adds
+	const about = 300 // approximate overhead of an entry or a commit, in bytes
 	for room() > 2*about {
 		add(max(1, room()/(2000+about)), min(2000, room()-about))
 	}
 	wantFormat(t, srv, "p/invoices/", 1)
-	for id := range int64(30) { // a register grows with each of its first 64 writes
+	for id := range int64(30) { // each claim adds a write ID to the register's history
 		s3test.Claim(t, s, s3test.By(s3test.Bob, 6+id))
 	}
 	wantFormat(t, srv, "p/invoices/", 2)
@@ -137,8 +138,8 @@ func TestRegisterThatIsFullIsClaimed(t *testing.T) {
 	}
 }
 
-// What was uploaded for a commit goes when that has certainly failed, and stays
-// when its outcome is unknown.
+// The manifest that was uploaded for a commit is deleted if the commit has definitely failed, and
+// kept if the outcome is unknown.
 func TestEntriesOfACommitThatFailed(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)
@@ -167,7 +168,7 @@ func TestEntriesOfACommitThatFailed(t *testing.T) {
 				case s3test.Conditional(r):
 					sent = true
 					return c.f
-				case sent && c.want != nil: // no look tells what has become of it
+				case sent && c.want != nil: // keep the Store from reading the outcome back
 					return s3test.SayReset
 				}
 				return s3test.Pass
@@ -184,7 +185,8 @@ func TestEntriesOfACommitThatFailed(t *testing.T) {
 	}
 }
 
-// The reader has the old register in hand when the entries go.
+// The manifest is replaced and garbage-collected just after Get has read the register. Get must
+// start over with the new register.
 func TestReaderFollowsEntriesThatWereReplaced(t *testing.T) {
 	t.Parallel()
 	s, p, srv := s3test.Wired(t, &s3compat.Options{MaxVersion: 2, AttemptTimeout: time.Hour})
@@ -204,7 +206,8 @@ func TestReaderFollowsEntriesThatWereReplaced(t *testing.T) {
 	s3test.WantValue(t, s, "k", []byte("new"))
 }
 
-// The entries cannot be read, and at the last try they have just been replaced.
+// A manifest that fails with 500 must not be reported as lost. If it is replaced just before the
+// last retry, the call must start over and succeed.
 func TestEntriesThatCannotBeReadAreNotMissing(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)

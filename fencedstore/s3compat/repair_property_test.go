@@ -17,7 +17,8 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// world is a resource, and what its writers know to be in it. No two puts have the same value.
+// world is the state of the property test: a resource, and a model of its content. Every Put writes
+// a unique value.
 type world struct {
 	t   *testing.T
 	srv s3test.Server
@@ -26,18 +27,18 @@ type world struct {
 	f   fencedstore.Fence
 
 	puts    int
-	live    map[string]string // values by key
-	backups [][]byte          // of the register
-	removed map[string][]byte // objects that the operator may find again
+	live    map[string]string // expected value of each key
+	backups [][]byte          // earlier copies of the register
+	removed map[string][]byte // deleted objects, which the test may restore
 }
 
-// newProcess takes the lock with a Store that remembers nothing.
+// newProcess simulates a restart: it opens a fresh Store, and claims the next fence.
 func (w *world) newProcess() {
 	w.s = s3test.Open(w.t, w.srv, &s3compat.Options{Prefix: "p", Grace: -1, InlineLimit: 100})
 	w.f = claimAs(w.t, w.s, w.f.ID+1)
 }
 
-// key is long, so that a few dozen fill several pages.
+// key returns a random key that is so long that a few dozen fill several index pages.
 func (w *world) key() string {
 	return fmt.Sprintf("%03d/%s", w.rnd.IntN(300), strings.Repeat("k", 900+w.rnd.IntN(2)*100))
 }
@@ -107,7 +108,6 @@ func (w *world) accident() {
 	}
 }
 
-// readAll returns every value that can be read under any key.
 func (w *world) readAll() map[string]bool {
 	list, err := w.s.List(w.t.Context(), s3test.Resource, "")
 	s3test.WantErr(w.t, "list", err, nil)
@@ -124,7 +124,8 @@ func (w *world) readAll() map[string]bool {
 	return values
 }
 
-// repairAndCollect wants every live value to be readable whose bytes are still in the bucket.
+// repairAndCollect runs Repair and GC. Every live value whose bytes were still in the bucket must
+// be readable afterwards.
 func (w *world) repairAndCollect() {
 	var bucket []byte
 	for _, key := range s3test.Objects(w.t, w.srv, "p/invoices/") {

@@ -17,7 +17,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/s3test"
 )
 
-// wantFound wants one of the found values to be want, after GC has had its time.
+// wantFound runs GC, and checks that want is among the values that Repair has recovered.
 func wantFound(t *testing.T, srv s3test.Server, r s3compat.Repaired, want []byte) {
 	t.Helper()
 	wantCollectable(t, srv, -1)
@@ -119,7 +119,8 @@ func TestGCWorksInACopiedBucket(t *testing.T) {
 	for _, repairFirst := range []bool{false, true} {
 		srv := s3test.NewFake(t)
 		s := s3test.Open(t, srv, &s3compat.Options{Prefix: "p", Presigner: s3.NewPresignClient(srv.Client())})
-		s3compat.SetNow(s, func() time.Time { return time.Now().AddDate(0, 0, -1) }) // the objects are younger than the register
+		// As in a copied bucket, Last-Modified is much later than the timestamp in the register.
+		s3compat.SetNow(s, func() time.Time { return time.Now().AddDate(0, 0, -1) })
 		f := claimAs(t, s, 5)
 		s3test.Put(t, s, f, "large", s3test.Pattern(20_000))
 		s3test.Put(t, s, f, "small", []byte("linked"))
@@ -134,7 +135,9 @@ func TestGCWorksInACopiedBucket(t *testing.T) {
 		s3test.Put(t, s, f, "small", []byte("replaced"))
 		s = restart(t, srv, 1)
 		f = claimAs(t, s, 7)
-		collected(t, s, f, s3compat.Collected{Objects: 1, Bytes: 20_000, Waiting: 1}) // the copy may be a forgotten value
+		// GC keeps the object that PresignGet made, because a copied bucket looks like a restored
+		// one.
+		collected(t, s, f, s3compat.Collected{Objects: 1, Bytes: 20_000, Waiting: 1})
 
 		found := wantRepaired(t, s, f).Found
 		if len(found) != 1 {

@@ -24,7 +24,8 @@ func wantRepaired(t *testing.T, s *s3compat.Store, f fencedstore.Fence) s3compat
 	return r
 }
 
-// repairAndMoveBack acts as an operator who knows that the only candidate for an absent key is right.
+// repairAndMoveBack runs Repair, and moves each recovered value back to its old key, as an operator
+// would. It skips keys that exist, or that have several candidates.
 func repairAndMoveBack(t *testing.T, s *s3compat.Store, f fencedstore.Fence) {
 	t.Helper()
 	candidates := map[string][]string{}
@@ -46,7 +47,8 @@ func repairAndMoveBack(t *testing.T, s *s3compat.Store, f fencedstore.Fence) {
 	}), nil)
 }
 
-// wantCollectable wants GC to work again, and to leave n objects in the end.
+// wantCollectable runs GC on two later days, and checks that n objects remain. A negative n skips
+// the count.
 func wantCollectable(t *testing.T, srv s3test.Server, n int) {
 	t.Helper()
 	for day := range 2 {
@@ -118,7 +120,8 @@ func TestRepairKeepsTheKeysOfOtherPages(t *testing.T) {
 	}
 }
 
-// The leaves hold the keys and the small values.
+// The leaf pages of the key index hold the keys and the inline values. Repair must recover these
+// even if the register or the root page is lost.
 func TestRepairReadsLeavesThatNothingRefersTo(t *testing.T) {
 	t.Parallel()
 	for _, lost := range []string{"register", "root"} {
@@ -150,7 +153,7 @@ func TestRepairListsKeysWhoseDataIsGone(t *testing.T) {
 	p.Next(func(r *s3test.Request) bool { return r.Method == http.MethodGet && strings.Contains(r.Path, "/d/") }, s3test.SayDenied)
 	s3test.NoVerdict(t, "repair without the right to read", s3test.Second(s.Repair(t.Context(), f)))
 	p.Alter(func(r *s3test.Request, resp *s3test.Response) {
-		if strings.Contains(r.Query, "list-type") { // a listing that is behind
+		if strings.Contains(r.Query, "list-type") { // simulate a stale, empty listing
 			resp.Body = []byte("<R><IsTruncated>false</IsTruncated></R>")
 			resp.Header.Del("Content-Length")
 		}
@@ -184,7 +187,8 @@ func TestRepairChangesNoKeyOfAnIntactResource(t *testing.T) {
 	})
 }
 
-// Nothing shows that this register went back: the operator knows.
+// This restore of the register leaves no evidence, so the lost values look like uncommitted
+// uploads. An operator who runs Repair must still get them back.
 func TestRepairFindsValuesThatLookUncommitted(t *testing.T) {
 	t.Parallel()
 	srv := s3test.NewFake(t)

@@ -42,7 +42,8 @@ func TestOversizedArgumentsAreRefusedWithoutACopy(t *testing.T) {
 	}
 }
 
-// The error of every call names the register, whose key is computed from the whole resource.
+// Even List allocates memory for an oversized resource name, because its error contains the
+// register's key, which is computed from the whole name. So List is the baseline.
 func TestOversizedResourceCostsFSNoMoreThanList(t *testing.T) {
 	s := s3test.Open(t, s3test.NewFake(t), nil)
 	huge := testenv.Oversized()[:8<<20]

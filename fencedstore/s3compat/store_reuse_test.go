@@ -24,7 +24,6 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv/reusetest"
 )
 
-// wantListed wants the resource to have exactly these keys.
 func wantListed(t *testing.T, s *s3compat.Store, want ...string) {
 	t.Helper()
 	list, err := s.List(t.Context(), s3test.Resource, "")
@@ -37,8 +36,9 @@ func wantListed(t *testing.T, s *s3compat.Store, want ...string) {
 	}
 }
 
-// With a lock for each request, a claim downloads the register again. So only the cached pages of
-// the key index can keep a key. The padding makes the index large enough to have pages.
+// The caller overwrites the key's memory after Put, so the Store must cache a copy. Claiming before
+// each Put reloads the register, which leaves only the cached index pages to test. The padding
+// makes the index large enough to have pages.
 func TestCallerMayReuseTheKeyOfAPut(t *testing.T) {
 	t.Parallel()
 	for name, lockEach := range map[string]bool{"a lock for each request": true, "one long lock": false} {
@@ -113,7 +113,8 @@ func TestCallerMayReuseTheArgumentsOfCommitUpload(t *testing.T) {
 	})
 	s3test.WantErr(t, "CommitUpload", err, nil)
 	buf.Overwrite()
-	s3test.Put(t, s, f, "next", nil) // stores the cached register again
+	// Write the cached register out again, which would reveal strings that were not copied.
+	s3test.Put(t, s, f, "next", nil)
 	wantCSVByAlice(t, s3test.WantValue(t, s, "upload", value))
 }
 
@@ -125,11 +126,11 @@ func TestReusedResourceNameDoesNotMakeARegisterSeemGone(t *testing.T) {
 	lent := reusetest.LendFence(&buf, f)
 	s3test.Claim(t, s, lent)
 	h.Put = func(*s3.PutObjectInput) func(error) error {
-		buf.Overwrite() // while another call uses the cache entry that the claim has made
+		buf.Overwrite() // change the resource name while Put uses its cache entry
 		return nil
 	}
 	s3test.Put(t, s, f, "a", nil)
-	s3test.Claim(t, s, lent) // now the fence of a new resource
+	s3test.Claim(t, s, lent) // after the overwrite, lent names a new resource
 }
 
 func TestReusedResourceNameDoesNotHideALostRegister(t *testing.T) {
@@ -144,8 +145,8 @@ func TestReusedResourceNameDoesNotHideALostRegister(t *testing.T) {
 	s3test.WantErr(t, "second List", s3test.Second(reader.List(t.Context(), s3test.Resource, "")), s3compat.ErrRegisterGone)
 }
 
-// A shared commit runs under the fence of its first caller. Here that caller gives up, and then
-// the commit needs the fence again, because its reply is lost.
+// A group commit uses the fence of its first caller. That caller cancels and overwrites the fence's
+// memory. The reply is then lost, so the commit needs the fence again.
 func TestCallerMayReuseItsFenceAfterLeavingASharedCommit(t *testing.T) {
 	t.Parallel()
 	s, h := s3test.OpenHooked(t, s3test.NewFake(t), nil)
@@ -183,7 +184,7 @@ func TestCallerMayReuseItsFenceAfterLeavingASharedCommit(t *testing.T) {
 	wantListed(t, s, "first", "last", "leaver", "stayer")
 }
 
-// waitingContext closes waiting when a call first waits on the context.
+// waitingContext closes its waiting channel at the first call of Done.
 type waitingContext struct {
 	context.Context //nolint:containedctx // it is a context
 
@@ -210,7 +211,7 @@ func TestPublishesOfOneKeyTakeTurnsAfterTheFirstCallerReusesItsMemory(t *testing
 	}
 	var buf testenv.Buffer
 	firstBody, first := start(t.Context(), reusetest.LendFence(&buf, s.older), buf.Lend(s.key))
-	_, _ = io.WriteString(firstBody, "first") // returns once the call has its turn
+	_, _ = io.WriteString(firstBody, "first") // returns once the first Publish is reading its body
 	queued := &waitingContext{Context: t.Context(), waiting: make(chan struct{})}
 	secondBody, second := start(queued, s.older, s.key)
 	<-queued.waiting
@@ -230,8 +231,8 @@ func TestPublishesOfOneKeyTakeTurnsAfterTheFirstCallerReusesItsMemory(t *testing
 	}
 }
 
-// uploadKeeper keeps the last request to begin an upload, as a transport does that is still
-// sending a canceled request.
+// uploadKeeper retains the last CreateMultipartUpload input, like a transport that is still sending
+// a canceled request.
 type uploadKeeper struct {
 	*s3.Client
 

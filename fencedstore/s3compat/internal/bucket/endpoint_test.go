@@ -14,14 +14,13 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/s3test"
 )
 
-// source is an endpoint as the environment and the files of the SDK give it.
+// source mocks an SDK config source, such as the environment, that sets an endpoint.
 type source string
 
 func (s source) GetServiceBaseEndpoint(context.Context, string) (endpoint string, found bool, err error) {
 	return string(s), true, nil
 }
 
-// resolver leads to one endpoint.
 type resolver string
 
 func (r resolver) ResolveEndpoint(_ context.Context, params s3.EndpointParameters) (smithyendpoints.Endpoint, error) {
@@ -32,8 +31,7 @@ func (r resolver) ResolveEndpoint(_ context.Context, params s3.EndpointParameter
 	return smithyendpoints.Endpoint{URI: *u}, nil
 }
 
-// loaded is a configuration as the SDK loads it: with checksums wherever there can
-// be any.
+// loaded returns a config with the SDK's default checksum settings.
 func loaded() aws.Config {
 	return aws.Config{
 		Region: "us-east-1",
@@ -45,7 +43,7 @@ func loaded() aws.Config {
 	}
 }
 
-// clients has a client for each way to give it an endpoint.
+// clients returns an S3 client for each way of configuring the endpoint.
 func clients(endpoint string) map[string]*s3.Client {
 	sourced := loaded()
 	sourced.ConfigSources = []any{source(endpoint)}
@@ -61,7 +59,7 @@ func clients(endpoint string) map[string]*s3.Client {
 	}
 }
 
-// On AWS the SDK's own checksums stay; elsewhere they break stores.
+// The SDK's default checksums break some S3-compatible servers, so they stay on only for AWS.
 func TestChecksumsAreLeftToAWS(t *testing.T) {
 	t.Parallel()
 	want := func(what string, client *s3.Client, plain bool) {
@@ -91,8 +89,6 @@ func TestChecksumsAreLeftToAWS(t *testing.T) {
 	}
 }
 
-// However a client was told where the store is, the store is asked for nothing that
-// only AWS understands.
 func TestNoChecksumsAreSentElsewhere(t *testing.T) {
 	t.Parallel()
 	srv := s3test.NewFake(t)

@@ -2,5 +2,5 @@ package bucket
 
 import "github.com/aws/aws-sdk-go-v2/service/s3"
 
-// Tune does to the options of a call what a Bucket of that name does.
+// Tune gives o the checksum settings that the named bucket would get.
 func Tune(name string, o *s3.Options) { New(nil, Config{Name: name}).configureChecksums(o) }

@@ -13,7 +13,8 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/bucket"
 )
 
-// directoryBucket has one upload for each key, with the key as its ID.
+// directoryBucket mocks an S3 directory bucket, which only lists prefixes that end in a slash. Each
+// key has one upload, whose ID is the key.
 type directoryBucket struct {
 	bucket.API
 

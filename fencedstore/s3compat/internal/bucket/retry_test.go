@@ -13,7 +13,6 @@ import (
 
 var defaults = Config{Name: "b", AttemptTimeout: 10 * time.Second, SettleTimeout: 30 * time.Second}
 
-// An upload that is slow and alive is not given up after the time of a small one.
 func TestMoreDataHasMoreTime(t *testing.T) {
 	t.Parallel()
 	b := New(nil, defaults)
@@ -33,7 +32,8 @@ func TestMoreDataHasMoreTime(t *testing.T) {
 	}
 }
 
-// Silent transfers have their time together. Quick ones beside them add none.
+// Stalled transfers share the link, so their timeout depends on their total size. Fast transfers
+// that run at the same time must not extend it.
 func TestSilentTransfersEndAfterTheirCommonTime(t *testing.T) {
 	t.Parallel()
 	for _, silent := range []int64{1, 16} {
@@ -65,7 +65,8 @@ func TestSilentTransfersEndAfterTheirCommonTime(t *testing.T) {
 	}
 }
 
-// New connections work, so the first tries must not wait for each other.
+// Sixteen uploads hang on dead connections. Each must be retried after the timeout for its own
+// size, not after the longer timeout for all sixteen.
 func TestDeadConnectionsEndAfterTheirOwnTime(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -91,7 +92,8 @@ func TestDeadConnectionsEndAfterTheirOwnTime(t *testing.T) {
 	})
 }
 
-// The link carries all uploads, and what was buffered of their first tries.
+// After a timeout, the kernel may still be sending the first try's bytes. So the retries must get
+// enough time to send every upload twice.
 func TestTriesAfterATimeoutHaveTimeForBothCopies(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -118,7 +120,7 @@ func TestTriesAfterATimeoutHaveTimeForBothCopies(t *testing.T) {
 	})
 }
 
-// ending is an API that notes how long it may take to end an upload.
+// ending is a mock API that records the timeout of CompleteMultipartUpload.
 type ending struct {
 	API
 	within time.Duration
@@ -130,7 +132,7 @@ func (e *ending) CompleteMultipartUpload(ctx context.Context, _ *s3.CompleteMult
 	return nil, context.Canceled
 }
 
-// The request that ends it is small, whatever was uploaded.
+// CompleteMultipartUpload is a small request, so its timeout is capped even for a 1 TiB upload.
 func TestEndOfALargeUploadIsNotWaitedForForHours(t *testing.T) {
 	t.Parallel()
 	api := &ending{API: s3.New(s3.Options{})}

@@ -15,7 +15,6 @@ func newTable() *registerCache {
 	return newRegisterCache(func(string) *group.Queue[*pendingWrite, error] { return nil })
 }
 
-// registerWith returns a register with one inline value of that size.
 func registerWith(t *testing.T, size int) *register.Register {
 	t.Helper()
 	d := register.NewDraft(nil, fencedstore.Fence{Resource: "r", ID: 5, Holder: "h"}, time.Now(), nil)
@@ -27,7 +26,7 @@ func registerWith(t *testing.T, size int) *register.Register {
 	return c.Register
 }
 
-// lockResource locks the commitMu of a resource. end caches a register and unlocks.
+// lockResource locks a resource's cache entry. The returned function caches a register and unlocks.
 func lockResource(t *testing.T, s *registerCache, resource string) (end func()) {
 	t.Helper()
 	entry, err := s.lock(t.Context(), resource)
@@ -78,7 +77,7 @@ func TestSessionsThatAllAreInUseAreAllKept(t *testing.T) {
 	}
 }
 
-// Large registers push each other out, and not the one that is in use.
+// The cache evicts registers to stay within its byte limit, but never one that is in use.
 func TestSessionsAreBoundedInBytes(t *testing.T) {
 	t.Parallel()
 	s := newTable()
@@ -109,7 +108,7 @@ func TestSessionsAreBoundedInBytes(t *testing.T) {
 	}
 }
 
-// What has no register leaves nothing behind, and pushes nothing out.
+// A resource without a register must take no space in the cache.
 func TestSessionThatKnowsNothingIsNotKept(t *testing.T) {
 	t.Parallel()
 	s := newTable()

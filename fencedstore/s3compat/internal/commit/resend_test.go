@@ -2,12 +2,11 @@ package commit
 
 import "testing"
 
-// What to do about a write whose reply was lost, and whose ETag is still the
-// old one: send it again, or write a poison, which moves the ETag and changes
-// nothing else. The test plays every schedule of a bounded adversary against
-// both, in a model of a register.
+// The reply to a write is lost, and the register still has the old ETag. To learn the outcome, the
+// writer can resend the write, or send a "poison": a write that only changes the ETag. This file
+// checks both strategies in a model, under every short sequence of faults.
 
-// A fate is what becomes of one request.
+// A fate is what the network does to one request.
 type fate int
 
 const (
@@ -18,15 +17,15 @@ const (
 	fates
 )
 
-// modelled is a register and the requests on their way to it. All of them are
-// conditioned on version 0: the ETag that the caller has seen.
+// modelled is a simulated register, with the delayed requests that have yet to reach it. Every
+// request is conditional on version 0.
 type modelled struct {
 	version int
-	writes  []byte // of version 1, 2, …: 'w' the write, 'p' a poison, 's' a stranger
+	writes  []byte // who wrote each version: 'w' our write, 'p' a poison, 's' another process
 	late    []byte
 }
 
-// execute is a conditional PUT over version 0.
+// execute simulates a conditional PUT, which succeeds only if the register is still at version 0.
 func (m *modelled) execute(kind byte) (ok bool) {
 	if m.version != 0 {
 		return false
@@ -40,7 +39,7 @@ func (m *modelled) write(kind byte) {
 	m.writes = append(m.writes, kind)
 }
 
-// send says whether the caller knows more afterwards, and what.
+// send simulates one request. It reports whether a reply arrived, and whether that was a success.
 func (m *modelled) send(kind byte, f fate) (heard, ok bool) {
 	switch f {
 	case answered:
@@ -71,13 +70,13 @@ func (m *modelled) applied() int {
 	return n
 }
 
-// A round is what the adversary does before and with one request of the caller.
+// A round describes one retry: whether delayed requests arrive before it, whether another process
+// writes before it, and the retry's own fate.
 type round struct {
 	deliver, stranger bool
 	f                 fate
 }
 
-// rounds are all there are.
 func rounds() []round {
 	var all []round
 	for f := range fates {
@@ -90,15 +89,14 @@ func rounds() []round {
 	return all
 }
 
-// settled is how one schedule ended.
 type settled struct {
-	final   bool // the caller has a verdict
-	verdict bool // its write was applied
+	final   bool // the writer has learned the outcome
+	verdict bool // the writer concludes that its write was applied
 	sent    int
 }
 
-// play sends the write, and then kind until an answer is final, under one
-// schedule.
+// play sends a write whose reply is lost, and then one request of the given kind per round until a
+// reply arrives. It fails the test if the writer draws the wrong conclusion.
 func play(t *testing.T, kind byte, first fate, schedule []round) settled {
 	t.Helper()
 	m := new(modelled)
@@ -117,7 +115,8 @@ func play(t *testing.T, kind byte, first fate, schedule []round) settled {
 			continue
 		}
 		got.final = true
-		got.verdict = ok && kind == 'w' || m.writes[0] == 'w' // the history of the version after the base
+		// The write was applied if this resend succeeded, or if the history shows it as version 1.
+		got.verdict = ok && kind == 'w' || m.writes[0] == 'w'
 		break
 	}
 	if !got.final {
@@ -167,8 +166,8 @@ func TestSendingAgainSettlesWhateverAPoisonSettles(t *testing.T) {
 	}
 }
 
-// A verdict that trusts a look at the register, without a write that moves the
-// ETag, is what the model refutes: it is able to.
+// This is a sanity check of the model. It must show that reading the register cannot prove that a
+// write has failed, because the write may arrive later.
 func TestALookAloneIsRefutedByTheModel(t *testing.T) {
 	t.Parallel()
 	m := new(modelled)

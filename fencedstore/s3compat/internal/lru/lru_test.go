@@ -11,7 +11,7 @@ func TestLeastRecentlyUsedValuesAreEvicted(t *testing.T) {
 	c := lru.New[string, int](10)
 	c.Add("a", 1, 4)
 	c.Add("b", 2, 4)
-	c.Add("b", 9, 4) // counts once
+	c.Add("b", 9, 4) // ignored, because "b" is already cached
 	c.Get("a")
 	c.Add("c", 3, 4)
 	for key, want := range map[string]int{"a": 1, "b": 0, "c": 3} {

@@ -11,7 +11,8 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
 )
 
-// A transport may go on reading a body after its request has failed.
+// An HTTP transport may keep reading a body after its request has failed, so that buffer must not
+// be reused.
 func TestDataThatFailedOnceIsNotWrittenOver(t *testing.T) {
 	t.Parallel()
 	u := New(bucket.New(nil, bucket.Config{AttemptTimeout: time.Minute}), register.Layout{}, 0).Stage(t.Context(), fencedstore.Fence{}, 0)

@@ -11,7 +11,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
 )
 
-// A connection that was closed too early is no shorter value.
+// A connection error that wraps io.EOF must be returned as it is, not reported as a corrupt value.
 func TestErrorThatWrapsTheEndIsNoEnd(t *testing.T) {
 	t.Parallel()
 	cut := fmt.Errorf("the connection was closed: %w", io.EOF)

@@ -11,13 +11,13 @@ import (
 	"time"
 )
 
-// bucket holds one resource in memory, beside a map that says what it should contain.
+// bucket is an in-memory store for one resource. want holds the entries that it should contain.
 type bucket struct {
 	t       *testing.T
 	reg     *Register
 	now     time.Time
 	pages   map[string]*Page
-	objects map[string]time.Time // data and pages, with when they were last in use
+	objects map[string]time.Time // when each data object or page was last in use
 	want    map[string]*Entry
 	loads   int
 }
@@ -47,7 +47,7 @@ func (b *bucket) must(err error) {
 
 func (b *bucket) view() View { return NewView(b.reg, b) }
 
-// commit stores a draft as bytes, and reads them back.
+// commit applies change to the register, and passes the result through encoding and decoding.
 func (b *bucket) commit(maxVersion int, change func(d *Draft)) *Commit {
 	b.t.Helper()
 	b.now = b.now.Add(time.Second)
@@ -81,7 +81,7 @@ func (b *bucket) newData() *Entry {
 	return &Entry{Size: 1, Data: name}
 }
 
-// check compares a range, and one key, with the map.
+// check compares the results of Range(prefix, from) and Get(from) with b.want.
 func (b *bucket) check(prefix, from string) {
 	b.t.Helper()
 	want := slices.DeleteFunc(slices.Sorted(maps.Keys(b.want)), func(key string) bool { return key < from || !strings.HasPrefix(key, prefix) })
@@ -102,7 +102,8 @@ func (b *bucket) check(prefix, from string) {
 	}
 }
 
-// noteUse marks what is in use now, and wants it to exist.
+// noteUse updates the last-use time of all referenced objects, and returns their names. It fails
+// the test if one of them was deleted.
 func (b *bucket) noteUse() map[string]bool {
 	b.t.Helper()
 	used, err := b.view().References(b.t.Context())
@@ -116,7 +117,7 @@ func (b *bucket) noteUse() map[string]bool {
 	return used
 }
 
-// sweep deletes garbage, and returns the step that ends the GC.
+// sweep deletes garbage, and returns the register update that finishes the GC.
 func (b *bucket) sweep(grace time.Duration) (forget func(d *Draft)) {
 	b.t.Helper()
 	limit := b.now.Add(-grace)
@@ -164,8 +165,8 @@ func (b *bucket) randomChanges(rnd *rand.Rand, d *Draft) {
 	}
 }
 
-// Random changes, with collections whose last step comes late, leave the keys that a map has.
-// No object goes within its grace period, and in the end none is left over.
+// Under random changes and GCs that finish late, the resource must match a reference map. No object
+// may be deleted within its grace period, and no garbage may remain at the end.
 func TestResourceBehavesLikeAMapAndLeaksNothing(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(4) {
@@ -197,7 +198,7 @@ func TestResourceBehavesLikeAMapAndLeaksNothing(t *testing.T) {
 	}
 }
 
-// Processes with different MaxVersion take turns.
+// Simulate processes with different MaxVersion settings that write to the same register.
 func TestEveryVersionConvertsToEveryOther(t *testing.T) {
 	t.Parallel()
 	b, rnd := newBucket(t), rand.New(rand.NewPCG(1, 2))

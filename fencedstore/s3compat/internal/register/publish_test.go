@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// publishing adds a record of each kind to a register.
+// publishing adds two unfinished Publish calls to r: one announced, one committed.
 func publishing(r *Register) *Register {
 	r.Publishing = map[string]*Record{
 		"announced": {Fence: 5, Write: "A"},

@@ -36,14 +36,14 @@ func sample() *Register {
 
 var sampleRef = Ref{Data: "d/00000000000000000005/000000000001-M", Size: 5, SHA256: strings.Repeat("0", 64)}
 
-// spilled is a register whose entries are elsewhere.
+// spilled returns a register whose entries are in a separate manifest object.
 func spilled() *Register {
 	e := sample()
 	e.Entries, e.Manifest, e.version = nil, new(sampleRef), VersionManifest
 	return e
 }
 
-// paged is a register with everything that version 3 adds.
+// paged returns a register that uses every feature of format version 3.
 func paged() *Register {
 	e := sample()
 	e.Entries["deleted"] = nil
@@ -77,7 +77,8 @@ func TestRegisterComesBackAsItWas(t *testing.T) {
 	}
 }
 
-// What is documented: lines, numbers as strings, payload in the order of keys.
+// Other programs rely on the documented format: a header line, a JSON line with numbers as strings,
+// and then the inline values in key order.
 func TestRegisterIsReadableByOthers(t *testing.T) {
 	t.Parallel()
 	b := string(mustEncode(t, sample()))
@@ -124,7 +125,7 @@ func TestHistoryIsARing(t *testing.T) {
 	}
 }
 
-// resigned is a register with its second line changed and its checksum right.
+// resigned replaces a substring in the encoded register b, and recomputes the checksum.
 func resigned(b []byte, old, with string) []byte {
 	head, rest, _ := bytes.Cut(b, []byte("\n"))
 	version := VersionInline
