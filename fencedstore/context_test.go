@@ -105,7 +105,7 @@ func TestCauseIsNoVerdictOnAnotherCall(t *testing.T) {
 	}
 }
 
-// A context prints the values it carries by their String method.
+// Printing a context calls String on its values, which must not reveal the secret Fence.Holder.
 func TestPrintingAContextDoesNotShowTheHolder(t *testing.T) {
 	t.Parallel()
 	if got := fmt.Sprint(fencedstore.NewContext(t.Context(), valid)); strings.Contains(got, valid.Holder) {
@@ -126,7 +126,7 @@ func tenure(resource string, id int64, lease fencedstore.Lease) fencedstore.Tenu
 	return fencedstore.Tenure{Fence: fencedstore.Fence{Resource: resource, ID: id, Holder: "h"}, Lease: lease}
 }
 
-// carried writes the fences of ctx as "outer | inner".
+// carried formats the fences of ctx as "outer | inner".
 func carried(ctx context.Context) string {
 	inner, outer := fencedstore.Tenures(ctx)
 	var b strings.Builder
@@ -172,7 +172,7 @@ func TestReleasedOuterFenceIsLeftOutWhileTheInnerIsHeld(t *testing.T) {
 		outer, inner fakeLease
 		want         string
 	}{
-		{fakeLease{}, fakeLease{left: time.Second}, "a1 | b1"}, // lost
+		{fakeLease{}, fakeLease{left: time.Second}, "a1 | b1"}, // the outer lock has expired
 		{fakeLease{released: true}, fakeLease{left: time.Second}, "| b1"},
 		{fakeLease{released: true}, fakeLease{released: true}, "a1 | b1"},
 	} {

@@ -22,8 +22,8 @@ var sentinels = map[string]error{
 	"ErrNotFound":       fencedstore.ErrNotFound,
 }
 
-// typed returns one error of each struct, with the sentinel it answers to and
-// its text.
+// typed returns an example of each error type, with the name of the sentinel that it matches and
+// its expected message.
 func typed(f fencedstore.Fence) []struct {
 	err  error
 	is   string
@@ -89,8 +89,7 @@ func TestSentinelsHaveThePackagePrefixOnce(t *testing.T) {
 	}
 }
 
-// TestNothingPrintedShowsTheHolder prints fences and errors in all the ways a
-// program logs them.
+// Fence.Holder is a secret, so no fmt verb or slog handler may print it.
 func TestNothingPrintedShowsTheHolder(t *testing.T) {
 	t.Parallel()
 	const secret = "0123456789abcdef"
@@ -114,7 +113,6 @@ func TestNothingPrintedShowsTheHolder(t *testing.T) {
 	}
 }
 
-// reveals looks for the secret as it is and in hexadecimal.
 func reveals(text, secret string) bool {
 	return strings.Contains(text, secret) || strings.Contains(text, fmt.Sprintf("%x", secret))
 }
@@ -128,7 +126,6 @@ func errorsOf(values []any) (errs []any) {
 	return errs
 }
 
-// logged returns v as both handlers of log/slog write it.
 func logged(v any) string {
 	var b bytes.Buffer
 	for _, h := range []slog.Handler{slog.NewTextHandler(&b, nil), slog.NewJSONHandler(&b, nil)} {
@@ -147,5 +144,4 @@ func TestLogShowsResourceAndID(t *testing.T) {
 	}
 }
 
-// The harmless cause comes first.
 const notClaimedCauses = "the store is missing from the lock's Options.Stores or AcquireOptions.Stores, or has lost data in a restore or failover"

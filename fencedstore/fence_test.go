@@ -16,7 +16,6 @@ import (
 
 var valid = fencedstore.Fence{Resource: "invoices", ID: 42, Holder: "4f1c"}
 
-// with returns valid after change.
 func with(change func(f *fencedstore.Fence)) fencedstore.Fence {
 	f := valid
 	change(&f)
@@ -132,7 +131,8 @@ var loggedFences = []fencedstore.Fence{
 	{Resource: "account/2", ID: 42, Holder: loggedHolder},
 }
 
-// This is a limit that Fence.LogValue and docs/production.md state, not a promise.
+// This is a documented limitation: slog does not call Fence.LogValue for a Fence inside a slice,
+// map or struct.
 func TestNestedFenceShowsItsHolderInLogs(t *testing.T) {
 	t.Parallel()
 	f := loggedFences[0]

@@ -52,8 +52,7 @@ func TestTextOfTheLongestFenceIsRead(t *testing.T) {
 	}
 }
 
-// refusedIDs are spellings of a number that some parser accepts and that are
-// not the one spelling of a fence ID.
+// refusedIDs are strings that some number parsers accept, but that are not canonical fence IDs.
 var refusedIDs = map[string]string{
 	"empty":                     "",
 	"zero":                      "0",

@@ -15,7 +15,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
-// describe returns what decides who can read and write path.
+// describe returns the owner, group, mode and ACL of path.
 func describe(t *testing.T, path string) string {
 	t.Helper()
 	var st syscall.Stat_t
@@ -68,7 +68,8 @@ func TestAccessIsThatOfOSWriteFile(t *testing.T) {
 	}
 }
 
-// compareWithOS writes name through s, and "os "+name through package os.
+// compareWithOS writes one file through s and another through package os, and checks that both get
+// the same permissions. If old is not nil, both files exist beforehand with those permissions.
 func compareWithOS(t *testing.T, s *Store, writer user, name string, old *place) {
 	t.Helper()
 	ours, theirs := s.root+"/"+name, s.root+"/os "+name
@@ -95,7 +96,7 @@ func compareWithOS(t *testing.T, s *Store, writer user, name string, old *place)
 			}
 		}
 	}
-	// The writer may be unable to list the staging directory.
+	// Run the hook as root, because the writer may be unable to list the staging directory.
 	hook := s.step
 	s.step = func(step string) { _ = superuser.do(func() error { hook(step); return nil }) }
 	must(t, writer.do(func() error {
@@ -157,7 +158,7 @@ func TestWhoeverCanWriteTheRootCanTakeOver(t *testing.T) {
 		if name != "everyone" {
 			wantErr(t, stranger.do(func() error { return s.Claim(ctx, fence(9)) }), fs.ErrPermission)
 		}
-		if name == "own" { // a reader's backup meets no closed directory
+		if name == "own" { // a backup by another user must be able to list every directory
 			must(t, stranger.do(func() error {
 				return filepath.WalkDir(s.root, func(_ string, _ fs.DirEntry, err error) error { return err })
 			}))

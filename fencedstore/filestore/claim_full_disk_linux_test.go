@@ -13,7 +13,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
-// useUpInodes makes mkdir fail on a tmpfs, as it does on a full ext4.
+// useUpInodes exhausts the inodes of a tmpfs, so that mkdir fails as it does on a full ext4 disk.
 func useUpInodes(t *testing.T, dir string) {
 	t.Helper()
 	must(t, syscall.Mount("", filepath.Dir(dir), "", syscall.MS_REMOUNT, "nr_inodes=64"))
@@ -48,7 +48,8 @@ func TestSuccessorTakesOverADiskThatAHungHolderFilled(t *testing.T) {
 				useUpInodes(t, disk.Path)
 			}
 			must(t, successor.do(func() error { return s.Claim(ctx, fence(2)) }))
-			if noInodes { // the hung holder's descriptor keeps one
+			// Free two inodes for the write, because the hung holder's open file still uses one.
+			if noInodes {
 				must(t, errors.Join(os.Remove(disk.Path+"/0"), os.Remove(disk.Path+"/1")))
 			}
 			must(t, successor.do(func() error { return s.WriteFile(ctx, fence(2), "file", data) }))
@@ -58,7 +59,8 @@ func TestSuccessorTakesOverADiskThatAHungHolderFilled(t *testing.T) {
 	}
 }
 
-// Release 0.2.0 gives files that it writes and files that it removes the same kind of name.
+// A takeover truncates the old holder's unfinished file (B) to free space, but not a removed file
+// (A), which may still have readers. Release 0.2.0 names both kinds alike.
 func TestTakeoverFreesOnlyUnfinishedFilesOfTheLastRelease(t *testing.T) {
 	t.Parallel()
 	s := seeded(t, t.TempDir())

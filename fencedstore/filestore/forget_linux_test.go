@@ -67,7 +67,8 @@ func TestForgetKeepsWhatIsInUse(t *testing.T) {
 		return err
 	}))
 
-	// A higher floor does not touch a resource that has its own mark.
+	// Forgetting fence 9 of "other" must not block the lower fences of a resource that is still in
+	// use.
 	age(t, s.root, day)
 	must(t, s.Claim(ctx, fencedstore.Fence{Resource: "other", ID: 9, Holder: "h"}))
 	age(t, string(s.records("other")), day)
@@ -133,7 +134,8 @@ func TestStoppedForgetNeitherBlocksNorUndoesAClaim(t *testing.T) {
 	}
 }
 
-// An open descriptor stands for a rename that the kernel has resolved but not yet made.
+// The open directory simulates an old holder's rename whose path the kernel has already resolved.
+// Moving the directory would not stop that rename, so Forget must delete it first.
 func TestForgetRevokesBeforeItMoves(t *testing.T) {
 	t.Parallel()
 	s := seeded(t, t.TempDir())

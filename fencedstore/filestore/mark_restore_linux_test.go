@@ -9,7 +9,6 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
-// copyOver copies the directory from over the directory to, and deletes nothing there.
 func copyOver(t *testing.T, from, to string) {
 	t.Helper()
 	if out, err := exec.CommandContext(t.Context(), "cp", "-a", from+"/.", to).CombinedOutput(); err != nil {
@@ -45,7 +44,8 @@ func TestHighestMarkCountsAfterARestore(t *testing.T) {
 	}
 }
 
-// A new staging directory renames the mark without raising it.
+// Restoring a backup over the store leaves two mark files for one fence. When the holder recreates
+// its staging directory, only one mark file may remain.
 func TestHolderReplacesItsStagingAfterARestore(t *testing.T) {
 	t.Parallel()
 	backup, s := seeded(t, t.TempDir()), seeded(t, t.TempDir())

@@ -36,7 +36,7 @@ func find(t *testing.T, root string, args ...string) {
 	}
 }
 
-// cleanUp does what retention jobs, tmpreaper and systemd-tmpfiles do.
+// cleanUp deletes old files, and empty files and directories, like tmpreaper or systemd-tmpfiles.
 func cleanUp(t *testing.T, root string) {
 	t.Helper()
 	find(t, root, "-type", "f", "(", "-mtime", "+30", "-o", "-atime", "+30", ")")
@@ -46,7 +46,7 @@ func cleanUp(t *testing.T, root string) {
 func TestResourceSurvivesCleanUpJobs(t *testing.T) {
 	t.Parallel()
 	s, ctx := seeded(t, t.TempDir()), t.Context()
-	for id := int64(2); id < 10; id++ { // a yearly job
+	for id := int64(2); id < 10; id++ { // a job that claims a new fence once a year
 		age(t, s.root, 365*day)
 		cleanUp(t, s.root)
 		must(t, s.Claim(ctx, fence(id)))
@@ -54,7 +54,7 @@ func TestResourceSurvivesCleanUpJobs(t *testing.T) {
 		must(t, s.WriteFile(ctx, fence(id), "file", []byte("new")))
 		wantErr(t, s.Claim(ctx, fence(id-1)), fencedstore.ErrStale)
 	}
-	for range 8 { // one long tenure
+	for range 8 { // a holder that keeps one fence for years
 		age(t, s.root, 365*day)
 		cleanUp(t, s.root)
 		must(t, s.WriteFile(ctx, fence(9), "file", []byte("new")))
@@ -82,7 +82,8 @@ func TestMarkOfTheLastReleaseSurvivesOnceItIsUsed(t *testing.T) {
 	}
 }
 
-// Jobs that go by the change time see a long tenure as in use.
+// Some cleanup jobs delete files by ctime. Writes must refresh the mark file's timestamps, so that
+// these jobs spare a long-held fence.
 func TestWriteTouchesAMarkThatIsAnHourOld(t *testing.T) {
 	t.Parallel()
 	s, later := seeded(t, t.TempDir()), time.Now().Add(2*time.Hour)

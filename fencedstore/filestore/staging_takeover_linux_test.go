@@ -19,7 +19,8 @@ func TestMain(m *testing.M) {
 	m.Run()
 }
 
-// pauseAt runs call on a second handle until it reaches step. resume returns its result.
+// pauseAt runs call on a second Store for the same directory, and pauses it at the named step.
+// resume lets the call finish, and returns its error.
 func pauseAt(t *testing.T, s *Store, step string, call func(*Store) error) (resume func() error) {
 	t.Helper()
 	reached, resumed, done := make(chan struct{}), make(chan struct{}), make(chan error, 1)
@@ -48,7 +49,7 @@ func TestPausedChangeIsRefusedAfterANewerClaim(t *testing.T) {
 		func(s *Store) error { return s.Remove(ctx, fence(2), "file") },
 	} {
 		for _, step := range []string{"checked", "staged"} {
-			for _, successor := range []int64{3, 4} { // repeats the unfinished claim, or overtakes it
+			for _, successor := range []int64{3, 4} { // the paused claim's own ID, or a newer one
 				s := seeded(t, t.TempDir())
 				must(t, s.Claim(ctx, fence(2)))
 				resumeChange := pauseAt(t, s, step, change)
@@ -82,7 +83,8 @@ func TestLateCopyOfAClaimDoesNotReviveItsStaging(t *testing.T) {
 	wantFile(t, s, "file", "old")
 }
 
-// An open descriptor stands for a rename that the kernel has resolved but not yet made.
+// The open directory simulates an old holder's rename whose path the kernel has already resolved.
+// After a newer claim, that rename must fail.
 func TestClaimStopsARenameThatHasResolvedItsPath(t *testing.T) {
 	t.Parallel()
 	s := seeded(t, t.TempDir())
@@ -115,10 +117,10 @@ func TestStaleStreamCreatesNoDirectory(t *testing.T) {
 	wantErr(t, err, fs.ErrNotExist)
 }
 
-// crash is the directory of a store, and the step at which its holder dies.
+// crash tells the child process which store to open, and at which step to exit.
 type crash struct{ Dir, Step string }
 
-// crasherRole claims and writes, and exits with code 9 on the way.
+// crasherRole is a child process that claims and writes, and exits with code 9 at the given step.
 var crasherRole = testenv.Role[crash]{Name: "crasher", Run: func(t *testing.T, c crash, _ *testenv.Parent) {
 	t.Helper()
 	s, ctx := open(t, c.Dir), t.Context()

@@ -42,7 +42,6 @@ func open(tb testing.TB, dir string) *Store {
 	return s
 }
 
-// seeded returns a store in which fence 1 has written "old" to "file".
 func seeded(t *testing.T, dir string) *Store {
 	t.Helper()
 	s := open(t, dir)
@@ -51,7 +50,6 @@ func seeded(t *testing.T, dir string) *Store {
 	return s
 }
 
-// wantFile reads as another program would.
 func wantFile(t *testing.T, s *Store, name, want string) {
 	t.Helper()
 	if got, err := os.ReadFile(filepath.Join(s.root, name)); err != nil || string(got) != want {
@@ -59,7 +57,8 @@ func wantFile(t *testing.T, s *Store, name, want string) {
 	}
 }
 
-// keyed escapes keys, because storetest uses both k and k/k.
+// keyed adapts a Store for storetest. It escapes keys, because the test keys "k" and "k/k" cannot
+// both be files.
 type keyed struct{ *Store }
 
 func (k keyed) Write(ctx context.Context, f fencedstore.Fence, key string, value []byte) error {
@@ -107,7 +106,8 @@ func TestConformance(t *testing.T) {
 			tb.Helper()
 			s := open(tb, tb.TempDir())
 			must(tb, os.Chmod(s.root, map[bool]fs.FileMode{false: 0o770, true: 0o777}[unsafe]))
-			if slices.Contains(findingNames(tb, s), "permissions") { // the others depend on the machine
+			// Ignore other findings, which depend on the machine.
+			if slices.Contains(findingNames(tb, s), "permissions") {
 				return errors.New("permissions")
 			}
 			return s.Check(tb.Context())
@@ -201,7 +201,7 @@ func TestFullDiskKeepsTheOldFile(t *testing.T) {
 	s, ctx := seeded(t, disk.Path), t.Context()
 	disk.Fill(t)
 	wantErr(t, s.WriteStream(ctx, fence(1), "file", func(w io.Writer) error {
-		_, _ = w.Write(make([]byte, 1<<16)) // as callers of Fprintf do
+		_, _ = w.Write(make([]byte, 1<<16)) // ignore the error, as callers of Fprintf often do
 		return nil
 	}), syscall.ENOSPC)
 	wantFile(t, s, "file", "old")
@@ -264,7 +264,8 @@ func TestDamagedMarkRefusesWritesAndClaims(t *testing.T) {
 	}
 }
 
-// The records are restored from a backup that dropped the empty staging directory.
+// The store has only a mark file in format 1, as after restoring a backup that omits empty
+// directories.
 func TestFormat1Opens(t *testing.T) {
 	t.Parallel()
 	s, ctx := open(t, t.TempDir()), t.Context()

@@ -13,10 +13,10 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// user is an account that exists only as numbers. Its primary group has its ID.
+// user is a Unix user that needs no entry in /etc/passwd. id is both its UID and its primary GID.
 type user struct {
 	id    int
-	group uint32 // a further group, or 0
+	group uint32 // a supplementary group, or 0
 	umask int
 }
 
@@ -30,7 +30,7 @@ var (
 	stranger  = user{id: 61013, umask: 0o022}
 )
 
-// do runs fn on a thread that has u's IDs and umask, and ends with fn.
+// do runs fn on an OS thread with u's IDs and umask. The thread is discarded afterwards.
 func (u user) do(fn func() error) error {
 	done := make(chan error)
 	go func() {
@@ -87,7 +87,7 @@ func (p place) mkdir(t *testing.T, path string) string {
 	return p.apply(t, path)
 }
 
-// aclWith returns an ACL that has mode, and gives perm to u.
+// aclWith encodes a POSIX ACL that grants mode, plus perm for the user u.
 func aclWith(mode fs.FileMode, u user, perm fs.FileMode) []byte {
 	acl := binary.LittleEndian.AppendUint32(nil, 2)
 	for _, e := range [][2]fs.FileMode{{0x01, mode >> 6}, {0x02, perm}, {0x04, mode >> 3}, {0x10, mode>>3 | perm}, {0x20, mode}} {
@@ -97,7 +97,7 @@ func aclWith(mode fs.FileMode, u user, perm fs.FileMode) []byte {
 	return acl
 }
 
-// sharedDisk returns a disk that every user can reach. Like changing users, it takes root.
+// sharedDisk mounts a small disk that every user can access. It requires root.
 func sharedDisk(t *testing.T) *testenv.Disk {
 	t.Helper()
 	disk := testenv.NewDisk(t, 1<<20)

@@ -32,7 +32,7 @@ func TestCheckFindsTheClaimEndpoint(t *testing.T) {
 	wantErr(t, check(none, nil, url), fencedstore.ErrInvalidArgument)
 }
 
-// findingNames sends nothing to url.
+// findingNames returns the names of CheckDurability's findings. No request is sent to url.
 func findingNames(tb testing.TB, client *http.Client, url string) string {
 	tb.Helper()
 	c, err := httpfence.NewClaimer(client, url, nil)
@@ -87,5 +87,5 @@ func TestClaimHandlerBehindRequireIsFound(t *testing.T) {
 	}
 }
 
-// traced is middleware around a transport.
+// traced stands for middleware, such as tracing, that hides the type of the transport.
 type traced struct{ http.RoundTripper }

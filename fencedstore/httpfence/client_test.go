@@ -90,7 +90,7 @@ func TestResponsesThatBecomeErrors(t *testing.T) {
 		want   error
 	}{
 		{"POST", 412, "reason=stale&resource=r&id=5&newest=6&later=1", fencedstore.ErrStale},
-		{"POST", 412, "", nil}, // from If-Match
+		{"POST", 412, "", nil}, // an ordinary 412, such as from If-Match
 		{"POST", 412, "reason=stale&resource=other&id=5&newest=6", fencedstore.ErrUnknownOutcome},
 		{"POST", 412, "reason=stale&resource=r&id=5&newest=4", fencedstore.ErrUnknownOutcome},
 		{"POST", 412, "reason=later", fencedstore.ErrUnknownOutcome},
@@ -143,7 +143,7 @@ func TestRefusedReplayIsAnUnknownOutcome(t *testing.T) {
 	var requests atomic.Int32
 	url := serve(t, func(w http.ResponseWriter, _ *http.Request) {
 		switch requests.Add(1) {
-		case 2: // on a reused connection, and perhaps applied
+		case 2: // drop the reused connection, so that net/http resends a write that may be applied
 			panic(http.ErrAbortHandler)
 		case 3:
 			httpfence.WriteError(w, &fencedstore.StaleError{Fence: fence, Newest: 6})

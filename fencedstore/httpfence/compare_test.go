@@ -14,7 +14,8 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/httpfence"
 )
 
-// plainHandlers do what handlers do, apart from fencing errors and a 5xx status for a write.
+// plainHandlers are ordinary handlers, whose responses Require must not change. None of them
+// returns a fencing error, or a 5xx status for a write.
 var plainHandlers = map[string]http.HandlerFunc{
 	"nothing": func(http.ResponseWriter, *http.Request) {},
 	"echo":    func(w http.ResponseWriter, r *http.Request) { _, _ = io.Copy(w, r.Body) },
@@ -55,7 +56,8 @@ var plainHandlers = map[string]http.HandlerFunc{
 	"body-not-allowed": func(w http.ResponseWriter, r *http.Request) {
 		w.WriteHeader(http.StatusNoContent)
 		_, err := fmt.Fprint(w, "body")
-		if err == nil && r.Method != http.MethodPost { // after a POST, Require forgives the body
+		// For a POST, Require drops the forbidden body instead of returning an error.
+		if err == nil && r.Method != http.MethodPost {
 			panic("the write succeeded")
 		}
 	},

@@ -34,7 +34,8 @@ func serve(tb testing.TB, h http.HandlerFunc) string {
 	return server.URL
 }
 
-// newClient has connections of its own: closing a test server closes the default transport's.
+// newClient returns a fencing client with its own connection pool, because closing any
+// httptest.Server closes the idle connections of http.DefaultTransport.
 func newClient(tb testing.TB, origins ...string) *http.Client {
 	tb.Helper()
 	transport, err := httpfence.NewTransport(&http.Transport{MaxIdleConnsPerHost: 16}, origins...)
@@ -49,7 +50,7 @@ func send(ctx context.Context, client *http.Client, method, url string, body []b
 		return 0, err
 	}
 	if method == http.MethodPatch {
-		req.Header.Set("Idempotency-Key", "1") // net/http may replay it
+		req.Header.Set("Idempotency-Key", "1") // allows net/http to resend the request
 	}
 	resp, err := client.Do(req)
 	if err != nil {
@@ -60,14 +61,15 @@ func send(ctx context.Context, client *http.Client, method, url string, body []b
 
 func allowAll(*http.Request, string) error { return nil }
 
-// replica is one server over a store. Claims and writes go over HTTP.
+// replica runs an HTTP service over store, and sends its claims and writes to that service.
 type replica struct {
 	*httpfence.Claimer
 	store     fencedstore.Store
 	client    *http.Client
 	url       string
 	loseReply atomic.Bool
-	// redirect runs after the next write, which is then redirected to a GET that writes again.
+	// redirect, if set, is called after the next write. The server then redirects that request to a
+	// GET, which repeats the write.
 	redirect atomic.Pointer[func()]
 }
 
@@ -118,7 +120,8 @@ func (p *replica) Write(ctx context.Context, f fencedstore.Fence, key string, va
 	if value == nil {
 		method = http.MethodDelete
 	}
-	if ctx == nil { // net/http builds no request without one
+	// net/http cannot build a request with a nil context, so test our own check directly.
+	if ctx == nil {
 		_, err := remote.NewSplitCall(ctx, nil)
 		return err
 	}
@@ -152,7 +155,7 @@ func TestConformance(t *testing.T) {
 			p.redirect.Store(&meanwhile)
 			return p
 		},
-		// A caller can be sure that nothing was applied only if the service is down.
+		// Use a closed port: over HTTP, only a failed dial proves that nothing was written.
 		ReadOnly: func(tb testing.TB, s fencedstore.Store) (fencedstore.Store, func()) {
 			tb.Helper()
 			p := &replica{store: s, url: closedPort(tb)}

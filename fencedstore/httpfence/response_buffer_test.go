@@ -14,7 +14,8 @@ func TestOpenResponseFreesWhatItHasSent(t *testing.T) {
 		"a long write":  func(r *response) { _, _ = r.Write(make([]byte, maxHeld)) },
 	} {
 		r := &response{
-			ResponseWriter: httptest.NewRecorder(), // has no write deadline
+			// A recorder has no SetWriteDeadline, so the response buffers up to maxHeld bytes.
+			ResponseWriter: httptest.NewRecorder(),
 			req:            httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/", nil),
 		}
 		_, _ = r.Write(make([]byte, maxHeld))

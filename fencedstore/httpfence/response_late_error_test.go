@@ -15,7 +15,6 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/httpfence"
 )
 
-// documentWriters are the ways in which a handler can write a body.
 var documentWriters = map[string]func(w http.ResponseWriter, body string){
 	"at once": func(w http.ResponseWriter, body string) { _, _ = io.WriteString(w, body) },
 	"in pieces": func(w http.ResponseWriter, body string) {
@@ -44,7 +43,8 @@ func document(size int) string {
 	return text.String()[:size]
 }
 
-// A decoder stops at the end of its value, so it never sees that a response breaks off after that.
+// A json.Decoder stops at the end of its value, and would miss an abort after that. So the client
+// must not get the whole document if the handler later calls WriteError.
 func TestDecoderGetsADocumentOnlyIfNoErrorFollows(t *testing.T) {
 	t.Parallel()
 	h := httpfence.Require(nil, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

@@ -48,21 +48,23 @@ func (addr http10Transport) RoundTrip(req *http.Request) (*http.Response, error)
 	return resp, err
 }
 
-// loggingWriter can flush and hijack, but has no Unwrap.
+// loggingWriter is like a logging middleware's wrapper: it can flush and hijack, but has no Unwrap.
 type loggingWriter struct {
 	http.ResponseWriter
 	http.Flusher
 	http.Hijacker
 }
 
-// abortHiders serve a handler so that an aborted response looks complete, and return the URL.
+// abortHiders are server setups in which an aborted response would look complete to the client.
+// Each serves the handler, and returns its URL.
 var abortHiders = map[string]func(*testing.T, http.Handler) string{
 	"a proxy with HTTP 1.0": func(t *testing.T, h http.Handler) string {
 		t.Helper()
 		addr := strings.TrimPrefix(serve(t, h.ServeHTTP), "http://")
 		proxy := &httputil.ReverseProxy{Rewrite: func(*httputil.ProxyRequest) {}, Transport: http10Transport(addr)}
 		return serve(t, func(w http.ResponseWriter, r *http.Request) {
-			// The proxy's first flush races with its first write, so it would guess a type only sometimes.
+			// Turn off Content-Type sniffing, whose result would depend on a race between the
+			// proxy's first flush and its first write.
 			w.Header()["Content-Type"] = nil
 			proxy.ServeHTTP(w, r)
 		})
@@ -131,7 +133,8 @@ func TestReadsAndLargeOrFlushedResponsesAreNotHeldBack(t *testing.T) {
 		{http.MethodPost, "at once", mebibyte + 1},
 		{http.MethodPost, "in pieces", mebibyte + 16_000},
 	} {
-		recorder := httptest.NewRecorder() // has no write deadline
+		// A recorder has no SetWriteDeadline, which makes Require buffer as much as it ever does.
+		recorder := httptest.NewRecorder()
 		req := httptest.NewRequestWithContext(t.Context(), c.method, "/", nil)
 		req.Header.Set("Fence", fence.String())
 		held := c.size
@@ -150,7 +153,7 @@ func TestHeldResponsesAgreeWithBareOnes(t *testing.T) {
 	page := "<html>" + document(16_000)
 	large := strings.Repeat("a", mebibyte)
 	handlers := maps.Clone(plainHandlers)
-	delete(handlers, "interfaces") // Require always offers CloseNotify
+	delete(handlers, "interfaces") // differs on purpose: Require always offers CloseNotify
 	for name, finish := range map[string]func(http.ResponseWriter){
 		"return":  func(http.ResponseWriter) {},
 		"header":  func(w http.ResponseWriter) { w.Header().Set("Kept", "2") },
@@ -171,7 +174,9 @@ func TestHeldResponsesAgreeWithBareOnes(t *testing.T) {
 				for _, status := range statuses {
 					w.WriteHeader(status)
 				}
-				_, _ = w.Write([]byte(page)) // after WriteString, net/http's Hijack would drop the page's end
+				// Use Write, because after WriteString, net/http's Hijack would drop the end of the
+				// page.
+				_, _ = w.Write([]byte(page))
 				finish(w)
 			}
 		}
@@ -226,7 +231,8 @@ func TestLateRefusalArrivesAfterAWriteThatTheHeaderDoesNotAllow(t *testing.T) {
 	}
 }
 
-// Like middleware that compresses, a recorder accepts more bytes than the handler has declared.
+// A handler writes more than its Content-Length. Require must pass the extra bytes on, because the
+// underlying writer may accept them, as compression middleware does.
 func TestOuterWriterDecidesAboutBytesBeyondTheLength(t *testing.T) {
 	t.Parallel()
 	recorder := httptest.NewRecorder()

@@ -28,7 +28,7 @@ func isDeleted(upload *multipart.FileHeader) bool {
 }
 
 type uploadServer struct {
-	requires      int // the layers of Require around the handler
+	requires      int // how many times the handler is wrapped in Require
 	http2, panics bool
 }
 
@@ -81,8 +81,8 @@ func TestUploadsTemporaryFileLastsAsLongAsItsRequest(t *testing.T) {
 	}
 }
 
-// The HTTP/2 server of Go 1.26 deletes the file before it ends the response. That of Go 1.27.3 never
-// deletes it, even for a bare handler, because it gives the handler a copy of its request.
+// The expected result depends on the Go version: the HTTP/2 server of Go 1.26 deletes the temporary
+// file, and that of Go 1.27.3 never does. So compare with a handler without Require.
 func TestUploadsTemporaryFileOnHTTP2LastsAsLongAsWithoutRequire(t *testing.T) {
 	t.Parallel()
 	want := isDeleted(uploadServer{http2: true}.upload(t))

@@ -10,7 +10,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/httpfence"
 )
 
-// withSet returns a context as DoMany makes it for n names of the length of a UUID.
+// withSet returns a context with n fences, as DoMany creates it. Each name is as long as a UUID.
 func withSet(ctx context.Context, n int) (context.Context, []fencedstore.Tenure) {
 	set := make([]fencedstore.Tenure, n)
 	for i := range set {

@@ -21,7 +21,8 @@ import (
 
 var stale = &fencedstore.StaleError{Fence: fence, Newest: 6}
 
-// wantOnly fails unless want is the only verdict that err matches. A nil want is a plain failure.
+// wantOnly checks that err matches want, and no other fencing error. If want is nil, err must be an
+// ordinary error.
 func wantOnly(t *testing.T, err, want error) {
 	t.Helper()
 	if err == nil {
@@ -87,7 +88,8 @@ func TestRequestThatNetHTTPRejectsIsNoUnknownOutcome(t *testing.T) {
 	wantOnly(t, err, nil)
 }
 
-// opaqueWriter is a middleware's wrapper that has no Unwrap, and drops a second status.
+// opaqueWriter is a middleware's ResponseWriter that has no Unwrap, and ignores a second
+// WriteHeader.
 type opaqueWriter struct {
 	http.ResponseWriter
 	started bool
@@ -200,7 +202,8 @@ func TestRefusalByAnotherProcessReachesObserve(t *testing.T) {
 	}
 }
 
-// Echo keeps the writer that a middleware has passed on, and writes a handler's error to it later.
+// The Echo framework keeps Require's ResponseWriter, and writes a handler's error to it after
+// Require has returned.
 func TestWriterWorksAfterRequireHasReturned(t *testing.T) {
 	t.Parallel()
 	url := serve(t, func(w http.ResponseWriter, r *http.Request) {

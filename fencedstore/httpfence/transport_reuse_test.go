@@ -10,7 +10,6 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// requestKeeper keeps the last request, and sends nothing.
 type requestKeeper struct{ last *http.Request }
 
 func (k *requestKeeper) RoundTrip(req *http.Request) (*http.Response, error) {

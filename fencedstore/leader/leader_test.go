@@ -54,7 +54,8 @@ func TestFenceRisesAboveEveryStoresMark(t *testing.T) {
 	wantErr(t, err, fencedstore.ErrFenceReused)
 }
 
-// The leader is paused between its confirmation and its claim.
+// A successor takes over just after the old leader has confirmed its leadership, but before it
+// claims.
 func TestDeposedLeaderGetsNoFence(t *testing.T) {
 	t.Parallel()
 	for skew, successorGets := range map[time.Duration]error{0: nil, -time.Hour: fencedstore.ErrStale} {

@@ -15,7 +15,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/remote"
 )
 
-// world is an elector and a store, whose requests pass fail first.
+// world mocks both the leader election and the store. Its fail function can fail any request.
 type world struct {
 	store    *memstore.Store
 	fail     func(request int) error
@@ -41,7 +41,8 @@ func (w *world) Claim(ctx context.Context, f fencedstore.Fence) error {
 
 func never(int) error { return nil }
 
-// The store loses the first claim, so that every kind of request is made.
+// The store loses its data after the first claim, so that the outage can also hit the requests with
+// which Do recovers.
 func TestDoOutlastsAnOutageThatBeginsAtAnyRequest(t *testing.T) {
 	t.Parallel()
 	for _, failure := range []error{io.EOF, context.DeadlineExceeded, fencedstore.ErrUnknownOutcome} {
@@ -84,7 +85,7 @@ func TestLastingFailureIsReportedAtTheTimeout(t *testing.T) {
 			if tries < 10 {
 				return io.EOF
 			}
-			<-ctx.Done() // the timeout must not hide why the others failed
+			<-ctx.Done() // the last try times out, which must not hide the earlier io.EOF
 			return ctx.Err()
 		})).Claim(t.Context(), leading)
 		wantErr(t, err, io.EOF)
@@ -125,9 +126,11 @@ func TestFenceAfterALostClaimExceedsTheLostOne(t *testing.T) {
 	w, intact := &world{store: memstore.New(), fail: never}, memstore.New()
 	for _, stores := range [][]fencedstore.Claimer{{w}, {intact, w}, {w, intact}} {
 		w.store = memstore.New()
-		wantErr(t, w.store.Claim(t.Context(), other(1<<60)), nil) // far ahead of the clock
+		// Force the leader's first fence ID far above the IDs that it takes from the clock.
+		wantErr(t, w.store.Claim(t.Context(), other(1<<60)), nil)
 		var ids []int64
-		// The check for a lost claim leaves a mark, which would hide a low fence by refusing it.
+		// witness sees every claim first. The store would simply refuse a fence that is too low,
+		// and the test would miss it.
 		witness := claimFunc(func(_ context.Context, f fencedstore.Fence) error {
 			if len(ids) > 0 && f.ID < ids[0] {
 				t.Errorf("fence %d is claimed after %d", f.ID, ids[0])
@@ -188,7 +191,8 @@ func TestNilContextAndNilStoreAreInvalid(t *testing.T) {
 	}
 }
 
-// A context of its own would stay in the memory of the term's context, once for each call.
+// Do must pass on ctx without deriving a cancelable child. Each child would stay in memory until
+// ctx ends, which may be the whole time as leader.
 func TestDoDerivesNoContextThatTheTermMustKeep(t *testing.T) {
 	t.Parallel()
 	term := t.Context()

@@ -45,8 +45,7 @@ func another(tb testing.TB, s fencedstore.Store) *memstore.Store {
 	return handle.Handle()
 }
 
-// lossy stands for a wire, which a store in memory has not: its first answer
-// is lost.
+// lossy simulates a lost reply: its first Claim or Write is applied, but returns ErrUnknownOutcome.
 type lossy struct {
 	*memstore.Store
 	once sync.Once
@@ -76,7 +75,6 @@ func fence(id int64) fencedstore.Fence {
 	return fencedstore.Fence{Resource: "invoices", ID: id, Holder: fmt.Sprint("holder ", id)}
 }
 
-// claimed returns a new store on which f was claimed.
 func claimed(tb testing.TB, f fencedstore.Fence) *memstore.Store {
 	tb.Helper()
 	s := memstore.New()

@@ -90,8 +90,8 @@ func TestTxThatPanicsHasNoEffect(t *testing.T) {
 	set(t, s, f, "k", "nothing stays locked")
 }
 
-// TestStuckTxDoesNotHoldUpItsSuccessor plays the story of the package on one
-// goroutine: a claim that waited for the older transaction would never return.
+// The successor claims from inside the old holder's transaction, so the test would deadlock if
+// Claim waited for that transaction.
 func TestStuckTxDoesNotHoldUpItsSuccessor(t *testing.T) {
 	t.Parallel()
 	old, newer := fence(41), fence(42)
@@ -158,8 +158,8 @@ func TestTxConflictIsDetected(t *testing.T) {
 	}
 }
 
-// No serial order of these transactions has one that finds a key both absent and
-// there.
+// Reads must be repeatable, even if the keys are written concurrently. The commit then fails with
+// ErrConflict.
 func TestTxThatReadsAKeyAgainFindsTheSame(t *testing.T) {
 	t.Parallel()
 	f := fence(5)
@@ -204,8 +204,6 @@ func TestTxIgnoresWhatItDidNotRead(t *testing.T) {
 	want(t, s, "k", "v")
 }
 
-// TestTransactionsOfOneHolderLoseNoUpdate counts from many goroutines,
-// repeating on conflict.
 func TestTransactionsOfOneHolderLoseNoUpdate(t *testing.T) {
 	t.Parallel()
 	const workers, each = 8, 50

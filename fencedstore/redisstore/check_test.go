@@ -12,7 +12,6 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// checkWarnings returns what a Check logs, which must pass.
 func checkWarnings(tb testing.TB, server *testenv.Redis) string {
 	tb.Helper()
 	var log strings.Builder
@@ -71,7 +70,7 @@ func TestCheckFindsMissingRights(t *testing.T) {
 	}
 }
 
-// hidden shows only the methods of the interface, as go-redis' AutoPipeliner does.
+// hidden hides the client's concrete type, as go-redis' AutoPipeliner does.
 type hidden struct{ redis.UniversalClient }
 
 func TestCheckFailsIfItCannotSeeEveryPrimary(t *testing.T) {

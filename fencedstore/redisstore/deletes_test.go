@@ -12,7 +12,8 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// queueText queues commands that are separated by semicolons. In a key, @ stands for the tag {b}.
+// queueText returns a callback that queues the semicolon-separated commands in text. "@" is short
+// for the hash tag "{b}".
 func queueText(ctx context.Context, text string) func(redis.Pipeliner) error {
 	return func(p redis.Pipeliner) error {
 		for command := range strings.SplitSeq(strings.ReplaceAll(text, "@", "{b}"), ";") {
@@ -44,7 +45,8 @@ func TestListIsReplacedWholeOrNotAtAllWhileItsSlotMoves(t *testing.T) {
 }
 
 func TestOnlyBatchesThatMayUseADeletedKeyWaitForAMovingSlot(t *testing.T) {
-	// The test is not parallel, so that its calls reuse one lane, whose key for long replies exists.
+	// The test is not parallel, so that all calls reuse one idempotency key (lane). The Redis key
+	// for its saved replies then exists before the slot starts to move.
 	nodes, ctx := testenv.NewRedisCluster(t, 2), t.Context()
 	s := open(t, redis.NewClient(&redis.Options{Addr: nodes[0].Addr(), MaxRetries: -1}), "")
 	f := fenceOn("b", 1)

@@ -23,12 +23,12 @@ func loseFirstReply(lost func(request []byte)) func(context.Context, string, str
 	return loseReplies(func(n int32) bool { return n == 1 }, lost)
 }
 
-// loseEveryOtherReply returns a dialer under which each EVALSHA is sent twice.
 func loseEveryOtherReply() func(context.Context, string, string) (net.Conn, error) {
 	return loseReplies(func(n int32) bool { return n%2 == 1 }, func([]byte) {})
 }
 
-// loseReplies counts the EVALSHAs from 1, and drops the replies that lose selects.
+// loseReplies returns a dialer that drops the reply to the nth EVALSHA if lose(n) is true. n starts
+// at 1.
 func loseReplies(lose func(n int32) bool, lost func(request []byte)) func(context.Context, string, string) (net.Conn, error) {
 	var sent atomic.Int32
 	return func(ctx context.Context, network, addr string) (net.Conn, error) {
@@ -61,7 +61,8 @@ func (c *lossyConn) Read(p []byte) (int, error) {
 	return 0, io.EOF
 }
 
-// Not parallel: it needs the same lane for each call.
+// The test is not parallel, so that all calls take the same idempotency key (lane) from the global
+// pool.
 func TestRetryAppliesOnce(t *testing.T) {
 	server, ctx := testenv.NewRedis(t), t.Context()
 	wantErr(t, incr(ctx, claimed(t, server), fence(1), "n"), nil)
@@ -72,13 +73,15 @@ func TestRetryAppliesOnce(t *testing.T) {
 	}
 	late, err := new(net.Dialer).DialContext(ctx, "tcp", server.Addr())
 	wantErr(t, err, nil)
-	_, err = late.Write(request) // a copy that the network has delayed
+	_, err = late.Write(request) // replay the first request, like a delayed duplicate
 	wantErr(t, errors.Join(err, late.SetDeadline(time.Now().Add(time.Minute))), nil)
 	_, err = late.Read(make([]byte, 1))
 	wantErr(t, errors.Join(err, late.Close()), nil)
 	wantValue(t, s, "n", "11")
 
-	for i, want := range []int64{3, 2} { // beside the mark and its time, the receipt outlives a repeated claim, but no newer one
+	// The hash holds the mark, its time, and the saved reply for retries. Claiming fence 1 again
+	// keeps the saved reply, and claiming fence 2 deletes it.
+	for i, want := range []int64{3, 2} {
 		wantErr(t, s.Claim(ctx, fence(int64(i+1))), nil)
 		if got := s.client.HLen(ctx, s.markKey("r")).Val(); got != want {
 			t.Errorf("got %d fields, want %d", got, want)
@@ -90,7 +93,8 @@ func TestRefusedRetryIsAnUnknownOutcome(t *testing.T) {
 	t.Parallel()
 	server, ctx := testenv.NewRedis(t), t.Context()
 	successor := claimed(t, server)
-	wantErr(t, incr(ctx, successor, fence(2), "n"), fencedstore.ErrNotClaimed) // sent twice, for NOSCRIPT
+	// This first call also loads the script, so that the lost reply below is not a NOSCRIPT.
+	wantErr(t, incr(ctx, successor, fence(2), "n"), fencedstore.ErrNotClaimed)
 	dial := loseFirstReply(func([]byte) { wantErr(t, successor.Claim(ctx, fence(2)), nil) })
 	err := incr(ctx, open(t, redis.NewClient(&redis.Options{Addr: server.Addr(), Dialer: dial}), ""), fence(1), "n")
 	wantErr(t, err, fencedstore.ErrUnknownOutcome)
@@ -124,14 +128,16 @@ func TestFullServerRefusesGrowthAfterADelete(t *testing.T) {
 	err := s.Pipelined(ctx, fence(1), func(p redis.Pipeliner) error { p.Del(ctx, "jobs"); return p.HSet(ctx, "h", "f", "v").Err() })
 	wantRejected(t, err, "OOM")
 	wantRejected(t, s.Pipelined(ctx, fence(1), func(p redis.Pipeliner) error { return p.LRange(ctx, "jobs", 0, -1).Err() }), "OOM")
-	var job *redis.StringCmd // a list that only frees memory still runs
+	// A pipeline that only frees memory must still run.
+	var job *redis.StringCmd
 	wantErr(t, s.Pipelined(ctx, fence(1), func(p redis.Pipeliner) error { job = p.LPop(ctx, "jobs"); return nil }), nil)
 	if job.Val() != "a" || server.Do(t, "EXISTS", "h") != int64(0) {
 		t.Errorf("the refused commands have run: got %v", job)
 	}
 }
 
-// wantRejected wants an error from Redis that says that nothing has happened.
+// wantRejected checks that err is a Redis error with the prefix code, and is reported as a definite
+// failure that changed nothing.
 func wantRejected(t *testing.T, err error, code string) {
 	t.Helper()
 	if !redis.HasErrorPrefix(err, code) || errors.Is(err, fencedstore.ErrUnknownOutcome) || errors.Is(err, ErrCommand) {
@@ -139,7 +145,8 @@ func wantRejected(t *testing.T, err error, code string) {
 	}
 }
 
-// Only "user_script" in its text tells an error that a script has raised from a rejection of the script.
+// A script that fails midway may have written data. Its error differs from an up-front rejection
+// only by "user_script" in the message.
 func TestErrorFromInsideAScriptIsNoRejection(t *testing.T) {
 	t.Parallel()
 	rdb := redis.NewClient(&redis.Options{Addr: testenv.NewRedis(t).Addr()})
@@ -174,7 +181,7 @@ func TestRejectedRetriesAreADefiniteFailure(t *testing.T) {
 func TestRejectionAfterALostReplyIsAnUnknownOutcome(t *testing.T) {
 	t.Parallel()
 	for _, command := range [][]string{
-		{"CONFIG", "SET", "requirepass", "changed"}, // fails the next handshake
+		{"CONFIG", "SET", "requirepass", "changed"}, // makes the reconnect fail
 		{"ACL", "SETUSER", "default", "-evalsha"},
 		{"SCRIPT", "FLUSH"},
 	} {
@@ -199,7 +206,8 @@ func TestDeniedCommandChangesNothing(t *testing.T) {
 	server.Do(t, "ACL", "SETUSER", "default", "-sadd")
 	wantRejected(t, s.Pipelined(ctx, fence(1), func(p redis.Pipeliner) error { p.Incr(ctx, "n"); return p.SAdd(ctx, "s", 1).Err() }), "NOPERM")
 	wantValue(t, s, "n", "")
-	if info, _ := server.Do(t, "COMMAND", "INFO", "hpersist").([]any); info[0] == nil { // before Redis 7.4
+	// Servers before Redis 7.4 lack HPERSIST. An unknown command must change nothing either.
+	if info, _ := server.Do(t, "COMMAND", "INFO", "hpersist").([]any); info[0] == nil {
 		wantRejected(t, s.Pipelined(ctx, fence(1), func(p redis.Pipeliner) error { p.Incr(ctx, "n"); return p.HPersist(ctx, "h", "f").Err() }), "the server cannot")
 		wantValue(t, s, "n", "")
 	}
@@ -210,7 +218,7 @@ func TestClaimEndsWithItsContext(t *testing.T) {
 	server := testenv.NewRedis(t)
 	s := open(t, redis.NewClient(&redis.Options{Addr: server.Addr(), ReadTimeout: -1}), "")
 	server.Proxy.CutReplies()
-	defer server.Proxy.Heal() // closing a go-redis 9.19 client waits for its handshake
+	defer server.Proxy.Heal() // otherwise go-redis 9.19 blocks in Close, awaiting the handshake
 	ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 	defer cancel()
 	err := s.Claim(ctx, fence(1))
@@ -233,7 +241,8 @@ func TestUnansweredClaimIsAnUnknownOutcome(t *testing.T) {
 	wantErr(t, err, context.Canceled)
 }
 
-// This is the documented limit of the store.
+// This is a documented limitation: replication is asynchronous, so a promoted replica may lack the
+// newest claim.
 func TestFailoverCanReadmitTheOlderHolder(t *testing.T) {
 	t.Parallel()
 	primary, replica, ctx := testenv.NewRedis(t, "--repl-diskless-sync-delay", "0"), testenv.NewRedis(t), t.Context()
@@ -252,7 +261,6 @@ func TestFailoverCanReadmitTheOlderHolder(t *testing.T) {
 	wantErr(t, incr(ctx, promoted, fence(2), "n"), fencedstore.ErrNotClaimed)
 }
 
-// panickingClient stands for a client with a broken hook.
 type panickingClient struct{ redis.UniversalClient }
 
 func (panickingClient) Pipelined(context.Context, func(redis.Pipeliner) error) ([]redis.Cmder, error) {

@@ -13,7 +13,6 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// storeBytes is the memory of the store's own keys.
 func storeBytes(t *testing.T, c redis.UniversalClient) (n int64) {
 	t.Helper()
 	keys, err := c.Keys(t.Context(), DefaultPrefix+"*").Result()

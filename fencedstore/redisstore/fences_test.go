@@ -17,14 +17,14 @@ func fenceOn(resource string, id int64) fencedstore.Fence {
 	return fencedstore.Fence{Resource: resource, ID: id, Holder: "h"}
 }
 
-// claimedAt is the lease of a lock with these Options.Stores.
+// claimedAt is a mock lease for a lock whose fence was claimed at these stores.
 type claimedAt []fencedstore.Claimer
 
 func (claimedAt) Remaining() time.Duration        { return time.Hour }
 func (claimedAt) Released() bool                  { return false }
 func (c claimedAt) Stores() []fencedstore.Claimer { return c }
 
-// under returns the context of a DoMany.
+// under returns ctx with the given fences, as DoMany would pass it to its callback.
 func under(ctx context.Context, lease claimedAt, fences ...fencedstore.Fence) context.Context {
 	var tenures []fencedstore.Tenure
 	for _, f := range fences {
@@ -65,8 +65,8 @@ func TestOtherFencesOfTheContext(t *testing.T) {
 	single, nodes := testenv.NewRedis(t), testenv.NewRedisCluster(t, 1)
 	for name, c := range map[string]struct {
 		client redis.UniversalClient
-		tag    string // of the other fence
-		apart  bool   // it cannot be guarded together with {x}
+		tag    string // hash tag of the second fence's resource
+		apart  bool   // that tag is in another cluster slot than {x}
 	}{
 		"one server":              {redis.NewClient(&redis.Options{Addr: single.Addr()}), "{y}", false},
 		"one slot":                {redis.NewClusterClient(&redis.ClusterOptions{Addrs: testenv.Addrs(nodes...)}), "{x}", false},
@@ -78,7 +78,7 @@ func TestOtherFencesOfTheContext(t *testing.T) {
 		f, key, applied := fenceOn("{x}", 1), "{x}"+name, 0
 		wantErr(t, s.Claim(ctx, f), nil)
 		for i, row := range []struct {
-			mark      fencedstore.Fence // of the other resource, whose fence is 5
+			mark      fencedstore.Fence // the stored claim for the second fence's resource
 			here      bool
 			want      error
 			wantApart error
@@ -110,7 +110,9 @@ func TestOtherFencesOfTheContext(t *testing.T) {
 			if err := incr(under(under(ctx, lease, other), claimedAt{s}, f), s, f, key); !errors.Is(err, want) {
 				t.Errorf("%s, row %d: got %v, want %v", name, i, err, want)
 			}
-			wantErr(t, incr(under(ctx, lease, other), s, f, "{x}"), nil) // the context does not carry f
+			// If f is passed explicitly and is not in the context, the context's fences are
+			// ignored.
+			wantErr(t, incr(under(ctx, lease, other), s, f, "{x}"), nil)
 		}
 		wantValue(t, s, key, fmt.Sprint(applied))
 	}

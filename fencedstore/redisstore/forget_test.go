@@ -16,7 +16,7 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// hoursAgo returns an ID as package fencedlock issues them.
+// hoursAgo returns the time-based fence ID that fencedlock would have issued n hours ago.
 func hoursAgo(n int) int64 { return time.Now().Add(time.Duration(-n) * time.Hour).UnixMicro() }
 
 // backdate makes all claims of s two hours old.
@@ -48,7 +48,8 @@ func TestForgetKeepsHoldersRefused(t *testing.T) {
 	sentinelLike := redis.NewClusterClient(&redis.ClusterOptions{ClusterSlots: func(context.Context) ([]redis.ClusterSlot, error) {
 		return []redis.ClusterSlot{{End: slotCount - 1, Nodes: []redis.ClusterNode{{Addr: single.Addr()}}}}, nil
 	}})
-	for name, clients := range map[string][2]redis.UniversalClient{ // of the janitor and of the holders
+	// The first client calls Forget, and the second one claims and writes.
+	for name, clients := range map[string][2]redis.UniversalClient{
 		"one server [*]":                  {plain(single), plain(single)},
 		"one server, two types of client": {plain(single), sentinelLike},
 		"Cluster":                         {clustered(nodes), clustered(nodes)},
@@ -62,7 +63,7 @@ func TestForgetKeepsHoldersRefused(t *testing.T) {
 			fences = append(fences, f)
 			wantErr(t, errors.Join(s.Claim(ctx, f), incr(ctx, s, f, f.Resource)), nil)
 		}
-		wantForgotten(t, janitor, nil, 0) // the claims are new, although their IDs are not
+		wantForgotten(t, janitor, nil, 0) // the IDs are old, but the claims are recent
 		backdate(t, s)
 		live := fenceOn("live", hoursAgo(4))
 		wantErr(t, s.Claim(ctx, live), nil)
@@ -112,7 +113,8 @@ func TestForgetNeedsClocksOrOneCounter(t *testing.T) {
 	clock, ctx := testenv.NewClock(t), t.Context()
 	server := testenv.NewRedisWithClock(t, clock)
 	s, oneCounter := open(t, redis.NewClient(&redis.Options{Addr: server.Addr()}), ""), &ForgetOptions{OneCounter: true}
-	server.Do(t, "HSET", s.markKey("r"), "mark", formatMark(fence(7))) // as 0.2.0 writes it
+	// Write a mark without a claim time, as release 0.2.0 does.
+	server.Do(t, "HSET", s.markKey("r"), "mark", formatMark(fence(7)))
 	wantForgotten(t, s, oneCounter, 0)
 	clock.Set(t, 2*time.Hour)
 	_, err := s.Forget(ctx, time.Hour, nil)
@@ -155,7 +157,8 @@ func TestForgetSparesHoldersThatStillWrite(t *testing.T) {
 	all := fencedstore.NewContext(fencedstore.NewContext(fencedstore.NewContext(ctx, foreign), outer), leader)
 	clock.Set(t, 48*time.Hour)
 	wantErr(t, incr(all, s, leader, "n"), nil)
-	wantErr(t, incr(ctx, s, fenceOn("idle", id-1), "n"), fencedstore.ErrStale) // a refused write is no use
+	// A refused write does not count as activity, so Forget still removes "idle".
+	wantErr(t, incr(ctx, s, fenceOn("idle", id-1), "n"), fencedstore.ErrStale)
 	wantForgotten(t, s, nil, 1)
 	wantErr(t, errors.Join(incr(ctx, s, leader, "n"), incr(ctx, s, outer, "n")), nil)
 	clock.Set(t, 50*time.Hour)
@@ -217,13 +220,12 @@ func TestFloorMigratesWithItsSlot(t *testing.T) {
 			t.Errorf("%q: got slot %d, want %v", key, slotOf(key), want)
 		}
 	}
-	// These names are a stored format.
+	// These key names are stored in Redis, so they must never change.
 	if got := s.floorKey("b", true) + " " + s.floorKey("3560", true); got != "fencedstore:{20203}floor "+s.floorKey("b", false) {
 		t.Errorf("got the floors %s, want fencedstore:{20203}floor %s", got, s.floorKey("b", false))
 	}
 }
 
-// afterMarksAreRead is a hook that runs after each pipeline of HMGET.
 type afterMarksAreRead func()
 
 func (afterMarksAreRead) DialHook(next redis.DialHook) redis.DialHook { return next }

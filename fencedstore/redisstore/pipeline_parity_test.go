@@ -18,16 +18,16 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// generator queues random commands. Equal seeds give equal commands, with results that depend on
-// no clock and no randomness of the server.
+// generator queues random commands, reproducibly for a given seed. It avoids commands whose results
+// depend on the server's clock or randomness.
 type generator struct {
 	*rand.Rand
-	raw bool // also queue with Do
+	raw bool // also queue raw commands with Pipeliner.Do
 }
 
 func pick[T any](g generator, from ...T) T { return from[g.IntN(len(from))] }
 
-// key mostly has the wanted type.
+// key returns a key of the given Redis type or, rarely, of a random type to provoke WRONGTYPE.
 func (g generator) key(kind string) string {
 	if g.IntN(40) == 0 {
 		kind = pick(g, "str", "num", "hash", "list", "set", "zset", "stream")
@@ -37,7 +37,7 @@ func (g generator) key(kind string) string {
 
 func (g generator) word() string { return pick(g, "a", "b", "c", "", "7", "OK", "\x00\xff\"/ü") }
 
-// words is sometimes empty, which most commands do not allow.
+// words returns up to three random words. An empty list is rare, and invalid for most commands.
 func (g generator) words() []string {
 	words := make([]string, (g.IntN(30)+9)/10)
 	for i := range words {
@@ -141,7 +141,6 @@ func (g generator) streamCommands(ctx context.Context, p redis.Pipeliner) []func
 	}
 }
 
-// result is everything that a caller can read from cmd.
 func result(cmd redis.Cmder) string {
 	err := cmd.Err()
 	if e, ok := errors.AsType[*CommandError](err); ok {
@@ -154,7 +153,8 @@ func result(cmd redis.Cmder) string {
 	return fmt.Sprintf("%#v, %v", values, err)
 }
 
-// twins are two servers with equal data: one is written by Pipelined, the other by TxPipelined.
+// twins are two servers that should hold equal data. One gets commands through the Store's
+// Pipelined, the other through go-redis' MULTI/EXEC.
 type twins struct {
 	store *Store
 	plain *redis.Client
@@ -186,7 +186,7 @@ func TestEmptyRepliesEqualTxPipelined(t *testing.T) {
 	wantErr(t, err, nil)
 }
 
-// digests returns a digest of the value and an expiry time for each key but those of the store.
+// digests returns a value digest and the expiry time of each key, except the store's internal keys.
 func digests(t *testing.T, c redis.UniversalClient) map[string]string {
 	t.Helper()
 	keys, err := c.Keys(t.Context(), "*").Result()
@@ -206,7 +206,8 @@ func digests(t *testing.T, c redis.UniversalClient) map[string]string {
 	return all
 }
 
-// compare runs the commands of fill on both servers, and returns the error of Pipelined.
+// compare runs the commands of fill on both servers, and checks that results and data are equal. It
+// returns the error of Pipelined.
 func (tw twins) compare(t *testing.T, name string, fill func(redis.Pipeliner)) error {
 	t.Helper()
 	var got []redis.Cmder
@@ -219,7 +220,8 @@ func (tw twins) compare(t *testing.T, name string, fill func(redis.Pipeliner)) e
 	fill(tx)
 	failure, failed := errors.AsType[*CommandError](err)
 	all := slices.Clone(tx.Cmds())
-	if failed && !tw.store.continueOnError { // the rest must not have run
+	// Pipelined stops at the first error, so drop the later commands from the reference run too.
+	if failed && !tw.store.continueOnError {
 		tx.Discard()
 		wantErr(t, tx.BatchProcess(t.Context(), all[:failure.Index+1]...), nil)
 	}
@@ -265,7 +267,7 @@ func TestPipelinedEqualsTxPipelined(t *testing.T) {
 			tw := newTwins(t, c.client, c.opts)
 			var passed, failed, refused int
 			for seed := range uint64(400) {
-				if seed%50 == 0 { // streams and counters fill up
+				if seed%50 == 0 { // start over, so that streams and counters do not grow forever
 					wantErr(t, errors.Join(tw.plain.FlushAll(t.Context()).Err(), tw.store.client.FlushAll(t.Context()).Err()), nil)
 					wantErr(t, tw.store.Claim(t.Context(), fence(1)), nil)
 				}
@@ -291,10 +293,10 @@ func TestPipelinedEqualsTxPipelined(t *testing.T) {
 	}
 }
 
-// newerCommands returns writes and options that some supported servers lack. Those that the oldest
-// go-redis lacks too are written out, with the result types of the newest.
+// newerCommands returns commands and options that some supported servers lack. It builds them by
+// hand if the oldest supported go-redis has no method for them.
 func newerCommands(ctx context.Context, c *redis.Client) []redis.Cmder {
-	const never int64 = 7_000_000_000 // seconds since 1970
+	const never int64 = 7_000_000_000 // a Unix time far in the future
 	p := c.Pipeline()
 	p.HSetEXWithArgs(ctx, "hash", &redis.HSetEXOptions{ExpirationType: redis.HSetEXExpirationEXAT, ExpirationVal: never}, "c", "3")
 	p.HGetEXWithArgs(ctx, "hash", &redis.HGetEXOptions{ExpirationType: redis.HGetEXExpirationEXAT, ExpirationVal: never}, "a", "none")
@@ -323,7 +325,6 @@ func newerCommands(ctx context.Context, c *redis.Client) []redis.Cmder {
 	)
 }
 
-// knows reports whether the server has the command.
 func knows(t *testing.T, c redis.UniversalClient, name string) bool {
 	t.Helper()
 	info, err := c.Do(t.Context(), "COMMAND", "INFO", name).Slice()
@@ -350,7 +351,7 @@ func TestNewerCommandsEqualTxPipelined(t *testing.T) {
 		}), nil)
 		for i, cmd := range newerCommands(ctx, tw.plain) {
 			if client.Dialer != nil && !knows(t, tw.plain, cmd.Name()) {
-				continue // a rejection has no receipt
+				continue // a rejected call saves no reply for the retry to find
 			}
 			_ = tw.compare(t, name, func(p redis.Pipeliner) {
 				p.Incr(ctx, "before")
@@ -361,7 +362,7 @@ func TestNewerCommandsEqualTxPipelined(t *testing.T) {
 	}
 }
 
-// longLists have 10,000 items, and some names twice.
+// longLists returns argument lists of 10,000 items each, in which some names occur twice.
 func longLists() (names, ids []string, scored []redis.Z, places []*redis.GeoLocation) {
 	for i := range 10_000 {
 		names, ids = append(names, fmt.Sprint(i%9000)), append(ids, fmt.Sprint(i, "-1"))
@@ -416,7 +417,9 @@ func TestLongCommandsEqualTxPipelined(t *testing.T) {
 	}
 	wantErr(t, tw.compare(t, "wrong type", func(p redis.Pipeliner) { p.SAdd(ctx, "list", names); p.Incr(ctx, "n") }), ErrCommand)
 
-	for _, fill := range []func(redis.Pipeliner){ // Redis would apply no part of these
+	// Redis would reject each of these long commands as a whole, so the Store must too, although it
+	// splits them.
+	for _, fill := range []func(redis.Pipeliner){
 		func(p redis.Pipeliner) { p.ZAdd(ctx, "new", append(scored, redis.Z{Score: math.NaN()})...) },
 		func(p redis.Pipeliner) { p.GeoAdd(ctx, "new", append(places, &redis.GeoLocation{Latitude: 89})...) },
 		func(p redis.Pipeliner) { p.HSet(ctx, "new", names[1:]) },
@@ -428,7 +431,8 @@ func TestLongCommandsEqualTxPipelined(t *testing.T) {
 
 func TestPublishReachesSubscribersOnce(t *testing.T) {
 	t.Parallel()
-	const channel = "news/of/the/day" // go-redis 9.20.1 and 9.21.0 hang on a push message of less than 36 bytes
+	// Use a long name: go-redis 9.20.1 and 9.21.0 hang on a push message of less than 36 bytes.
+	const channel = "news/of/the/day"
 	server := testenv.NewRedis(t)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()

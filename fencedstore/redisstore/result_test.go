@@ -14,7 +14,8 @@ import (
 
 func TestMessageKeepsTheCountersOfClaim(t *testing.T) {
 	t.Parallel()
-	var want redis.XMessage // JSON skips the fields that an older go-redis lacks
+	// Build want from JSON, so that the test compiles with older go-redis, which lacks two fields.
+	var want redis.XMessage
 	wantErr(t, json.Unmarshal([]byte(`{"ID": "1-1", "Values": {"f": "v"}, "MillisElapsedFromDelivery": 70, "DeliveredCount": 3}`), &want), nil)
 	var d decoder
 	got := d.message([]any{"1-1", []any{"f", "v"}, int64(70), int64(3)})
@@ -36,7 +37,7 @@ func TestXReadGroupClaimsIdleMessages(t *testing.T) {
 	plainErr := s.client.Do(ctx, read("plain")...).Err()
 	cmd := redis.NewXStreamSliceCmd(ctx, read("fenced")...)
 	err := s.Pipelined(ctx, fence(1), func(p redis.Pipeliner) error { return p.Process(ctx, cmd) })
-	if redis.HasErrorPrefix(plainErr, "syntax error") { // the server lacks CLAIM
+	if redis.HasErrorPrefix(plainErr, "syntax error") { // XREADGROUP has no CLAIM option here
 		wantErr(t, err, ErrCommand)
 		return
 	}

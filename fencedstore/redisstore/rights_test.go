@@ -11,8 +11,8 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// restrictedCluster returns a client with the rights that the package comment lists, those that
-// docs/redis.md adds for a Cluster, and the test's own ACL rules.
+// restrictedCluster returns a client whose ACL user has only the documented permissions (from
+// doc.go and docs/redis.md), plus the rules in own.
 func restrictedCluster(t *testing.T, nodes []*testenv.Redis, own string) *redis.ClusterClient {
 	t.Helper()
 	doc, err := os.ReadFile("doc.go")

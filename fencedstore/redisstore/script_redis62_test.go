@@ -13,8 +13,8 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// redis62API gives a script the API of Redis 6.2, which lacks acl_check_cmd and has other error
-// texts. The parameter is the name of a command that the server does not know.
+// redis62API is a Lua prelude that imitates Redis 6.2, which lacks acl_check_cmd and has different
+// error texts. %q is a command to treat as unknown.
 const redis62API = `
 local actual, unknown = redis, %q
 local redis = {call = actual.call, error_reply = actual.error_reply}
@@ -29,7 +29,6 @@ function redis.pcall(name, ...)
 end
 `
 
-// redis62Hook runs the store's scripts under redis62API.
 type redis62Hook struct{ unknown string }
 
 func (redis62Hook) DialHook(next redis.DialHook) redis.DialHook { return next }
@@ -109,12 +108,12 @@ func TestCommandThatRedis62LacksChangesNothing(t *testing.T) {
 	}
 	wantValue(t, direct, "n", "")
 
-	// Other servers without acl_check_cmd may know a newer command.
+	// A server without acl_check_cmd may still know a newer command, and must then run it.
 	direct.client.AddHook(redis62Hook{})
 	wantErr(t, direct.Pipelined(ctx, fence(1), func(p redis.Pipeliner) error { return p.ExpireTime(ctx, "n").Err() }), nil)
 }
 
-// isInRedis62 asks a newer server when a command was added.
+// isInRedis62 reports whether Redis 6.2 has the command, according to COMMAND DOCS.
 func isInRedis62(t *testing.T, c redis.UniversalClient, name string) bool {
 	t.Helper()
 	reply, err := c.Do(t.Context(), "COMMAND", "DOCS", name).Result()

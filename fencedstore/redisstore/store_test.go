@@ -43,7 +43,6 @@ func openWith(tb testing.TB, client redis.UniversalClient, opts *Options) *Store
 	return s
 }
 
-// claimed returns a store with a default client, at which fence 1 is claimed.
 func claimed(t *testing.T, server *testenv.Redis) *Store {
 	t.Helper()
 	s := open(t, redis.NewClient(&redis.Options{Addr: server.Addr()}), "")
@@ -79,7 +78,8 @@ func (k keyed) Write(ctx context.Context, f fencedstore.Fence, key string, value
 }
 
 func (k keyed) Read(ctx context.Context, key string) ([]byte, error) {
-	if err := pkg.CheckContext(ctx); err != nil { // the store has no read of its own
+	// Store has no Read method, so this adapter must validate the context itself.
+	if err := pkg.CheckContext(ctx); err != nil {
 		return nil, err
 	}
 	value, err := k.client.Get(ctx, k.prefix+key).Result()
@@ -197,11 +197,13 @@ func TestCommandSpecsAgreeWithRedis(t *testing.T) {
 		reply, err := s.client.Do(ctx, "COMMAND", "INFO", name).Slice()
 		wantErr(t, err, nil)
 		info, _ := reply[0].([]any)
-		isFieldExpiry := name[0] == 'h' && spec.arity <= -5 // needs Redis 7.4 or 8, whose flags differ
+		// The hash field expiry commands need Redis 7.4 or 8, and their flags vary by version.
+		isFieldExpiry := name[0] == 'h' && spec.arity <= -5
 		if info == nil && (isFieldExpiry || newer[name]) {
 			continue
 		}
-		if strings.HasSuffix(name, "rank") && info[1] == int64(3) { // Redis 7.2 adds an option
+		// Before Redis 7.2, ZRANK and ZREVRANK have no WITHSCORE option, so their arity is fixed.
+		if strings.HasSuffix(name, "rank") && info[1] == int64(3) {
 			spec.arity = 3
 		}
 		flags := fmt.Sprint(info[2])
@@ -318,7 +320,8 @@ func TestClusterKeepsMarkAndDataInOneSlot(t *testing.T) {
 	}
 	f, want := fencedstore.Fence{Resource: "b", ID: 2, Holder: "h"}, 2
 	testenv.MoveSlot(t, nodes, "3300", 0, 1, func(step string) {
-		f.ID++ // a missing floor or key for long replies must not be in the way
+		// Calls must work during the migration, even though some of the store's keys do not exist.
+		f.ID++
 		if err := errors.Join(s.Claim(ctx, f), s.Pipelined(ctx, f, func(redis.Pipeliner) error { return nil })); err != nil {
 			t.Errorf("%s: %v", step, err)
 		}
@@ -357,7 +360,8 @@ func FuzzMark(f *testing.F) {
 	})
 }
 
-// FuzzCommand shows that no words make the checks panic, and that a part fits a script.
+// FuzzCommand checks that newBatch never panics, and that no part of a split command exceeds
+// MaxArgs.
 func FuzzCommand(f *testing.F) {
 	for _, seed := range []string{"zunionstore a 9 b", "xreadgroup group g c streams a >", "bitfield k get u54 0", "lmpop -1 a b", "zadd k nx 1 a", "xack s g 1-1"} {
 		f.Add(seed, uint16(0))

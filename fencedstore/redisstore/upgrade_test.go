@@ -14,10 +14,11 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// testdata has the scripts of each release. Here they and those of today use one resource, as
-// during a rolling update. The scripts of a release never change: see docs/internals/formats.md.
+// These tests run the Lua scripts of past releases, from testdata, and the current code on the same
+// resource, as during a rolling update. See docs/internals/formats.md.
 
-// frozen is a past release. Its keys, marks and arguments are written out.
+// frozen calls the scripts of a past release. It hard-codes that release's keys and arguments, so
+// that they do not follow changes to the current code.
 type frozen struct {
 	testenv.Release
 	server *testenv.Redis
@@ -30,7 +31,8 @@ func frozenMark(f fencedstore.Fence) string {
 
 const frozenFloorKey = "fencedstore:{3560}floor"
 
-// claim returns the mark afterwards, or a list with the floor that refuses f.
+// claim runs the release's claim script. The reply is the resulting mark or, if f was forgotten, a
+// list with the highest forgotten ID.
 func (r frozen) claim(t *testing.T, f fencedstore.Fence) any {
 	t.Helper()
 	if r.Number < 3 {
@@ -39,7 +41,6 @@ func (r frozen) claim(t *testing.T, f fencedstore.Fence) any {
 	return r.server.Do(t, "EVAL", r.Text(t, "claim"), "2", "fencedstore:{r}:r", frozenFloorKey, frozenMark(f), "")
 }
 
-// wantClaim claims f, and compares the mark afterwards with that of newest.
 func (r frozen) wantClaim(t *testing.T, f, newest fencedstore.Fence) {
 	t.Helper()
 	if got := r.claim(t, f); got != frozenMark(newest) {
@@ -47,7 +48,8 @@ func (r frozen) wantClaim(t *testing.T, f, newest fencedstore.Fence) {
 	}
 }
 
-// wantIncr increments n as call seq of a lane. The reply is a list of results, or the mark that refuses f.
+// wantIncr increments the key "n" with the release's script, using seq as the idempotency number.
+// want is the list of results or, for a refusal, the stored mark.
 func (r frozen) wantIncr(t *testing.T, f fencedstore.Fence, seq int, want string) {
 	t.Helper()
 	var reply any
@@ -59,11 +61,11 @@ func (r frozen) wantIncr(t *testing.T, f fencedstore.Fence, seq int, want string
 	}
 	switch answer := reply.(type) {
 	case []any:
-		if r.Number == 3 && len(answer) > 0 { // a word comes first
+		if r.Number == 3 && len(answer) > 0 { // release 3 prefixes the results with a status
 			reply = answer[len(answer)-1]
 		}
 	case string:
-		if r.Number >= 4 { // the index of the refused fence comes first
+		if r.Number >= 4 { // later releases prefix the mark with the refused fence's index
 			want = "0:" + want
 		}
 	}
@@ -82,7 +84,7 @@ func TestReleasesShareAMark(t *testing.T) {
 			old.wantIncr(t, fence(1), 1, "[1]")
 			wantErr(t, s.Claim(ctx, fence(1)), nil)
 			wantErr(t, incr(ctx, s, fence(1), "n"), nil)
-			old.wantIncr(t, fence(1), 1, "[1]") // a retry still finds its receipt
+			old.wantIncr(t, fence(1), 1, "[1]") // a retry still gets its saved reply
 
 			old.wantClaim(t, fence(2), fence(2))
 			wantErr(t, s.Claim(ctx, fence(1)), fencedstore.ErrStale)
@@ -97,7 +99,8 @@ func TestReleasesShareAMark(t *testing.T) {
 	}
 }
 
-// This is the documented limit of Forget: 0.2.0 does not read the floor.
+// This shows a documented limitation of Forget: release 0.2.0 accepts the claim of a forgotten
+// fence.
 func TestReleasesAfterForget(t *testing.T) {
 	t.Parallel()
 	for _, r := range testenv.Releases(t, "testdata") {
@@ -110,23 +113,25 @@ func TestReleasesAfterForget(t *testing.T) {
 		forgotten, next := fence(hoursAgo(3)), fence(hoursAgo(0))
 		old.wantClaim(t, forgotten, forgotten)
 		old.wantIncr(t, forgotten, 1, "[1]")
-		wantForgotten(t, s, nil, 1) // the mark has no time, so its ID counts
+		wantForgotten(t, s, nil, 1) // the old release stores no claim time, so the ID gives the age
 		old.wantIncr(t, forgotten, 2, "")
 		wantErr(t, s.Claim(ctx, forgotten), fencedstore.ErrStale)
 
-		old.wantClaim(t, forgotten, forgotten) // the limit
+		// The limitation: the old release accepts the forgotten fence again.
+		old.wantClaim(t, forgotten, forgotten)
 		old.wantIncr(t, forgotten, 3, "[2]")
 
 		wantErr(t, s.Claim(ctx, next), nil)
 		old.wantIncr(t, forgotten, 4, frozenMark(next))
 		backdate(t, s)
 		newest := fence(next.ID + 1)
-		old.wantClaim(t, newest, newest) // must not inherit the time of the last claim
+		old.wantClaim(t, newest, newest) // must not inherit the previous claim's backdated time
 		wantForgotten(t, s, nil, 0)
 	}
 }
 
-// shareFloor lets today's code and r each forget a mark of the other.
+// shareFloor checks that the current code and release r each refuse a fence that the other has
+// forgotten.
 func shareFloor(t *testing.T, r testenv.Release) {
 	t.Helper()
 	server, ctx := testenv.NewRedis(t), t.Context()

@@ -23,7 +23,7 @@ func FuzzSplitFences(f *testing.F) {
 	for _, n := range []uint16{0, 90, 91, 999} {
 		f.Add(n, uint16(36))
 	}
-	f.Add(uint16(99), uint16(29)) // just below the limit of one value
+	f.Add(uint16(99), uint16(29)) // these fences just fit into one header line
 	f.Add(uint16(99), uint16(512))
 	f.Fuzz(func(t *testing.T, n, nameLength uint16) {
 		set := newSet(int(n%1000)+1, int(nameLength%(fencedstore.MaxResource+1)))

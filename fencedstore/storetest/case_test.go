@@ -106,7 +106,8 @@ func TestACaseThatHangsIsReported(t *testing.T) {
 	}
 }
 
-// A program with an Env of its own runs Cases, and may take a skip for a failure.
+// Cases must return no case that skips itself for lack of a Harness, because a program that runs
+// them with its own Env may treat a skip as a failure.
 func TestCasesHasNoneThatNeedsAHarness(t *testing.T) {
 	t.Parallel()
 	for _, c := range storetest.Cases() {
@@ -119,7 +120,8 @@ func TestCasesHasNoneThatNeedsAHarness(t *testing.T) {
 	}
 }
 
-// The case times writes to choose its deadlines. On a busy machine some take far longer than the others.
+// The conformance case chooses its deadlines by timing some writes. It must catch the faulty store
+// even if the first writes are very slow, as on a busy machine.
 func TestSlowWritesDoNotHideAnEffectAfterTheContext(t *testing.T) {
 	t.Parallel()
 	for slow := range int64(6) {

@@ -5,13 +5,13 @@ import (
 	"testing"
 )
 
-// Watch is runWithTimeout, with timeouts that a test can wait for.
+// Watch exports runWithTimeout, so that tests can pass short timeouts.
 var Watch = runWithTimeout
 
-// AllCases returns the cases of Run.
+// AllCases returns every case that Run runs, including the optional ones.
 func AllCases() []Case { return slices.Concat(Cases(), optionalCases()) }
 
-// EnvOf returns the Env that Run makes of h.
+// EnvOf returns the Env that Run builds from h.
 func EnvOf(tb testing.TB, h Harness) Env {
 	tb.Helper()
 	return harnessEnv{tb, h}

@@ -131,7 +131,8 @@ func handleMutants() []mutant {
 	}
 }
 
-// endsAfterTheEffect makes a write that takes a while, cannot be stopped, and then returns the context's error.
+// endsAfterTheEffect wraps write with a bug: if ctx ends during the call, the write is still
+// applied, but returns the context's error.
 func endsAfterTheEffect(write writeFunc) writeFunc {
 	return func(ctx context.Context, f fence, key string, value []byte) error {
 		if err := ready(ctx, f); err != nil {

@@ -87,7 +87,7 @@ func markMutants() []mutant {
 	}
 }
 
-// perKey keeps, with each key, the newest fence that wrote it.
+// perKey returns a mutant that tracks the newest fence per key instead of per resource.
 func perKey() mutant {
 	return mutant{name: "a mark for each key", fails: []string{"mark-per-resource", "write-lower-is-stale"}, wrong: func(s *toy) {
 		newest := map[string]fence{}

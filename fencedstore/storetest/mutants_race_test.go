@@ -60,7 +60,8 @@ func raceMutants() []mutant {
 	}
 }
 
-// sometimesInSteps makes a mutant that checks and then writes where in says so.
+// sometimesInSteps returns a mutant whose fence check and write are not atomic, but only for the
+// writes that the predicate selects.
 func sometimesInSteps(name string, in func(s *toy, key string, value []byte) bool) mutant {
 	return mutant{name: name, fails: []string{"claim-drains-new-keys"}, wrong: func(s *toy) {
 		write, steps := s.write, checkThenWrite(s, new(sync.Mutex))
@@ -73,8 +74,8 @@ func sometimesInSteps(name string, in func(s *toy, key string, value []byte) boo
 	}}
 }
 
-// checkThenWrite has a lock around both, but one of this handle only: other
-// handles' claims pass between check and write.
+// checkThenWrite returns a write that is atomic only under a per-handle mutex. A claim through
+// another handle can come between the fence check and the write.
 func checkThenWrite(s *toy, handle *sync.Mutex) writeFunc {
 	return func(ctx context.Context, f fence, key string, value []byte) error {
 		if err := ready(ctx, f); err != nil {

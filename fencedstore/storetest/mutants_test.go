@@ -9,38 +9,38 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
-// mutant is a store with one mistake, and the cases that must fail on it.
+// mutant describes a store with one deliberate bug, and the conformance cases that must catch it.
 type mutant struct {
 	name   string
 	fails  []string
-	timed  bool                    // it shows only if timers fire on time, so it runs on a fake clock
-	wrong  func(s *toy)            // spoils a handle
-	reopen func(old *state) *state // nil: the same state
+	timed  bool                    // the bug depends on exact timing, so use a fake clock
+	wrong  func(s *toy)            // injects the bug into a correct store
+	reopen func(old *state) *state // state after Reopen; nil keeps it
 	lose   func(op string, f fencedstore.Fence, answer error) error
 
-	rejected func(f fence) error            // the answer of a read-only backend
+	rejected func(f fence) error            // the result of a write to a read-only backend
 	resends  bool                           // an interrupted write is sent again
-	forget   func(st *state) int64          // nil: state.forget
-	check    func(unsafe bool) (found bool) // nil: finds what is unsafe
+	forget   func(st *state) int64          // replaces state.forget, if not nil
+	check    func(unsafe bool) (found bool) // replaces the correct Check, if not nil
 }
 
 type fence = fencedstore.Fence
 
-// claimed makes a mutant whose Claim is wrong.
+// claimed returns a mutant with fn as its faulty Claim.
 func claimed(name string, fn func(st *state, f fence) error, fails ...string) mutant {
 	return mutant{name: name, fails: fails, wrong: func(s *toy) {
 		s.claim = s.claims(func(f fence) error { return fn(s.state, f) })
 	}}
 }
 
-// written makes a mutant whose Write is wrong.
+// written returns a mutant with fn as its faulty Write.
 func written(name string, fn func(st *state, f fence, key string, value []byte) error, fails ...string) mutant {
 	return mutant{name: name, fails: fails, wrong: func(s *toy) {
 		s.write = s.writes(func(f fence, key string, value []byte) error { return fn(s.state, f, key, value) })
 	}}
 }
 
-// confused makes a mutant that takes one fence for another.
+// confused returns a mutant that alters every fence with change before using it.
 func confused(name string, change func(f fence) fence, fails ...string) mutant {
 	return mutant{name: name, fails: fails, wrong: func(s *toy) {
 		claim, write := s.claim, s.write
@@ -51,7 +51,7 @@ func confused(name string, change func(f fence) fence, fails ...string) mutant {
 	}}
 }
 
-// answers makes a mutant that does right and says something else.
+// answers returns a mutant that claims and writes correctly, but alters the returned error.
 func answers(name string, change func(err error) error, fails ...string) mutant {
 	return mutant{name: name, fails: fails, wrong: func(s *toy) {
 		claim, write := s.claim, s.write
@@ -62,7 +62,7 @@ func answers(name string, change func(err error) error, fails ...string) mutant 
 	}}
 }
 
-// pause is a window between a check and what depends on it.
+// pause sleeps briefly, to widen a mutant's race window.
 func pause() { <-time.After(rand.N(500 * time.Microsecond)) }
 
 func mutants() []mutant {

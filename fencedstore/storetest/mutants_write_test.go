@@ -9,7 +9,7 @@ import (
 )
 
 func writeMutants() []mutant {
-	// unless makes a write whose refusal is overruled.
+	// unless returns a write that ignores one kind of refusal, calls the hook, and writes anyway.
 	unless := func(overruled error, then func(st *state, f fence)) func(st *state, f fence, key string, value []byte) error {
 		return func(st *state, f fence, key string, value []byte) error {
 			if err := st.guard(f); errors.Is(err, overruled) {
@@ -57,7 +57,7 @@ func writeMutants() []mutant {
 	}
 }
 
-// onceOnly compares with < where <= is meant: it has seen the fence before.
+// onceOnly returns a mutant with an off-by-one comparison, which accepts only one write per fence.
 func onceOnly() mutant {
 	return mutant{name: "< for <=: one write for each fence", fails: []string{"write-again"}, wrong: func(s *toy) {
 		seen := map[fence]bool{}
@@ -75,7 +75,7 @@ func onceOnly() mutant {
 	}}
 }
 
-// stubborn refuses a fence twice and then takes it for a network problem.
+// stubborn returns a mutant that refuses a fence three times, and then accepts it.
 func stubborn() mutant {
 	return mutant{name: "lets the fourth attempt through", fails: []string{"any-sequence"}, wrong: func(s *toy) {
 		refusals := map[fence]int{}
@@ -91,7 +91,7 @@ func stubborn() mutant {
 }
 
 func valueMutants() []mutant {
-	// keeps makes a mutant that keeps something else than it was given.
+	// keeps returns a mutant that stores values incorrectly, through change.
 	keeps := func(name string, change func(st *state, key string, value []byte), fails ...string) mutant {
 		return written(name, func(st *state, f fence, key string, value []byte) error {
 			if err := st.guard(f); err != nil {

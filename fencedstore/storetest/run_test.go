@@ -11,7 +11,6 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// harness makes the stores of e.
 func harness(e env) storetest.Harness {
 	return storetest.Harness{
 		New: func(testing.TB) fencedstore.Store { return e.New() },
@@ -37,8 +36,8 @@ func TestRunPassesACorrectStore(t *testing.T) {
 	storetest.Run(t, harness(env{}))
 }
 
-// children are runs that TestChild makes in a process of its own, where they
-// may fail.
+// children are the scenarios of TestChild. Each runs in a subprocess, because some are meant to
+// fail.
 var children = []struct {
 	name    string
 	harness func() storetest.Harness

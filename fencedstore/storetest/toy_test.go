@@ -9,12 +9,12 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/storetest"
 )
 
-// state is what the handles of a toy store share. Its methods want mu held.
+// state is the data that all handles of a toy store share. Callers of its methods must hold mu.
 type state struct {
 	mu     sync.Mutex
 	marks  map[string]fencedstore.Fence
 	values map[string][]byte
-	floor  int64 // the highest forgotten ID
+	floor  int64 // the highest fence ID that forget has removed
 }
 
 func newState() *state {
@@ -90,7 +90,7 @@ type (
 	readFunc  = func(ctx context.Context, key string) ([]byte, error)
 )
 
-// toy is a store in three parts. A mutant replaces one.
+// toy is an in-memory store whose operations are fields, so that a mutant can replace them.
 type toy struct {
 	*state
 	claim claimFunc
@@ -106,7 +106,7 @@ func (s *toy) Write(ctx context.Context, f fencedstore.Fence, key string, value 
 
 func (s *toy) Read(ctx context.Context, key string) ([]byte, error) { return s.read(ctx, key) }
 
-// correct returns a handle that keeps the contract.
+// correct returns a toy store without bugs.
 func correct(st *state) *toy {
 	return &toy{
 		state: st,
@@ -129,7 +129,7 @@ func correct(st *state) *toy {
 	}
 }
 
-// claims returns fn with what comes before: context, validation and lock.
+// claims wraps fn in a claimFunc that checks the context and the fence, and holds st.mu.
 func (st *state) claims(fn func(f fencedstore.Fence) error) claimFunc {
 	return func(ctx context.Context, f fencedstore.Fence) error {
 		if err := ready(ctx, f); err != nil {
@@ -166,7 +166,7 @@ func ready(ctx context.Context, f fencedstore.Fence) error {
 	return f.Validate()
 }
 
-// lossy answers the first Write or Claim with what lose makes of its answer.
+// lossy simulates a lost reply: it passes the result of its first Write or Claim through lose.
 type lossy struct {
 	fencedstore.Store
 	once sync.Once
@@ -189,7 +189,7 @@ func unknown(op string, f fencedstore.Fence, _ error) error {
 	return &fencedstore.UnknownOutcomeError{Op: op, Fence: f}
 }
 
-// env makes the stores of one mutant.
+// env is a storetest.Env whose stores have the bug of mutant m.
 type env struct{ m mutant }
 
 var _ storetest.Env = env{}

@@ -12,7 +12,7 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// pool has one connection, which is its name.
+// pool is a mock pool of size one. Acquire returns the pool's name in place of a connection.
 type pool struct {
 	name        string
 	inUse       chan struct{}

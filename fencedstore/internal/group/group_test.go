@@ -14,7 +14,7 @@ import (
 
 type queue = group.Queue[int, []int]
 
-// echo gives every caller the items of its group.
+// echo returns a queue whose result for each caller is the list of all items in its group.
 func echo() *queue {
 	return &queue{MaxSize: 3, MaxDelay: time.Second, Send: func(_ context.Context, seal func() []int) []int { return seal() }}
 }
@@ -25,7 +25,7 @@ type call struct {
 	err    error
 }
 
-// start returns once the call has blocked or ended.
+// start calls q.Do in a goroutine, and returns once that call has blocked or finished.
 func start(ctx context.Context, q *queue, item int) <-chan call {
 	done := make(chan call, 1)
 	go func() {

@@ -11,7 +11,6 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// numberRows has a different number in each value.
 type numberRows struct{ width, left int }
 
 func (r *numberRows) Columns() []string { return make([]string, r.width) }
@@ -56,7 +55,7 @@ func TestBufferedRowsAreThoseOfTheDriver(t *testing.T) {
 	}
 }
 
-// The limit counts 24 bytes for such a row.
+// The buffer's size limit counts 24 bytes for a row with one int64. Real memory use must be close.
 func TestBufferOfIDsAllocatesAboutWhatTheLimitCounts(t *testing.T) {
 	for _, count := range []int{100_000, 1_000_000} {
 		allocated := testenv.Allocated(func() { readAhead(t, numberRows{width: 1, left: count}, 1<<30) })

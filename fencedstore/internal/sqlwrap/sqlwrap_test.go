@@ -15,8 +15,8 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/internal/txguard"
 )
 
-// server is a driver that records statements. Like MySQL, it ends a transaction after a deadlock,
-// and then commits every statement by itself.
+// server is a mock driver that records statements. Like MySQL, it ends the transaction after a
+// deadlock, and autocommits later statements.
 type server struct {
 	driver.Conn
 	log  []string
@@ -48,7 +48,7 @@ func (s *server) ExecContext(_ context.Context, query string, _ []driver.NamedVa
 	return driver.RowsAffected(1), err
 }
 
-// QueryContext returns as many rows of a MiB as its argument says.
+// QueryContext returns args[0] rows of 1 MiB each.
 func (s *server) QueryContext(_ context.Context, query string, args []driver.NamedValue) (driver.Rows, error) {
 	s.log = append(s.log, query)
 	n, _ := args[0].Value.(int64)
@@ -72,7 +72,8 @@ func (r *rows) Next(dest []driver.Value) error {
 	return nil
 }
 
-// dialect probes after every error, and has to release a tag after each guarded transaction.
+// dialect is a mock SQL dialect. In a guarded transaction, it sends "probe" after every error, and
+// "untag" at the end.
 type dialect struct{ conn *sqlwrap.Conn }
 
 func (dialect) NewSession(_ context.Context, conn *sqlwrap.Conn) (sqlwrap.Session, error) {
@@ -274,7 +275,7 @@ func TestLargeResultOutsideATransaction(t *testing.T) {
 		query string
 		mib   int
 		err   error
-		sent  string // before the first row
+		sent  string // the statements sent by the time QueryContext returns
 	}{
 		{"read", 15, nil, "begin, guard a, read, commit, untag"},
 		{"read", 17, nil, "begin, guard a, read"},

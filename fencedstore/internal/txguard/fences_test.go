@@ -8,7 +8,8 @@ import (
 	"github.com/fenced-go/fenced/internal/bridge"
 )
 
-// It is not parallel, because another test's claims by hand make every lock doubtful for a moment.
+// The test is not parallel, because another test overflows the global claimsByHand set, which would
+// change the result of Beside.
 func TestBesideLeavesOutOnlyAnUnrelatedLock(t *testing.T) {
 	unrelated := fencedstore.Fence{Resource: "unrelated", ID: 1, Holder: "h"}
 	unknown := fencedstore.Fence{Resource: "unknown", ID: 1, Holder: "h"}
