@@ -17,19 +17,20 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// This module must not require testcontainers-go. So if a local server is missing, TestMain builds
-// the same tests in the module test, and runs that binary. test/containers/overlay.json then
-// replaces this file by one that imports testcontainers-go.
+// This module must not depend on testcontainers-go. So if a server is not installed locally,
+// TestMain rebuilds these tests in the nested module test/, and runs that binary. In that build,
+// test/containers/overlay.json replaces this file with one that imports testcontainers-go.
 
-// runOnContainers exits if the tests have run on containers. Otherwise it returns, and the tests that
-// lack a server say why there is no container.
+// runOnContainers runs the tests on containers if a server is not installed locally, and then
+// exits. If that is impossible it returns, and the tests that need the server report why.
 func runOnContainers() {
 	lacking := testenv.Lacking()
 	if len(lacking) == 0 || !testenv.Allowed("docker") {
 		return
 	}
 	flag.Parse()
-	_ = flag.Set("test.testlogfile", "") // without this log, go test does not cache a result that depends on Docker
+	// Turn off the test log, so that "go test" does not cache a result that depends on Docker.
+	_ = flag.Set("test.testlogfile", "")
 
 	code, err := buildAndRun(context.Background(), lacking)
 	if err == nil {
@@ -42,7 +43,7 @@ func runOnContainers() {
 	testenv.Register(noContainers{fmt.Errorf("%w: %w", testenv.ErrUnavailable, err)})
 }
 
-// buildAndRun returns the exit code of the tests. An error says what is missing.
+// buildAndRun builds the tests with container support, runs them, and returns their exit code.
 func buildAndRun(ctx context.Context, services []string) (code int, _ error) {
 	if _, err := os.Stat("test/go.mod"); err != nil {
 		return 0, errors.New("testcontainers-go is in the module test, which only a clone of the repository has")
@@ -90,7 +91,9 @@ func build(ctx context.Context, binary string) error {
 func getImage(ctx context.Context, service string) error {
 	has := func(image string) bool { return run(ctx, time.Minute, "docker", "image", "inspect", image) == nil }
 	image := testenv.Image(service, has)
-	if image == testenv.BuiltImage(service) { // a machine with built images may have no registry for Ryuk
+	// A machine with locally built images may have no registry from which to pull Ryuk, the cleanup
+	// container of testcontainers.
+	if image == testenv.BuiltImage(service) {
 		_ = os.Setenv("TESTCONTAINERS_RYUK_DISABLED", cmp.Or(os.Getenv("TESTCONTAINERS_RYUK_DISABLED"), "true"))
 	}
 	if has(image) {
@@ -111,7 +114,7 @@ func run(ctx context.Context, within time.Duration, program string, args ...stri
 	ctx, cancel := context.WithTimeout(ctx, within)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, program, args...)
-	cmd.Env = append(os.Environ(), "GOWORK=off") // a user's workspace lacks the module test
+	cmd.Env = append(os.Environ(), "GOWORK=off") // a user's go.work would not list test/
 	cmd.WaitDelay = time.Second
 	output, err := cmd.CombinedOutput()
 	output = bytes.TrimSpace(output)
@@ -121,7 +124,7 @@ func run(ctx context.Context, within time.Duration, program string, args ...stri
 	return fmt.Errorf("%w: %s", err, output[bytes.LastIndexByte(output, '\n')+1:])
 }
 
-// noContainers is a provider that only says why it cannot serve.
+// noContainers is a server provider that always fails, with the reason why Docker is unusable.
 type noContainers struct{ why error }
 
 func (noContainers) Name() string                                { return "docker" }

@@ -52,7 +52,7 @@ func newOutbox(t *testing.T) outbox {
 	return o
 }
 
-// submit counts, and commits that together with the ticket.
+// submit increments the counter, and inserts a ticket into the outbox in the same transaction.
 func (o outbox) submit(ctx context.Context, beforeCommit func()) error {
 	return o.locker.Do(ctx, "order", nil, func(ctx context.Context, _ fencedstore.Fence) error {
 		tx, err := o.sql.BeginTx(ctx, nil)
@@ -93,7 +93,8 @@ func TestTicketIsCommittedWithTheSendersTransaction(t *testing.T) {
 		t.Fatalf("got %v and a count of %d, want 11", err, o.count(t))
 	}
 
-	// The commit succeeds unseen. The ticket is discarded, and the receiver acquires instead.
+	// The commit succeeds, but its reply is lost. The sender discards the ticket, so the receiver
+	// must acquire the lock normally.
 	if err := o.submit(ctx, func() { o.proxy.LoseReply("commit") }); !errors.Is(err, fencedstore.ErrUnknownOutcome) {
 		t.Errorf("got %v, want ErrUnknownOutcome", err)
 	}
@@ -174,7 +175,7 @@ func TestTicketIsAnSQLArgumentAndResult(t *testing.T) {
 				"pgx":          func() pgx.Row { return conn.QueryRow(ctx, query, arg) },
 				"database/sql": func() pgx.Row { return o.sql.QueryRowContext(ctx, query, arg) },
 			}
-			if arg != (message{want}) { // which needs the parameter's type
+			if arg != (message{want}) { // the simple protocol cannot encode a struct as JSON
 				rows["simple protocol"] = func() pgx.Row { return conn.QueryRow(ctx, query, pgx.QueryExecModeSimpleProtocol, arg) }
 			}
 			for client, row := range rows {

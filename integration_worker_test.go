@@ -151,10 +151,10 @@ type holder struct {
 	batches       int // the number of opIncrement requests so far
 
 	lock *fencedlock.Lock
-	ctx  context.Context // of the lock
+	ctx  context.Context // from lock.Context
 
 	mu       sync.Mutex
-	leaseEnd time.Time // of the lease in Redis, as far as is known
+	leaseEnd time.Time // the latest known end of the lease in Redis
 }
 
 // recordLease records a lease that began at the given time, unless a later lease is known.
