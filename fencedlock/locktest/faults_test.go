@@ -195,8 +195,8 @@ func TestDelayEndsWithTheContext(t *testing.T) {
 	}
 }
 
-// TestEachActOfALockerHasItsName fails when the scripts of a Locker change
-// their shape and Faults no longer knows them.
+// Faults.Only must recognize the Locker's acquire, renew and release commands. This test fails if a
+// change to the Lua scripts breaks that.
 func TestEachActOfALockerHasItsName(t *testing.T) {
 	t.Parallel()
 	acts := map[string]func(l *fencedlock.Locker, k *fencedlock.Lock) error{

@@ -19,7 +19,7 @@ import (
 
 const resource = "invoices"
 
-// names include the bytes that keys escape.
+// names are resource names, including some that need escaping in a Redis key.
 var names = []string{resource, "a{b}c", "100%", "{", "a:lock", "x y\n\x00\xff", strings.Repeat("r", fencedstore.MaxResource)}
 
 func acquire(tb testing.TB, l *fencedlock.Locker, resource string) *fencedlock.Lock {
@@ -31,7 +31,7 @@ func acquire(tb testing.TB, l *fencedlock.Locker, resource string) *fencedlock.L
 	return k
 }
 
-// eventually polls for ten seconds.
+// eventually polls ok, and fails the test if it is still false after ten seconds.
 func eventually(tb testing.TB, what string, ok func() bool) {
 	tb.Helper()
 	ctx, cancel := context.WithTimeout(tb.Context(), 10*time.Second)
@@ -47,7 +47,7 @@ func eventually(tb testing.TB, what string, ok func() bool) {
 	}
 }
 
-// receive waits for ten seconds.
+// receive waits for a value, and fails the test after ten seconds.
 func receive[T any](tb testing.TB, what string, from <-chan T) {
 	tb.Helper()
 	ctx, cancel := context.WithTimeout(tb.Context(), 10*time.Second)
@@ -241,7 +241,8 @@ func TestServerWorksWithOnlyFIPSAlgorithms(t *testing.T) {
 	}
 }
 
-// The clock of a bubble stands still while code runs, as that of Windows does between its ticks.
+// Inside a synctest bubble, the clock stands still while code runs. That simulates a coarse clock,
+// as on Windows.
 func TestFencesRiseAfterWipeOnACoarseClock(t *testing.T) {
 	t.Parallel()
 	s := locktest.Start(t) // outside the bubble, whose clock the server's connections would block

@@ -9,8 +9,8 @@ import (
 	"github.com/fenced-go/fenced/fencedlock/locktest"
 )
 
-// holderWithLocalWaiter returns a lock that came from the queue, and so has fences in
-// reserve, and the result of an Acquire of the same Locker that waits for the lock.
+// holderWithLocalWaiter queues two waiters on one Locker, and lets the first acquire. It returns
+// the Locker, the first waiter's lock, and a channel for the second waiter's lock.
 func holderWithLocalWaiter(t *testing.T, s *locktest.Server) (*fencedlock.Locker, *fencedlock.Lock, <-chan *fencedlock.Lock) {
 	t.Helper()
 	first := acquire(t, s.Locker(t, nil), resource)

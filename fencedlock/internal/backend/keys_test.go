@@ -35,7 +35,8 @@ func TestKeysNeverCollide(t *testing.T) {
 	}
 }
 
-// Names of keys come from SCAN, and from whoever may write them.
+// ResourceOf parses keys that SCAN returns. Any Redis client can create those, so the input is
+// arbitrary.
 func FuzzResourceOf(f *testing.F) {
 	for _, s := range []string{"r", "{", "}", "%7B", "a}b{c", "%", "}:lock", "é", "\xff"} {
 		f.Add(s)

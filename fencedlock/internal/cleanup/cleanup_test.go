@@ -25,7 +25,7 @@ func releaseAndWait(r *Releaser, o Orphan) bool {
 	return receipt.Wait(Grace, nil) == nil
 }
 
-// orphanOn locks resource in m.
+// orphanOn locks resource in m, and returns that lock as an Orphan.
 func orphanOn(t *testing.T, m *backendtest.Memory, resource string) Orphan {
 	t.Helper()
 	c := &backendtest.Call{Op: backendtest.Acquire, Keys: backendtest.Keys(resource), Holder: "h", TTL: time.Minute, Proposal: 1}
@@ -33,7 +33,8 @@ func orphanOn(t *testing.T, m *backendtest.Memory, resource string) Orphan {
 	return Orphan{Resource: resource, Request: backend.ReleaseRequest{LockRef: c.Ref(), TTL: c.TTL}}
 }
 
-// The frozen node has more orphans than fit into one batch.
+// A frozen node has more orphaned locks to release than fit into one batch. That backlog must not
+// delay a release on a healthy node.
 func TestOrphansAtOtherNodesAreGivenBackBesideAFrozenOne(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

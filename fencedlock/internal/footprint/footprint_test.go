@@ -35,7 +35,8 @@ func TestWhatAHolderLeavesBehind(t *testing.T) {
 	}
 }
 
-// A missing entry of the table would mean Nothing, and so leave a lock behind.
+// A missing entry in the transitions table would yield the zero state, Nothing. A failed acquire
+// would then skip its cleanup, and leave a lock in Redis.
 func TestOnlyProofForgetsALock(t *testing.T) {
 	t.Parallel()
 	for from := range State(len(transitions)) {

@@ -12,10 +12,9 @@ import (
 	"github.com/fenced-go/fenced/fencedlock/internal/backendtest"
 )
 
-// TestOverloadRenewsWhoIsClosestToItsEnd wants far more renewals than fit: of ten
-// thousand locks each is to be renewed twice a second, and there is time for one
-// renewal in three seconds and a half. It counts goroutines, so no other test runs
-// beside it.
+// 10,000 leases are due for renewal twice a second, but the backend can renew each only every 3.5
+// s. The scheduler must renew the most urgent first, so that none expires. Not parallel, because it
+// counts goroutines.
 func TestOverloadRenewsWhoIsClosestToItsEnd(t *testing.T) {
 	t.Run("one server", func(t *testing.T) { overload(t, "") })
 	t.Run("of several", func(t *testing.T) { overload(t, "one") })
@@ -56,7 +55,8 @@ func overload(t *testing.T, server string) {
 	})
 }
 
-// Beside a full pool, each renewal takes the command timeout, and then the time for a new connection.
+// Every renewal takes 1.5 times the command timeout, as when the connection pool is full and a new
+// connection must be dialed. No lease may come close to expiry.
 func TestSlowServerOfSeveralLosesNoLease(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -85,7 +85,6 @@ func TestSlowServerOfSeveralLosesNoLease(t *testing.T) {
 	})
 }
 
-// TestWaitForASenderEndsWithTheLease has locks wait for a sender that never comes.
 func TestWaitForASenderEndsWithTheLease(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -136,8 +135,8 @@ func TestSchedulerEndsByItselfAndStartsAgain(t *testing.T) {
 	})
 }
 
-// Setting a timer to an earlier time wakes a thread, which costs more than the
-// rest of a hand-off.
+// Moving the scheduler's timer earlier wakes an OS thread, which costs more than passing a lock to
+// the next waiter. So briefly held locks must rarely move the timer.
 func TestShortTenuresDoNotHurryTheScheduler(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -7,8 +7,8 @@ import (
 	"github.com/fenced-go/fenced/fencedlock/internal/clock"
 )
 
-// Figures, not the function that makes them: without the margin a holder whose
-// clock is slow believes in a lock that Redis has given to another.
+// A lease must end locally before it ends in Redis, even if the local clock runs slow. The expected
+// times are literals, so that the test fails if Margin shrinks.
 func TestLeaseEndsEarlierHereThanInARedisWhoseClockIsFast(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct{ ttl, ends time.Duration }{

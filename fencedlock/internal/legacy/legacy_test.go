@@ -10,7 +10,7 @@ import (
 	"github.com/fenced-go/fenced/fencedlock/internal/clock"
 )
 
-// eagerBackend renews every lock, and says so before it returns, as a quorum does.
+// eagerBackend renews every lock. Like a quorum, it calls OnRenewed before Renew returns.
 type eagerBackend struct{ backend.Backend }
 
 func (eagerBackend) Renew(_ context.Context, reqs []backend.RenewRequest) (results []backend.Result[backend.Status]) {

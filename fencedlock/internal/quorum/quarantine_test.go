@@ -35,8 +35,8 @@ func TestQuarantineTellsRestartsWhateverTheServersClockSays(t *testing.T) {
 		if votes(old) || votes(fresh) {
 			t.Error("a server that has just restarted votes")
 		}
-		f.ClockAhead = time.Hour // its clock is set after it has started
-		f.Reconnect()            // and a connection is made
+		f.ClockAhead = time.Hour // the clock jumps, which inflates the uptime
+		f.Reconnect()            // the client reads the uptime again
 		if votes(old) {
 			t.Error("a clock that was set lets a server vote that was known before")
 		}

@@ -29,8 +29,8 @@ func withdrawAtFirst(q *Quorum, c *backendtest.Call, upTo int64, recheck bool) {
 	q.nodes[0].withdrawer.start()
 }
 
-// What is to be looked at again in a second, since an answer was lost, holds up nothing
-// else: others may need the node's vote to get a free lock at all.
+// One withdrawal of a vote is scheduled to be repeated in a second. That must not delay a second
+// withdrawal, because other callers may need this node's vote.
 func TestVoteIsTakenBackAtOnceWhateverElseIsToBe(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -58,7 +58,7 @@ func TestASecondLookIsNotForgottenForALaterWithdrawal(t *testing.T) {
 			withdrawAtFirst(q, &c, c.LastID, unsure)
 			<-time.After(backend.RecheckAfter / 10)
 		}
-		nodes[0].Do(t.Context(), &c) // what the first was unsure about
+		nodes[0].Do(t.Context(), &c) // the proposal arrives after both withdrawals
 		if c.Reply.Status != backend.Granted {
 			t.Fatalf("the proposal was answered by %v", c.Reply)
 		}
@@ -69,11 +69,11 @@ func TestASecondLookIsNotForgottenForALaterWithdrawal(t *testing.T) {
 	})
 }
 
-// TestOneFrozenNodeFailsNoCall whose answer needs what every node says: the time of a node
-// is over before that of the call.
+// Inspect waits for every node. The request to a frozen node must time out before the whole call
+// does, so that the other replies are returned.
 func TestOneFrozenNodeFailsNoCall(t *testing.T) {
 	t.Parallel()
-	for range 20 { // it was a matter of chance
+	for range 20 { // repeat, because the two timeouts could race
 		synctest.Test(t, func(t *testing.T) {
 			q, nodes := newTestQuorum(t)
 			nodes[0].Fault(func(ctx context.Context, _ *backendtest.Call) error { return backendtest.Hang(ctx) })
@@ -85,7 +85,8 @@ func TestOneFrozenNodeFailsNoCall(t *testing.T) {
 	}
 }
 
-// Inspect must not count the votes of two callers for one holder.
+// Two callers have one vote each for the same fence ID. Inspect must not add these votes up to a
+// majority.
 func TestEqualProposalsAreNotOneHolder(t *testing.T) {
 	t.Parallel()
 	nodes := make([]backend.NodeSnapshot, 2)

@@ -27,7 +27,7 @@ func TestEachNameIsAllowedOnceADay(t *testing.T) {
 	}
 }
 
-// letters spells i without a digit.
+// letters encodes i with letters instead of digits.
 func letters(i int) string {
 	text := []byte(fmt.Sprint(i))
 	for j := range text {

@@ -42,7 +42,7 @@ func sharing(t *testing.T, srv *testenv.Redis) (*Node, *trips) {
 	return answering(t, rdb), hook
 }
 
-// answering returns a backend that knows that its Redis answers.
+// answering returns a Node that has already had a successful reply from Redis.
 func answering(t *testing.T, rdb redis.UniversalClient) *Node {
 	t.Helper()
 	b := New(rdb, backendtest.Timeouts, Durability{})
@@ -62,7 +62,7 @@ func TestManyCallersShareRoundTrips(t *testing.T) {
 	t.Parallel()
 	srv := testenv.NewRedis(t)
 	b, n := sharing(t, srv)
-	srv.Do(t, "SCRIPT", "FLUSH") // each finds that its script is missing
+	srv.Do(t, "SCRIPT", "FLUSH") // the batched commands must recover from NOSCRIPT
 	var wg sync.WaitGroup
 	for i := range 500 {
 		wg.Go(func() {
@@ -91,8 +91,8 @@ func TestManyCallersShareRoundTrips(t *testing.T) {
 	}
 }
 
-// TestDeadlineOfOneDoesNotFailOthers has callers with all kinds of patience meet
-// a server that stops for a while.
+// Redis stalls while commands wait to be batched. Some callers time out or cancel, and the other
+// commands must still succeed.
 func TestDeadlineOfOneDoesNotFailOthers(t *testing.T) {
 	t.Parallel()
 	srv := testenv.NewRedis(t)
@@ -128,7 +128,8 @@ func TestDeadlineOfOneDoesNotFailOthers(t *testing.T) {
 		})
 	}
 	awaitQueue(60 - maxInFlight)
-	// The impatient caller comes last: after a timeout, commands bypass the stuck slots.
+	// Send the command with the short deadline last. After a timeout, new commands bypass the
+	// batcher's queue.
 	impatient := acquireCall(100)
 	impatient.Send(deadline.Within(t.Context(), 50*time.Millisecond), &Voter{Node: b})
 	left <- impatient.Err
@@ -146,23 +147,23 @@ func TestDeadlineOfOneDoesNotFailOthers(t *testing.T) {
 	}
 }
 
-// TestSenderWhoseTimeIsOverLeavesNoSignalBehind has callers become leaders in the
-// instant in which their time is over: whoever reuses the pending would take a signal
-// that is left for an answer.
+// A caller is chosen to send a batch just as its deadline expires. It must drain its ready channel,
+// or the next user of the pooled pendingCommand would mistake the signal for a reply.
 func TestSenderWhoseTimeIsOverLeavesNoSignalBehind(t *testing.T) {
 	t.Parallel()
-	for range 100 { // either may be noticed first
+	for range 100 { // select picks the signal or the timer at random
 		r := new(batcher).newPending()
 		m := &batcher{inFlight: 1, waiting: []*pendingCommand{r}}
 		m.releasePermit()
-		err := m.wait(t.Context(), r) // its time has been over for long
+		err := m.wait(t.Context(), r) // r's deadline is already past
 		if err != nil || r.batch == nil || len(r.ready) > 0 {
 			t.Fatalf("%v, batch %v, %d signals left", err, r.batch, len(r.ready))
 		}
 	}
 }
 
-// TestSlotsComeBackFromASilentServer has every round trip end by its deadline.
+// While Redis is silent, every round trip times out. Each must give back its in-flight slot in the
+// batcher.
 func TestSlotsComeBackFromASilentServer(t *testing.T) {
 	t.Parallel()
 	srv := testenv.NewRedis(t)
@@ -187,7 +188,8 @@ func TestSlotsComeBackFromASilentServer(t *testing.T) {
 	}
 }
 
-// inCluster is a backend over three nodes, and the trips of its client.
+// inCluster starts a three-node Cluster. It returns a Node for it, the servers, and a counter of
+// round trips.
 func inCluster(t *testing.T) (*Node, []*testenv.Redis, *trips) {
 	t.Helper()
 	nodes := testenv.NewRedisCluster(t, 3)
@@ -198,7 +200,7 @@ func inCluster(t *testing.T) (*Node, []*testenv.Redis, *trips) {
 	return answering(t, rdb), nodes, hook
 }
 
-// busy are the slots of all nodes that are taken, and those who wait for one.
+// busy counts the round trips in flight and the waiting commands, over all of b's batchers.
 func busy(b *Node) (slots int) {
 	b.nodeBatchers.Range(func(_, v any) bool {
 		m, _ := v.(*batcher)
@@ -235,7 +237,6 @@ func TestManyCallersShareRoundTripsToEachNode(t *testing.T) {
 	}
 }
 
-// TestSilentNodeHoldsUpNobodyElse has one node of three answer nothing.
 func TestSilentNodeHoldsUpNobodyElse(t *testing.T) {
 	t.Parallel()
 	b, nodes, _ := inCluster(t)
@@ -276,7 +277,8 @@ func TestSilentNodeHoldsUpNobodyElse(t *testing.T) {
 	testenv.Eventually(t, time.Minute, "the slots are free again", func() bool { return busy(b) == 0 })
 }
 
-// go-redis 9.14.0 copies the first command's error to all others, which sets our minimum version.
+// go-redis 9.14.0 copies the error of a pipeline's first command to all other commands. That is why
+// this module requires a newer version.
 func TestRefusedCommandDoesNotFailItsPipeline(t *testing.T) {
 	t.Parallel()
 	srv := testenv.NewRedis(t)
@@ -292,7 +294,7 @@ func TestRefusedCommandDoesNotFailItsPipeline(t *testing.T) {
 	}
 }
 
-// The runtime ends the process if a channel or a timer of one bubble is used in another.
+// The runtime crashes if a channel or timer from one synctest bubble is used in another.
 func TestNodesInTwoBubblesShareNoChannel(t *testing.T) {
 	t.Parallel()
 	for range 2 {

@@ -15,14 +15,14 @@ import (
 	"github.com/fenced-go/fenced/fencedlock/internal/backend"
 )
 
-// expired is how go-redis says that a socket had its deadline from a context.
+// expired mimics the go-redis error for a socket deadline that came from a context.
 type expired struct{ error }
 
 func (e expired) Is(target error) bool { return target == context.DeadlineExceeded }
 func (e expired) Unwrap() error        { return e.error }
 
-// TestOnlyWhatNeverReachedASocketWasNotSent: an error that is taken for one of those leaves
-// a lock behind that nobody gives back.
+// classify may report "not sent" only if the command cannot have reached Redis. A wrong "not sent"
+// skips the cleanup, and leaves a lock behind.
 func TestOnlyWhatNeverReachedASocketWasNotSent(t *testing.T) {
 	t.Parallel()
 	timeout := func(op string) error { return &net.OpError{Op: op, Err: os.ErrDeadlineExceeded} }
@@ -39,7 +39,7 @@ func TestOnlyWhatNeverReachedASocketWasNotSent(t *testing.T) {
 		{timeout("read"), true},
 		{timeout("write"), true},
 		{expired{timeout("read")}, true},
-		{expired{os.ErrDeadlineExceeded}, true}, // of a connection that is no socket
+		{expired{os.ErrDeadlineExceeded}, true}, // from a net.Conn that is not a socket
 		{net.ErrClosed, true},
 		{fmt.Errorf("redis: all sentinels specified in configuration are unreachable: %w", timeout("read")), false},
 		{fmt.Errorf("asking the sentinels: %w", redis.Nil), false},

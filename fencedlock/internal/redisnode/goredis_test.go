@@ -13,7 +13,8 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// Newer versions of go-redis have a pool for pipelines, whose statistics idleConns finds by name.
+// Newer go-redis versions have a separate pool for pipelines. idleConns must count that pool's
+// connections too.
 func TestIdleConnectionOfAPipelineIsCounted(t *testing.T) {
 	t.Parallel()
 	rdb := redis.NewClient(&redis.Options{Addr: testenv.NewRedis(t).Addr()})
@@ -43,7 +44,8 @@ func dialWebServer(context.Context, string, string) (net.Conn, error) {
 	return client, nil
 }
 
-// Only the text of go-redis's error tells a malformed reply from an outage, which would be retried.
+// A malformed reply must not be retried like an outage. Only the text of go-redis's error tells the
+// two apart.
 func TestMalformedReplyIsNoOutage(t *testing.T) {
 	t.Parallel()
 	rdb := redis.NewClient(&redis.Options{Dialer: dialWebServer, MaxRetries: -1})

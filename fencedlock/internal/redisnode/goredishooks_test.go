@@ -6,7 +6,8 @@ import (
 	"github.com/redis/go-redis/v9"
 )
 
-// With a go-redis whose hooks cannot be counted, locks work but every command clones the client.
+// countHooks reads private fields of go-redis. If a new version changes them, locks still work, but
+// every command pays for a clone of the client.
 func TestHooksCanBeCounted(t *testing.T) {
 	t.Parallel()
 	const addr = "127.0.0.1:0" // nothing is sent

@@ -19,9 +19,8 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// TestScriptsAgreeWithTheModel takes random steps on a real server and on the
-// model that the tests in synthetic time use, and compares every answer, every
-// wake-up and every key.
+// Other tests replace Redis with an in-memory model. This test sends random requests to both, and
+// compares every reply, wake-up message and key.
 func TestScriptsAgreeWithTheModel(t *testing.T) {
 	t.Parallel()
 	srv := testenv.NewRedis(t)
@@ -67,11 +66,11 @@ type walk struct {
 	rdb      *redis.Client
 	sub      *redis.PubSub
 	model    *backendtest.Model
-	last     *backendtest.Call // for a replay
-	left     time.Duration     // of the lock, right after the question
+	last     *backendtest.Call // the previous call, for a retry
+	left     time.Duration     // the lock's TTL right after the call
 	verdicts map[backend.Status]int
 	wakes    int
-	polled   int // grants out of the queue without a wake-up
+	polled   int // waiters that got the lock by polling
 }
 
 func (w *walk) listen() {
@@ -89,7 +88,8 @@ func (w *walk) step(n int) {
 		w.harm(key)
 	}
 	c := w.last
-	if c == nil || w.rnd.IntN(10) > 0 { // else its answer was lost, and it is asked again
+	// One time in ten, repeat the last call, as if its reply was lost.
+	if c == nil || w.rnd.IntN(10) > 0 {
 		c = w.question(key)
 	}
 	w.last, key = c, c.Keys
@@ -119,15 +119,16 @@ func (w *walk) compareReply(n int, c *backendtest.Call) {
 	}
 }
 
-// BothRoles is a Voter whose Release is that of a Node.
+// BothRoles is a Voter that releases locks as a single Redis does.
 type BothRoles struct{ *Voter }
 
 func (b BothRoles) Release(ctx context.Context, reqs []backend.ReleaseRequest) statusResults {
 	return b.Node.Release(ctx, reqs)
 }
 
-// pausingClient sets the age of an offer, and reads and stops the expiry of the lock, in one
-// transaction with each command.
+// pausingClient keeps real time from affecting the test. It runs each command in a transaction that
+// also saves the lock's TTL in left, stops the lock's expiry, and fixes how long the lock has been
+// on offer to a waiter.
 type pausingClient struct {
 	*redis.Client
 	keys     backend.Keys
@@ -183,12 +184,12 @@ func (w *walk) harm(key backend.Keys) {
 	}
 }
 
-// number draws fences of every length, with many near misses.
+// number returns a random fence ID, often close to a boundary such as 2^53.
 func (w *walk) number() int64 {
 	switch w.rnd.IntN(6) {
 	case 0:
 		return w.rnd.Int64N(5)
-	case 4: // equal when rounded, and not equally long
+	case 4: // around 10^18: equal as floats, but of different lengths
 		return 1_000_000_000_000_000_000 - 3 + w.rnd.Int64N(6)
 	case 1:
 		return 1<<53 - 2 + w.rnd.Int64N(5)
@@ -238,7 +239,8 @@ func (w *walk) question(key backend.Keys) *backendtest.Call {
 	return c
 }
 
-// enqueue gives c a queue entry. With changed, its subscription has just opened or closed.
+// enqueue gives c a queue entry. If changed is true, the entry replaces an earlier one, as when the
+// waiter has just subscribed or unsubscribed.
 func (w *walk) enqueue(c *backendtest.Call, changed bool) {
 	now, before := wakers[c.Holder], ""
 	if changed {
@@ -250,8 +252,8 @@ func (w *walk) enqueue(c *backendtest.Call, changed bool) {
 	c.Entry = c.Entry.Update(now, c.TTL)
 }
 
-// wakers are the holders that wait with a channel: some listen, of some it is
-// known that nobody does, of some that this says nothing.
+// wakers maps holders to their wake-up channels. Only "alive" has a subscriber. The prefix "!" or
+// "#" lets Redis skip a waiter that has no subscriber; see grant.lua.
 var wakers = map[string]string{"a": "!alive", "b": "!dead", "c": "dead", "d": "alive", "e": "#alive", "f": "!alive", "g": "#dead", "h": "!alive"}
 
 func (w *walk) compare(n int, key backend.Keys) {
@@ -263,7 +265,7 @@ func (w *walk) compare(n int, key backend.Keys) {
 		if w.left > e.Until || w.left < e.Until-5*time.Second || w.left < e.Until/2 {
 			w.t.Errorf("step %d: the lock lasts for %v, want %v", n, w.left, e.Until)
 		}
-		e.Until = max(e.Until, 100*time.Second) // it ends when harm says so
+		e.Until = max(e.Until, 100*time.Second) // only w.harm may expire the lock
 		w.model.Locks[key.Lock] = e
 		w.rdb.PExpire(ctx, key.Lock, e.Until)
 	}

@@ -69,7 +69,8 @@ func FuzzDecode(f *testing.F) {
 	})
 }
 
-// Whether a node of a quorum has restarted is what INFO says.
+// A quorum detects restarts from the run ID and uptime in INFO. Malformed INFO text must give an
+// error, never an empty ID or a negative uptime.
 func FuzzIdentity(f *testing.F) {
 	for _, s := range []string{
 		"", "run_id:a", "uptime_in_seconds:1", "run_id:a\r\nuptime_in_seconds:5\r\n", "run_id:a\r\nuptime_in_seconds:-9223372036854775808\r\n",

@@ -45,7 +45,8 @@ func TestScriptsAreSentWithoutCommentLines(t *testing.T) {
 	}
 }
 
-// An include line that is not listed would be dropped as a comment.
+// A Lua "-- include" line works only if the includes map lists the file. Otherwise the line is
+// silently dropped as a comment.
 func TestEveryIncludeIsListed(t *testing.T) {
 	t.Parallel()
 	includeLine := regexp.MustCompile(`-- include (\w+)\.lua`)
@@ -68,7 +69,8 @@ func TestBlankCommentsKeepsCodeAndLineNumbers(t *testing.T) {
 	}
 }
 
-// TestFreeze makes a folder of testdata if it is told to. One that exists is never changed.
+// TestFreeze saves the current Lua scripts for the upgrade tests, if FENCED_TEST_FREEZE names a new
+// folder in testdata. It never overwrites a folder.
 func TestFreeze(t *testing.T) {
 	t.Parallel()
 	version := os.Getenv("FENCED_TEST_FREEZE")

@@ -20,22 +20,21 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// fencedlock/testdata has the scripts of each release as it sends them. Here they and those of
-// today are asked about the same lock, as during a rolling update.
+// fencedlock/testdata has the Lua scripts of each released version. These tests run the old and the
+// current scripts on the same lock, as happens during a rolling update.
 //
-// Scripts may change. What a release has sent may not: leave its folder alone, and if a
-// test fails now, have the new script work together with the old one, or make a new format
-// (docs/internals/formats.md, which also says how to add a release).
+// Never edit the old scripts. If a test fails, make the new script compatible, or introduce a new
+// format. docs/internals/formats.md explains that, and how to add a version.
 
 const testdata = "../../testdata"
 
-// release asks Redis about the resource r as one release does, and tells the answer: a word
-// and the fence that it names, or 0.
+// release is one version of this library. ask sends c as that version would, and returns the
+// reply's status word and fence ID, or 0 if there is no fence.
 type release interface {
 	ask(t *testing.T, c backendtest.Call) (word string, fence int64)
 }
 
-// today is the code as it is.
+// today is the current version of the library.
 type today struct{ redisnode.BothRoles }
 
 func (r today) ask(t *testing.T, c backendtest.Call) (string, int64) {
@@ -51,8 +50,8 @@ func (r today) ask(t *testing.T, c backendtest.Call) (string, int64) {
 	return string(c.Reply.Status), max(c.Reply.Grant.FenceID, c.Reply.Current.FenceID, c.Reply.Counter)
 }
 
-// frozen is a past release. It uses nothing that may change: keys, values and arguments
-// are written out.
+// frozen is a past version of the library. Its keys and arguments are hard-coded, so that changes
+// to the current code cannot affect it.
 type frozen struct {
 	testenv.Release
 	srv *testenv.Redis
@@ -108,21 +107,21 @@ func (r frozen) ask(t *testing.T, c backendtest.Call) (string, int64) {
 	return words[0], fence
 }
 
-// meeting is of two releases at one lock.
+// meeting is the state of a test in which two library versions use the same lock.
 type meeting struct {
 	*testing.T
 	srv   *testenv.Redis
 	rdb   *redis.Client
-	fence int64 // the newest
+	fence int64 // the newest fence ID so far
 }
 
-// meet plays a scene twice for each past release: either release is the one and the other.
+// meet runs scene with each past library version and the current one, in both orders.
 func meet(t *testing.T, scene func(m *meeting, one, other release)) {
 	t.Helper()
 	meetSince(t, 1, scene)
 }
 
-// meetSince is meet for the releases from the number first on.
+// meetSince is like meet, but skips the versions whose number is below first.
 func meetSince(t *testing.T, first int, scene func(m *meeting, one, other release)) {
 	t.Helper()
 	srv := testenv.NewRedis(t)
@@ -140,8 +139,8 @@ func meetSince(t *testing.T, first int, scene func(m *meeting, one, other releas
 	}
 }
 
-// want asks, and compares the answer. A grant has a fence above all others, except "granted
-// again"; any other answer that names a fence names the newest.
+// want sends c through r, and checks that the reply is answer. "granted" must come with a new,
+// higher fence. Any other fence in a reply must equal m.fence.
 func (m *meeting) want(answer string, r release, c backendtest.Call) {
 	m.Helper()
 	c.TTL, c.Label, c.FenceID = time.Minute, "job of "+c.Holder, m.fence
@@ -168,7 +167,7 @@ func (m *meeting) want(answer string, r release, c backendtest.Call) {
 func TestReleasesTakeTurnsWithALock(t *testing.T) {
 	t.Parallel()
 	meet(t, func(m *meeting, one, other release) {
-		for range 2 { // without a counter, and with one
+		for range 2 { // the fence counter exists only in the second round
 			m.want("granted", one, backendtest.Call{Op: backendtest.Acquire, Holder: "a"})
 			m.want("held", other, backendtest.Call{Op: backendtest.Acquire, Holder: "b"})
 			m.want("held", other, backendtest.Call{Op: backendtest.Inspect})
@@ -193,7 +192,8 @@ func TestForcedAndKeptLocksAreUnderstoodByOtherReleases(t *testing.T) {
 		m.want("forced", one, backendtest.Call{Op: backendtest.WasForced, Holder: "victim"})
 		m.want("granted", other, backendtest.Call{Op: backendtest.Acquire, Holder: "operator", MinFence: m.fence + 1})
 		m.want("released", other, backendtest.Call{Op: backendtest.Keep, Holder: "operator"})
-		m.want("taken", one, backendtest.Call{Op: backendtest.Renew, Holder: "operator"}) // it was on its way
+		// A late renewal must not extend the kept lock.
+		m.want("taken", one, backendtest.Call{Op: backendtest.Renew, Holder: "operator"})
 		m.want("held", one, backendtest.Call{Op: backendtest.Acquire, Holder: "next"})
 	})
 }
@@ -216,7 +216,7 @@ func TestWaiterIsWokenByAnotherRelease(t *testing.T) {
 			m.want("queued", other, backendtest.Call{Op: backendtest.Acquire, Holder: "waiter", Entry: &backend.QueueEntry{Waker: waker, TTL: time.Minute}})
 			m.want("released", one, backendtest.Call{Op: backendtest.Release, Holder: "a"})
 			var told string
-			for told == "" || told == "?" { // which asks whether anybody listens
+			for told == "" || told == "?" { // skip the presence check, "?"
 				msg, err := sub.ReceiveMessage(m.Context())
 				if err != nil {
 					m.Fatal(err)
@@ -244,7 +244,7 @@ func TestNodeOfAQuorumServesTwoReleases(t *testing.T) {
 		m.want("released", other, backendtest.Call{Op: backendtest.Withdraw, Holder: "a"})
 		m.want("behind", other, backendtest.Call{Op: backendtest.Propose, Holder: "b", Proposal: m.fence, LastID: m.fence})
 		m.want("granted", other, backendtest.Call{Op: backendtest.Propose, Holder: "b"})
-		m.srv.Do(m, "FLUSHALL") // it was restarted
+		m.srv.Do(m, "FLUSHALL") // simulate a restart
 		m.want("renewed", one, backendtest.Call{Op: backendtest.Repair, Holder: "b"})
 		m.want("held", one, backendtest.Call{Op: backendtest.Propose, Holder: "a"})
 		m.want("renewed", other, backendtest.Call{Op: backendtest.Renew, Holder: "b"})
@@ -273,7 +273,8 @@ func TestWaitersOfAQuorumGetHintsFromAnotherRelease(t *testing.T) {
 	})
 }
 
-// The steps above are single questions. This is a Locker, with all it does besides.
+// The tests above send single commands. This one runs a whole Locker against the scripts of each
+// past version.
 func TestLockerAndEachReleaseExcludeEachOther(t *testing.T) {
 	t.Parallel()
 	for _, r := range testenv.Releases(t, testdata) {
@@ -335,7 +336,7 @@ func shareLock(t *testing.T, r testenv.Release) {
 	}
 }
 
-// shareLegacyKey lets a Locker and r compete for the key of another lock library.
+// shareLegacyKey makes a Locker and the past version r compete for the key of another lock library.
 func shareLegacyKey(t *testing.T, r testenv.Release) {
 	t.Helper()
 	srv := testenv.NewRedis(t)

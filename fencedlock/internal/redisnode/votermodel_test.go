@@ -15,8 +15,8 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// TestNodeScriptsAgreeWithTheModel takes random steps on a real server and on the
-// model that the tests of quorums in synthetic time use.
+// The quorum tests replace each node with an in-memory model. This test compares that model with a
+// real Redis under random requests.
 func TestNodeScriptsAgreeWithTheModel(t *testing.T) {
 	t.Parallel()
 	srv := testenv.NewRedis(t)
@@ -73,7 +73,8 @@ func (w *nodeWalk) step(n int) {
 		line.OfferedAt = -time.Second // the offer runs out
 	}
 	c := w.last
-	if c == nil || w.rnd.IntN(10) > 0 { // else its answer was lost, and it comes again
+	// One time in ten, repeat the last call, as if its reply was lost.
+	if c == nil || w.rnd.IntN(10) > 0 {
 		c = w.proposal(key)
 	}
 	w.last, key = c, c.Keys
@@ -108,7 +109,7 @@ func (w *nodeWalk) compareLine(n int, key backend.Keys) {
 	}
 }
 
-// proposal draws a question, near what the node has.
+// proposal returns a random request, usually with a fence ID close to the node's counter or lock.
 func (w *nodeWalk) proposal(key backend.Keys) *backendtest.Call {
 	holder := string("abc"[w.rnd.IntN(3)])
 	c := &backendtest.Call{Op: backendtest.Propose, Keys: key, Holder: holder, Label: "x:y", TTL: 100 * time.Second * time.Duration(1+holder[0]%3)}

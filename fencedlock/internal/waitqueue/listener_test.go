@@ -11,8 +11,8 @@ import (
 	"github.com/fenced-go/fenced/fencedlock/internal/task"
 )
 
-// A wake-up comes from whoever may publish: it wakes the waiter that it names,
-// with a fence that can be one, or nobody.
+// Any Redis client can publish on the wake-up channel. A message may wake a waiter only if it names
+// that waiter, and any fence in it must be valid.
 func FuzzWakeUp(f *testing.F) {
 	for _, s := range []string{
 		"", " ", "h", "h ", "h 0", "h 1", "h -1", "h 1 7", "h 1 1001", "h 1 -1", "h 9223372036854775807", "other 5", "h 5 ", "h  5", "hh 5",

@@ -12,8 +12,8 @@ import (
 	"github.com/fenced-go/fenced/fencedlock/internal/task"
 )
 
-// listening has a waiter listen to its topic; say has the topic hear texts and returns
-// what woke the waiter, nil for nothing.
+// listening subscribes a waiter w to its wake-up channel. say publishes texts on that channel, and
+// returns the wake-up that w received, or nil.
 func listening(t *testing.T) (b *backendtest.Sharded, s *shardedListener, w *inbox, say func(texts ...string) *backend.Grant) {
 	t.Helper()
 	b = &backendtest.Sharded{Memory: backendtest.NewMemory(), Server: "old"}
@@ -52,8 +52,8 @@ func TestTopicBelievesAGrantAfterAQuestion(t *testing.T) {
 	})
 }
 
-// TestTopicThatIsPassedOverTwiceIsOpenedElsewhere: two questions in a row are of a
-// primary that the server follows by now.
+// Two presence checks without a grant between them mean that the subscription is on a replica, so
+// the primary skips the waiter. The listener must resubscribe on the new primary.
 func TestTopicThatIsPassedOverTwiceIsOpenedElsewhere(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -84,7 +84,8 @@ func TestTopicThatIsPassedOverTwiceIsOpenedElsewhere(t *testing.T) {
 	})
 }
 
-// TestCallerWithoutTimeLeavesTheOthersTheirConnection: it asks for another resource.
+// A waiter with a cancelled context subscribes for another resource. That must not break the shared
+// Pub/Sub connection.
 func TestCallerWithoutTimeLeavesTheOthersTheirConnection(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -105,7 +106,8 @@ func TestCallerWithoutTimeLeavesTheOthersTheirConnection(t *testing.T) {
 	})
 }
 
-// TestTopicIsOpenedAgainWhereItWasIfThatIsAllThatIsKnown: the client may be right.
+// The listener suspects a failover, but the Cluster client still names the same server. After a
+// delay, the listener must resubscribe there.
 func TestTopicIsOpenedAgainWhereItWasIfThatIsAllThatIsKnown(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
