@@ -197,7 +197,8 @@ func TestErrorSaysThatAllSlotsAreHeld(t *testing.T) {
 	})
 }
 
-// Each caller reaches another node first, with the same fence and label.
+// Three callers propose the same fence with the same label, and each reaches a different node
+// first. Each gets one vote, and exactly one caller must still win.
 func TestEqualProposalsThatSplitAQuorumHaveAWinner(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

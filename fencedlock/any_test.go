@@ -18,7 +18,6 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
-// holdSlots has another process hold all slots.
 func holdSlots(t *testing.T, d deployment, slots []string) []*Lock {
 	t.Helper()
 	l, locks := d.locker(t, Options{Label: "other"}), make([]*Lock, len(slots))
@@ -28,8 +27,8 @@ func holdSlots(t *testing.T, d deployment, slots []string) []*Lock {
 	return locks
 }
 
-// wantIdle checks that n locks are left, and no waiter. A holder that a majority has served stays in
-// the line of a slower node until its release.
+// wantIdle checks that n locks and no waiters are left. It ignores the current holders, which a
+// slow quorum node may list as waiters until they release.
 func wantIdle(t *testing.T, d deployment, n int) {
 	t.Helper()
 	pass(50 * time.Millisecond)
@@ -60,7 +59,8 @@ func wantIdle(t *testing.T, d deployment, n int) {
 	})
 }
 
-// loopSlots has callers run jobs until ctx ends, and counts those of each.
+// loopSlots runs DoAny in a loop on callers goroutines until ctx ends. It returns the number of
+// jobs that each goroutine ran.
 func loopSlots(ctx context.Context, t *testing.T, lockers []*Locker, callers int, slots []string, opts *AcquireOptions, job time.Duration) []int {
 	t.Helper()
 	counts := make([]int, callers)
@@ -105,21 +105,22 @@ func total(counts []int) (n int) {
 	return n
 }
 
-// Beside slots that stay held, "r" is the only choice, so the table for Do applies too.
+// If "r" is the only slot that can become free, DoAny must behave like Do on "r". So this test
+// reuses the test cases of Do.
 func TestAnyBehavesLikeOneLock(t *testing.T) {
 	t.Parallel()
 	for _, b := range behaviours {
 		for _, servers := range []int{1, 3} {
 			t.Run(fmt.Sprint(b.name, "/", servers), func(t *testing.T) {
 				t.Parallel()
-				b := b // shared by the parallel tests
+				b := b // copy, because parallel subtests share b
 				single := b.run(t, servers, nil)
 				b.slots = true
 				if one := b.run(t, servers, []string{"r", "r"}); !maps.Equal(one, single) {
 					t.Errorf("the hooks saw %v, and with Do %v", one, single)
 				}
 				if b.timeout > 0 || strings.HasPrefix(b.name, "Redis loses") || strings.Contains(b.name, "MaxOutage") || b.name == "never reachable" {
-					return // the other slots make a difference
+					return // in these cases, more slots would change the result
 				}
 				before := b.before
 				b.before = func(s *scene) {
@@ -408,7 +409,9 @@ func TestOutageWhileAllSlotsAreHeld(t *testing.T) {
 				slots, l := numbered(3), d.locker(t, opts)
 				holdSlots(t, d, slots)
 				time.AfterFunc(time.Second, func() { d.fault(allDown) })
-				ctx, cancel := context.WithTimeout(t.Context(), 8*time.Second) // less than twice MaxOutage after the first poll
+				// The deadline comes after MaxOutage has passed once, but before it could pass
+				// twice.
+				ctx, cancel := context.WithTimeout(t.Context(), 8*time.Second)
 				defer cancel()
 				var wg sync.WaitGroup
 				for i := range 3 {

@@ -42,7 +42,7 @@ func TestAnyOnEveryTopology(t *testing.T) {
 			case "locktest":
 				server := locktest.Start(t)
 				newLocker = func() *fencedlock.Locker { return server.Locker(t, &fencedlock.Options{CommandTimeout: patience}) }
-				most = 20 // its scripts are slow
+				most = 20 // locktest runs Lua scripts slowly
 			default:
 				newLocker = startTopology(t, topology)
 			}

@@ -87,7 +87,9 @@ func TestWorkAfterASlowClaimBeginsWithHalfTheTTL(t *testing.T) {
 	})
 }
 
-// Once its local queue is 2 s long, each head has only 100 ms left.
+// Calls with a 2 s timeout pile up in one Locker, so each reaches the front of the local queue with
+// only 100 ms left. If the Locker lost its position in Redis' queue at each timeout, it would
+// starve.
 func TestProcessWhoseWaitersExpireKeepsItsPlace(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

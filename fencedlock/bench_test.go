@@ -8,7 +8,6 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// BenchmarkAcquireRelease is the uncontended pair, whose allocations count.
 func BenchmarkAcquireRelease(b *testing.B) {
 	srv := testenv.NewRedis(b)
 	l := locker(b, client(b, srv.DirectAddr()), nil)

@@ -15,7 +15,7 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// worst is the severity of what Check says about name, 0 for nothing.
+// worst runs Check, and returns the highest severity of the findings with this name, or 0.
 func worst(t *testing.T, l *fencedlock.Locker, name string) fencedlock.Severity {
 	t.Helper()
 	r, err := l.Check(t.Context())
@@ -153,7 +153,7 @@ func TestCheckComparesClocks(t *testing.T) {
 
 func TestStrictMakesFindingsAnError(t *testing.T) {
 	t.Parallel()
-	srv := testenv.NewRedis(t) // without persistence, a Warning
+	srv := testenv.NewRedis(t) // has no persistence, so Check reports a Warning
 	rdb := client(t, srv.Addr())
 	for strict, fails := range map[fencedlock.Severity]bool{
 		0: false, fencedlock.Unknown: true, fencedlock.Warning: true, fencedlock.Critical: false,
@@ -177,8 +177,8 @@ func TestReportsAreReadableInJSON(t *testing.T) {
 	}
 }
 
-// A right that is missing would otherwise show when somebody has to wait, or when Redis
-// has restarted.
+// Check must report each missing ACL permission. Otherwise some would go unnoticed until a caller
+// has to wait, or Redis restarts.
 func TestCheckNoticesEveryMissingRight(t *testing.T) {
 	t.Parallel()
 	srv := testenv.NewRedis(t)
@@ -186,11 +186,13 @@ func TestCheckNoticesEveryMissingRight(t *testing.T) {
 	for _, right := range rights {
 		command, ok := strings.CutPrefix(right, "+")
 		if !ok || command == "publish" || command == "subscribe" || command == "ping" || command == "eval" || command == "lindex" {
-			continue // without these locks work: see docs/redis.md
+			continue // locks work without these commands
 		}
 		prefix := "no-" + command + ":"
 		l := locker(t, client(t, srv.Addr(), minimal(t, srv, prefix, prefix+"*", command)), &fencedlock.Options{Prefix: prefix})
-		testenv.Eventually(t, patience, "Check finds that "+command+" is missing", func() bool { // not if it is stopped between two requests
+		// Retry, because Check can miss a command if the machine stalls between two of its
+		// requests.
+		testenv.Eventually(t, patience, "Check finds that "+command+" is missing", func() bool {
 			return worst(t, l, "rights") == fencedlock.Critical
 		})
 	}
@@ -210,7 +212,9 @@ func TestCheckWarnsOfAPlainClientOnAClusterNode(t *testing.T) {
 func TestCheckWarnsOfAQuorumWithOtherNodes(t *testing.T) {
 	t.Parallel()
 	servers, clients := several(t, 5)
-	opts := &fencedlock.Options{NodesPersist: true, CommandTimeout: patience} // a registration that times out waits for minutes
+	// The timeout is long, because a Locker that fails to record its node list retries only after
+	// minutes.
+	opts := &fencedlock.Options{NodesPersist: true, CommandTimeout: patience}
 	first := quorum(t, clients[:3], opts)
 	for name, l := range map[string]*fencedlock.Locker{
 		"the same nodes":      first,
@@ -222,7 +226,7 @@ func TestCheckWarnsOfAQuorumWithOtherNodes(t *testing.T) {
 		}
 	}
 	second := quorum(t, clients[2:], opts)
-	acquire(t, second, "r") // it calls no Check
+	acquire(t, second, "r") // records the node list, even without Check
 	testenv.Eventually(t, patience, "the first quorum warns", func() bool { return worst(t, first, "quorum") == fencedlock.Warning })
 	if got := worst(t, second, "quorum"); got != fencedlock.Warning {
 		t.Errorf("the second quorum: got %v, want a warning", got)
@@ -262,7 +266,8 @@ func TestCheckNamesTheRightsThatWakeWaiters(t *testing.T) {
 	}
 }
 
-// Locks work without channels, so a program that starts only after a strict Check must start.
+// Locks work without Pub/Sub permissions. So a strict Check must report that they are missing, but
+// must not fail and keep the program from starting.
 func TestMissingChannelsFailNoStrictCheck(t *testing.T) {
 	t.Parallel()
 	srv := testenv.NewRedis(t)

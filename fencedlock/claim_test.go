@@ -17,13 +17,13 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
-// claims is a store that remembers what it was told.
+// claims is a fake store that records the fences claimed.
 type claims struct {
 	mu    sync.Mutex
 	mark  int64
 	owner string
 	seen  []int64
-	claim func(ctx context.Context, f fencedstore.Fence) error // instead, when set
+	claim func(ctx context.Context, f fencedstore.Fence) error // if set, replaces the default logic
 }
 
 func (s *claims) Claim(ctx context.Context, f fencedstore.Fence) error {
@@ -272,7 +272,7 @@ func TestFenceIsNotRenewedWhileItIsReplaced(t *testing.T) {
 			}
 			asked++
 			if asked == 2 {
-				pass(ttl * 3 / 4) // granted, and the answer is slow
+				pass(ttl * 3 / 4) // Redis has granted the lock; delay the reply
 			}
 			return nil
 		}
@@ -280,7 +280,8 @@ func TestFenceIsNotRenewedWhileItIsReplaced(t *testing.T) {
 		s.mark, s.owner = time.Now().Add(time.Hour).UnixMicro(), "older"
 		l := testLocker(t, m, newSkewed(), &Options{TTL: ttl, Stores: []fencedstore.Claimer{s}})
 		k := mustAcquire(t, l, "r")
-		if left := k.Remaining(); left != ttl-lease.Margin(ttl) || m.Count(backendtest.Renew) != 1 { // the one before Acquire returns
+		// Acquire itself renews once before it returns.
+		if left := k.Remaining(); left != ttl-lease.Margin(ttl) || m.Count(backendtest.Renew) != 1 {
 			t.Errorf("Remaining %v", left)
 		}
 		pass(5 * ttl)
@@ -290,8 +291,8 @@ func TestFenceIsNotRenewedWhileItIsReplaced(t *testing.T) {
 	})
 }
 
-// TestLeaseThatEndsDuringAClaimIsALoss: the store says no more than that its context
-// has ended, and the caller's has not.
+// The lock is lost during a claim, so the store may return just context.Canceled. The caller has
+// cancelled nothing, and must get a lost-lock error instead.
 func TestLeaseThatEndsDuringAClaimIsALoss(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -313,7 +314,8 @@ func TestLeaseThatEndsDuringAClaimIsALoss(t *testing.T) {
 	})
 }
 
-// TestForcedReleaseThatLosesItsOwnLockSaysSo: somebody takes over while the store claims.
+// ForceRelease takes the lock in order to claim a new fence. Here another holder steals the lock
+// during that claim.
 func TestForcedReleaseThatLosesItsOwnLockSaysSo(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -347,7 +349,7 @@ func TestRenewalMayMeetTheNewFenceBeforeItsHolderDoes(t *testing.T) {
 			if c.Op == backendtest.Acquire {
 				asked++
 				if asked == 2 {
-					pass(ttl / 8) // granted, and the answer is slow
+					pass(ttl / 8) // Redis has granted the lock; delay the reply
 				}
 			}
 			return nil

@@ -15,17 +15,16 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// lateWire loses answers, and delivers some of the questions long after their caller has
-// given up: a server that was starved, or a connection that was slow to come about. All
-// arrive before the second look is taken.
+// lateWire simulates a slow network or server: some requests time out, and are applied later. The
+// delay stays below RecheckAfter, after which the Locker repeats its cleanup.
 type lateWire struct {
 	mu   sync.Mutex
 	rand *rand.Rand
-	ends time.Time // from then on it is well
+	ends time.Time // no faults after this time
 }
 
-// draw returns for how long a question is on its way, and how soon its caller gives up;
-// 0 if nothing is wrong with it.
+// draw returns a random delay for a request, and the time after which its caller sees a timeout.
+// Both are 0 if the request is not delayed.
 func (w *lateWire) draw() (takes, heard time.Duration) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -36,7 +35,7 @@ func (w *lateWire) draw() (takes, heard time.Duration) {
 	return takes, 1 + time.Duration(w.rand.Int64N(int64(100*time.Millisecond)))
 }
 
-// between puts the wire before a lock service.
+// between routes all requests to m through w.
 func (w *lateWire) between(m *backendtest.Memory) {
 	m.Fault(func(_ context.Context, c *backendtest.Call) error {
 		takes, heard := w.draw()
@@ -52,8 +51,8 @@ func (w *lateWire) between(m *backendtest.Memory) {
 	})
 }
 
-// TestNothingIsLeftByQuestionsThatArriveLate: whatever an acquire or a release came to, the
-// lock is free soon after, at every node, and not only when its lease ends.
+// A request that has timed out may still reach Redis, and take the lock. Every node must be free
+// soon afterwards, without waiting for the lease to expire.
 func TestNothingIsLeftByQuestionsThatArriveLate(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)
@@ -90,7 +89,7 @@ func leaveNothing(t *testing.T, n int, seed uint64) {
 					if round%3 == 0 {
 						_ = k.Renew(ctx)
 					}
-					for errors.Is(k.Release(ctx), ErrUnavailable) { // it says so, and may be called again
+					for errors.Is(k.Release(ctx), ErrUnavailable) { // retry until Redis answers
 					}
 				}
 				cancel()

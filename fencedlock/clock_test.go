@@ -14,8 +14,7 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// TestClocksOfClientsNeverMatter has clients whose clocks are minutes apart and
-// jump while they contend for one lock.
+// The clients' clocks are minutes apart, and jump while the clients compete for one lock.
 func TestClocksOfClientsNeverMatter(t *testing.T) {
 	t.Parallel()
 	const enough = 100

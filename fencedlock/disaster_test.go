@@ -31,7 +31,7 @@ func TestEvictedLockIsLostAndTheNextFenceIsHigher(t *testing.T) {
 				t.Errorf("before: %v", got)
 			}
 			srv.Do(t, "CONFIG", "SET", "maxmemory-policy", policy)
-			srv.Do(t, "CONFIG", "SET", "maxmemory", "1") // evicts all it may
+			srv.Do(t, "CONFIG", "SET", "maxmemory", "1") // forces Redis to evict the keys
 			_, _ = srv.TryDo("SET", "more", "data")
 			testenv.Eventually(t, patience, "the keys are evicted", func() bool {
 				return srv.Do(t, "EXISTS", lockKey) == int64(0) && srv.Do(t, "EXISTS", counterKey) == int64(0)
@@ -50,7 +50,8 @@ func TestEvictedLockIsLostAndTheNextFenceIsHigher(t *testing.T) {
 	}
 }
 
-// worstAnyway is worst for a server that grants no locks.
+// worstAnyway runs Check, and returns the severity of the named finding. It tolerates
+// ErrUnavailable, which a full Redis causes.
 func worstAnyway(t *testing.T, l *fencedlock.Locker, name string) fencedlock.Severity {
 	t.Helper()
 	r, err := l.Check(t.Context())
@@ -86,7 +87,7 @@ func TestRestartWithoutItsDataEndsTheLockAndTheStoreDecides(t *testing.T) {
 	k := acquire(t, l, "r")
 	srv.Kill(t)
 	srv.Start(t)
-	next := acquire(t, l, "r") // while the old holder knows nothing
+	next := acquire(t, l, "r") // the old holder has not noticed the restart
 	if next.Fence().ID <= k.Fence().ID {
 		t.Errorf("fence %d after %d", next.Fence().ID, k.Fence().ID)
 	}
@@ -98,8 +99,8 @@ func TestRestartWithoutItsDataEndsTheLockAndTheStoreDecides(t *testing.T) {
 	}
 }
 
-// TestRestoredRedisIssuesHigherFences restores a counter that is behind both
-// what was issued and what the store has seen, which is ahead of all clocks.
+// Redis is restored with an old counter, while the store has seen a fence that is an hour ahead of
+// the clock. New fences must still exceed that fence.
 func TestRestoredRedisIssuesHigherFences(t *testing.T) {
 	t.Parallel()
 	srv := testenv.NewRedis(t)
@@ -124,7 +125,7 @@ func TestRestoredRedisIssuesHigherFences(t *testing.T) {
 	}
 }
 
-// line is the line of docs/runbook.md that begins like this.
+// line returns the first line of docs/runbook.md that begins with start.
 func line(t *testing.T, start string) string {
 	t.Helper()
 	text, err := os.ReadFile("../docs/runbook.md")
@@ -143,7 +144,7 @@ func line(t *testing.T, start string) string {
 func TestRestoredStoreIsRaisedByOneAcquisition(t *testing.T) {
 	t.Parallel()
 	srv := locktest.Start(t)
-	backup, store := memstore.New(), memstore.New() // of before the newer holder, and lost
+	backup, store := memstore.New(), memstore.New() // the backup misses the newer holder's claim
 	older := acquire(t, srv.Locker(t, &fencedlock.Options{Stores: []fencedstore.Claimer{backup}}), "r")
 	if err := older.Release(t.Context()); err != nil {
 		t.Fatal(err)
@@ -152,7 +153,8 @@ func TestRestoredStoreIsRaisedByOneAcquisition(t *testing.T) {
 	if err := newer.Release(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	// The backup is restored: it accepts whom it remembers, and not the newer.
+	// Suppose that the store is restored from the backup. It now accepts the older holder, and
+	// refuses the newer one.
 	if err := backup.Write(t.Context(), older.Fence(), "k", nil); err != nil {
 		t.Errorf("the risk is gone, change the document: %v", err)
 	}
@@ -204,27 +206,29 @@ func TestConnectionToADemotedPrimaryIsDroppedWithinOneRetry(t *testing.T) {
 	}
 	<-target
 	target <- next.DirectAddr()
-	old.Do(t, "REPLICAOF", "127.0.0.1", "1") // which lives on
+	old.Do(t, "REPLICAOF", "127.0.0.1", "1") // demote the old primary, but keep it running
 	acquire(t, l, "r")
 	if readonly != 1 || next.Do(t, "EXISTS", lockKey) != int64(1) {
 		t.Errorf("refused %d times, want 1", readonly)
 	}
 }
 
-// go-redis drops one connection for each refusal; there may be more than a call or a lease
-// has time for.
+// After a failover, go-redis drops only one pooled connection per READONLY error. With a large
+// pool, that must not use up the retries of a call, or outlast a lease.
 func TestManyConnectionsToADemotedPrimaryCostNoTries(t *testing.T) {
 	t.Parallel()
 	old, next := testenv.NewRedis(t), testenv.NewRedis(t)
 	target := make(chan string, 1)
 	target <- old.DirectAddr()
 	const many = 64
-	rdb := client(t, old.DirectAddr(), switched(target), singlePool(many)) // renewals are pipelines
+	// Use one pool, because renewals are pipelined and could otherwise bypass the stale
+	// connections.
+	rdb := client(t, old.DirectAddr(), switched(target), singlePool(many))
 	l := locker(t, rdb, &fencedlock.Options{TTL: 20 * time.Second, RenewEvery: time.Second})
 	held := acquire(t, l, "held")
 	key := "fenced:{held}:lock"
 	value, _ := old.Do(t, "GET", key).(string)
-	next.Do(t, "SET", key, value, "PX", "20000") // as a replica would have it
+	next.Do(t, "SET", key, value, "PX", "20000") // simulate replication
 	fill(t, rdb, many)
 	<-target
 	target <- next.DirectAddr()
@@ -273,7 +277,7 @@ func setOption[T redis.Options | redis.FailoverOptions](opts *T, name string, va
 	}
 }
 
-// fill has the pool of rdb hold n connections.
+// fill opens n connections, and leaves them idle in rdb's pool.
 func fill(t *testing.T, rdb *redis.Client, n int) {
 	t.Helper()
 	conns := make([]*redis.Conn, n)
@@ -290,8 +294,8 @@ func fill(t *testing.T, rdb *redis.Client, n int) {
 	}
 }
 
-// A store does not see the prefix: it takes the later of two lock services for the newer
-// holder, and protects its data.
+// Lockers with different key prefixes can hold the same resource at once. The store does not see
+// the prefix, so it must accept only the later holder.
 func TestLocksWithDifferentPrefixesMeetAtTheStore(t *testing.T) {
 	t.Parallel()
 	store, rdb := memstore.New(), client(t, testenv.NewRedis(t).Addr())
@@ -308,7 +312,7 @@ func TestLocksWithDifferentPrefixesMeetAtTheStore(t *testing.T) {
 	}
 }
 
-// refusals counts the answers READONLY.
+// refusals is a go-redis hook that counts READONLY errors.
 type refusals struct{ n *int }
 
 func (refusals) DialHook(next redis.DialHook) redis.DialHook { return next }

@@ -137,8 +137,8 @@ func TestEndOfTheWaitTellsWhoHeldAndWhy(t *testing.T) {
 	}
 }
 
-// TestEndOfACallTellsWhy: backends and stores that are interrupted say what ctx.Err does,
-// and nothing of the cause.
+// An interrupted backend or store returns only ctx.Err(). The error of Acquire must also match
+// context.Cause(ctx).
 func TestEndOfACallTellsWhy(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -215,7 +215,7 @@ func TestTinyWaitTriesOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := backendtest.NewMemory()
 		m.Fault(func(ctx context.Context, _ *backendtest.Call) error {
-			const slow = 20 * time.Millisecond // slower than the wait is long
+			const slow = 20 * time.Millisecond // longer than the deadlines below
 			if end, ok := ctx.Deadline(); ok && time.Until(end) < slow {
 				return backendtest.Hang(ctx)
 			}
@@ -263,7 +263,7 @@ func TestLostAnswerOfAnAcquireIsAskedForAgain(t *testing.T) {
 func TestAcquireThatGivesUpGivesBack(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
-		down    backendtest.Op // whose answers are lost
+		down    backendtest.Op // the operation whose replies are lost
 		unknown bool
 	}{
 		"released":     {backendtest.Acquire, false},
@@ -321,7 +321,8 @@ func TestUnreachableRedisIsReportedSoon(t *testing.T) {
 	})
 }
 
-// Also if connections are refused at once, which makes a try short.
+// Connections fail instantly here, so the waiter retries many times. It must still keep waiting
+// until MaxOutage has passed.
 func TestWaiterOutlivesARestartOfRedis(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
@@ -463,7 +464,7 @@ func TestBadOptionsAreRefused(t *testing.T) {
 		"Options.TTL ":       {TTL: time.Millisecond},
 		"Options.TTL  ":      {TTL: MaxTTL + time.Millisecond},
 		"Options.RenewEvery": {RenewEvery: -1},
-		// Too late for an answer.
+		// With RenewEvery equal to TTL, the lease would expire before it is renewed.
 		"Options.RenewEvery ":    {TTL: time.Second, RenewEvery: time.Second},
 		"Options.RenewEvery  ":   {RenewEvery: time.Microsecond},
 		"Options.CounterTTL":     {CounterTTL: time.Second},

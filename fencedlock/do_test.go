@@ -55,7 +55,7 @@ func TestDoReportsALockLostUnderTheFunction(t *testing.T) {
 					m.Fault(func(ctx context.Context, _ *backendtest.Call) error { return backendtest.Hang(ctx) })
 					<-ctx.Done()
 					noticed = time.Since(start)
-					pass(time.Second) // does not listen
+					pass(time.Second) // keep working after the context has ended
 					m.Fault(nil)
 					return result
 				})
@@ -114,7 +114,8 @@ func TestDoReleasesAfterPanicAndGoexit(t *testing.T) {
 	})
 }
 
-// The caller may recover, as net/http does, and has no lock to release.
+// The caller may recover from the panic, as net/http does. It never got a Lock to release, so
+// Acquire must clean up.
 func TestStoreThatPanicsLeavesNoLock(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -174,7 +175,7 @@ func TestTryDoRunsAJobOnOneReplicaOfMany(t *testing.T) {
 		var ran int
 		job := func(context.Context, fencedstore.Fence) error { ran++; return nil }
 		opts := &AcquireOptions{KeepFor: time.Minute}
-		for replica := range 3 { // the next is a little late: the job is done already
+		for replica := range 3 { // each replica starts after the job has finished
 			l := testLocker(t, m, newSkewed(), nil)
 			err := l.TryDo(t.Context(), "r", opts, job)
 			if replica == 0 && err != nil || replica > 0 && !errors.Is(err, ErrHeld) {
@@ -192,7 +193,8 @@ func TestTryDoRunsAJobOnOneReplicaOfMany(t *testing.T) {
 	})
 }
 
-// Only the first store claims on the caller's goroutine.
+// The second store claims on a separate goroutine, where an unrecovered panic would crash the
+// process.
 func TestPanicOfASecondStoreReachesTheCaller(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -10,8 +10,7 @@ import (
 	"testing"
 )
 
-// unshown are methods that nobody calls by hand: what prints, what errors.Is and
-// errors.As call, and hooks of go-redis.
+// unshown lists the methods that need no example, because users do not call them directly.
 var unshown = []string{
 	"Error", "Is", "Unwrap", "String", "Format", "LogValue", "MarshalText", "UnmarshalText", "MarshalBinary", "UnmarshalBinary",
 	"DialHook", "ProcessHook", "ProcessPipelineHook",
@@ -27,7 +26,9 @@ func TestEveryExportedFunctionHasAnExampleWithItsOutput(t *testing.T) {
 				runs := func(e *doc.Example) bool { return e.Output != "" }
 				switch {
 				case !ast.IsExported(f.Name) || slices.Contains(unshown, f.Name):
-				case f.Name == "DoTx" && len(f.Examples) > 0: // an output needs Postgres, which the lock's tests may not import
+				// A runnable example of DoTx needs Postgres, which this package's tests may not
+				// import.
+				case f.Name == "DoTx" && len(f.Examples) > 0:
 				case !slices.ContainsFunc(f.Examples, runs):
 					t.Errorf("%s: %s%s has no example with an output", p.Name, of, f.Name)
 				default:
@@ -46,7 +47,7 @@ func TestEveryExportedFunctionHasAnExampleWithItsOutput(t *testing.T) {
 	}
 }
 
-// documentation is what go doc knows about the package in dir.
+// documentation parses the docs and examples of the package in dir.
 func documentation(t *testing.T, dir string) *doc.Package {
 	t.Helper()
 	names, err := filepath.Glob(filepath.Join(dir, "*.go"))

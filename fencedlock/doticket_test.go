@@ -34,7 +34,7 @@ func onEachTicket(t *testing.T, test func(t *testing.T, d deployment, names []st
 	}
 }
 
-// wantTicket checks that a ticket has each name, for about that long.
+// wantTicket checks that a ticket holds each lock in names, with a TTL close to left.
 func wantTicket(t *testing.T, l *Locker, left time.Duration, names ...string) {
 	t.Helper()
 	synctest.Wait()
@@ -135,17 +135,17 @@ func TestFailedJobKeepsItsLockUntilTheTicketEndsOrIsDiscarded(t *testing.T) {
 			func(ticket Ticket) error { return l.Discard(t.Context(), ticket) },
 			func(ticket Ticket) error { return l.AcceptDoMany(t.Context(), ticket, nil, finishJob) },
 			func(Ticket) error { pass(time.Hour); return nil },
-			func(ticket Ticket) error { // in the attempt
+			func(ticket Ticket) error { // the ticket expires while the job runs
 				_ = l.DoTicket(t.Context(), ticket, nil, func(context.Context, []fencedstore.Fence) error { pass(time.Hour); return errJob })
 				return nil
 			},
-			func(ticket Ticket) error { // a job that ignores a failed send is done
+			func(ticket Ticket) error { // the job ignores a failed hand-over, and succeeds
 				return l.DoTicket(t.Context(), ticket, nil, func(ctx context.Context, _ []fencedstore.Fence) error {
 					_ = HandOver(ctx, time.Hour, func(context.Context, Ticket) error { return errJob })
 					return nil
 				})
 			},
-			func(ticket Ticket) error { // also if its own ticket has ended meanwhile
+			func(ticket Ticket) error { // the same, but the job outlasts its ticket
 				return l.DoTicket(t.Context(), ticket, nil, func(ctx context.Context, _ []fencedstore.Fence) error {
 					_ = HandOver(ctx, time.Hour, func(context.Context, Ticket) error { return errJob })
 					pass(2 * time.Hour)
@@ -285,7 +285,8 @@ func TestJobThatFailsInAnOutageKeepsItsLockWhileTheLeaseLasts(t *testing.T) {
 	})
 }
 
-// loopHandOvers has senders take turns on names, and a worker finish each ticket a second later.
+// loopHandOvers starts three senders that repeatedly lock names and hand them over. A worker
+// accepts each ticket a second later. done counts the accepted tickets.
 func loopHandOvers(t *testing.T, d deployment, names []string) (done *atomic.Int64, stop func()) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
@@ -350,7 +351,9 @@ func TestLoneWorkerYieldsToALaterTicket(t *testing.T) {
 		pass(time.Hour)
 		holder := holdAll(t, d.locker(t, Options{}), last)
 		later := make(chan Ticket, 1)
-		time.AfterFunc(time.Minute, func() { // an ordinary holder is waited for
+		// DoTicket waits for this ordinary holder, and gives up only once the lock belongs to a
+		// ticket.
+		time.AfterFunc(time.Minute, func() {
 			ticket, _ := holder.HandOver(t.Context(), time.Hour)
 			later <- ticket
 		})
@@ -361,7 +364,9 @@ func TestLoneWorkerYieldsToALaterTicket(t *testing.T) {
 		if !ok || held.Resource != last || errors.Is(err, context.Canceled) || waited < maxBlockingTicketAge || waited > 2*maxBlockingTicketAge {
 			t.Fatalf("got %v after %v, want %q to be held", err, waited, last)
 		}
-		began = time.Now() // redeliveries that waited again could leave no time for the later message
+		// A redelivered message must fail at once. If it waited again, the only worker might never
+		// get to the later ticket.
+		began = time.Now()
 		if err := l.DoTicket(t.Context(), expired, nil, failJob); !errors.Is(err, ErrHeld) || time.Since(began) > time.Second {
 			t.Errorf("again: got %v after %v, want ErrHeld at once", err, time.Since(began))
 		}
@@ -402,7 +407,8 @@ func TestEachStageRunsOnceIfTheNextTicketIsGone(t *testing.T) {
 		var ran []int
 		err := l.DoTicket(t.Context(), ticketFor(t, l, names...), nil, func(ctx context.Context, _ []fencedstore.Fence) error {
 			ran = append(ran, 1)
-			return HandOver(ctx, time.Hour, func(_ context.Context, next Ticket) error { // which arrives, although send fails
+			// The next stage receives the ticket, although the send function returns an error.
+			return HandOver(ctx, time.Hour, func(_ context.Context, next Ticket) error {
 				return errors.Join(errJob, l.DoTicket(t.Context(), next, nil, func(context.Context, []fencedstore.Fence) error {
 					ran = append(ran, 2)
 					return nil

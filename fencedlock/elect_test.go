@@ -27,12 +27,12 @@ func TestLeaderCampaignsAgainAfterALoss(t *testing.T) {
 		err := l.Elect(ctx, "r", nil, func(ctx context.Context, f fencedstore.Fence) error {
 			terms = append(terms, f.ID)
 			switch len(terms) {
-			case 1: // another takes over and goes away later
+			case 1: // another process takes the lock, and later frees it
 				m.Steal("r")
 				<-ctx.Done()
 				m.Wipe()
 				return ctx.Err()
-			case 2: // Redis is away for a while
+			case 2: // Redis is down for a while
 				m.Fault(func(context.Context, *backendtest.Call) error { return backendtest.ErrDown })
 				<-ctx.Done()
 				go func() {
@@ -91,8 +91,8 @@ func TestElectEndsWhenTheLeaderResignsOrNothingHelps(t *testing.T) {
 	})
 }
 
-// TestElectWaitsForAMajorityOfNodes: of three nodes one refuses for good, which the
-// others can bear, and another is away for a while.
+// One of three nodes fails permanently, and another is down for a minute. Elect must keep trying,
+// because a majority is still possible.
 func TestElectWaitsForAMajorityOfNodes(t *testing.T) {
 	t.Parallel()
 	for _, refusal := range []error{&backend.ConfigError{Need: "everything"}, &backend.ReplyError{Reply: "nil"}} {
@@ -117,7 +117,8 @@ func TestElectWaitsForAMajorityOfNodes(t *testing.T) {
 	}
 }
 
-// TestElectTellsWhyItDoesNotLead: nobody gets the errors that it goes over.
+// Elect retries after errors instead of returning them, so it must report them to the hook and the
+// log.
 func TestElectTellsWhyItDoesNotLead(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -155,7 +156,7 @@ func TestElectThatEndsAfterALossMatchesTheContext(t *testing.T) {
 		err := l.Elect(ctx, "r", nil, func(led context.Context, _ fencedstore.Fence) error {
 			m.Steal("r")
 			<-led.Done()
-			cancel() // the program is to end, while another leads
+			cancel() // shut down while another process leads
 			return nil
 		})
 		if !errors.Is(err, context.Canceled) || !errors.Is(err, ErrLost) {
@@ -193,7 +194,7 @@ func TestNameIsKeptForAMinimumTime(t *testing.T) {
 		if waited := time.Since(start); err != nil || waited < 10*ttl || waited > 12*ttl {
 			t.Fatalf("got %v after %v, want no error after %v to %v", err, waited, 10*ttl, 12*ttl)
 		}
-		pass(20 * ttl) // a long job is not kept for longer
+		pass(20 * ttl) // the job outlasts KeepFor, so Release frees the lock at once
 		if err := k.Release(t.Context()); err != nil || m.Live() != 0 {
 			t.Errorf("%v, %d locks", err, m.Live())
 		}
@@ -227,7 +228,8 @@ func TestNameIsKeptWhenTheLockerCloses(t *testing.T) {
 	})
 }
 
-// TestElectTellsItsOwnErrorsFromThoseOfTheLeader: fn uses locks, too.
+// The leader's function may use other locks, and return their errors. Elect must not mistake those
+// for errors of its own lock.
 func TestElectTellsItsOwnErrorsFromThoseOfTheLeader(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -299,7 +301,8 @@ func TestLateRenewalDoesNotKeepTheNameForLonger(t *testing.T) {
 	})
 }
 
-// TestFailedReleaseSaysForHowLongTheNameIsKept: the replies to the release are lost.
+// The replies to a release with KeepFor are lost. The error's ExpiresIn must cover KeepFor, because
+// Redis may have applied the release.
 func TestFailedReleaseSaysForHowLongTheNameIsKept(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -60,8 +60,6 @@ func TestForcedReleaseIsNoticedByTheNextRenewal(t *testing.T) {
 	}
 }
 
-// TestReleaseOfAForcedOutHolderSaysSo has a holder learn of the forced release by
-// its own release: with the resource free by then, and with another holder.
 func TestReleaseOfAForcedOutHolderSaysSo(t *testing.T) {
 	t.Parallel()
 	srv := testenv.NewRedis(t)
@@ -124,7 +122,7 @@ func TestForcedReleaseWithAStoreThatIsDownIsAnError(t *testing.T) {
 	if err := operator.ForceRelease(t.Context(), "r", k.Fence().ID); !errors.Is(err, down) {
 		t.Errorf("got %v, want the store's error %q", err, down)
 	}
-	// behind its caller, if Redis takes its time
+	// If Redis is slow, ForceRelease returns first and frees the lock in the background.
 	testenv.Eventually(t, patience, "the lock is free", func() bool { return srv.Do(t, "EXISTS", lockKey) == int64(0) })
 }
 

@@ -22,7 +22,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/memstore"
 )
 
-// holdAll returns a set that has reached all nodes.
+// holdAll acquires resources, and waits until every node has the locks.
 func holdAll(t *testing.T, l *Locker, resources ...string) *LockSet {
 	t.Helper()
 	set, err := l.AcquireMany(t.Context(), resources, nil)
@@ -47,7 +47,8 @@ func ticketFor(t *testing.T, l *Locker, resources ...string) Ticket {
 func (d deployment) wantLive(t *testing.T, want int) {
 	t.Helper()
 	synctest.Wait()
-	// A receiver can overtake the hand-over at a minority of nodes. Its recheck then frees those.
+	// On a minority of nodes, the hand-over request can arrive after the receiver's release. Wait
+	// for the repeated release, which frees those nodes.
 	if behind := slices.DeleteFunc(slices.Clone(d), func(m *backendtest.Memory) bool { return m.Live() <= want }); len(behind) > 0 && 2*len(behind) < len(d) {
 		<-time.After(backend.RecheckAfter)
 		synctest.Wait()
@@ -171,7 +172,9 @@ func TestWaitersKeepTheirOrderBehindATicket(t *testing.T) {
 	})
 }
 
-// A turn has a holder and a fence that Redis does not know, and could go to the next local waiter.
+// A lock that was passed in memory between waiters of one Locker has a holder and a fence that
+// Redis does not know. HandOver must still work, and must not give the lock to the next local
+// waiter.
 func TestLocalTurnIsHandedOver(t *testing.T) {
 	t.Parallel()
 	onEachBackend(t, func(t *testing.T, d deployment) {
@@ -280,7 +283,8 @@ func TestHandOverInsideDo(t *testing.T) {
 			t.Fatalf("got %v, %v; want a ticket for a and b, and no error", ticket, err)
 		}
 		err = l.AcceptDoMany(ctx, ticket, nil, func(ctx context.Context, _ []fencedstore.Fence) error {
-			return HandOver(ctx, time.Hour, func(ctx context.Context, next Ticket) error { // which arrives, although send fails
+			// The receiver gets the ticket, although the send function returns an error.
+			return HandOver(ctx, time.Hour, func(ctx context.Context, next Ticket) error {
 				return errors.Join(l.AcceptDoMany(ctx, next, nil, func(context.Context, []fencedstore.Fence) error { return nil }), errQueue)
 			})
 		})
@@ -456,7 +460,7 @@ func TestFailedHandOverLeavesNothingLocked(t *testing.T) {
 	}
 }
 
-// claimFunc is a store.
+// claimFunc adapts a function to fencedstore.Claimer.
 type claimFunc func(fencedstore.Fence) error
 
 func (f claimFunc) Claim(_ context.Context, fence fencedstore.Fence) error { return f(fence) }
@@ -564,7 +568,8 @@ func TestQuorumPassesWithoutANodeAndCleansItLater(t *testing.T) {
 		pass(10 * time.Second)
 		d.wantLive(t, 0)
 
-		// A ticket on a bare majority ends with one of its nodes, and then blocks nobody.
+		// With one node wiped and another down, the ticket has lost its majority. It must then not
+		// block other callers.
 		l := d.locker(t, Options{})
 		ticket = ticketFor(t, l, "r")
 		d[0].Wipe()
@@ -593,7 +598,8 @@ func TestAtMostOneReceiverWinsUnderRandomFaults(t *testing.T) {
 	}
 }
 
-// raceForTicket has four receivers accept while requests are lost, late and repeated. It counts the winners.
+// raceForTicket lets four receivers race to accept one ticket, while requests are delayed and
+// duplicated, and replies are lost. It returns the number of winners.
 func raceForTicket(t *testing.T, d deployment, seed uint64) int {
 	t.Helper()
 	var mu sync.Mutex
@@ -659,7 +665,8 @@ func TestLateRequestKeepsTheFenceAfterTheClockWasSetBack(t *testing.T) {
 	})
 }
 
-// A hook may release a lock, which would wait for the hand-over that called the hook.
+// HandOver must not call these hooks. A hook may release the lock, and that would deadlock with the
+// running hand-over.
 func TestHandOverCallsNoHookOfAnAcquire(t *testing.T) {
 	t.Parallel()
 	onEachBackend(t, func(t *testing.T, d deployment) {
@@ -703,7 +710,6 @@ func TestLockContextLastsUntilSendReturnsOrTheTicketExpires(t *testing.T) {
 	})
 }
 
-// freeze makes the servers silent for a while.
 func (d deployment) freeze(duration time.Duration) {
 	end := time.Now().Add(duration)
 	d.fault(func(ctx context.Context, _ *backendtest.Call) error {
@@ -851,14 +857,14 @@ func TestHandOverAsksASlowNodeThatHasTheLock(t *testing.T) {
 		d[2].Wipe()
 		d[1].Delay(func(*backendtest.Call) time.Duration { return 300 * time.Millisecond })
 		holdAll(t, l, "other")
-		pass(200 * time.Millisecond) // after which other requests skip the node
+		pass(200 * time.Millisecond) // long enough for the slow node to count as frozen
 		if _, err := set.HandOver(t.Context(), time.Hour); err != nil {
 			t.Error(err)
 		}
 	})
 }
 
-// silenceOneOfTwo leaves the locks on two of three nodes, and makes "node 1" silent.
+// silenceOneOfTwo leaves the locks on only nodes 0 and 1, and makes node 1 hang.
 func (d deployment) silenceOneOfTwo() {
 	d[2].Wipe()
 	d[1].Delay(func(*backendtest.Call) time.Duration { return time.Minute })
@@ -908,7 +914,7 @@ func TestHandOverNamesTheSilentNodeThatEndsItsLock(t *testing.T) {
 					t.Fatalf("got %v, want a LostError with RenewFailed", err)
 				}
 				wantSilentNode(t, err)
-				wantSilentNode(t, lost) // which hooks and the log get
+				wantSilentNode(t, lost) // hooks and the log see only the LostError
 				d.wantLive(t, 0)
 			})
 		})

@@ -20,7 +20,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
-// skewed is a clock whose wall part a test can move.
+// skewed is a clock whose wall time a test can shift.
 type skewed struct {
 	clock clock.Clock
 	wall  atomic.Int64
@@ -36,8 +36,7 @@ func (s *skewed) now() clock.Instant {
 
 func (s *skewed) step(d time.Duration) { s.wall.Add(int64(d)) }
 
-// testLocker returns a Locker on m whose clocks are s; it is closed with the
-// test.
+// testLocker returns a Locker on backend m with clock s, and closes it when the test ends.
 func testLocker(t *testing.T, m backend.Backend, s *skewed, opts *Options) *Locker {
 	t.Helper()
 	o, err := opts.complete()
@@ -53,8 +52,8 @@ func testLocker(t *testing.T, m backend.Backend, s *skewed, opts *Options) *Lock
 	return l
 }
 
-// pass lets time pass in a bubble of package synctest. It makes no timer for 0: in a bubble,
-// expired timers that fire on two goroutines at once crash the race detector.
+// pass sleeps for d of synctest's fake time. It starts no timer if d is 0, because expired timers
+// that fire on two goroutines at once crash the race detector.
 func pass(d time.Duration) { retry.Sleep(d, nil, nil) }
 
 // closeTimeout is how long the releases of Close may take.
@@ -68,7 +67,7 @@ func fakeQuorum(n int) []*backendtest.Memory {
 	return nodes
 }
 
-// quorumLocker is testLocker on a quorum of nodes.
+// quorumLocker is like testLocker, but uses a quorum of nodes.
 func quorumLocker[V backend.Voter](t *testing.T, nodes []V, s *skewed, opts *Options) *Locker {
 	t.Helper()
 	o, err := opts.complete()
@@ -117,13 +116,13 @@ func (d deployment) each(f func(*backendtest.Memory)) {
 
 func (d deployment) fault(h backendtest.Hook) { d.each(func(m *backendtest.Memory) { m.Fault(h) }) }
 
-// live is the most locks that any server has.
+// live returns the highest number of locks on any one server.
 func (d deployment) live() (n int) {
 	d.each(func(m *backendtest.Memory) { n = max(n, m.Live()) })
 	return n
 }
 
-// loopJobs has l run jobs on resource until stop is called, and counts them.
+// loopJobs runs jobs on resource with l until stop is called, and counts them.
 func loopJobs(t *testing.T, l *Locker, resource string, length time.Duration) (jobs *atomic.Int64, stop func()) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
@@ -157,5 +156,5 @@ func numbered(n int) []string {
 
 func noWork(context.Context, fencedstore.Fence) error { return nil }
 
-// hang is the fault of a frozen server.
+// hang is a fault that blocks each request, like a frozen server.
 func hang(ctx context.Context, _ *backendtest.Call) error { return backendtest.Hang(ctx) }

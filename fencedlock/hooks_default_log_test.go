@@ -27,13 +27,13 @@ func captureDefaultLog(t *testing.T) *warningLog {
 	return captured
 }
 
-// ignoreRefusal is a job that goes on beyond a renewal, although a store has refused its fence.
+// ignoreRefusal is a job that ignores a refused write, and keeps running past the next renewal.
 func ignoreRefusal(ctx context.Context, f fencedstore.Fence) error {
 	_ = fencedstore.ReportWrite(ctx, &fencedstore.NotClaimedError{Fence: f})
 	return workFor(DefaultTTL)(ctx, f)
 }
 
-// makeMistakes causes each warning about a mistake once, and a lost lock.
+// makeMistakes misuses a Locker so that it logs each usage warning once. It also loses a lock.
 func makeMistakes(t *testing.T, logger *slog.Logger) {
 	t.Helper()
 	d := deployment(fakeQuorum(1))
@@ -93,13 +93,15 @@ func TestRefusedJobsDoNotFloodTheDefaultLog(t *testing.T) {
 	}
 }
 
-// sqlLikeStore stands for a store whose guards the Locker would notice.
+// sqlLikeStore is a fake store that, like the SQL stores, enables the warning about a lock that
+// guarded no write.
 type sqlLikeStore struct {
 	bridge.GuardReporter
 	claims
 }
 
-// A leader that is stopped before its first query often returns nil.
+// A leader that is cancelled before its first query often returns nil. That must not trigger the
+// warning about an unused lock.
 func TestJobThatItsCallerStopsIsNoMistake(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -116,7 +118,7 @@ func TestJobThatItsCallerStopsIsNoMistake(t *testing.T) {
 			t.Errorf("got %d warnings about a stopped leader, want none", got)
 		}
 
-		// A job that ignores its context also ignores the deadline.
+		// This job ignores its context, and runs past the deadline. It must still get the warning.
 		_ = l.Do(expiringIn(t, time.Second), "job", nil, func(_ context.Context, f fencedstore.Fence) error {
 			return workFor(2*time.Second)(t.Context(), f)
 		})

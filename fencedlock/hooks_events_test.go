@@ -21,7 +21,7 @@ import (
 
 type tenant struct{}
 
-// events notes what hooks are called, and that each sees the caller's values.
+// events counts hook calls, and checks that each call gets the caller's context values.
 type events struct {
 	t    *testing.T
 	mu   sync.Mutex
@@ -78,7 +78,7 @@ func (e *events) all() map[string]int {
 	return maps.Clone(e.seen)
 }
 
-// lines is a log in memory that notes the tenant of each line.
+// lines is an in-memory slog.Handler that adds the context's tenant to each record.
 type lines struct {
 	slog.Handler
 	mu  *sync.Mutex
@@ -135,7 +135,7 @@ func TestEveryEventReachesItsHookAndTheLogWithTheValuesOfTheCaller(t *testing.T)
 	if err != nil {
 		t.Fatal(err)
 	}
-	cancel() // the request is over, the lock goes on
+	cancel() // the lock outlives the caller's context
 	srv.Expire("r")
 	eventually(t, func() bool { return e.all()["lost"] > 0 })
 	got := slices.Sorted(maps.Keys(e.all()))

@@ -73,7 +73,7 @@ func TestHooksSeeTheLifeOfALock(t *testing.T) {
 	})
 }
 
-// gauge counts locks by hooks.
+// gauge uses Hooks to count held and lost locks.
 type gauge struct{ held, lost atomic.Int32 }
 
 func (g *gauge) hooks() *Hooks {
@@ -147,8 +147,8 @@ func TestHooksBalanceHoweverALockEnds(t *testing.T) {
 	})
 }
 
-// TestEveryAcquireThatWaitsIsContendedOnce: of those who come at the same instant one asks
-// Redis, and others get the lock from it without having asked.
+// When many callers of one Locker wait, only the first asks Redis. The Contended hook must still
+// run exactly once for each caller.
 func TestEveryAcquireThatWaitsIsContendedOnce(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -162,7 +162,7 @@ func TestEveryAcquireThatWaitsIsContendedOnce(t *testing.T) {
 			contended.Add(1)
 		}}})
 		other := testLocker(t, m, newSkewed(), nil)
-		for round := range 3 { // from the second on wake-ups are heard
+		for round := range 3 { // from the second round on, l is already subscribed
 			k := mustAcquire(t, other, "r")
 			var waiters sync.WaitGroup
 			for range 20 {
@@ -334,7 +334,7 @@ func TestAcquireThatArrivesAfterItsReleaseIsFound(t *testing.T) {
 		m := backendtest.NewMemory()
 		var late []backendtest.Call
 		m.Fault(func(_ context.Context, c *backendtest.Call) error {
-			if c.Op == backendtest.Acquire { // on its way, and overtaken
+			if c.Op == backendtest.Acquire { // time out now; the test delivers it after the release
 				late = append(late, *c)
 				return backend.NoReply(errors.New("i/o timeout"))
 			}
@@ -359,8 +359,8 @@ func TestAcquireThatArrivesAfterItsReleaseIsFound(t *testing.T) {
 	})
 }
 
-// TestAcquireThatArrivesAfterItsLockWasKeptIsFound: one that comes sooner makes the lock stay
-// for a whole TTL, one that comes later takes it anew.
+// A timed-out acquire reaches Redis after a release with KeepFor. It extends the kept lock to a
+// full TTL, or takes the lock again. Either way, cleanup must free the lock soon after KeepFor.
 func TestAcquireThatArrivesAfterItsLockWasKeptIsFound(t *testing.T) {
 	t.Parallel()
 	const keep = 5 * time.Second

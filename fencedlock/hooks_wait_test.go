@@ -16,7 +16,7 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// waitGauge counts waits by the Waiting hook.
+// waitGauge counts waiters through Hooks.Waiting.
 type waitGauge struct {
 	mu    sync.Mutex
 	waits map[Wait]int

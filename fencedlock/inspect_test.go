@@ -17,7 +17,7 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// failing is a store that cannot be reached.
+// failing is a store whose claims always return err.
 type failing struct{ err error }
 
 func (f failing) Claim(context.Context, fencedstore.Fence) error { return f.err }
@@ -74,7 +74,7 @@ func TestInspectTellsWhoHolds(t *testing.T) {
 
 var odd = []string{"a", "user:1", "{x}", "a}b{c", "é✓", "100%", "%25", "*", "[a]?\\", " "}
 
-// listed are the names that List yields, sorted.
+// listed returns the sorted resource names that List yields.
 func listed(t *testing.T, l *fencedlock.Locker, start string) []string {
 	t.Helper()
 	var names []string
@@ -125,7 +125,7 @@ func TestListFindsEveryLockByItsName(t *testing.T) {
 		if err != nil {
 			t.Error(err)
 		}
-		break // is allowed
+		break // stopping the iterator early must be safe
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
@@ -136,8 +136,8 @@ func TestListFindsEveryLockByItsName(t *testing.T) {
 	}
 }
 
-// TestSecretsAreInNoText prints everything that a program can get hold of, with
-// every verb, and logs it.
+// The test formats and logs the package's public values in many ways. No output may contain a
+// holder's secret or the Redis password.
 func TestSecretsAreInNoText(t *testing.T) {
 	t.Parallel()
 	srv := testenv.NewRedis(t)

@@ -329,7 +329,7 @@ func TestMaxHoldEndsTheLock(t *testing.T) {
 	})
 }
 
-// It counts goroutines, so no other test runs beside it.
+// Not parallel, because it counts goroutines.
 func TestTenThousandLocksNeedFewRoundTripsAndGoroutines(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const n = 10_000
@@ -470,7 +470,7 @@ func TestMaxHoldMayBeForEver(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := backendtest.NewMemory()
 		l := testLocker(t, m, newSkewed(), &Options{TTL: ttl, MaxHold: math.MaxInt64})
-		pass(time.Second) // so that the sum with this instant is too large
+		pass(time.Second) // so that now + MaxHold overflows
 		k := mustAcquire(t, l, "r")
 		pass(10 * ttl)
 		if err := k.Err(); err != nil || m.Live() != 1 {
@@ -489,7 +489,7 @@ func TestRemainingKnowsMaxHold(t *testing.T) {
 	})
 }
 
-// TestLockThatWasNotRenewedForASilentServerSaysSo tells it from one that had no time.
+// Locks on a frozen server must be lost with the reason RenewFailed, not Expired.
 func TestLockThatWasNotRenewedForASilentServerSaysSo(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -16,7 +16,8 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// The real libraries are in test/rollout. Here SET stands for an old holder.
+// These tests simulate the holder of an old lock library with SET. test/rollout uses the real
+// libraries.
 
 // legacyLocker returns a Locker on a server of its own, and the n servers of the old lock.
 func legacyLocker(t *testing.T, n int, opts fencedlock.Options) (*fencedlock.Locker, []*testenv.Redis) {
@@ -154,7 +155,7 @@ func TestLeaseEndsWhenTheLegacyKeyCannotBeRenewed(t *testing.T) {
 	}
 }
 
-// slowRefuser is a store that refuses the first fence after a while, so that it is replaced.
+// slowRefuser is a store that stalls and then refuses the first claim, which forces a new fence.
 type slowRefuser struct{ wait func() }
 
 func (s *slowRefuser) Claim(_ context.Context, f fencedstore.Fence) error {

@@ -79,7 +79,8 @@ func TestUnlockByNameRefusesANameThatTheContextLacks(t *testing.T) {
 	}
 }
 
-// The manual's helper must forgive what redsync forgives, on a Locker with default options.
+// Code that moves from redsync expects Lock to give up eventually, and a forgotten lock to expire.
+// The Locks helper from the docs must do both.
 func TestLockHelperGivesUpAndForgivesAMissingUnlock(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)
@@ -100,7 +101,7 @@ func TestLockHelperGivesUpAndForgivesAMissingUnlock(t *testing.T) {
 	if err := busy.Release(ctx); err != nil {
 		t.Fatal(err)
 	}
-	wantLock("never unlocked", nil) // two waits outlast MaxHold
+	wantLock("never unlocked", nil) // MaxHold frees the forgotten lock during this wait
 
 	srv.Proxy.Cut()
 	defer srv.Proxy.Heal()

@@ -16,24 +16,25 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
-// behaviour is something that happens to the resource "r", and what its caller must see.
+// behaviour is a test case: a scenario for the resource "r", and the result that the caller must
+// get.
 type behaviour struct {
 	name    string
 	try     bool
-	slots   bool // the names go to DoAny
+	slots   bool // call DoAny instead of DoMany
 	opts    Options
 	call    AcquireOptions
-	timeout time.Duration // of the call; by default a minute
+	timeout time.Duration // the call's timeout; a minute if 0
 	before  func(s *scene)
 	claim   func(s *scene, ctx context.Context, f fencedstore.Fence) error
 	work    func(s *scene, ctx context.Context) error
 
-	want   []error       // exactly these classes
+	want   []error       // the sentinel errors that must match; no others may
 	worked bool          // fn is called
-	took   time.Duration // if not 0, to within half a second
+	took   time.Duration // the call's duration within 0.5 s, if not 0
 }
 
-// scene is one run of a behaviour.
+// scene is the state of one running test case.
 type scene struct {
 	*testing.T
 	deployment
@@ -49,7 +50,7 @@ func (s *scene) holdFor(d time.Duration) {
 	}
 }
 
-// failR fails the requests of op for "r" until d has passed.
+// failR makes op requests for "r" fail with err, until d has passed.
 func (s *scene) failR(op backendtest.Op, d time.Duration, err error) {
 	end := time.Now().Add(d)
 	atNode := map[backendtest.Op]backendtest.Op{backendtest.Acquire: backendtest.Propose, backendtest.Release: backendtest.Withdraw}
@@ -183,7 +184,8 @@ func TestSetBehavesLikeOneLock(t *testing.T) {
 	}
 }
 
-// run checks b with a set, or with a single lock if names is nil. It counts the hooks of "r".
+// run runs the test case on names, or on the single lock "r" if names is nil. It returns how often
+// each hook was called for "r".
 func (b behaviour) run(t *testing.T, servers int, names []string) map[string]int {
 	t.Helper()
 	var mu sync.Mutex

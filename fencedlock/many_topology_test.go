@@ -17,8 +17,8 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// startTopology starts servers, and returns a function that makes Lockers on them. On a busy
-// machine, a batch of hundreds of locks can take longer than the default CommandTimeout.
+// startTopology starts servers, and returns a Locker factory. The Lockers get a long
+// CommandTimeout, because hundreds of locks in one batch can be slow on a busy machine.
 func startTopology(t *testing.T, topology string) (newLocker func() *fencedlock.Locker) {
 	t.Helper()
 	var rdb redis.UniversalClient

@@ -71,7 +71,8 @@ func TestSetOfBusyNamesIsServedWithinAFewTurnsOfEach(t *testing.T) {
 	}
 }
 
-// keepingSet starts a set of a and b, and makes it lose rounds until it waits for b and keeps a.
+// keepingSet starts DoMany on "a" and "b", and blocks it until it holds "a" while waiting for "b".
+// It returns the lock that blocks "b", and a channel for DoMany's result.
 func keepingSet(t *testing.T, d deployment, opts Options, fn func(context.Context, []fencedstore.Fence) error) (b *Lock, result <-chan error) {
 	t.Helper()
 	other, l := d.locker(t, Options{}), d.locker(t, opts)

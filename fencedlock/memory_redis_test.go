@@ -54,7 +54,8 @@ func TestLockerKeepsItsLegacyPrefix(t *testing.T) {
 	}
 }
 
-// A Locker passes a lock among its own waiters, while Redis keeps the label of the first.
+// A Locker passes a lock between its own waiters in memory, while Redis keeps the first waiter's
+// label. The second waiter must keep the lock when that label's memory is overwritten.
 func TestNextWaiterInheritsNoReusedLabel(t *testing.T) {
 	t.Parallel()
 	server := testenv.NewRedis(t)
@@ -107,7 +108,8 @@ func TestNoTimerReadsAPooledContextAfterTheCall(t *testing.T) {
 		ctx := &pooledContext{}
 		for range 2 {
 			err := l.DoAny(ctx, []string{"a", "b"}, nil, noWork)
-			// With a cold script cache, the next request takes two commands, and so starts its timer.
+			// Flush the script cache. The next request then needs a second command, which makes its
+			// context start a deadline timer.
 			if err = errors.Join(err, server.Client(t).ScriptFlush(t.Context()).Err()); err != nil {
 				t.Fatal(err)
 			}

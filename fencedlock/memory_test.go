@@ -65,7 +65,8 @@ func TestLockerKeepsItsPrefixAndLabel(t *testing.T) {
 	wantHeldBy(t, testLocker(t, m, newSkewed(), &Options{Prefix: "tenant:"}), "r", "web-1")
 }
 
-// The first waiter creates the queue, which then serves the others.
+// The first waiter creates the shared queue, times out, and overwrites the memory of its slot
+// names. The queue must still serve the other waiters.
 func TestSlotQueueKeepsTheNamesOfAWaiterThatLeft(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -12,7 +12,6 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// claimCounter is a store that counts its claims.
 type claimCounter int
 
 func (c *claimCounter) Claim(context.Context, fencedstore.Fence) error {

@@ -17,7 +17,6 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
-// warningLog collects the warnings of a Locker.
 type warningLog struct {
 	mu   sync.Mutex
 	text strings.Builder
@@ -52,7 +51,7 @@ func expiringIn(t *testing.T, d time.Duration) context.Context {
 	return ctx
 }
 
-// occupy has another process hold resource for a while.
+// occupy holds resource with a separate Locker, and releases it after length.
 func (d deployment) occupy(t *testing.T, resource string, length time.Duration) {
 	t.Helper()
 	k := mustAcquire(t, d.locker(t, Options{}), resource)
@@ -136,8 +135,8 @@ func TestWarningsHaveSeparateQuotas(t *testing.T) {
 	})
 }
 
-// stallUntil makes the servers answer nothing before end. Like a socket, a request may time out
-// just before its context does.
+// stallUntil makes the servers hang until end. As on a real socket, a request times out slightly
+// before its context's deadline; early says by how much.
 func (d deployment) stallUntil(end time.Time, early time.Duration) {
 	d.fault(func(ctx context.Context, _ *backendtest.Call) error {
 		if limit, ok := ctx.Deadline(); ok && limit.Before(end) {
@@ -180,7 +179,8 @@ func TestDeadlineThatCutsAWaitersRequestIsNoOutage(t *testing.T) {
 	}
 }
 
-// Each waiter's deadline cuts its request, so no single request shows the outage.
+// Each waiter's deadline expires before its request could time out, so no single request proves an
+// outage. The waiters must still get ErrUnavailable.
 func TestOverloadDoesNotHideAFrozenRedis(t *testing.T) {
 	t.Parallel()
 	onEachBackend(t, func(t *testing.T, d deployment) { //nolint:thelper // it is the test
@@ -314,7 +314,8 @@ func TestLoneCancellationsAndShutdownsAreNoOverload(t *testing.T) {
 			t.Errorf("got %d warnings of lone cancellations, want none", got)
 		}
 
-		// The shutdown cancels the calls one by one, so that each gets its lock first.
+		// Simulate a shutdown that cancels the calls one by one, just after the locks become free.
+		// That must not be logged as overload.
 		for _, name := range names {
 			d.occupy(t, name, 4*time.Second)
 		}

@@ -22,7 +22,8 @@ func recovers(fn func()) (panicked bool) {
 	return false
 }
 
-// A caller that recovers has no lock to release, and others must get it.
+// A caller that recovers from a hook's panic has no Lock to release. The Locker must release the
+// lock itself.
 func TestHookThatPanicsLeavesNoLock(t *testing.T) {
 	t.Parallel()
 	boom := func() { panic("boom") }
@@ -41,7 +42,7 @@ func TestHookThatPanicsLeavesNoLock(t *testing.T) {
 				held := mustAcquire(t, other, "r")
 				work := func(context.Context, fencedstore.Fence) error { return nil }
 				tried := make(chan bool)
-				for range 3 { // they wait in one line
+				for range 3 { // these callers share one local queue
 					go func() { tried <- recovers(func() { _ = l.Do(t.Context(), "r", nil, work) }) }()
 				}
 				go func() { tried <- recovers(func() { _ = l.TryDo(t.Context(), "r", nil, work) }) }()
@@ -105,7 +106,8 @@ func TestReleaseInsideItsHookReturns(t *testing.T) {
 	})
 }
 
-// In a test, t.FailNow ends the goroutine on which it is called.
+// A hook or a store may call runtime.Goexit, as t.FailNow does. Renewals must go on, and the
+// unfinished claim must count as failed.
 func TestCallbackThatEndsItsGoroutineHarmsNobody(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -135,8 +137,8 @@ func TestCallbackThatEndsItsGoroutineHarmsNobody(t *testing.T) {
 	})
 }
 
-// A connection that has gone silent would otherwise keep everybody out for as long as the
-// lock can be renewed.
+// A claim hangs, as on a dead database connection. Without ClaimTimeout, the Locker would keep
+// renewing the lock and block all other callers.
 func TestClaimThatHangsEndsTheAcquire(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -160,8 +162,8 @@ func TestClaimThatHangsEndsTheAcquire(t *testing.T) {
 	})
 }
 
-// The first call comes from a signal handler, the next from a defer of main, which then
-// closes the client.
+// A signal handler and main may both call Close, and main then closes the Redis client. So the
+// second Close must not return before the locks are released.
 func TestSecondCloseWaitsForTheFirst(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

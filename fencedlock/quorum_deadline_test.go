@@ -40,7 +40,8 @@ func TestCallersDeadlineBlamesNoHealthyNode(t *testing.T) {
 					return nil
 				})
 				for range 20 {
-					// Neither the idle time nor the silence before a reply may add up.
+					// Three calls time out, with idle minutes between them, and then one succeeds.
+					// Neither the idle time nor earlier rounds may count as a node's silence.
 					for range 3 {
 						call(expiringIn(t, 60*time.Millisecond), l)
 						pass(time.Minute)

@@ -16,8 +16,8 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// blackHole is an address whose host drops every packet, as far as a client can
-// tell: nobody accepts, and there is no room for one more who waits for that.
+// blackHole returns an address on which dials hang, as if all packets were dropped. It is a
+// listener with a full accept backlog.
 func blackHole(t *testing.T) string {
 	t.Helper()
 	fd, err := syscall.Socket(syscall.AF_INET, syscall.SOCK_STREAM|syscall.SOCK_CLOEXEC, 0)
@@ -46,8 +46,7 @@ func blackHole(t *testing.T) string {
 	return ""
 }
 
-// TestABlackHoleCostsNothing has the host of one of three nodes drop every packet,
-// from before the Locker is made until after it is closed.
+// One of three nodes drops every packet, for the whole life of the Locker.
 func TestABlackHoleCostsNothing(t *testing.T) { // not parallel: it counts goroutines
 	testenv.SkipIfShort(t)
 	_, clients := several(t, 2)
@@ -76,8 +75,8 @@ func TestABlackHoleCostsNothing(t *testing.T) { // not parallel: it counts gorou
 	testenv.Eventually(t, patience, "no goroutine is left", func() bool { return ours() <= before })
 }
 
-// ours is how many goroutines run code of this package, tests aside and the
-// caller's client, which goes on dialling.
+// ours counts the goroutines that run this package's code. It excludes tests, and go-redis's pool,
+// which keeps dialing.
 func ours() (n int) {
 	buf := make([]byte, 1<<20)
 	for g := range strings.SplitSeq(string(buf[:runtime.Stack(buf, true)]), "\n\n") {

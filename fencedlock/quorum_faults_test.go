@@ -19,7 +19,7 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// harms are what can happen to a node, and how it ends.
+// harms maps each kind of node failure to the functions that cause it and undo it.
 var harms = map[string]struct {
 	do, undo func(*testing.T, *testenv.Redis)
 }{
@@ -30,9 +30,8 @@ var harms = map[string]struct {
 	"replies lost": {func(_ *testing.T, s *testenv.Redis) { s.Proxy.CutReplies() }, func(_ *testing.T, s *testenv.Redis) { s.Proxy.Heal() }},
 }
 
-// TestTwoOfFiveNodesDoNotMatter harms one and two of five nodes while a lock is
-// held: it goes on being renewed, can be released, and acquired anew; with a third it
-// is lost.
+// With one or two of five nodes failed, a lock can still be renewed, released and acquired. With
+// three, the lock is lost.
 func TestTwoOfFiveNodesDoNotMatter(t *testing.T) {
 	t.Parallel()
 	for name, harm := range harms {
@@ -58,7 +57,8 @@ func TestTwoOfFiveNodesDoNotMatter(t *testing.T) {
 				last = next.Fence().ID
 				release(t, next)
 			}
-			// All three remaining nodes must answer, each within a fifth of the TTL.
+			// The TTL is generous, because all three remaining nodes must answer within a fifth of
+			// it.
 			k, err := l.Acquire(t.Context(), "r", &fencedlock.AcquireOptions{TTL: 3 * time.Second})
 			if err != nil {
 				t.Fatal(err)
@@ -124,8 +124,8 @@ func acquireSoon(t *testing.T, l *fencedlock.Locker) (k *fencedlock.Lock) {
 	return k
 }
 
-// TestUnansweredNodesAreGivenBack: one node accepts without a word, another is
-// held by somebody else.
+// An acquire fails, because one node has another holder and a second node's replies are lost. The
+// Locker must also clean up the node that never answered.
 func TestUnansweredNodesAreGivenBack(t *testing.T) {
 	t.Parallel()
 	servers, clients := several(t, 3)
@@ -149,7 +149,8 @@ func TestUnansweredNodesAreGivenBack(t *testing.T) {
 	}
 }
 
-// TestCountersOfFailedAttemptsDoNotLeadBack: nodes whose counters are far apart.
+// One node's fence counter is far ahead of the others. Fences must keep rising after that node
+// becomes unreachable.
 func TestCountersOfFailedAttemptsDoNotLeadBack(t *testing.T) {
 	t.Parallel()
 	servers, clients := several(t, 3)
@@ -165,21 +166,23 @@ func TestCountersOfFailedAttemptsDoNotLeadBack(t *testing.T) {
 	release(t, first)
 	servers[2].Proxy.Heal()
 	servers[0].Proxy.Refuse()
-	second := acquireSoon(t, quorum(t, clientsOf(t, servers), nil)) // knows nothing of the first
+	// A new Locker has no memory of the first fence.
+	second := acquireSoon(t, quorum(t, clientsOf(t, servers), nil))
 	if second.Fence().ID <= first.Fence().ID {
 		t.Errorf("fence %d after %d", second.Fence().ID, first.Fence().ID)
 	}
 	release(t, second)
 }
 
-// TestASecondMajorityHasAHigherFence: a node of the first majority comes back
-// empty and votes at once, against the rules. The first holder is cut off
-// meanwhile; else its renewal might give that node the lock back in time.
+// A node of the holder's majority restarts empty, and votes at once because NodesPersist is set
+// wrongly. A second holder then gets the lock, and must have a higher fence. The first holder is
+// cut off, so that its renewals cannot restore the node's lock.
 func TestASecondMajorityHasAHigherFence(t *testing.T) {
 	t.Parallel()
 	servers, clients := several(t, 5)
 	store := memstore.New()
-	opts := &fencedlock.Options{NodesPersist: true, Stores: []fencedstore.Claimer{store}} // a lie
+	// NodesPersist is deliberately wrong: these servers lose their data in a restart.
+	opts := &fencedlock.Options{NodesPersist: true, Stores: []fencedstore.Claimer{store}}
 	servers[3].Proxy.Refuse()
 	servers[4].Proxy.Refuse()
 	first := acquire(t, quorum(t, clients, opts), "r")
@@ -202,12 +205,12 @@ func TestASecondMajorityHasAHigherFence(t *testing.T) {
 		srv.Proxy.Heal()
 	}
 	testenv.Eventually(t, patience, "the first is told that it was replaced", func() bool {
-		return reason(first.Renew(t.Context())) == fencedlock.Taken // or some nodes do not answer in time
+		return reason(first.Renew(t.Context())) == fencedlock.Taken // nodes may time out at first
 	})
 	release(t, second)
 }
 
-// directTo are clients that the proxies of the servers do not harm.
+// directTo returns clients that bypass the servers' fault-injecting proxies.
 func directTo(tb testing.TB, servers []*testenv.Redis) (clients []redis.UniversalClient) {
 	tb.Helper()
 	for _, srv := range servers {
@@ -216,12 +219,15 @@ func directTo(tb testing.TB, servers []*testenv.Redis) (clients []redis.Universa
 	return clients
 }
 
-// TestRestartedNodesDoNotVoteAtOnce is the same by the rules.
+// By default, a node that has just started must wait out a TTL before it votes, because it may have
+// forgotten a lock.
 func TestRestartedNodesDoNotVoteAtOnce(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
 	began := time.Now()
-	young := func() bool { return time.Since(began) < 5*time.Second } // no server votes, and they tell whole seconds
+	// young reports whether the servers are certainly too new to vote. It leaves a margin, because
+	// Redis reports its uptime in whole seconds.
+	young := func() bool { return time.Since(began) < 5*time.Second }
 	servers, clients := several(t, 5)
 	opts := &fencedlock.Options{TTL: 4 * time.Second}
 	a, b := quorum(t, clients, opts), quorum(t, clientsOf(t, servers), opts)
@@ -240,7 +246,8 @@ func TestRestartedNodesDoNotVoteAtOnce(t *testing.T) {
 	}
 	refuses(a, "on servers that have just started")
 	first := acquireSoon(t, a)
-	for _, srv := range servers[:3] { // all at once, or the lock would be put back one by one
+	// Kill all three before restarting any. Otherwise renewals would restore the lock node by node.
+	for _, srv := range servers[:3] {
 		srv.Kill(t)
 	}
 	began = time.Now()
@@ -258,7 +265,8 @@ func TestRestartedNodesDoNotVoteAtOnce(t *testing.T) {
 	release(t, second)
 }
 
-// The connections of a copy are made by the client that it is a copy of, unnoticed.
+// A quorum detects restarts with a dial hook. A client made by WithTimeout dials through its parent
+// and bypasses that hook, so it must be rejected.
 func TestCopiedClientsAreNoNodes(t *testing.T) {
 	t.Parallel()
 	servers, _ := several(t, 3)
@@ -283,7 +291,8 @@ func TestCopiedClientsAreNoNodes(t *testing.T) {
 	}
 }
 
-// TestALossyQuorumBearsANodeThatForgot: with Lossy 1, four of five have to agree.
+// With Lossy: 1, a lock needs four of five votes. So one node that restarts empty cannot let in a
+// second holder.
 func TestALossyQuorumBearsANodeThatForgot(t *testing.T) {
 	t.Parallel()
 	servers, clients := several(t, 5)
@@ -305,8 +314,8 @@ func TestALossyQuorumBearsANodeThatForgot(t *testing.T) {
 	release(t, second)
 }
 
-// TestRenewalsBringBackMissingNodes: a lock that began on three of five nodes
-// outlives the end of two of them.
+// A lock is acquired on three of five nodes, and renewals copy it to the other two. It must then
+// survive the loss of two original nodes.
 func TestRenewalsBringBackMissingNodes(t *testing.T) {
 	t.Parallel()
 	servers, clients := several(t, 5)
@@ -328,7 +337,6 @@ func TestRenewalsBringBackMissingNodes(t *testing.T) {
 	release(t, k)
 }
 
-// TestTwoMinoritiesHoldNothing parts five nodes so that each client sees two.
 func TestTwoMinoritiesHoldNothing(t *testing.T) {
 	t.Parallel()
 	servers, _ := several(t, 5)
@@ -372,8 +380,8 @@ func TestTwoMinoritiesHoldNothing(t *testing.T) {
 	}
 }
 
-// TestClocksOfNodesThatStepDoNotMatter steps the clocks of two of five nodes under
-// a lock that all five have: the one that is stepped ahead forgets it.
+// The clocks of two of five nodes jump while a lock is held. A forward jump expires the lock on
+// that node, but a majority still has the lock.
 func TestClocksOfNodesThatStepDoNotMatter(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)
@@ -387,12 +395,14 @@ func TestClocksOfNodesThatStepDoNotMatter(t *testing.T) {
 	l, other := quorum(t, clientsOf(t, servers), opts), quorum(t, clientsOf(t, servers), opts)
 	last := int64(0)
 	for _, ahead := range []time.Duration{10 * time.Minute, -10 * time.Minute, 0} {
-		k := acquireSoon(t, l) // a lock that was left on a node ends late if its clock goes back
+		// Retry, because an old lock expires late on a node whose clock has jumped back.
+		k := acquireSoon(t, l)
 		if k.Fence().ID <= last {
 			t.Errorf("fence %d after %d", k.Fence().ID, last)
 		}
 		testenv.Eventually(t, patience, "all nodes have the lock", func() bool {
-			return holders(servers, k.Fence()) == len(servers) // late to be left by another, a node is mended
+			// A node that still had the previous lock gets this one from a renewal.
+			return holders(servers, k.Fence()) == len(servers)
 		})
 		clocks[0].Set(t, ahead)
 		clocks[1].Set(t, -ahead)
@@ -411,9 +421,8 @@ func TestClocksOfNodesThatStepDoNotMatter(t *testing.T) {
 	}
 }
 
-// TestAClockThatStepsUnderABareMajorityIsAnEarlyEnd is where a lock bears nothing
-// more: two of five nodes are away, so one clock that is stepped ahead lets another
-// in. Fences rise, and the first holder learns of it when it renews.
+// A lock is on only three of five nodes, and a clock jump expires it on one of them. A second
+// holder then gets in, with a higher fence. The first holder finds out at its next renewal.
 func TestAClockThatStepsUnderABareMajorityIsAnEarlyEnd(t *testing.T) {
 	t.Parallel()
 	clock := testenv.NewClock(t)
@@ -429,7 +438,8 @@ func TestAClockThatStepsUnderABareMajorityIsAnEarlyEnd(t *testing.T) {
 	if _, err := other.TryAcquire(t.Context(), "r", nil); !errors.Is(err, fencedlock.ErrHeld) {
 		t.Errorf("before the step: %v", err)
 	}
-	for _, srv := range servers { // it cannot mend the node before the second is there
+	// Cut off the first holder, so that its renewals cannot restore the expired lock.
+	for _, srv := range servers {
 		srv.Proxy.Refuse()
 	}
 	clock.Set(t, 10*time.Minute)
@@ -441,7 +451,7 @@ func TestAClockThatStepsUnderABareMajorityIsAnEarlyEnd(t *testing.T) {
 		srv.Proxy.Heal()
 	}
 	testenv.Eventually(t, patience, "the first is told that it was replaced", func() bool {
-		return reason(first.Renew(t.Context())) == fencedlock.Taken // or some nodes do not answer in time
+		return reason(first.Renew(t.Context())) == fencedlock.Taken // nodes may time out at first
 	})
 	if !errors.Is(first.Err(), fencedlock.ErrLost) || second.Err() != nil {
 		t.Errorf("the first ended with %v, the second with %v", first.Err(), second.Err())
@@ -449,8 +459,8 @@ func TestAClockThatStepsUnderABareMajorityIsAnEarlyEnd(t *testing.T) {
 	release(t, second)
 }
 
-// TestLateRequestsAreHarmless has a node get everything late: a lock was acquired,
-// released and acquired by another client before.
+// One node receives its requests only after the lock has been acquired, released, and acquired by
+// another Locker. The old requests must not disturb the new holder.
 func TestLateRequestsAreHarmless(t *testing.T) {
 	t.Parallel()
 	servers, clients := several(t, 3)
@@ -475,8 +485,7 @@ func TestLateRequestsAreHarmless(t *testing.T) {
 	release(t, third)
 }
 
-// TestContendersTakeTurnsWhileNodesFail has six processes contend for one lock of
-// five nodes, of which one or two are frozen at any time.
+// Six Lockers compete for one lock, while one or two of the five nodes are always frozen.
 func TestContendersTakeTurnsWhileNodesFail(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
@@ -494,7 +503,7 @@ func TestContendersTakeTurnsWhileNodesFail(t *testing.T) {
 			for ctx.Err() == nil {
 				k, err := l.Acquire(ctx, "r", nil)
 				if err != nil {
-					continue // frozen nodes take a while to be avoided
+					continue // acquires can fail until the Locker avoids the frozen nodes
 				}
 				if n := inside.Add(1); n != 1 {
 					t.Errorf("%d inside", n)

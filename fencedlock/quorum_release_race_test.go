@@ -12,8 +12,8 @@ import (
 	"github.com/fenced-go/fenced/fencedlock/internal/clock"
 )
 
-// holdWithAReplyOwed returns a lock on three of five nodes. The first node has yet to answer an
-// earlier request of that acquire, and does so when answer is closed.
+// holdWithAReplyOwed returns a lock that is held on three of five nodes. Node 0 withholds its reply
+// to an earlier attempt of that acquire until answer is closed.
 func holdWithAReplyOwed(t *testing.T, nodes []*backendtest.Memory, s *skewed, queued bool, answer <-chan struct{}) *Lock {
 	t.Helper()
 	var armed atomic.Bool
@@ -43,7 +43,8 @@ func holdWithAReplyOwed(t *testing.T, nodes []*backendtest.Memory, s *skewed, qu
 	return k
 }
 
-// A withdrawal that overtakes the release would make the lock look lost.
+// A late reply to an old proposal makes the Locker withdraw that proposal. If the withdrawal
+// reached the node before a concurrent release, Release would report a lost lock.
 func TestLateReplyDuringAReleaseIsNoLoss(t *testing.T) {
 	t.Parallel()
 	for name, queued := range map[string]bool{"held": false, "queued": true} {
@@ -56,8 +57,8 @@ func TestLateReplyDuringAReleaseIsNoLoss(t *testing.T) {
 	}
 }
 
-// releaseBesideALateReply lets the reply come at one of the release's readings of the clock, which
-// lie between its steps.
+// releaseBesideALateReply delivers a late reply in the middle of Release. It uses Release's clock
+// readings as interleaving points, and reading selects one.
 func releaseBesideALateReply(t *testing.T, queued bool, reading int64) {
 	t.Helper()
 	var countdown atomic.Int64

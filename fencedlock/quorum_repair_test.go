@@ -15,7 +15,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
-// at is how many of the nodes have the lock.
+// at returns how many of the nodes have the lock k.
 func (k *Lock) at(nodes []*backendtest.Memory) (n int) {
 	for _, f := range nodes {
 		if e := f.Current(); e.Holder == k.lease.Ref().Holder && e.Until > time.Duration(time.Now().UnixNano()) {
@@ -25,7 +25,8 @@ func (k *Lock) at(nodes []*backendtest.Memory) (n int) {
 	return n
 }
 
-// Whoever waits proposes fences to nodes that are without the lock, and withdraws them.
+// A waiter keeps proposing fences to a restarted, empty node, and withdrawing them. That must not
+// keep the holder's renewals from restoring its lock there.
 func TestNodesThatRestartGetTheLockBackWhileOthersWait(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -52,8 +53,8 @@ func TestNodesThatRestartGetTheLockBackWhileOthersWait(t *testing.T) {
 	})
 }
 
-// twoCallers share the nodes: the first few answer the caller near sooner, the others the
-// caller far, whose clock is ahead.
+// twoCallers returns two competing Lockers. The proposals of near arrive first at nodes[:first],
+// and those of far at the other nodes. far's clock is slightly ahead.
 func twoCallers(t *testing.T, nodes []*backendtest.Memory, first int) (near, far *Locker) {
 	t.Helper()
 	for i, f := range nodes {
@@ -94,13 +95,13 @@ func TestNodesThatVotedForAnotherGetTheLock(t *testing.T) {
 	})
 }
 
-// Several hosts start a job at about the same time. The name is kept at every node then, also
-// at those that voted for another host, and only a majority that restarts frees it.
+// Several hosts compete for a job with KeepFor. The winner's lock must be kept on every node, even
+// those that voted for a loser, so that restarting a minority does not free it.
 func TestKeptNameOutlivesRestartsAfterAContest(t *testing.T) {
 	t.Parallel()
 	for _, size := range []int{3, 5} {
 		for _, took := range []time.Duration{0, 5 * time.Second} {
-			for _, closes := range []bool{false, true} { // as in a process that ends with the job
+			for _, closes := range []bool{false, true} { // close the Locker, as a cron job would
 				t.Run(fmt.Sprintf("%d nodes, a job of %v, closes %v", size, took, closes), func(t *testing.T) {
 					t.Parallel()
 					synctest.Test(t, func(t *testing.T) { keepAfterAContest(t, fakeQuorum(size), took, closes) })
@@ -160,7 +161,7 @@ func TestKeptNameComesToNodesThatLackItOnly(t *testing.T) {
 	down := func(context.Context, *backendtest.Call) error { return backendtest.ErrDown }
 	for name, c := range map[string]struct {
 		before, during func(f *backendtest.Memory)
-		at, asked      int // how many nodes keep it, and how often the one is asked to
+		at, asked      int // nodes that keep the lock; Repair requests to node 2
 	}{
 		"nothing happens":            {at: 3},
 		"it restarts during the job": {during: (*backendtest.Memory).Restart, at: 3, asked: 1},
@@ -202,7 +203,7 @@ func TestKeptNameComesToNodesThatLackItOnly(t *testing.T) {
 	}
 }
 
-// As docs/quorum.md says how to restart them, on servers that come back empty.
+// The nodes restart one at a time, as docs/quorum.md advises, and come back empty.
 func TestRollingRestartLosesNoLock(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -12,10 +12,9 @@ import (
 	"github.com/fenced-go/fenced/fencedlock/internal/quorum"
 )
 
-// TestACallerIsNotOvertakenByWhatItReservedItself has a waiter, which reserves
-// fences for those behind it, propose to nodes whose counters lead all clocks and
-// differ by less than that. What one node has reserved for it is ahead of what
-// the other one has told it.
+// A waiter's proposal also reserves a few fence IDs, which raises a node's counter. Here the nodes'
+// counters differ by less than that reserve. The waiter must win in a few rounds, instead of
+// forever trailing its own reservations.
 func TestACallerIsNotOvertakenByWhatItReservedItself(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -41,7 +40,7 @@ func TestACallerIsNotOvertakenByWhatItReservedItself(t *testing.T) {
 		nodes[2].Fault(func(_ context.Context, c *backendtest.Call) error {
 			if c.Op == backendtest.Propose {
 				asked++
-				if asked > 1 { // it says where its counter is, and then nothing any more
+				if asked > 1 { // fail every proposal after the first
 					return &backend.TransientError{Err: errors.New("down")}
 				}
 			}

@@ -14,8 +14,8 @@ import (
 	"github.com/fenced-go/fenced/fencedlock/internal/backendtest"
 )
 
-// holdBesideASlowNode returns a lock that one of three nodes has lost. Another node has a round
-// trip of 400 ms, and has owed a reply for 150 ms.
+// holdBesideASlowNode returns a lock whose majority depends on a slow node. Node 0 has lost the
+// lock. Node 1 takes 400 ms to reply, and has had a request pending for 150 ms.
 func holdBesideASlowNode(t *testing.T) (*Locker, *Lock) {
 	t.Helper()
 	nodes := fakeQuorum(3)
@@ -78,7 +78,8 @@ func TestRenewAsksANodeThatHasJustComeBack(t *testing.T) {
 	})
 }
 
-// Each request to a frozen node occupies a goroutine and a connection until it times out.
+// Each request to a frozen node ties up a goroutine and a connection until it times out. So
+// renewals must mostly skip that node.
 func TestRenewalsSpareAFrozenNodeThatTheyDoNotNeed(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -102,7 +103,8 @@ func TestRenewalsSpareAFrozenNodeThatTheyDoNotNeed(t *testing.T) {
 	})
 }
 
-// All locks of a Locker share the goroutines and the batches of renewals.
+// All locks of a Locker share the renewal goroutines. Renewals that wait for a frozen node must not
+// starve a lock whose majority is healthy.
 func TestLocksThatNeedAFrozenNodeCostNoOtherLock(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -169,7 +171,7 @@ func TestRenewalWithAMajorityWaitsForNoOtherRenewal(t *testing.T) {
 				}
 				return nil
 			})
-			pass(3200 * time.Millisecond) // each was due once, and would have expired
+			pass(3200 * time.Millisecond) // a lock that missed its one renewal has now expired
 			lost := slices.DeleteFunc(bystanders, func(k *Lock) bool { return k.Err() == nil })
 			if len(lost) > 0 || renewals.Load() != 50 {
 				t.Errorf("acquired every %v: %d of 50 bystanders are lost, after %d renewals", gap, len(lost), renewals.Load())

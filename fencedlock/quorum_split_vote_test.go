@@ -13,8 +13,7 @@ import (
 	"github.com/fenced-go/fenced/fencedlock/internal/retry"
 )
 
-// TestSplitVotesHaveAWinner has two callers propose at the same instant, each
-// nearer to its own half of four nodes, so that each gets two.
+// Two callers propose at the same instant, and each wins two of four nodes.
 func TestSplitVotesHaveAWinner(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -59,8 +58,8 @@ func TestSplitVotesHaveAWinner(t *testing.T) {
 	})
 }
 
-// One of three nodes is down. The first caller leads, the second withdraws, and the third
-// meets what both have left.
+// One of three nodes is down, and callers a and b each win one of the others. Caller c starts while
+// the loser is withdrawing its vote. Exactly one caller must get the lock.
 func TestThreeWhoSplitVotesHaveAWinner(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -101,8 +100,6 @@ func TestThreeWhoSplitVotesHaveAWinner(t *testing.T) {
 	})
 }
 
-// TestManyWhoSplitVotesAllGetTheirTurn has callers that start together, on nodes
-// that answer after random times.
 func TestManyWhoSplitVotesAllGetTheirTurn(t *testing.T) {
 	t.Parallel()
 	for _, size := range []int{3, 4, 5} {
@@ -150,8 +147,8 @@ func TestManyWhoSplitVotesAllGetTheirTurn(t *testing.T) {
 	}
 }
 
-// TestSplitVotesOfDistantRegionsHaveAWinner has a caller beside each of three nodes, and the
-// others far away: each gets its own node first.
+// Each of three callers is close to a different node, and far from the other two. So each wins one
+// vote at first.
 func TestSplitVotesOfDistantRegionsHaveAWinner(t *testing.T) {
 	t.Parallel()
 	for n := range 6 {
@@ -170,7 +167,8 @@ func TestSplitVotesOfDistantRegionsHaveAWinner(t *testing.T) {
 				got := make(chan *Lock)
 				for i := range nodes {
 					clock := newSkewed()
-					clock.step(time.Duration(i*(n%2)) * time.Microsecond) // or all propose the same fence
+					// For odd n, the clocks differ. For even n, all callers propose the same fence.
+					clock.step(time.Duration(i*(n%2)) * time.Microsecond)
 					l := quorumLocker(t, nodes, clock, &Options{Label: string(rune('0' + i))})
 					go func() {
 						k, err := l.TryAcquire(t.Context(), "r", nil)
@@ -200,8 +198,6 @@ func TestSplitVotesOfDistantRegionsHaveAWinner(t *testing.T) {
 	}
 }
 
-// A caller that reaches too few nodes to get anywhere must not keep others out with the
-// votes that it has.
 func TestCallerThatReachesAMinorityKeepsNobodyOut(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -238,7 +234,8 @@ func TestCallerThatReachesAMinorityKeepsNobodyOut(t *testing.T) {
 	})
 }
 
-// With Lossy, a lock needs fewer nodes to go on than to be acquired.
+// With Lossy: 1, acquiring needs four of five nodes, but three are enough to keep the lock.
+// ForceRelease must still see a holder that has only three.
 func TestForcedReleaseNamesTheHolderThatLostNodes(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -250,7 +247,7 @@ func TestForcedReleaseNamesTheHolderThatLostNodes(t *testing.T) {
 		}
 		synctest.Wait() // a node that still had the old lock would refuse the new one
 		k := mustAcquire(t, l, "r")
-		synctest.Wait() // all five have it
+		synctest.Wait() // until all five nodes have the lock
 		nodes[0].Wipe()
 		nodes[1].Wipe()
 		err := quorumLocker(t, nodes, newSkewed(), &Options{Lossy: 1}).ForceRelease(t.Context(), "r", old.Fence().ID)

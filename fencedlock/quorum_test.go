@@ -16,7 +16,7 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// several are the servers of a quorum, and a client of each.
+// several starts n Redis servers, and returns them with one client each.
 func several(tb testing.TB, n int) (servers []*testenv.Redis, clients []redis.UniversalClient) {
 	tb.Helper()
 	for range n {
@@ -26,7 +26,7 @@ func several(tb testing.TB, n int) (servers []*testenv.Redis, clients []redis.Un
 	return servers, clients
 }
 
-// clientsOf are clients of their own, as another process has them.
+// clientsOf returns a new client for each server, as a separate process would have.
 func clientsOf(tb testing.TB, servers []*testenv.Redis) (clients []redis.UniversalClient) {
 	tb.Helper()
 	for _, srv := range servers {
@@ -35,7 +35,8 @@ func clientsOf(tb testing.TB, servers []*testenv.Redis) (clients []redis.Univers
 	return clients
 }
 
-// quorum returns a Locker of nodes that vote at once, unless opts say otherwise.
+// quorum returns a quorum Locker. If opts is nil, it sets NodesPersist, so that new servers vote at
+// once.
 func quorum(tb testing.TB, clients []redis.UniversalClient, opts *fencedlock.Options) *fencedlock.Locker {
 	tb.Helper()
 	if opts == nil {
@@ -49,7 +50,7 @@ func quorum(tb testing.TB, clients []redis.UniversalClient, opts *fencedlock.Opt
 	return l
 }
 
-// holders is how many nodes have the lock with that fence.
+// holders returns how many servers have the lock with fence f.
 func holders(servers []*testenv.Redis, f fencedstore.Fence) (n int) {
 	for _, srv := range servers {
 		value, _ := srv.TryDo("GET", lockKey)
@@ -144,8 +145,6 @@ func TestQuorumRefusesWhatItCannotKeep(t *testing.T) {
 	}
 }
 
-// TestOneServerUnderTwoNamesIsRefused reaches one of three servers by two
-// addresses.
 func TestOneServerUnderTwoNamesIsRefused(t *testing.T) {
 	t.Parallel()
 	servers, clients := several(t, 2)
@@ -154,7 +153,8 @@ func TestOneServerUnderTwoNamesIsRefused(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = second.Close() })
-	servers[1].Proxy.Refuse() // the two alone would be a majority
+	// Cut off the second server, so that only the first one's two addresses could form a majority.
+	servers[1].Proxy.Refuse()
 	l := quorum(t, append(clients, client(t, second.Addr())), nil)
 	_, err = l.Acquire(t.Context(), "r", nil)
 	if !errors.Is(err, fencedlock.ErrConfig) && !errors.Is(err, fencedlock.ErrUnavailable) || !strings.Contains(fmt.Sprint(err), "are one") {
@@ -274,11 +274,14 @@ func TestQuorumInspectsAndForcesByMajority(t *testing.T) {
 	}
 }
 
-// TestForceReleaseNamesWhatAMajorityHolds has fewer nodes keep a tenure that has ended.
+// Two of five nodes have leftover locks. The error of ForceRelease must name only a fence that a
+// majority holds.
 func TestForceReleaseNamesWhatAMajorityHolds(t *testing.T) {
 	t.Parallel()
 	servers, clients := several(t, 5)
-	l := quorum(t, clients, &fencedlock.Options{NodesPersist: true, CommandTimeout: patience}) // after a timeout, a free resource counts as released
+	// The timeout is long, because after a timeout ForceRelease takes a free resource for a
+	// success.
+	l := quorum(t, clients, &fencedlock.Options{NodesPersist: true, CommandTimeout: patience})
 	for i, srv := range servers[:2] {
 		srv.Do(t, "SET", lockKey, fmt.Sprintf("gone%d:%d:gone", i, 7), "PX", "600000")
 	}
@@ -320,8 +323,8 @@ func TestQuorumKeepsForAtAMajority(t *testing.T) {
 	wantKept(t, other, k.Fence(), 0)
 }
 
-// wantKept wants others to be told that the holder is done, and that its lock lasts longer
-// than that.
+// wantKept checks that TryAcquire and Inspect report "r" as kept by KeepFor, with fence f and a TTL
+// of at least longer.
 func wantKept(t *testing.T, l *fencedlock.Locker, f fencedstore.Fence, longer time.Duration) {
 	t.Helper()
 	_, err := l.TryAcquire(t.Context(), "r", nil)

@@ -20,7 +20,7 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// proposals counts what all nodes were asked.
+// proposals returns how many requests of type o the nodes have received in total.
 func proposals(nodes []*backendtest.Memory, o backendtest.Op) (n int) {
 	for _, f := range nodes {
 		n += f.Count(o)
@@ -57,8 +57,8 @@ func TestAQuorumNeedsOneRoundTripUnlessTheClockIsBehind(t *testing.T) {
 	})
 }
 
-// TestAProposalIsCountedForItselfAlone: one node accepts the first proposal, and
-// two are far ahead; what it accepted does not count for the next one.
+// One node accepts the first proposal, and the other two reject its fence as too low. That vote
+// must not count toward the second, higher proposal.
 func TestAProposalIsCountedForItselfAlone(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -83,7 +83,8 @@ func TestAProposalIsCountedForItselfAlone(t *testing.T) {
 	})
 }
 
-// TestOneNodeCannotUseUpTheFences: its counter is where no fence can follow.
+// One node's counter is at the highest possible fence. The Locker must use the other two nodes, and
+// keep its fences low.
 func TestOneNodeCannotUseUpTheFences(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -105,8 +106,8 @@ func TestOneNodeCannotUseUpTheFences(t *testing.T) {
 	})
 }
 
-// TestALeaseCountsFromBeforeTheFirstQuestion: nodes take most of the lease to
-// answer, or so long that nothing of it is left.
+// The lease must be counted from before the first request is sent. If the replies take nearly the
+// whole TTL, Acquire must fail with ErrLost.
 func TestALeaseCountsFromBeforeTheFirstQuestion(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -125,7 +126,8 @@ func TestALeaseCountsFromBeforeTheFirstQuestion(t *testing.T) {
 		l := quorumLocker(t, nodes, newSkewed(), &Options{TTL: time.Second})
 		var stuck atomic.Bool
 		stuck.Store(true)
-		for _, f := range nodes { // they do not keep the deadline, as a machine that was stopped
+		// These replies ignore the request's deadline, as if the client machine had been paused.
+		for _, f := range nodes {
 			f.Delay(func(c *backendtest.Call) time.Duration {
 				if c.Op == backendtest.Propose && stuck.Load() {
 					return 990 * time.Millisecond
@@ -146,8 +148,6 @@ func TestALeaseCountsFromBeforeTheFirstQuestion(t *testing.T) {
 	})
 }
 
-// TestAFrozenNodeIsLeftAlone has one of three nodes answer nothing, and counts
-// what it is asked.
 func TestAFrozenNodeIsLeftAlone(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -173,7 +173,8 @@ func TestAFrozenNodeIsLeftAlone(t *testing.T) {
 			t.Errorf("the frozen node was asked %d times in 1000 acquisitions", n)
 		}
 		nodes[0].Fault(nil)
-		pass(DefaultCommandTimeout + quorum.MaxCooldown*5/4) // a question that hangs, and the longest time that it is avoided after it
+		// Wait until the last hanging request has timed out, and the node's cooldown has ended.
+		pass(DefaultCommandTimeout + quorum.MaxCooldown*5/4)
 		k := mustAcquire(t, l, "after")
 		pass(100 * time.Millisecond)
 		if nodes[0].Live() != 1 {
@@ -185,8 +186,6 @@ func TestAFrozenNodeIsLeftAlone(t *testing.T) {
 	})
 }
 
-// TestNothingOfAQuorumIsLeftAfterClose closes a Locker that holds locks, while a
-// node answers nothing and calls are under way.
 func TestNothingOfAQuorumIsLeftAfterClose(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -223,7 +222,8 @@ func TestNothingOfAQuorumIsLeftAfterClose(t *testing.T) {
 	})
 }
 
-// TestRenewalsBringBackTheSlowestNode: a renewal has its majority before that node answers.
+// A renewal has its majority before the slowest node replies. If that node has restarted, the
+// renewal must still restore the lock there.
 func TestRenewalsBringBackTheSlowestNode(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -231,7 +231,7 @@ func TestRenewalsBringBackTheSlowestNode(t *testing.T) {
 		nodes[0].Delay(func(*backendtest.Call) time.Duration { return 5 * time.Millisecond })
 		l := quorumLocker(t, nodes, newSkewed(), nil)
 		k := mustAcquire(t, l, "r")
-		for i, f := range nodes { // in time for each to vote again
+		for i, f := range nodes { // restart each node, with time to recover in between
 			pass(2 * DefaultTTL)
 			f.Restart()
 			pass(2 * DefaultTTL)
@@ -242,8 +242,8 @@ func TestRenewalsBringBackTheSlowestNode(t *testing.T) {
 	})
 }
 
-// TestASlowNodeKeepsTheNameToo: the job is done before the slowest node has answered.
-// When another one restarts later, the job does not run again.
+// A job with KeepFor ends before the slowest node has replied. That node must keep the lock too, or
+// a restart of another node would let the job run again.
 func TestASlowNodeKeepsTheNameToo(t *testing.T) {
 	t.Parallel()
 	for slow := 1; slow <= 100; slow *= 10 {
@@ -271,7 +271,6 @@ func TestASlowNodeKeepsTheNameToo(t *testing.T) {
 	}
 }
 
-// TestANodeThatMissesTheReleaseIsFreeAfterKeepFor, long before the lease would end.
 func TestANodeThatMissesTheReleaseIsFreeAfterKeepFor(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -296,8 +295,8 @@ func TestANodeThatMissesTheReleaseIsFreeAfterKeepFor(t *testing.T) {
 	})
 }
 
-// TestNothingIsLeftAtANodeThatMixesUpTheOrder has one node get a forced release, the
-// proposal and the release that follow it, and their answers come back, in other orders.
+// ForceRelease sends each node a force, a proposal and a release. One node receives them out of
+// order, and must still end up without a lock.
 func TestNothingIsLeftAtANodeThatMixesUpTheOrder(t *testing.T) {
 	t.Parallel()
 	const soon, late = 20 * time.Millisecond, 50 * time.Millisecond
@@ -328,8 +327,8 @@ func TestNothingIsLeftAtANodeThatMixesUpTheOrder(t *testing.T) {
 	}
 }
 
-// TestCloseAsksANodeAgainThatDidNotAnswer as Release does: the lock would block one node
-// for a TTL otherwise.
+// If a node fails the first release request, Close must retry, as Release does. Otherwise the lock
+// would block that node for a TTL.
 func TestCloseAsksANodeAgainThatDidNotAnswer(t *testing.T) {
 	t.Parallel()
 	for _, release := range []bool{true, false} {
@@ -357,8 +356,8 @@ func TestCloseAsksANodeAgainThatDidNotAnswer(t *testing.T) {
 	}
 }
 
-// TestWhatADeadNodeOwesCostsNothing: it is looked through once for each time that the node
-// may be tried, not once for each batch. Looks at the clock are counted.
+// A dead node has many pending releases. The Locker must scan them once per retry of the node, not
+// once per batch. The test counts clock readings as a measure of that work.
 func TestWhatADeadNodeOwesCostsNothing(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -393,7 +392,6 @@ func TestWhatADeadNodeOwesCostsNothing(t *testing.T) {
 	})
 }
 
-// TestCloseWaitsForAFrozenNodeOnce, however many locks are to be given back there.
 func TestCloseWaitsForAFrozenNodeOnce(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -417,8 +415,6 @@ func TestCloseWaitsForAFrozenNodeOnce(t *testing.T) {
 	})
 }
 
-// TestLateProposalsAreTakenBack: a node works on a proposal for so long that the
-// acquire has failed, or its lock was released, when it accepts.
 func TestLateProposalsAreTakenBack(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -444,14 +440,13 @@ func TestLateProposalsAreTakenBack(t *testing.T) {
 	})
 }
 
-// TestAReleaseThatNobodyAnswersCanBeRepeated: it is unavailable, not lost.
 func TestAReleaseThatNobodyAnswersCanBeRepeated(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		nodes := fakeQuorum(5)
 		l := quorumLocker(t, nodes, newSkewed(), nil)
 		k := mustAcquire(t, l, "r")
-		pass(2 * time.Second) // all have it
+		pass(2 * time.Second) // until all nodes have the lock
 		for _, f := range nodes[2:] {
 			f.Fault(func(ctx context.Context, _ *backendtest.Call) error { return backendtest.Hang(ctx) })
 		}
@@ -475,9 +470,8 @@ func TestAReleaseThatNobodyAnswersCanBeRepeated(t *testing.T) {
 	})
 }
 
-// TestNoHolderProposesAFenceTwice has a caller whose clock is behind wait for a
-// resource that somebody holds: all that it knows stays the same, and still each
-// proposal is a new one, which the withdrawal of the one before does not touch.
+// A waiter whose clock is behind retries while the lock stays held. Each retry must propose new
+// fence IDs, or a late withdrawal of the previous proposal could remove the new vote.
 func TestNoHolderProposesAFenceTwice(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -487,9 +481,9 @@ func TestNoHolderProposesAFenceTwice(t *testing.T) {
 		l, waiter := quorumLocker(t, nodes, newSkewed(), nil), quorumLocker(t, nodes, slow, nil)
 		k := mustAcquire(t, l, "r")
 		pass(2 * time.Second)
-		nodes[0].Wipe() // one node accepts whatever the waiter proposes, and takes it back
+		nodes[0].Wipe() // this node now accepts the waiter's proposals
 		var mu sync.Mutex
-		type fences struct{ first, last int64 } // a proposal, and what it reserves
+		type fences struct{ first, last int64 } // a proposed ID and the last ID that it reserves
 		var seen []fences                       // in any order: one may overtake another
 		nodes[0].Fault(func(_ context.Context, c *backendtest.Call) error {
 			mu.Lock()
@@ -560,7 +554,8 @@ func (d *lazyDialer) Identify(ctx context.Context) (backend.Identity, error) {
 	return d.Memory.Identify(ctx)
 }
 
-// Locks are short, so that nothing but proposals is sent.
+// The locks are held too briefly to be renewed, so the Locker must notice both restarts without the
+// help of renewals.
 func TestNodeThatRestartsTwiceVotesWhenItHasBeenUpForLongEnough(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := fakeQuorum(3)
@@ -586,15 +581,17 @@ func TestNodeThatRestartsTwiceVotesWhenItHasBeenUpForLongEnough(t *testing.T) {
 		work(11 * time.Second)
 		f.Restart()
 		work(50 * time.Second)
-		nodes[1].Fault(func(context.Context, *backendtest.Call) error { return backendtest.ErrDown }) // the next one of a rolling restart
+		// Take down a second node, as in a rolling restart. The restarted node's vote is now
+		// needed.
+		nodes[1].Fault(func(context.Context, *backendtest.Call) error { return backendtest.ErrDown })
 		if _, err := l.TryAcquire(t.Context(), "r", nil); err != nil {
 			t.Error(err)
 		}
 	})
 }
 
-// Two of three nodes cannot be reached for a moment. What takes the lock back there,
-// behind the call, is answered a little late.
+// Two of three nodes briefly fail during Release, so a background cleanup races with Release's
+// retry. If the cleanup removes the lock first, Release must not report the lock as lost.
 func TestRepeatedReleaseDoesNotTakeItsOwnWithdrawalForALoss(t *testing.T) {
 	for range 50 { // the order is random
 		synctest.Test(t, func(t *testing.T) {
@@ -616,7 +613,7 @@ func TestRepeatedReleaseDoesNotTakeItsOwnWithdrawalForALoss(t *testing.T) {
 				}
 			}
 			k := mustAcquire(t, quorumLocker(t, nodes, newSkewed(), nil), "r")
-			pass(2 * time.Second) // all have it
+			pass(2 * time.Second) // until all nodes have the lock
 			over.Store(true)
 			if err := k.Release(t.Context()); err != nil {
 				t.Errorf("held to the end: %v", err)
@@ -625,7 +622,7 @@ func TestRepeatedReleaseDoesNotTakeItsOwnWithdrawalForALoss(t *testing.T) {
 	}
 }
 
-// Requests and answers are delayed, lost or not sent, while five want one lock.
+// Five callers compete for one lock, while requests and replies are randomly delayed or lost.
 func TestNothingIsLeftAfterRandomFaults(t *testing.T) {
 	testenv.SkipIfShort(t)
 	for seed := range uint64(100) {

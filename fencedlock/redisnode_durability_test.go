@@ -162,8 +162,8 @@ func TestImpossibleDurabilityIsRefused(t *testing.T) {
 	}
 }
 
-// TestWaitThatAFailoverEndsIsTriedAgain: a primary that is demoted ends it, and a
-// replica refuses it. Neither says that Redis is not set up.
+// During a failover, Redis aborts or rejects the WAIT command. Acquire must retry, and not report a
+// configuration error.
 func TestWaitThatAFailoverEndsIsTriedAgain(t *testing.T) {
 	t.Parallel()
 	for _, refusal := range []string{

@@ -20,7 +20,7 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// fakeServer answers in the words of Redis what reply says to a command.
+// fakeServer is a fake Redis server whose raw replies come from a callback.
 type fakeServer struct {
 	addr string
 	mu   sync.Mutex
@@ -106,7 +106,7 @@ func readLength(r *bufio.Reader, kind byte) (int, error) {
 	return strconv.Atoi(strings.TrimSpace(line[1:]))
 }
 
-// scripts is how many scripts were asked for by their digest.
+// scripts returns how many EVALSHA commands the server has received.
 func (f *fakeServer) scripts() int {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -157,14 +157,14 @@ func TestStrangeRepliesAreTypedErrors(t *testing.T) {
 			if errors.Is(err, redis.Nil) || errors.Is(err, fencedlock.ErrUnavailable) || errors.Is(err, fencedlock.ErrHeld) {
 				t.Errorf("the error passes for another: %v", err)
 			}
-			if n := f.scripts(); n > 2 { // the acquire, and giving back what it may have taken
+			if n := f.scripts(); n > 2 { // one acquire and one cleanup release
 				t.Errorf("%d commands sent", n)
 			}
 		})
 	}
 }
 
-// What is not understood is neither "renewed" nor "released".
+// An unknown reply from Redis must not count as a successful renewal or release.
 func TestStrangeRepliesToAHolderAreTypedErrors(t *testing.T) {
 	t.Parallel()
 	for _, reply := range []string{
@@ -242,7 +242,8 @@ func TestTemporaryRefusalsAreUnavailable(t *testing.T) {
 				}
 				return bulk("granted 42")
 			})
-			// The server would count a try that has timed out too late, or never.
+			// Use a long timeout. The server might count a timed-out attempt too late, and the test
+			// needs the exact number of attempts.
 			l := locker(t, client(t, f.addr), &fencedlock.Options{CommandTimeout: patience})
 			k := acquire(t, l, "r")
 			mu.Lock()
@@ -268,8 +269,9 @@ func TestTemporaryRefusalsAreUnavailable(t *testing.T) {
 	}
 }
 
-// The server refuses once for each pooled connection. It does not tell the connections apart,
-// because go-redis drops a connection after this reply only from 9.19 on.
+// Redis 6.2 wraps READONLY in a script error. One such error per pooled connection must not use up
+// the retries. The fake counts calls, not connections, because go-redis before 9.19 keeps the
+// connection.
 func TestReadOnlyOfRedis62CostsNoTries(t *testing.T) {
 	t.Parallel()
 	const (
@@ -320,7 +322,8 @@ func TestPermanentRefusalsFailAtOnce(t *testing.T) {
 	}
 }
 
-// minimal is the ACL that the documentation asks for, less what is removed.
+// minimal creates a Redis user with the ACL from docs/redis.md, minus the commands in without. It
+// returns a client option that logs in as that user.
 func minimal(t *testing.T, srv *testenv.Redis, name, pattern string, without ...string) func(*redis.Options) {
 	t.Helper()
 	args := documented(t, "worker", name, "secret", pattern)
@@ -335,7 +338,9 @@ func TestMinimalRightsAreEnough(t *testing.T) {
 	t.Parallel()
 	srv := testenv.NewRedis(t)
 	l := locker(t, client(t, srv.Addr(), minimal(t, srv, "worker", "app:*")), &fencedlock.Options{Prefix: "app:"})
-	srv.Do(t, "SET", "app:{ahead}:fence", "9000000000000000") // takes the other path of the script
+	// A counter that is ahead of the clock makes the script take its slow path, which uses more
+	// commands.
+	srv.Do(t, "SET", "app:{ahead}:fence", "9000000000000000")
 	for _, resource := range []string{"r", "ahead"} {
 		k := acquire(t, l, resource)
 		if err := k.Renew(t.Context()); err != nil {
@@ -351,8 +356,8 @@ func TestMinimalRightsAreEnough(t *testing.T) {
 	}
 }
 
-// Redis does not undo what a script did before it failed: the fence is written before the
-// lock, so that no lock is left without one.
+// Redis does not roll back a failed script. So the script must write the fence counter first, and
+// the lock last.
 func TestScriptThatFailsHalfWayLeavesNoLock(t *testing.T) {
 	t.Parallel()
 	srv := testenv.NewRedis(t)
@@ -442,7 +447,7 @@ func TestDeadlineOfACommandIsKept(t *testing.T) {
 	})
 	l := locker(t, client(t, f.addr), nil)
 	const wait = 100 * time.Millisecond
-	fastest := time.Hour // a busy machine may hold up some of them
+	fastest := time.Hour // use the best of five, as the machine may be busy
 	for range 5 {
 		ctx, cancel := context.WithTimeout(t.Context(), wait)
 		start := time.Now()

@@ -8,8 +8,8 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// Later versions of what is in Redis begin with a colon: docs/internals/formats.md. This
-// one refuses such a lock, and skips such an entry in the queue.
+// A lock or queue entry that begins with a colon is in a future format; see
+// docs/internals/formats.md. This version must refuse such a lock, and skip such an entry.
 
 func TestLockOfALaterFormatIsRefusedAndKept(t *testing.T) {
 	t.Parallel()

@@ -16,7 +16,7 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// halves is the client of a cluster in which each server has half of the slots.
+// halves returns a Cluster client that gives each of two servers half of the hash slots.
 func halves(t *testing.T, opts redis.ClusterOptions, servers ...string) *redis.ClusterClient {
 	t.Helper()
 	opts.ClusterSlots = func(context.Context) ([]redis.ClusterSlot, error) {
@@ -30,7 +30,8 @@ func halves(t *testing.T, opts redis.ClusterOptions, servers ...string) *redis.C
 	return c
 }
 
-// TestOperatorsDoNotWaitForAFrozenNode: the client has no timeout that would help them.
+// List and Check must obey their context when a node hangs, although the client's read timeout is
+// an hour.
 func TestOperatorsDoNotWaitForAFrozenNode(t *testing.T) {
 	t.Parallel()
 	well, frozen := locktest.Start(t), locktest.Start(t)
@@ -62,7 +63,7 @@ func TestOperatorsDoNotWaitForAFrozenNode(t *testing.T) {
 		go func() { done <- ask(ctx) }()
 		select {
 		case err := <-done:
-			// The socket may tell an instant before the context does.
+			// The socket's deadline may fire just before the context's, which gives ErrUnavailable.
 			if !errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, fencedlock.ErrUnavailable) {
 				t.Errorf("%s: got %v, want context.DeadlineExceeded or ErrUnavailable", name, err)
 			}
@@ -73,7 +74,8 @@ func TestOperatorsDoNotWaitForAFrozenNode(t *testing.T) {
 	}
 }
 
-// TestLocksAtOtherNodesOutliveAFrozenOne: renewals of both are due together.
+// The locks on a frozen and on a healthy Cluster node are due for renewal together. The frozen node
+// must not block the healthy node's renewals.
 func TestLocksAtOtherNodesOutliveAFrozenOne(t *testing.T) { // not parallel: its leases must be short
 	for name, opts := range map[string]redis.ClusterOptions{
 		"as it comes": {}, "with deadlines": {ContextTimeoutEnabled: true},

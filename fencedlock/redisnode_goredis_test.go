@@ -86,7 +86,8 @@ func TestPipelineWithoutAConnectionReportsTheCause(t *testing.T) {
 	}
 }
 
-// In go-redis 9.14 clones share the spare capacity of the list of hooks.
+// In go-redis 9.14, clones of a client share the backing array of its hook list. The hook that New
+// adds must not overwrite a hook of another clone.
 func TestNewKeepsTheHooksOfOtherClones(t *testing.T) {
 	t.Parallel()
 	rdb := client(t, testenv.NewRedis(t).Addr())
@@ -102,7 +103,7 @@ func TestNewKeepsTheHooksOfOtherClones(t *testing.T) {
 	}
 }
 
-// seen is a hook that counts what passes through it.
+// seen is a go-redis hook that counts commands.
 type seen struct {
 	mu                sync.Mutex
 	single, pipelined int

@@ -20,7 +20,8 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// keyHook rewrites the keys of scripts. It relies on the types that Script.Run gives it.
+// keyHook is a go-redis hook that rewrites the keys of scripts. It expects the argument types that
+// Script.Run uses.
 type keyHook struct {
 	t              *testing.T
 	rename         func(key string) string
@@ -97,10 +98,11 @@ func (h keyHook) rewrite(cmd redis.Cmder) {
 	}
 }
 
-// hookedDeployment is the servers of a topology.
+// hookedDeployment is a running Redis setup, such as a Cluster or a quorum, for testing go-redis
+// hooks.
 type hookedDeployment struct {
 	servers []*testenv.Redis
-	connect func(t *testing.T) []redis.UniversalClient // several for a quorum
+	connect func(t *testing.T) []redis.UniversalClient // one client, or one per quorum node
 	waker   string                                     // marks a subscribed waiter in the queue; "" if waiters poll
 }
 
@@ -177,7 +179,7 @@ var (
 	firstScript = redis.NewScript(`return redis.call('LINDEX', KEYS[1], 0) or ''`)
 )
 
-// scriptSees reports whether Script.Run finds text in key at a majority of the clients.
+// scriptSees runs script on key through each client, and reports whether most results contain text.
 func scriptSees(t *testing.T, clients []redis.UniversalClient, script *redis.Script, key, text string) bool {
 	t.Helper()
 	n := 0
@@ -262,7 +264,8 @@ func (d hookedDeployment) wantWakeUp(t *testing.T, clients []redis.UniversalClie
 	release(t, got(t, <-waited))
 }
 
-// wantManyExclusive sends enough at once for pipelines: acquires, List and Close.
+// wantManyExclusive checks mutual exclusion, List and Close with enough locks that commands are
+// pipelined.
 func wantManyExclusive(t *testing.T, clients []redis.UniversalClient, a, b *fencedlock.Locker) {
 	t.Helper()
 	names, locks := make([]string, 40), make([]acquired, 40)
@@ -369,7 +372,7 @@ func TestHookRewritesDurableAcquiresOnce(t *testing.T) {
 		perNode.OnNewNode(func(node *redis.Client) { node.AddHook(h) })
 		for topology, rdb := range map[string]redis.UniversalClient{"single": single, "cluster": sharded, "nodes": perNode} {
 			if name == "hash tag" && topology == "nodes" {
-				continue // Script.Run would be redirected forever
+				continue // even plain go-redis would be redirected forever
 			}
 			for _, srv := range append(nodes, g.Master) {
 				srv.Do(t, "SCRIPT", "FLUSH")
@@ -534,7 +537,8 @@ func TestHookThatLeavesKeysAloneKeepsPipelines(t *testing.T) {
 	srv := testenv.NewRedis(t)
 	rdb, trips := client(t, srv.Addr()), &scriptTrips{}
 	rdb.AddHook(trips)
-	// With the defaults, a slow machine would count renewals and repeated commands too.
+	// Use a long TTL and timeout, so that renewals and retries add no round trips on a slow
+	// machine.
 	l := locker(t, rdb, &fencedlock.Options{TTL: time.Hour, CommandTimeout: patience})
 	for i := range 1000 {
 		acquire(t, l, strconv.Itoa(i))
@@ -547,7 +551,8 @@ func TestHookThatLeavesKeysAloneKeepsPipelines(t *testing.T) {
 	}
 }
 
-// evalCount counts the scripts that are sent as text, as the questions about hooks are.
+// evalCount is a go-redis hook that counts EVAL commands. The Locker sends those to find out how
+// hooks rewrite keys.
 type evalCount struct{ scriptTrips }
 
 func (c *evalCount) ProcessHook(next redis.ProcessHook) redis.ProcessHook {
@@ -601,7 +606,8 @@ func TestSetUnderAHookThatRewritesPipelinesTooTakesFewRoundTrips(t *testing.T) {
 		for i := range names {
 			names[i] = strconv.Itoa(i)
 		}
-		testenv.Eventually(t, patience, "the set is acquired", func() bool { // not while the replica lags
+		// Retry, because the acquire fails while the replica lags.
+		testenv.Eventually(t, patience, "the set is acquired", func() bool {
 			trips.Store(0)
 			return l.DoMany(t.Context(), names, nil, func(_ context.Context, fences []fencedstore.Fence) error {
 				if n := trips.Load(); n > 20 || !scriptSees(t, []redis.UniversalClient{rdb}, getScript, "fenced:{999}:lock", fences[999].Holder) {

@@ -43,7 +43,7 @@ func holdMany(t *testing.T, l *fencedlock.Locker) (locks []*fencedlock.Lock) {
 	return locks
 }
 
-// wantRenewed waits for a renewal of each lock that is sent from now on.
+// wantRenewed waits until each lock has been renewed by a request sent after this call.
 func wantRenewed(t *testing.T, locks ...*fencedlock.Lock) {
 	t.Helper()
 	const ttl = fencedlock.DefaultTTL
@@ -161,7 +161,7 @@ func TestOutageOfAPoolThatTheApplicationFillsLosesNoLock(t *testing.T) {
 	wantRenewed(t, locks...)
 }
 
-// A NAT or a load balancer forgets its connections without a reset. New ones work.
+// A NAT or load balancer silently drops all existing connections, while new connections work.
 func TestOutageOfAllIdleConnectionsLosesNoLock(t *testing.T) {
 	t.Parallel()
 	srv := testenv.NewRedis(t)
@@ -181,7 +181,7 @@ func TestOutageOfAllIdleConnectionsLosesNoLock(t *testing.T) {
 	wantRenewed(t, k)
 }
 
-// distantClient needs TLS and a password, and is a slow round trip away.
+// distantClient returns a client with TLS, a password and a high latency, and its proxy.
 func distantClient(t *testing.T) (*redis.Client, *testenv.Proxy) {
 	t.Helper()
 	roundTrip := 300 * time.Millisecond
@@ -309,7 +309,8 @@ func TestCommandTimeoutDecidesWhetherASlowReplyCounts(t *testing.T) {
 	}
 }
 
-// A primary that is cut off from the other nodes, but not from the client, never redirects.
+// A primary that is cut off from the other nodes, but not from the client, never redirects. The
+// client must find the new primary anyway.
 func TestClusterClientLeavesAnIsolatedPrimary(t *testing.T) {
 	t.Parallel()
 	var primary atomic.Pointer[string]

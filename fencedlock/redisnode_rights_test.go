@@ -40,7 +40,8 @@ func workerFailover(t *testing.T, g *testenv.Sentinels) *redis.Client {
 	return rdb
 }
 
-// wantNoDenial reads the servers' ACL logs. go-redis does without the commands that are ignored here.
+// wantNoDenial checks that the servers' ACL logs show no denied command, apart from optional ones
+// that go-redis sends when it connects.
 func wantNoDenial(t *testing.T, servers ...*testenv.Redis) {
 	t.Helper()
 	for _, srv := range servers {

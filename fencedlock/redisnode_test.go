@@ -32,8 +32,8 @@ func (quiet) Printf(context.Context, string, ...any) {}
 const (
 	lockKey    = "fenced:{r}:lock"
 	counterKey = "fenced:{r}:fence"
-	patience   = 20 * time.Second // of a test, on a busy machine
-	briefHold  = 4 * time.Second  // a TTL or MaxHold that a test can wait for, and that a slow acquire fits into
+	patience   = 20 * time.Second // a timeout that suffices on a busy machine
+	briefHold  = 4 * time.Second  // short enough to wait out, but longer than a slow acquire
 )
 
 // client returns a go-redis client with default options, as callers make it.
@@ -74,7 +74,7 @@ func reason(err error) fencedlock.Reason {
 	return 0
 }
 
-// dump is every key with its value, for telling that nothing changed.
+// dump returns all keys and values as text, so that a test can check that nothing has changed.
 func dump(tb testing.TB, r *testenv.Redis) string {
 	tb.Helper()
 	keys, _ := r.Do(tb, "KEYS", "*").([]any)
@@ -239,7 +239,7 @@ func TestScriptsWorkWithAnEmptyScriptCache(t *testing.T) {
 	}
 }
 
-// scripts is how many scripts the server has cached.
+// scripts returns how many scripts the server has cached.
 func scripts(tb testing.TB, srv *testenv.Redis) int {
 	tb.Helper()
 	info, _ := srv.Do(tb, "INFO", "memory").(string)
@@ -275,7 +275,7 @@ func TestLostReplyOfAnAcquireIsNotALostLock(t *testing.T) {
 		first, _ = srv.Do(t, "GET", lockKey).(string)
 		return first != ""
 	})
-	srv.Proxy.Reset() // what was answered is lost
+	srv.Proxy.Reset() // drop the connection with the pending reply
 	srv.Proxy.Heal()
 	r := <-got
 	if r.err != nil {
@@ -295,7 +295,8 @@ func TestAcquireWhoseReplyNeverComesLeavesNothingLocked(t *testing.T) {
 		t.Fatal(err)
 	}
 	srv.Proxy.CutReplies()
-	ctx, cancel := context.WithTimeout(t.Context(), time.Second) // in which the acquire arrives
+	// The deadline leaves enough time for the acquire to reach Redis.
+	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 	defer cancel()
 	_, err := l.Acquire(ctx, "r", nil)
 	if !errors.Is(err, context.DeadlineExceeded) || !errors.Is(err, fencedlock.ErrUnavailable) {
@@ -313,7 +314,7 @@ func TestAcquireWhoseReplyNeverComesLeavesNothingLocked(t *testing.T) {
 	})
 }
 
-// holderRole acquires at a Redis address, sends its fence ID, and never releases.
+// holderRole is a child process that acquires a lock, reports its fence ID, and never releases.
 var holderRole = testenv.Role[string]{Name: "holder", Run: func(t *testing.T, addr string, parent *testenv.Parent) {
 	t.Helper()
 	l, err := fencedlock.New(redis.NewClient(&redis.Options{Addr: addr}), &fencedlock.Options{TTL: 2 * time.Second, Label: "child"})
@@ -444,7 +445,7 @@ func TestServersThatRefuseForAWhileAreUnavailable(t *testing.T) {
 			if now := dump(t, srv); now != before {
 				t.Errorf("the keys changed from\n%sto\n%s", before, now)
 			}
-			if name != "out of memory" { // which allows deleting
+			if name != "out of memory" { // a full Redis still allows deletes
 				if err := k.Release(t.Context()); !errors.Is(err, fencedlock.ErrUnavailable) {
 					t.Errorf("Release: %v", err)
 				}
@@ -772,7 +773,8 @@ func TestCallsEndInTimeWhileThePoolIsFull(t *testing.T) {
 	}
 }
 
-// TestNameIsKeptInAFullRedis, and marked so that no late renewal keeps it for longer.
+// A release with KeepFor must work at maxmemory. It must also mark the lock as kept, so that a late
+// renewal cannot extend it.
 func TestNameIsKeptInAFullRedis(t *testing.T) {
 	t.Parallel()
 	srv := testenv.NewRedis(t)
@@ -797,9 +799,9 @@ func TestNameIsKeptInAFullRedis(t *testing.T) {
 	}
 }
 
-// TestFullRedisPassesLocksOn: whoever waits need not sit out a TTL, and an operator can end a
-// tenure.
-func TestFullRedisPassesLocksOn(t *testing.T) { // not parallel: a waiter that misses its first lease cannot queue again
+// At maxmemory, a release must still pass the lock to the next waiter, and ForceRelease must work.
+// Not parallel: a waiter that is too slow to confirm its grant could not queue again.
+func TestFullRedisPassesLocksOn(t *testing.T) {
 	srv := testenv.NewRedis(t)
 	fresh := func() *fencedlock.Locker { return locker(t, client(t, srv.Addr()), nil) }
 	k := acquire(t, fresh(), "r")
@@ -828,7 +830,7 @@ func TestFullRedisPassesLocksOn(t *testing.T) { // not parallel: a waiter that m
 	}
 }
 
-// breaker is a circuit breaker.
+// breaker is a redis.Limiter that rejects commands while open is true.
 type breaker struct{ open atomic.Bool }
 
 func (b *breaker) Allow() error {
@@ -862,7 +864,7 @@ func TestExhaustedPoolHasSentNothing(t *testing.T) {
 	}
 }
 
-// TestCloseLeavesNoGoroutine is not parallel: it counts.
+// Not parallel, because it counts goroutines.
 func TestCloseLeavesNoGoroutine(t *testing.T) {
 	srv := testenv.NewRedis(t)
 	rdb := client(t, srv.DirectAddr())
@@ -895,7 +897,7 @@ func TestCloseLeavesNoGoroutine(t *testing.T) {
 	}
 }
 
-// switched has a client dial whatever address is in target, as a DNS name does
+// switched makes a client dial the address that is currently in target. This simulates a DNS name
 // that follows a failover.
 func switched(target chan string) func(*redis.Options) {
 	return func(o *redis.Options) {

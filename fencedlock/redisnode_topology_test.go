@@ -36,7 +36,7 @@ func failover(t *testing.T, g *testenv.Sentinels) *redis.Client {
 	return rdb
 }
 
-// TestSentinelThatDoesNotKnowThePrimaryYet answers with nil.
+// A sentinel that does not know the primary yet replies nil. That must count as a temporary outage.
 func TestSentinelThatDoesNotKnowThePrimaryYet(t *testing.T) {
 	t.Parallel()
 	srv := testenv.NewRedis(t)
@@ -199,7 +199,6 @@ func TestClusterLocksEveryName(t *testing.T) {
 	}
 }
 
-// TestCheckTriesItsRightsOnEveryShard takes a right away on one server at a time.
 func TestCheckTriesItsRightsOnEveryShard(t *testing.T) {
 	t.Parallel()
 	nodes := testenv.NewRedisCluster(t, 3)
@@ -268,7 +267,8 @@ func TestReplicasAreNeverAsked(t *testing.T) {
 	for i := range nodes {
 		replicas = append(replicas, testenv.AddReplica(t, nodes, i))
 	}
-	for _, n := range slices.Concat(nodes, replicas) { // a replica that is promoted would be asked
+	// Prevent a spurious failover, after which a former replica would receive commands.
+	for _, n := range slices.Concat(nodes, replicas) {
 		n.Do(t, "CONFIG", "SET", "cluster-node-timeout", "60000")
 	}
 	for name, with := range map[string]func(*redis.ClusterOptions){
@@ -296,7 +296,7 @@ func TestReplicasAreNeverAsked(t *testing.T) {
 		if strings.Contains(stats, "cmdstat_eval") {
 			t.Errorf("replica %d was asked: %s", i, stats)
 		}
-		if !strings.Contains(stats, "cmdstat_set") { // by its primary
+		if !strings.Contains(stats, "cmdstat_set") { // replicated writes count as SET
 			t.Errorf("replica %d replicates nothing, the test shows nothing: %s", i, stats)
 		}
 	}
@@ -312,7 +312,8 @@ func TestNameOfTheClientIsKept(t *testing.T) {
 	}
 }
 
-// secured puts TLS before addr, with a certificate of its own.
+// secured starts a TLS proxy for addr. It returns the proxy's address, and a pool with its
+// self-signed certificate.
 func secured(t *testing.T, addr string) (string, *x509.CertPool) {
 	t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
@@ -381,8 +382,8 @@ func TestLocksWorkOverTLS(t *testing.T) {
 	}
 }
 
-// documented is the line of docs/redis.md that makes a user, with what its
-// placeholders stand for put in.
+// documented returns the "ACL SETUSER" command that docs/redis.md gives for user, with name,
+// password and the key pattern substituted.
 func documented(t *testing.T, user, name, password, pattern string) []string {
 	t.Helper()
 	args := testenv.PrintedUser(t, user)

@@ -286,8 +286,8 @@ func TestCloseWithoutRedisIsBounded(t *testing.T) {
 	})
 }
 
-// TestForcedReleaseThatFailsHalfWayGivesTheLockBack: it has taken the lock, and cannot
-// get a fence.
+// ForceRelease takes the lock from its holder, but then fails to get a new fence. It must not leave
+// the resource locked.
 func TestForcedReleaseThatFailsHalfWayGivesTheLockBack(t *testing.T) {
 	t.Parallel()
 	for want, fault := range map[error]error{ErrUnavailable: backendtest.ErrDown, ErrConfig: &backend.ConfigError{Need: "everything"}} {
@@ -334,7 +334,8 @@ func TestFailedReleaseKnowsOfARenewWithoutAnAnswer(t *testing.T) {
 	})
 }
 
-// It may be about to connect to a server that is gone.
+// Closing the Pub/Sub subscription can block, as when it is dialing a dead server. Close must
+// release the locks without waiting for that.
 func TestCloseReleasesBesideAChannelThatIsSlowToClose(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := backendtest.NewMemory()
@@ -342,7 +343,7 @@ func TestCloseReleasesBesideAChannelThatIsSlowToClose(t *testing.T) {
 		mustAcquire(t, l, "r")
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		_, _ = l.Acquire(ctx, "r", nil) // it listens from here on
+		_, _ = l.Acquire(ctx, "r", nil) // waiting opens the subscription
 		m.SlowClose.Store(true)
 		var closing sync.WaitGroup
 		closing.Go(func() { _ = l.Close() })

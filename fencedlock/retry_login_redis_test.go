@@ -32,7 +32,7 @@ var loginFaults = map[string]loginFault{
 	"no login": {1, "", "needs a password", []string{"ACL", "SETUSER", "default", "resetpass", ">next"}, []string{"ACL", "SETUSER", "default", "nopass"}},
 }
 
-// loginScene is the servers of a loginFault, each with a connection that outlasts the fault.
+// loginScene has the servers for a loginFault, and admin clients that the fault does not affect.
 type loginScene struct {
 	loginFault
 	addrs  []string
@@ -71,7 +71,7 @@ func (s loginScene) locker(t *testing.T, user string, opts fencedlock.Options) *
 	return locker(t, clients[0], &opts)
 }
 
-// apply changes the user, and drops the user's connections.
+// apply runs an admin command on each server, and drops the user's connections.
 func (s loginScene) apply(t *testing.T, command []string) {
 	t.Helper()
 	var args []any
@@ -219,7 +219,7 @@ func TestRefusedLoginThatNeverWorkedEndsElect(t *testing.T) {
 		l := s.locker(t, s.user, fencedlock.Options{})
 		ctx, cancel := context.WithTimeout(t.Context(), patience)
 		defer cancel()
-		for range 2 { // a refusal is no sign that the login has worked
+		for range 2 { // the second Elect must fail like the first
 			if err := l.Elect(ctx, "r", nil, noWork); !errors.Is(err, fencedlock.ErrConfig) || errors.Is(err, fencedlock.ErrUnavailable) {
 				t.Fatalf("got %v, want ErrConfig", err)
 			}

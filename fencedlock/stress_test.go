@@ -15,9 +15,8 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// TestThousandsOfLocksAreHeldUnderLoad is not parallel: it counts goroutines. It
-// holds the locks for a few seconds, or for FENCED_TEST_SOAK, and wants them to be
-// renewed more often than a busy machine can.
+// The test holds thousands of locks on a busy CPU, with renewals due faster than they can be sent.
+// FENCED_TEST_SOAK makes it run longer. Not parallel, because it counts goroutines.
 func TestThousandsOfLocksAreHeldUnderLoad(t *testing.T) {
 	testenv.SkipIfShort(t)
 	n := 3_000
@@ -41,7 +40,7 @@ func TestThousandsOfLocksAreHeldUnderLoad(t *testing.T) {
 	})
 	stop()
 	t.Logf("%d renewals in %v", renewed.Load(), time.Since(began))
-	// The scheduler, senders and connections; not n.
+	// Allow goroutines for the scheduler, the senders and the connections, but not one per lock.
 	if most > before+200 {
 		t.Errorf("%d goroutines, %d before", most, before)
 	}

@@ -42,7 +42,8 @@ func (*deafStore) ClaimAndBegin(context.Context) onetx.Run[int] {
 	return nil
 }
 
-// hangingCalls claim at a deafStore. The sets lock names.
+// hangingCalls returns Locker calls that hang in a deafStore's claim. Do locks "r", and the other
+// calls lock names.
 func hangingCalls(names []string) map[string]func(context.Context, *Locker, *deafStore) error {
 	return map[string]func(context.Context, *Locker, *deafStore) error{
 		"Do": func(ctx context.Context, l *Locker, _ *deafStore) error {

@@ -16,7 +16,8 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
-// ticketV1 is for "a" and "order/7". Tickets wait in queues during an upgrade, so it never changes.
+// ticketV1 is an encoded ticket for "a" and "order/7". Never change it: tickets can wait in a job
+// queue across an upgrade, so newer code must parse it.
 const ticketV1 = "fenced-ticket-1.53O9ClwFv90AAQIDBAUGBwgJCgsMDQ4PAAAAAAAAACoAAWEAB29yZGVyLzfobI5o"
 
 func ticketText(fenceID int64, resources ...string) string {

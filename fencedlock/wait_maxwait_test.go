@@ -18,7 +18,7 @@ const maxWait = 500 * time.Millisecond
 
 func noWorkOnSet(context.Context, []fencedstore.Fence) error { return nil }
 
-// waitingCall waits while "r" and "s" are held.
+// waitingCall is a Locker call that blocks while the resources "r" and "s" are held.
 type waitingCall func(ctx context.Context, l *Locker, opts *AcquireOptions) error
 
 // onEachWait runs test for each way to wait, on each backend, fair and unfair.
@@ -44,7 +44,7 @@ func onEachWait(t *testing.T, test func(t *testing.T, d deployment, opts Options
 	}
 }
 
-// checkOverdue expects a plain ErrHeld from call, after about want.
+// checkOverdue checks that call returns only ErrHeld, and takes about as long as want.
 func checkOverdue(t *testing.T, want time.Duration, call func() error) {
 	t.Helper()
 	began := time.Now()
@@ -154,7 +154,7 @@ func TestMaxWaitLimitsDoTxAndDoTicket(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		d.occupy(t, "r", time.Hour) // when the ticket has expired
+		d.occupy(t, "r", time.Hour) // blocks until the ticket has expired
 		checkOverdue(t, maxWait, func() error { return l.DoTicket(t.Context(), gone, nil, noWorkOnSet) })
 		checkOverdue(t, maxWait, func() error {
 			return DoTx(t.Context(), l, newDeafStore(), []string{"r"}, nil, func(context.Context, int) error { return nil })
@@ -244,7 +244,8 @@ func TestMaxWaitKeepsAnOverloadedNameAtItsCapacity(t *testing.T) {
 	})
 }
 
-// The release of a kept lock sends no wake-up, and neither does its end.
+// A lock that was released with KeepFor expires without a wake-up message. So a waiter must check
+// the lock once more when MaxWait ends.
 func TestMaxWaitEndsWithALookAtTheLock(t *testing.T) {
 	t.Parallel()
 	onEachWait(t, func(t *testing.T, d deployment, opts Options, call waitingCall) { //nolint:thelper // it is the test

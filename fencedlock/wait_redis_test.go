@@ -17,7 +17,7 @@ import (
 
 const queueKey = "fenced:{r}:queue"
 
-// queued is how many wait in the queue of Redis.
+// queued returns the number of waiters in Redis' queue.
 func queued(tb testing.TB, srv *testenv.Redis) int64 {
 	tb.Helper()
 	n, _ := srv.Do(tb, "LLEN", queueKey).(int64)
@@ -30,7 +30,7 @@ type acquired struct {
 	at   time.Time
 }
 
-// wait starts an Acquire and returns when it has queued.
+// wait starts an Acquire in a goroutine, and returns once the caller is in Redis' queue.
 func wait(t *testing.T, srv *testenv.Redis, l *fencedlock.Locker) <-chan acquired {
 	t.Helper()
 	before := queued(t, srv)
@@ -43,7 +43,6 @@ func wait(t *testing.T, srv *testenv.Redis, l *fencedlock.Locker) <-chan acquire
 	return got
 }
 
-// got is the lock of an Acquire that has to have succeeded.
 func got(t *testing.T, a acquired) *fencedlock.Lock {
 	t.Helper()
 	if a.err != nil {
@@ -59,8 +58,8 @@ func release(tb testing.TB, k *fencedlock.Lock) {
 	}
 }
 
-// serve waits for each in turn and releases, and checks that fences rise. One that stood
-// still during its first lease may come after the next.
+// serve releases each waiter's lock as it is granted, and checks that fences rise. The waiters must
+// be served in order, but the first may be overtaken, as it can stall and miss its grant.
 func serve(t *testing.T, last *fencedlock.Lock, waits ...<-chan acquired) {
 	t.Helper()
 	waits = slices.Clone(waits)
@@ -92,7 +91,8 @@ func serve(t *testing.T, last *fencedlock.Lock, waits ...<-chan acquired) {
 	}
 }
 
-func TestRedisServesWaitersInOrder(t *testing.T) { // not parallel: a waiter that misses its first lease queues again
+// Not parallel: on a busy machine, a waiter could miss its grant and have to queue again.
+func TestRedisServesWaitersInOrder(t *testing.T) {
 	srv := testenv.NewRedis(t)
 	k := acquire(t, locker(t, client(t, srv.Addr()), nil), "r")
 	var waits []<-chan acquired
@@ -100,7 +100,7 @@ func TestRedisServesWaitersInOrder(t *testing.T) { // not parallel: a waiter tha
 		waits = append(waits, wait(t, srv, locker(t, client(t, srv.Addr()), nil)))
 	}
 	release(t, k)
-	serve(t, k, waits...) // each releases before the next is looked at
+	serve(t, k, waits...)
 	if n := srv.Do(t, "EXISTS", lockKey, queueKey); n != int64(0) {
 		t.Errorf("%v keys left", n)
 	}
@@ -132,7 +132,7 @@ func TestWaitersOutliveARestartOfRedis(t *testing.T) {
 	w2 := wait(t, srv, locker(t, client(t, srv.Addr()), nil))
 	srv.Kill(t)
 	srv.Start(t)  // without its data
-	for range 2 { // in any order: that was in the data
+	for range 2 { // the restart has lost the waiters' order
 		var a acquired
 		select {
 		case a = <-w1:
@@ -156,7 +156,7 @@ func TestWaiterWithoutTheRightToListenAsks(t *testing.T) {
 	w := wait(t, srv, locker(t, client(t, srv.Addr(), login), nil))
 	release(t, k)
 	serve(t, k, w)
-	// One who may not publish still passes the lock on.
+	// A holder that may not PUBLISH must still pass the lock to the next waiter.
 	mute := locker(t, client(t, srv.Addr(), minimal(t, srv, "mute", "fenced:*", "publish")), nil)
 	k = acquire(t, mute, "r")
 	w = wait(t, srv, locker(t, client(t, srv.Addr()), nil))
@@ -164,8 +164,6 @@ func TestWaiterWithoutTheRightToListenAsks(t *testing.T) {
 	serve(t, k, w)
 }
 
-// TestStoppedAndKilledProcessesAheadAreOvercome has a real process wait ahead,
-// stopped and then killed.
 func TestStoppedAndKilledProcessesAheadAreOvercome(t *testing.T) {
 	t.Parallel()
 	for name, harm := range map[string]func(*testenv.Process, testing.TB){"stopped": (*testenv.Process).Pause, "killed": (*testenv.Process).Kill} {
@@ -197,11 +195,9 @@ func TestStoppedAndKilledProcessesAheadAreOvercome(t *testing.T) {
 	}
 }
 
-// TestProcessesShareFairly has eight Lockers with eight waiters each take the
-// lock again and again.
 func TestProcessesShareFairly(t *testing.T) {
 	t.Parallel()
-	const enough = 400 // fifty for each Locker, which takes up to eight in a row
+	const enough = 400 // 50 per Locker, which may take up to 8 in a row
 	srv := testenv.NewRedis(t)
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
@@ -249,12 +245,12 @@ func TestProcessesShareFairly(t *testing.T) {
 		t.Errorf("%v turns, Jain %.4f", sum, jain)
 	}
 	testenv.Eventually(t, patience, "the queue is empty", func() bool { return queued(t, srv) == 0 })
-	// what was granted to a waiter that gave up is given back behind its caller
+	// A lock that was granted to a cancelled waiter is released in the background.
 	testenv.Eventually(t, patience, "the lock is free", func() bool { return srv.Do(t, "EXISTS", lockKey) == int64(0) })
 }
 
-// The one ahead may have died: whoever is behind waits for a first lease, not for
-// the lease that the dead one asked for.
+// A queued waiter may be dead, so Redis grants it at most 500 ms at first. Otherwise the next
+// waiter would be blocked for the dead waiter's whole TTL.
 func TestGrantToAWaiterIsAFirstLease(t *testing.T) {
 	t.Parallel()
 	for asked, most := range map[string]int64{"30000": 500, "40": 40} {
@@ -271,8 +267,8 @@ func TestGrantToAWaiterIsAFirstLease(t *testing.T) {
 	}
 }
 
-// TestForcedReleaseRefusesATurn has a lock that was passed on in memory, with a
-// fence above the one that Redis knows, ended by force.
+// A lock that was passed in memory between waiters of one Locker has a higher fence than Redis
+// shows. After ForceRelease, the store must refuse that higher fence too.
 func TestForcedReleaseRefusesATurn(t *testing.T) {
 	t.Parallel()
 	srv := testenv.NewRedis(t)
@@ -311,8 +307,8 @@ func TestForcedReleaseRefusesATurn(t *testing.T) {
 	}
 }
 
-// TestGrantToAWaiterIsReplicatedToo has a waiter that asks for a replica be
-// granted the lock by a holder that does not, where there is none.
+// The waiter requires one replica, but Redis has none. Its Acquire must fail, even when the
+// previous holder's release has granted it the lock.
 func TestGrantToAWaiterIsReplicatedToo(t *testing.T) {
 	t.Parallel()
 	srv := testenv.NewRedis(t)
@@ -325,14 +321,12 @@ func TestGrantToAWaiterIsReplicatedToo(t *testing.T) {
 	testenv.Eventually(t, patience, "it is given back", func() bool { return srv.Do(t, "EXISTS", lockKey) == int64(0) })
 }
 
-// TestKeptNameIsNotPassedOn has the first of two waiters keep the name after its
-// release.
 func TestKeptNameIsNotPassedOn(t *testing.T) {
 	t.Parallel()
 	srv := testenv.NewRedis(t)
 	first := acquire(t, locker(t, client(t, srv.Addr()), nil), "r")
 	l := locker(t, client(t, srv.Addr()), nil)
-	const keep = 2 * time.Second // much longer than a release and a look take
+	const keep = 2 * time.Second // long enough to release and check the key
 	got := make(chan *fencedlock.Lock, 2)
 	for range 2 {
 		go func() {

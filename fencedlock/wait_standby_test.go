@@ -33,7 +33,7 @@ func TestWaiterIsServedBesideAProcessThatLoops(t *testing.T) {
 	})
 }
 
-// standbys has n processes wait for "r", in order, until they are idle.
+// standbys queues n Lockers for "r" in order, and waits until their polling has slowed down.
 func standbys(t *testing.T, d deployment, n int) (got []chan *Lock) {
 	t.Helper()
 	for range n {
@@ -85,7 +85,6 @@ func TestIdleStandbyReplacesACrashedHolderWhenItsLeaseEnds(t *testing.T) {
 	})
 }
 
-// The waiter ahead listens, and is stopped. The one behind it is idle.
 func TestStoppedWaiterOfAQuorumCostsOneFirstLease(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -158,7 +157,8 @@ func TestLockOfAVanishedProcessEndsAtMaxHold(t *testing.T) {
 	})
 }
 
-// Redis ends the lock at the first holder's MaxHold, however recent its last renewal.
+// The first holder's lease in Redis ends at its MaxHold, even right after a renewal. The next
+// waiter of the same Locker must not assume a longer lease.
 func TestTurnDoesNotInheritALeaseThatEndsAtMaxHold(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -217,7 +217,7 @@ func TestSplitVoteDoesNotWaitForANodeThatIsKnownToBeDown(t *testing.T) {
 		d[2].Fault(func(ctx context.Context, _ *backendtest.Call) error { return backendtest.Hang(ctx) })
 		d[1].Steal("r")
 		l := d.locker(t, Options{})
-		_, _ = l.TryAcquire(t.Context(), "r", nil) // finds that out
+		_, _ = l.TryAcquire(t.Context(), "r", nil) // learns that node 2 hangs
 		for range 10 {
 			pass(5 * time.Second) // so that the node is tried again
 			start := time.Now()

@@ -93,8 +93,8 @@ func TestTryAcquireDoesNotOvertake(t *testing.T) {
 	})
 }
 
-// TestShortWorkAfterAWaitIsThreeQuestions has one waiter at a time: it queues, confirms,
-// works for an instant and releases.
+// A waiter that holds the lock only briefly may send three Redis requests: to queue, to confirm the
+// grant, and to release.
 func TestShortWorkAfterAWaitIsThreeQuestions(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -147,9 +147,8 @@ func TestFirstLeaseIsExtendedBeforeWorkBegins(t *testing.T) {
 	})
 }
 
-// TestLeaseAfterAWaitNeverEndsLaterThanRedisSays compares what the waiter
-// believes with what the service knows, at any distance between the last
-// question and the grant.
+// A waiter's own estimate of its lease must never exceed the lease in Redis. The loop varies the
+// time between the waiter's last poll and the grant.
 func TestLeaseAfterAWaitNeverEndsLaterThanRedisSays(t *testing.T) {
 	t.Parallel()
 	for wait := time.Millisecond; wait < 3*time.Second; wait += 37 * time.Millisecond {
@@ -243,7 +242,8 @@ func TestFrozenWaiterAheadCostsOneFirstLease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := backendtest.NewMemory()
 		k := mustAcquire(t, testLocker(t, m, newSkewed(), nil), "r")
-		c := &backendtest.Call{ // of a process that is stopped: it has a channel and does not read it
+		// Queue a paused waiter, which is subscribed but never reads its messages.
+		c := &backendtest.Call{
 			Op: backendtest.Acquire, Keys: backendtest.Keys("r"), Holder: "frozen", TTL: time.Hour, Entry: &backend.QueueEntry{Waker: "!frozen", TTL: time.Hour},
 		}
 		m.Edit(func(model *backendtest.Model) {
@@ -320,7 +320,7 @@ func TestGrantToAWaiterThatGivesUpIsPassedOn(t *testing.T) {
 		leaver := testLocker(t, m, newSkewed(), nil)
 		queueUp(t, leaver, ctx, gone)
 		queueUp(t, testLocker(t, m, newSkewed(), nil), t.Context(), got)
-		m.DropMessages.Store(true) // it does not hear of it
+		m.DropMessages.Store(true) // the first waiter misses its wake-up
 		if err := k.Release(t.Context()); err != nil {
 			t.Error(err)
 		}
@@ -493,7 +493,8 @@ func TestWaiterKeepsItsPlaceWhenItsChannelClosesAndOpens(t *testing.T) {
 	})
 }
 
-// The next holder would otherwise be one that has gone, for half a second.
+// The waiter must remove its queue entry. Otherwise Redis would grant it the lock, and block others
+// for half a second.
 func TestWaiterThatGivesUpAfterItsChannelHasClosedLeavesNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := backendtest.NewMemory()
@@ -538,7 +539,7 @@ func TestWaiterWhoseChannelStaysClosedIsServed(t *testing.T) {
 		l := testLocker(t, m, newSkewed(), nil)
 		mustAcquire(t, l, "other")
 		short, end := context.WithTimeout(t.Context(), time.Second)
-		_, _ = l.Acquire(short, "other", nil) // it listens from here on
+		_, _ = l.Acquire(short, "other", nil) // waiting opens the subscription
 		end()
 		got := make(chan *Lock, 1)
 		queueUp(t, l, t.Context(), got)
@@ -556,8 +557,8 @@ func TestWaiterWhoseChannelStaysClosedIsServed(t *testing.T) {
 	})
 }
 
-// TestWaiterThatCannotListenPollsNoFaster than one that is not woken: it may not connect,
-// or each connection breaks at once.
+// The Pub/Sub connection is refused, or breaks at once. That must not make the waiter poll Redis in
+// a tight loop.
 func TestWaiterThatCannotListenPollsNoFaster(t *testing.T) {
 	t.Parallel()
 	for name, harm := range map[string]func(*backendtest.Sharded){
@@ -573,10 +574,11 @@ func TestWaiterThatCannotListenPollsNoFaster(t *testing.T) {
 				l := testLocker(t, b, newSkewed(), nil)
 				ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 				defer cancel()
-				const most = 10 * 8 // four times a second, and for each try to listen
+				// In 10 s, allow four polls a second, plus one poll per attempt to subscribe.
+				const most = 10 * 8
 				b.Fault(func(context.Context, *backendtest.Call) error {
 					if b.Count(backendtest.Acquire) > most {
-						cancel() // else no time passes
+						cancel() // a busy loop would keep the fake clock from advancing
 					}
 					return nil
 				})

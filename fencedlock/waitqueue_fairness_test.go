@@ -19,13 +19,14 @@ const (
 	trafficCapacity = 20
 )
 
-// traffic is the calls with MaxWait that some replicas send, at random instants.
+// traffic simulates service replicas that send calls with MaxWait at random times.
 type traffic struct {
 	replicas  int
 	perSecond float64 // of all replicas together
 }
 
-// run returns how many calls were served, and their share. Several names are slots.
+// run sends the traffic as DoAny calls on names. It returns the number and the fraction of calls
+// that got a lock.
 func (c traffic) run(t *testing.T, d deployment, job time.Duration, names ...string) (served, share float64) {
 	t.Helper()
 	random := rand.New(rand.NewPCG(1, uint64(c.perSecond)))
@@ -95,8 +96,8 @@ func TestMaxWaitStarvesNoQuietReplica(t *testing.T) {
 	}
 }
 
-// The first waiter of a busy Locker has little time left. If each began at the end of the queue,
-// none would reach the front.
+// In an overloaded Locker, each waiter has used up most of its MaxWait before it asks Redis. If
+// each then started at the back of Redis' queue, none would reach the front.
 func TestMaxWaitStarvesNoBusyReplica(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -141,7 +142,8 @@ func TestMaxWaitServesHandlersBesideWorkersWithoutALimit(t *testing.T) {
 	}
 }
 
-// The manual's rule: MaxWait must outlast one turn of everybody ahead.
+// This test checks the rule in docs/runbook.md: MaxWait must be longer than one round, in which
+// each waiting Locker gets the lock once.
 func TestQuietHandlersAreServedIfMaxWaitOutlastsARound(t *testing.T) {
 	t.Parallel()
 	const ms = time.Millisecond
@@ -180,7 +182,6 @@ func TestQuietHandlersAreServedIfMaxWaitOutlastsARound(t *testing.T) {
 	}
 }
 
-// callEachSecond returns how many calls were served.
 func callEachSecond(t *testing.T, l *Locker, calls int) int {
 	t.Helper()
 	var served atomic.Int64

@@ -17,7 +17,7 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// lossy is a Redis of whose wake-ups every nth is lost.
+// lossy is a Redis backend that drops every nth wake-up message, where n is the field every.
 type lossy struct {
 	*redisnode.Node
 	every int64
@@ -45,11 +45,9 @@ func (c lossyChannel) Receive() (backend.Event, error) {
 	return event, err
 }
 
-// TestLockGoesAroundWhenWakeUpsAreLost has eight processes hand the lock around with
-// work of a millisecond, while a fifth or all of the wake-ups are lost.
 func TestLockGoesAroundWhenWakeUpsAreLost(t *testing.T) {
 	t.Parallel()
-	const enough = 24 // three for each
+	const enough = 24 // three acquisitions per Locker
 	srv := testenv.NewRedis(t)
 	for name, every := range map[string]int64{"a fifth": 5, "all": 1} {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
@@ -76,7 +74,8 @@ func TestLockGoesAroundWhenWakeUpsAreLost(t *testing.T) {
 					if prev := last.Swap(k.Fence().ID); prev >= k.Fence().ID {
 						t.Errorf("fence %d after %d", k.Fence().ID, prev)
 					}
-					if sent.Load() >= every && turns.Add(1) == enough { // not while the others still connect
+					// Count acquisitions only after the first wake-up has been dropped.
+					if sent.Load() >= every && turns.Add(1) == enough {
 						cancel()
 					}
 					pass(time.Millisecond)

@@ -14,7 +14,7 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// ownerOf is the node that has the keys of "r", and the others.
+// ownerOf returns the index of the node that has the lock of "r".
 func ownerOf(t *testing.T, nodes []*testenv.Redis) int {
 	t.Helper()
 	return slices.IndexFunc(nodes, func(n *testenv.Redis) bool {
@@ -23,7 +23,7 @@ func ownerOf(t *testing.T, nodes []*testenv.Redis) int {
 	})
 }
 
-// ran is how often the nodes have run a command.
+// ran returns how often the nodes have run command.
 func ran(t *testing.T, command string, nodes ...*testenv.Redis) int {
 	t.Helper()
 	sum := 0
@@ -61,8 +61,6 @@ func TestClusterTellsTheNodeOfTheKeyAlone(t *testing.T) {
 	}
 }
 
-// TestDeadWaiterInAClusterIsSkipped has entries of processes that are gone be ahead
-// in the queue.
 func TestDeadWaiterInAClusterIsSkipped(t *testing.T) {
 	t.Parallel()
 	nodes := testenv.NewRedisCluster(t, 3)
@@ -103,8 +101,8 @@ func TestWaiterFollowsASlotThatMoves(t *testing.T) {
 	}
 }
 
-// TestWaiterInAClusterFollowsAPlannedFailover: the old primary lives on as a replica,
-// where it passes on what the new one publishes.
+// After a planned failover, the waiter is still subscribed on the old primary, which is now a
+// replica. The waiter must notice that, and resubscribe on the new primary.
 func TestWaiterInAClusterFollowsAPlannedFailover(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
@@ -135,7 +133,8 @@ func TestWaiterInAClusterFollowsAPlannedFailover(t *testing.T) {
 	testenv.Eventually(t, patience, "it listens at the new primary", func() bool {
 		other := wait(t, next, fresh())
 		release(t, k)
-		select { // it is passed over, unless it asks at the right moment
+		// Redis skips the waiter w, unless w happens to poll at the right moment.
+		select {
 		case a := <-other:
 			k = got(t, a)
 		case a := <-w:
@@ -163,8 +162,6 @@ func TestWaiterFollowsAConnectionThatBreaks(t *testing.T) {
 	serve(t, k, w)
 }
 
-// TestClusterUserWithoutShardedChannelsIsWoken has rights as they were enough
-// before channels were kept by key.
 func TestClusterUserWithoutShardedChannelsIsWoken(t *testing.T) {
 	t.Parallel()
 	nodes := testenv.NewRedisCluster(t, 3)

@@ -14,8 +14,6 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
-// TestTurnsOfOneProcessArePassedInMemory has eight processes with eight waiters
-// each take the lock once.
 func TestTurnsOfOneProcessArePassedInMemory(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -79,8 +77,8 @@ func TestTurnsOfOneProcessArePassedInMemory(t *testing.T) {
 	})
 }
 
-// waitInLine has n callers of l wait for "r", which somebody else has, and returns
-// what they are told.
+// waitInLine locks "r" with another Locker, and starts n waiters on l. It returns a channel for
+// their errors.
 func waitInLine(t *testing.T, m *backendtest.Memory, l *Locker, n int) <-chan error {
 	t.Helper()
 	mustAcquire(t, testLocker(t, m, newSkewed(), nil), "r")
@@ -137,7 +135,8 @@ func TestWaiterOfARedisThatIsDownIsNotToldWhoHeldBefore(t *testing.T) {
 	})
 }
 
-// Nor is the first in the line, or a caller would take an outage for an ordinary wait.
+// Redis goes down during the wait. If the error matched ErrHeld, the caller would mistake the
+// outage for contention.
 func TestFirstWaiterOfARedisThatIsDownIsNotToldWhoHeldBefore(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -192,7 +191,8 @@ func TestProcessHasAtMostEightTurnsInARow(t *testing.T) {
 			}
 		}
 		wg.Wait()
-		// The first is taken without a queue, and may be followed by a block.
+		// The limit is 1+8, because the first acquire does not queue, and the same Locker may then
+		// get its eight turns.
 		if most > 1+8 || len(turns) != 3 {
 			t.Errorf("%d turns in a row, %d Lockers were served", most, len(turns))
 		}
@@ -237,8 +237,8 @@ func TestLongWorkDoesNotKeepTheOthersOutOfTheQueue(t *testing.T) {
 	})
 }
 
-// TestNoTurnBeginsLongAfterRedisWasAsked has a lock ended by force that its holder
-// would have passed on in memory.
+// A lock is released by force, and its holder has not noticed. Its Release must ask Redis, instead
+// of passing the lost lock to a local waiter in memory.
 func TestNoTurnBeginsLongAfterRedisWasAsked(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -279,8 +279,6 @@ func TestNoTurnBeginsLongAfterRedisWasAsked(t *testing.T) {
 	})
 }
 
-// TestTurnDoesNotInheritALongerLease: Redis would keep the lock for longer than the
-// holder has said.
 func TestTurnDoesNotInheritALongerLease(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -302,7 +300,7 @@ func TestTurnDoesNotInheritALongerLease(t *testing.T) {
 			t.Error(err)
 		}
 		head := <-got
-		if err := head.Renew(t.Context()); err != nil { // for a minute
+		if err := head.Renew(t.Context()); err != nil { // sets the lease to a minute
 			t.Error(err)
 		}
 		if err := head.Release(t.Context()); err != nil {
@@ -315,7 +313,6 @@ func TestTurnDoesNotInheritALongerLease(t *testing.T) {
 	})
 }
 
-// TestCancelsLeaveNothing cancels a thousand waits at random.
 func TestCancelsLeaveNothing(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -395,8 +392,8 @@ func TestProcessThatDiesInItsBlockCostsOneTTL(t *testing.T) {
 	})
 }
 
-// TestCallersOfOneLockerMeetAtAnyMoment is for the race detector: a turn may come
-// while its caller is still taking its place in the line.
+// This test is for the race detector: a caller may be passed the lock while it is still joining the
+// Locker's local queue.
 func TestCallersOfOneLockerMeetAtAnyMoment(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -9,10 +9,9 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// TestGrantHeardAtAReplicaOnlyIsNone: the name of the primary follows a planned
-// failover, and the old primary lives on as a replica. It passes on what the new one
-// publishes, also to a waiter whom the new one does not count as a listener and
-// passes over.
+// After a planned failover, a waiter is still subscribed on the old primary, now a replica. The new
+// primary does not count that subscriber and skips it, but the replica still forwards messages. The
+// waiter must not take those for a grant.
 func TestGrantHeardAtAReplicaOnlyIsNone(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
@@ -23,7 +22,7 @@ func TestGrantHeardAtAReplicaOnlyIsNone(t *testing.T) {
 	k := acquire(t, left, "r")
 	got := wait(t, old, left)
 	release(t, k)
-	serve(t, k, got) // it has listened at the old primary
+	serve(t, k, got) // left is now subscribed on the old primary
 
 	host, port, _ := net.SplitHostPort(next.DirectAddr())
 	old.Do(t, "REPLICAOF", host, port)
@@ -55,7 +54,8 @@ func TestGrantHeardAtAReplicaOnlyIsNone(t *testing.T) {
 	serve(t, third.lock, deaf)
 }
 
-// Waiters of the first release work on a fence that they hear, without asking again.
+// Redis skips a waiter that is subscribed on a replica, and must not publish a fence to it. The
+// library's first version would use that fence without confirming it.
 func TestListenerAtAReplicaHearsNoFence(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
@@ -79,8 +79,8 @@ func TestListenerAtAReplicaHearsNoFence(t *testing.T) {
 	}
 }
 
-// TestGrantWithoutAQuestionIsAReasonToAsk has a grant come from a release of an older
-// kind, which did not ask first whether anybody listens.
+// Older versions publish a grant without first checking that the waiter is subscribed. Such a grant
+// may be void, so the waiter must ask Redis before it uses the lock.
 func TestGrantWithoutAQuestionIsAReasonToAsk(t *testing.T) {
 	t.Parallel()
 	srv := testenv.NewRedis(t)

@@ -28,7 +28,8 @@ func dropLock(k releasable, err error) (context.Context, error) {
 	return ctx, err
 }
 
-// Not parallel, as the other tests here: a garbage collection disturbs tests with short leases.
+// The tests in this file are not parallel, because their forced garbage collections would disturb
+// tests with short leases.
 func TestDroppedLockOfEachCallIsReportedOnceAndStaysHeld(t *testing.T) {
 	captured := captureDefaultLog(t)
 	synctest.Test(t, func(t *testing.T) {

@@ -17,10 +17,11 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/leader"
 )
 
-// markStore has the mark of one resource, which a test can change as an operator would.
+// markStore is a fake store for one resource. A test can change its mark, the newest claimed fence,
+// as an operator would.
 type markStore struct {
 	mu     sync.Mutex
-	mark   fencedstore.Fence // a floor if it has no holder
+	mark   fencedstore.Fence // without a holder, only higher IDs are accepted
 	claims int
 	writes atomic.Int64 // accepted
 }
@@ -47,7 +48,8 @@ func (s *markStore) compare(f fencedstore.Fence) error {
 	return &fencedstore.StaleError{Fence: f, Newest: s.mark.ID}
 }
 
-// write reports under a context without the fence, as a call with an explicit fence may.
+// write checks f against the mark. It reports the result with a context that carries no fence, as
+// happens when the caller passes the fence explicitly.
 func (s *markStore) write(f fencedstore.Fence) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -77,7 +79,8 @@ type markChange func(mark *fencedstore.Fence)
 
 func raiseMark(mark *fencedstore.Fence) { mark.ID += time.Hour.Microseconds() }
 
-// onEachRefusal runs test in a bubble, for each way in which a store comes to refuse a holder.
+// onEachRefusal runs test in a synctest bubble, once for each change that makes a store refuse the
+// holder.
 func onEachRefusal(t *testing.T, test func(t *testing.T, change markChange)) {
 	t.Helper()
 	for name, change := range map[string]markChange{
@@ -172,7 +175,8 @@ func TestLeaderKeepsItsTermWhileItsStoresAcceptIt(t *testing.T) {
 	})
 }
 
-// A store names one fence of a write. Here that is the inner lock's, whose holder never lets go.
+// A write under nested locks is refused, and the error names only the inner lock's fence. The
+// leader's term must end only if its own store refuses its fence too.
 func TestRefusalUnderANestedLockEndsOnlyARefusedTerm(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -198,7 +202,8 @@ func TestRefusalUnderANestedLockEndsOnlyARefusedTerm(t *testing.T) {
 	})
 }
 
-// The Claimer accepts any fence of the leader's name, and so the probe too.
+// After a refused write, Elect checks its fence with a trial claim. This Claimer accepts every
+// claim for the leader's resource, which must not end the term.
 func TestLeaderThatAClaimerIgnoresKeepsItsTerm(t *testing.T) {
 	t.Parallel()
 	onEachRefusal(t, func(t *testing.T, change markChange) { //nolint:thelper // it is the test
@@ -271,7 +276,8 @@ func TestLeadersOnTwoRedisServersAreToldWhyTheyDeposeEachOther(t *testing.T) {
 	})
 }
 
-// A service claims at all its stores, and reports the highest mark.
+// One Claimer fronts two stores, and reports only the higher of their marks. The leader's term must
+// end even if only one store refuses it.
 func TestLeaderIsReplacedIfOneStoreOfAServiceRefusesIt(t *testing.T) {
 	t.Parallel()
 	onEachRefusal(t, func(t *testing.T, change markChange) { //nolint:thelper // it is the test
@@ -331,7 +337,8 @@ func TestLeaderThatReturnsItsRefusalResigns(t *testing.T) {
 	})
 }
 
-// The leader has lost the lock in Redis too, so its result is ignored, and the loss keeps its reason.
+// The leader returns a store's refusal, which normally means that it resigns. But it has also lost
+// the lock in Redis, so Elect must campaign again.
 func TestReplacedLeaderThatReturnsItsRefusalCampaignsAgain(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

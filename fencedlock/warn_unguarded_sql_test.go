@@ -14,7 +14,8 @@ import (
 	"github.com/fenced-go/fenced/internal/bridge"
 )
 
-// reportingStore stands for a store of Postgres or MySQL. test/droppedcontext has the real ones.
+// reportingStore is a stand-in for a Postgres or MySQL store. test/droppedcontext tests the real
+// stores.
 type reportingStore struct {
 	bridge.GuardReporter
 	*memstore.Store
@@ -53,7 +54,7 @@ func (p program) steal() {
 	p.want(p.ForceRelease(p.Context(), "a", status.FenceID), nil)
 }
 
-// lockingCalls run query under the lock a.
+// lockingCalls returns one function for each way of running query under the lock "a".
 func lockingCalls(query func(context.Context) error) map[string]func(program) error {
 	one := func(ctx context.Context, _ fencedstore.Fence) error { return query(ctx) }
 	many := func(ctx context.Context, _ []fencedstore.Fence) error { return query(ctx) }

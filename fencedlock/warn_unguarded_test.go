@@ -14,7 +14,6 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/memstore"
 )
 
-// linesWith returns the lines that contain text.
 func (l *loginLog) linesWith(text string) (lines []string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -26,21 +25,22 @@ func (l *loginLog) linesWith(text string) (lines []string) {
 	return lines
 }
 
-// program uses a Locker that has a store.
+// program simulates an application whose Locker has a store.
 type program struct {
 	*testing.T
 	*fencedlock.Locker
 	lost chan struct{} // gets the calls of Hooks.Lost
 }
 
-// runProgram is runProgramOn with a store that reports no guards.
+// runProgram calls runProgramOn with a memstore, which does not tell the Locker about guarded
+// writes.
 func runProgram(t *testing.T, run func(program)) []string {
 	t.Helper()
 	return runProgramOn(t, memstore.New(), run)
 }
 
-// runProgramOn returns the warnings about unused locks. The Locker has hooks that see each fence, as
-// those of otelfence do.
+// runProgramOn calls run, and returns the logged warnings about unused locks. The Locker has hooks
+// like those of otelfence, which must not count as a use of the fence.
 func runProgramOn(t *testing.T, store fencedstore.Claimer, run func(program)) []string {
 	t.Helper()
 	rdb, disconnect := connect()
