@@ -10,7 +10,8 @@ import (
 func TestRenewableForCountsOnlyUnbrokenStretches(t *testing.T) {
 	t.Parallel()
 	at := func(second int) time.Time { return time.Unix(int64(second), 0) }
-	// One character a second: renewable, not renewable, or no probe. Seconds 1 to 8 count.
+	// Each character is one second: '+' is a probe that found the lock renewable, '-' a probe that
+	// did not, and ' ' no probe.
 	for line, want := range map[string]int{"": 0, "----------": 0, "++++++++++": 7, "+++-++++--": 3, "+++ +++ ++": 2, "-+-+-+-+-+": 0} {
 		var probes []faults.Probe
 		for i, c := range line {

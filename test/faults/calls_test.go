@@ -10,7 +10,8 @@ import (
 	"github.com/fenced-go/fenced/test/faults"
 )
 
-// The calls by which a worker takes its locks. Each records its acquisitions and releases.
+// This file has the ways in which a worker takes locks. Each records its acquisitions and releases
+// in the history.
 
 // holdFunc runs under locks, which are released when it returns.
 type holdFunc func(ctx context.Context, fences []fencedstore.Fence)
@@ -50,15 +51,15 @@ func (w *faultWorker) doMany(ctx context.Context, hold holdFunc) error {
 // doNested takes two locks in the order of DoMany, so that workers do not deadlock.
 func (w *faultWorker) doNested(ctx context.Context, hold holdFunc) error {
 	return w.do(ctx, slices.Min(w.Resources), func(ctx context.Context, outer []fencedstore.Fence) {
-		// The history has the error of the inner lock.
+		// w.do has already recorded the error in the history.
 		_ = w.do(ctx, slices.Max(w.Resources), func(ctx context.Context, inner []fencedstore.Fence) {
 			hold(ctx, slices.Concat(outer, inner))
 		})
 	})
 }
 
-// recordLocks runs call, which locks resources around hold. The time before hold is recorded
-// as their acquisition, and the time after hold as their release.
+// recordLocks runs a locking call and records it in the history: the time before the call invokes
+// hold is an Acquire of each resource, and the time after hold returns is a Release.
 func (w *faultWorker) recordLocks(resources []string, hold holdFunc, call func(holdFunc) error) error {
 	open := make(map[string]*faults.Op)
 	for _, resource := range resources {
@@ -82,9 +83,9 @@ func (w *faultWorker) recordLocks(resources []string, hold holdFunc, call func(h
 	return err
 }
 
-// doTx locks one resource or all, and reads and writes once. A crash may undo the claim of a
-// transaction that has not committed. So the acquisition is recorded with the result of the
-// commit, and the read is judged only as the value that the write has seen.
+// doTx reads and writes once inside fencedlock.DoTx. Until the commit, a crash may undo DoTx's
+// claim. So the acquisition is recorded with the commit's result, and the value that was read is
+// recorded only as part of the write.
 func (w *faultWorker) doTx(ctx context.Context, r *rand.Rand) error {
 	store, ok := w.store.(txRegister)
 	if !ok {

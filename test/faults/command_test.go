@@ -13,7 +13,7 @@ import (
 	"time"
 )
 
-// buildDir is a folder that lasts until all tests have ended.
+// buildDir is the temporary directory for the fenced binary, shared by all tests.
 var buildDir string
 
 var buildCommand = sync.OnceValues(func() (string, error) {
@@ -25,7 +25,7 @@ var buildCommand = sync.OnceValues(func() (string, error) {
 	return path, nil
 })
 
-// command is the program fenced, with the flags that name a test's servers.
+// command runs the fenced binary with the flags that point it at a test's servers.
 type command struct {
 	path  string
 	flags []string
@@ -40,10 +40,10 @@ func newCommand(t *testing.T, flags ...string) command {
 	return command{path, flags}
 }
 
-// run returns the standard output. An error quotes all output.
+// run runs the binary and returns its stdout. On failure, the error includes stdout and stderr.
 func (c command) run(ctx context.Context, args ...string) (string, error) {
 	cmd := exec.CommandContext(ctx, c.path, slices.Concat(c.flags, args)...)
-	cmd.Env = []string{} // the developer's variables may name other servers
+	cmd.Env = []string{} // ignore the developer's environment, which may point to other servers
 	var stderr strings.Builder
 	cmd.Stderr = &stderr
 	out, err := cmd.Output()
@@ -53,7 +53,7 @@ func (c command) run(ctx context.Context, args ...string) (string, error) {
 	return string(out), nil
 }
 
-// release takes a lock from the holder that fenced status shows.
+// release looks up the lock's holder with "fenced status", and then runs "fenced release".
 func (c command) release(ctx context.Context, name string) error {
 	out, err := c.run(ctx, "status", name, "--json")
 	if err != nil {
@@ -72,8 +72,8 @@ func (c command) release(ctx context.Context, name string) error {
 	return err
 }
 
-// repeatUntilDone repeats an operator's action that can miss its moment. For example, the holder
-// may change between two commands, and fenced forget skips a mark that a transaction uses.
+// repeatUntilDone retries an operator's action until it succeeds. Actions race with the workers:
+// the holder may change between two commands, and "fenced forget" skips a mark that is in use.
 func repeatUntilDone(t *testing.T, action func(context.Context) error) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), patience)

@@ -10,7 +10,8 @@ import (
 
 // calls returns the ways in which a worker takes its locks.
 func (s faultSetup) calls() []faults.Call {
-	if s.ClaimHandle { // the manual restricts DoTx and nested locks then
+	// With a separate database handle for claims, DoTx and nested locks have restrictions.
+	if s.ClaimHandle {
 		return []faults.Call{faults.CallAcquire, faults.CallDo}
 	}
 	calls := []faults.Call{faults.CallAcquire, faults.CallDo, faults.CallDoMany, faults.CallNested}
@@ -23,7 +24,7 @@ func (s faultSetup) calls() []faults.Call {
 	return calls
 }
 
-// methods returns the ways in which a worker writes under call.
+// methods returns the ways in which a worker can write, given how it took its lock.
 func (s faultSetup) methods(call faults.Call) []faults.Method {
 	switch {
 	case call == faults.CallDoTx:
@@ -32,13 +33,14 @@ func (s faultSetup) methods(call faults.Call) []faults.Method {
 		return []faults.Method{faults.Put}
 	case s.Client != faults.PgxPool:
 		return []faults.Method{faults.Statement, faults.Transaction}
-	case call == faults.NoLock: // the Store's own methods need a fence
+	// The methods of postgres.Store need a fence, so only a Repo can write without a lock.
+	case call == faults.NoLock:
 		return []faults.Method{faults.RepoStatement, faults.RepoTx}
 	}
 	return []faults.Method{faults.Statement, faults.Transaction, faults.Batch, faults.RepoStatement, faults.RepoTx}
 }
 
-// paths returns the worker's paths that have one of calls.
+// paths returns every combination of a given lock call and a write method for the worker's client.
 func (s faultSetup) paths(calls ...faults.Call) (paths []faults.Path) {
 	for _, call := range calls {
 		for _, method := range s.methods(call) {
@@ -48,8 +50,8 @@ func (s faultSetup) paths(calls ...faults.Call) (paths []faults.Path) {
 	return paths
 }
 
-// nextPath chooses the path of a write. It prefers the methods that the worker has not
-// yet covered under call, so that a short run covers all paths.
+// nextPath chooses how to do the next write. It prefers write methods that the worker has not yet
+// covered with this lock call, so that even a short run covers all combinations.
 func (w *faultWorker) nextPath(r *rand.Rand, call faults.Call) faults.Path {
 	paths := w.paths(call)
 	w.mu.Lock()
@@ -69,7 +71,8 @@ func (w *faultWorker) markCovered(path faults.Path) {
 
 func pick[T any](r *rand.Rand, from []T) T { return from[r.IntN(len(from))] }
 
-// expectPaths adds the paths of a worker to those that the run must cover.
+// expectPaths adds a worker's combinations of lock call and write method to those that the run must
+// cover.
 func (r *faultRun) expectPaths(s faultSetup) {
 	for _, path := range s.paths(s.calls()...) {
 		if !slices.Contains(r.paths, path) {
@@ -78,8 +81,8 @@ func (r *faultRun) expectPaths(s faultSetup) {
 	}
 }
 
-// wantCoverage lets the workers go on until they have covered all their paths. A slow machine
-// may not get through all paths while the faults last.
+// wantCoverage keeps the workers running until each combination of client, lock call and write
+// method has worked once. A slow machine may not get that far during the faults.
 func (r *faultRun) wantCoverage() {
 	r.Helper()
 	deadline := time.Now().Add(patience)
@@ -96,7 +99,7 @@ func (r *faultRun) wantCoverage() {
 	}
 }
 
-// tellLastWrites shows the last write on each of paths.
+// tellLastWrites logs the last finished write on each of paths.
 func (r *faultRun) tellLastWrites(paths []faults.Path) {
 	r.Helper()
 	last := make(map[faults.Path]*faults.Op)

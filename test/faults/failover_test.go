@@ -9,11 +9,9 @@ import (
 	"github.com/fenced-go/fenced/test/faults"
 )
 
-// failOver has a run end with a new primary: the first of a group is harmed, in one of
-// some ways by the seed, until the others have elected another and everybody has gone on
-// with that. Then the old one comes back. primary is the address that clients are sent
-// to, "" while there is none. The test fails if nobody else is elected; it does nothing
-// if somebody was before.
+// failOver makes the run end with a Redis failover, unless one has already happened. It picks one
+// fault from ways, which must all hit the primary group[0]. The fault lasts until a new primary is
+// elected and all workers write again. primary() returns the current primary's address, or "".
 func (r *faultRun) failOver(group []*testenv.Redis, primary func() string, ways ...faults.Fault) {
 	first := group[0]
 	way := ways[r.seed%uint64(len(ways))]
@@ -22,7 +20,8 @@ func (r *faultRun) failOver(group []*testenv.Redis, primary func() string, ways 
 		Name: way.Name + " until another is elected", Longest: electionTime / 2,
 		Begin: func() {
 			testenv.Eventually(r, patience, "there is a primary", func() bool { return primary() != "" })
-			over := func() bool { // also by an election that an earlier fault has begun
+			// An earlier fault may already have started the failover.
+			over := func() bool {
 				now := primary()
 				return now != "" && now != first.Addr()
 			}
@@ -50,7 +49,7 @@ func (r *faultRun) failOver(group []*testenv.Redis, primary func() string, ways 
 	}
 }
 
-// masterOf is the master that all sentinels name, "" while they differ.
+// masterOf returns the master's address, or "" unless all sentinels agree on it.
 func masterOf(g *testenv.Sentinels) string {
 	var master string
 	for i, s := range g.Sentinels {
@@ -68,8 +67,8 @@ func masterOf(g *testenv.Sentinels) string {
 	return master
 }
 
-// sentTo is the node to which another one sends the clients of a resource, "" while
-// there is none.
+// sentTo asks a cluster node for resource, and returns the address in its MOVED reply, or "" if the
+// node does not redirect.
 func sentTo(other *testenv.Redis, resource string) string {
 	_, err := other.TryDo("GET", "{"+resource+"}")
 	if err == nil {

@@ -12,7 +12,7 @@ import (
 	"github.com/fenced-go/fenced/test/faults"
 )
 
-// harmed is a server that a test may harm.
+// harmed is a server that a test can pause or kill.
 type harmed interface {
 	Pause(tb testing.TB)
 	Resume(tb testing.TB)
@@ -20,11 +20,10 @@ type harmed interface {
 	Start(tb testing.TB)
 }
 
-// long is a time that outlasts a lease.
+// long is a fault duration that outlasts a lock's TTL.
 const long = 3 * faultTTL
 
-// processFaults are what can happen to a server. It comes back with what it has
-// kept.
+// processFaults returns faults that pause a server, or kill and restart it.
 func processFaults(t *testing.T, lane string, s harmed) []faults.Fault {
 	t.Helper()
 	return []faults.Fault{
@@ -39,7 +38,7 @@ func processFaults(t *testing.T, lane string, s harmed) []faults.Fault {
 	}
 }
 
-// containerFaults are what can happen to the network of a container.
+// containerFaults returns a fault that disconnects a container from its network.
 func containerFaults(t *testing.T, lane string, s contained) []faults.Fault {
 	t.Helper()
 	return []faults.Fault{{
@@ -48,13 +47,13 @@ func containerFaults(t *testing.T, lane string, s contained) []faults.Fault {
 	}}
 }
 
-// contained is a server that may be in a container.
+// contained is a server in a container, which a test can disconnect.
 type contained interface {
 	Disconnect(tb testing.TB)
 	Connect(tb testing.TB)
 }
 
-// networkFaults are what can happen on the way to a server.
+// networkFaults returns faults that block, delay or reset the connections through p.
 func networkFaults(way string, p *testenv.Proxy) []faults.Fault {
 	begin := func(name string, longest time.Duration, begin func()) faults.Fault {
 		return faults.Fault{Name: name + " " + way, Lane: way, Longest: longest, Begin: begin, End: p.Heal}
@@ -76,20 +75,20 @@ func networkFaults(way string, p *testenv.Proxy) []faults.Fault {
 	}
 }
 
-// cutOff lets nothing through, while connections stay.
+// cutOff returns a fault that blocks all traffic through p, but keeps the connections open.
 func cutOff(way string, p *testenv.Proxy) faults.Fault {
 	return faults.Fault{Name: "cut " + way, Lane: way, Longest: long, Begin: p.Cut, End: p.Heal}
 }
 
-// memoryFaults are what can happen to what a Redis remembers. Its clock may be
-// nil.
+// memoryFaults returns faults that make Redis lose data or run out of memory. If clock is not nil,
+// it adds faults that make Redis' clock jump.
 func memoryFaults(t *testing.T, lane string, r *testenv.Redis, clock *testenv.Clock, resources []string) []faults.Fault {
 	t.Helper()
 	set := func(name, value string) { r.Do(t, "CONFIG", "SET", name, value) }
 	memory := func(policy string) {
 		set("maxmemory-policy", policy)
 		set("maxmemory", "1")
-		_, _ = r.TryDo("SET", "junk", "1") // what evicts is a write
+		_, _ = r.TryDo("SET", "junk", "1") // Redis evicts keys when it gets a write
 	}
 	list := []faults.Fault{
 		{Name: "flush " + lane, Lane: lane, Begin: func() { r.Do(t, "FLUSHALL") }},
@@ -123,12 +122,11 @@ func memoryFaults(t *testing.T, lane string, r *testenv.Redis, clock *testenv.Cl
 	return append(list, step("ahead", clockStep), step("back", -clockStep))
 }
 
-// clockStep bounds for how much longer than its lease a lock can stay after a
-// step back.
+// clockStep is how far Redis' clock jumps. A jump back delays a lock's expiry by that much.
 const clockStep = 3 * time.Second
 
-// anHourAhead raises the counters as a client would whose clock is an hour ahead.
-// When they are forgotten, what clocks propose is below what the stores know.
+// anHourAhead raises the fence counters, as a client with a clock one hour ahead would. If Redis
+// then loses the counters, new fences come from correct clocks, and are too low for the stores.
 func anHourAhead(t *testing.T, r *testenv.Redis, resources []string) {
 	t.Helper()
 	ahead := strconv.FormatInt(time.Now().Add(time.Hour).UnixMicro(), 10)
@@ -137,9 +135,8 @@ func anHourAhead(t *testing.T, r *testenv.Redis, resources []string) {
 	}
 }
 
-// harmTogether harms the servers of a group, one at a time. A long run has time for
-// harm that makes the others elect a new primary now and then; a short one has the
-// fault that ends it.
+// harmTogether adds faults that hit the servers of group one at a time. In a long run, the faults
+// last long enough to cause occasional failovers.
 func (r *faultRun) harmTogether(lane string, group []*testenv.Redis) {
 	r.Helper()
 	r.dataNodes = testenv.Addrs(group...)
@@ -154,11 +151,10 @@ func (r *faultRun) harmTogether(lane string, group []*testenv.Redis) {
 	}
 }
 
-// electionTime is long enough for the others to elect a new primary.
+// electionTime is long enough for a Redis failover.
 const electionTime = 4 * time.Second
 
-// slotMoves are moves of the slot of a resource between the first two of some nodes of
-// a cluster, there and back, while the resource is used.
+// slotMoves returns a fault that migrates the cluster slot of resource to another node and back.
 func slotMoves(t *testing.T, nodes []*testenv.Redis, resource string) []faults.Fault {
 	t.Helper()
 	slot := fmt.Sprint(nodes[0].Do(t, "CLUSTER", "KEYSLOT", "{"+resource+"}"))
@@ -166,7 +162,7 @@ func slotMoves(t *testing.T, nodes []*testenv.Redis, resource string) []faults.F
 	away := (home + 1) % len(nodes)
 	move := func(from, to int) func() {
 		return func() {
-			// a node that was harmed just before refuses to move keys for a while
+			// After a recent fault, a node refuses to migrate keys for a while.
 			for _, n := range nodes {
 				testenv.Eventually(t, patience, "the node takes part again", func() bool {
 					return strings.Contains(fmt.Sprint(n.Do(t, "CLUSTER", "INFO")), "cluster_state:ok")
@@ -181,7 +177,7 @@ func slotMoves(t *testing.T, nodes []*testenv.Redis, resource string) []faults.F
 	}}
 }
 
-// ownerOf is the node of a cluster that serves a resource.
+// ownerOf returns the index of the cluster node that serves resource.
 func ownerOf(t *testing.T, nodes []*testenv.Redis, resource string) (owner int) {
 	t.Helper()
 	testenv.Eventually(t, patience, "a node serves "+resource, func() bool {

@@ -78,7 +78,7 @@ func TestOnlyTheRightResultCoversAPath(t *testing.T) {
 func TestReportShowsWhatHappenedAroundAViolation(t *testing.T) {
 	t.Parallel()
 	var s story
-	s.acquire(1) // long before
+	s.acquire(1) // too early for the report
 	s.tell(faults.Op{Kind: faults.Acquire, Fence: 5, Result: "never"}, 1)
 	s.now = s.now.Add(time.Minute)
 	s.write(2, "", "a", faults.Done)
@@ -86,7 +86,7 @@ func TestReportShowsWhatHappenedAroundAViolation(t *testing.T) {
 	s.read(3, "between")
 	s.write(1, "a", "b", faults.Done)
 	s.now = s.now.Add(time.Minute)
-	s.acquire(4) // long after
+	s.acquire(4) // too late for the report
 	s.h.Harmed(faults.Harm{Name: "pause redis", Began: during, Ended: during.Add(time.Second)})
 	s.h.Harmed(faults.Harm{Name: "kill postgres", Began: during.Add(-time.Hour), Ended: during.Add(-time.Minute)})
 	account := []faults.Accepted{kept(2, "", "a"), kept(1, "a", "b")}

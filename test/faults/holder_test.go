@@ -12,7 +12,7 @@ import (
 	"github.com/fenced-go/fenced/test/faults"
 )
 
-// tenure takes locks and works under them, by one of the worker's calls.
+// tenure takes locks through a randomly chosen API, such as Do or DoMany, and works under them.
 func (w *faultWorker) tenure(ctx context.Context, r *rand.Rand) error {
 	call := pick(r, w.calls())
 	ctx, cancel := context.WithTimeout(ctx, acquireWithin)
@@ -29,8 +29,8 @@ func (w *faultWorker) tenure(ctx context.Context, r *rand.Rand) error {
 			working.Wait()
 			return
 		}
-		// The lock goes while the work goes on, as it does for a holder that does not
-		// know what has become of it.
+		// Release the lock while the work continues, to simulate a holder that has lost its lock
+		// without noticing.
 		rest(ctx, time.Duration(r.Int64N(int64(faultTTL/4))))
 	}
 	switch call {
@@ -46,25 +46,25 @@ func (w *faultWorker) tenure(ctx context.Context, r *rand.Rand) error {
 		return w.doTx(ctx, r)
 	case faults.NoLock:
 		return w.writeWithoutLock(ctx, r)
-	case faults.CallElect: // see campaign
+	case faults.CallElect: // only campaign uses Elect
 	}
 	return fmt.Errorf("there is no short tenure by the call %q", call)
 }
 
-// workContext chooses how much the work knows about the locks of held.
+// workContext returns a context for the work under a lock, in one of three forms at random.
 func workContext(held context.Context, r *rand.Rand, f fencedstore.Fence) context.Context {
 	switch r.IntN(4) {
-	case 0: // it ends with its lock
+	case 0: // cancelled when the lock ends
 		return held
-	case 1: // the store knows nothing but the fence
+	case 1: // has only the fence, without the lease
 		return fencedstore.NewContext(context.Background(), f)
-	default: // it goes on, and the store still knows when the lease ends
+	default: // has the lease, but is never cancelled
 		return context.WithoutCancel(held)
 	}
 }
 
-// writeWithoutLock tries a write that a protected table must refuse. Its writer has read
-// nothing, so the oracle finds a lost update if the table accepts the write.
+// writeWithoutLock tries a write that a protected table must refuse. The write claims to replace a
+// value that never existed, so it is reported as a lost update if the table accepts it.
 func (w *faultWorker) writeWithoutLock(ctx context.Context, r *rand.Rand) error {
 	none := fencedstore.Fence{Resource: pick(r, w.Resources)}
 	o := w.beginWrite(w.nextPath(r, faults.NoLock), none, "unread")
@@ -92,8 +92,8 @@ func (w *faultWorker) work(ctx context.Context, r *rand.Rand, call faults.Call, 
 	}
 }
 
-// write repeats a write whose outcome is unknown, with the same fence. What a
-// later attempt says about itself says nothing about the first.
+// write retries a write with the same fence while its outcome is unknown. If a retry fails, the
+// outcome stays unknown, because the first attempt may still have been applied.
 func (w *faultWorker) write(ctx context.Context, f fencedstore.Fence, o *faults.Op) error {
 	giveUp := time.Now().Add(settleWithin)
 	for unknown := false; ; {
@@ -101,7 +101,7 @@ func (w *faultWorker) write(ctx context.Context, f fencedstore.Fence, o *faults.
 		err := w.store.write(within, f, o)
 		cancel()
 		if unknown && isDuplicate(err) {
-			return nil // an earlier attempt has done it
+			return nil // an earlier attempt was applied
 		}
 		result := resultOf(err)
 		if result == faults.Done || result != faults.Unknown && !unknown {
@@ -109,7 +109,8 @@ func (w *faultWorker) write(ctx context.Context, f fencedstore.Fence, o *faults.
 		}
 		unknown = true
 		hopeless := result == faults.Refused || time.Now().After(giveUp)
-		// A leader would go on under the same fence, and this write could then overwrite its next one.
+		// A leader must not give up. It keeps its fence, so this write could arrive late and
+		// overwrite the leader's next write.
 		mayGiveUp := o.Path.Call != faults.CallElect
 		if (hopeless && mayGiveUp) || !testenv.Backoff(ctx) {
 			return &fencedstore.UnknownOutcomeError{Op: "write", Fence: f, Err: err}
@@ -117,7 +118,7 @@ func (w *faultWorker) write(ctx context.Context, f fencedstore.Fence, o *faults.
 	}
 }
 
-// rest waits for d, and reports false when ctx ended.
+// rest sleeps for d. It returns false if ctx ends first.
 func rest(ctx context.Context, d time.Duration) bool {
 	t := time.NewTimer(d)
 	defer t.Stop()

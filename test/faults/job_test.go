@@ -11,14 +11,14 @@ import (
 	"github.com/fenced-go/fenced/test/faults"
 )
 
-// jobDeadline bounds one call of a job.
+// jobDeadline is the timeout for one attempt of a job.
 const jobDeadline = 500 * time.Millisecond
 
-// job stores a value in the register of a resource that no other job uses meanwhile. It is
-// idempotent: a call that finds the value there writes nothing.
+// job writes one value to a resource that no other job uses at the same time. It is idempotent: a
+// retry that finds the value already stored writes nothing.
 type job struct {
 	worker *faultWorker
-	write  *faults.Op // lasts from the first call until a call returns nil
+	write  *faults.Op // one operation in the history, spanning all attempts
 }
 
 // repeatJobs runs jobs on each of the worker's resources until ctx ends. The resources alternate
@@ -38,10 +38,10 @@ func (w *faultWorker) repeatJobs(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// finishJob repeats one job in new calls, as docs/errors.md advises, until a call returns nil.
+// finishJob retries one job until it succeeds, as docs/errors.md advises.
 //
-// The pause between calls grows. A missed deadline closes its connection, and a new session is slow. So
-// on a busy machine, quick retries keep each other from ever meeting the deadline.
+// It backs off, because a missed deadline closes the connection, and reconnecting is slow. On a
+// busy machine, quick retries would all miss their deadlines.
 func (w *faultWorker) finishJob(ctx context.Context, r *rand.Rand, call faults.Call, resource string) {
 	j := job{worker: w, write: w.beginWrite(w.nextPath(r, call), fencedstore.Fence{Resource: resource}, "")}
 	attempt := j.callDo
@@ -77,7 +77,8 @@ func (j job) callDo(ctx context.Context) error {
 	return err
 }
 
-// callDoTx records the acquisition with the result of the whole call, which alone acknowledges it.
+// callDoTx attempts the job with DoTx. DoTx's claim is only durable after the commit, so the
+// acquisition is recorded with the result of the whole call.
 func (j job) callDoTx(ctx context.Context) error {
 	w := j.worker
 	store, ok := w.store.(txRegister)
@@ -100,8 +101,8 @@ func (j job) callDoTx(ctx context.Context) error {
 	return err
 }
 
-// work writes the job's value, unless it is there. It spends most of its time between the claim
-// and the commit, so that a fault is likely to begin there.
+// work writes the job's value, unless it is already stored. It sleeps before the write, so that a
+// fault is likely to begin between the claim and the commit.
 func (j job) work(ctx context.Context, f fencedstore.Fence, read func() (string, error), write func(*faults.Op) error) error {
 	saw, err := read()
 	if err != nil || saw == j.write.Value {

@@ -16,22 +16,22 @@ import (
 	"github.com/fenced-go/fenced/test/faults"
 )
 
-// A SQL database keeps the values in the table register, and each accepted write in the table
-// journal. The row lock of the value gives the journal its order.
+// With a SQL store, the table "register" has the current values, and the table "journal" logs each
+// accepted write. The row lock in "register" orders the log.
 
-// Settings of the SQL stores, scaled down with the leases and pauses.
+// Settings of the SQL stores. The timeouts are short, to match the short TTLs and faults.
 const (
 	maxConns    = 6
 	lockTimeout = 2 * time.Second
 	evictAfter  = 50 * time.Millisecond
 )
 
-// sqlServer is a Postgres or a MySQL.
 type sqlServer interface {
 	Do(tb testing.TB, db, sql string) [][]string
 }
 
-// tables runs schema, which makes both tables, and adds a row for each resource.
+// tables creates the tables "register" and "journal" from schema, and adds a row to "register" for
+// each resource.
 func (r *faultRun) tables(server sqlServer, db, schema string) {
 	r.Helper()
 	server.Do(r, db, schema)
@@ -43,8 +43,8 @@ func (r *faultRun) tables(server sqlServer, db, schema string) {
 // writeArgs returns the arguments of the statement that writes o.
 func writeArgs(o *faults.Op) []any { return []any{o.Resource, o.Value, o.Saw, o.Fence, o.Holder} }
 
-// linger keeps a transaction open before and after its write. A claim that comes meanwhile has
-// to wait.
+// linger sleeps briefly before and after write. That keeps the caller's transaction open, so that
+// other holders' claims sometimes have to wait for it.
 func linger(ctx context.Context, write func() error) error {
 	const longest = faultTTL / 10
 	rest(ctx, rand.N(longest))
@@ -64,7 +64,7 @@ func isDuplicate(err error) bool {
 	return testdb.IsDuplicate(err)
 }
 
-// journal is the store's own account.
+// journal reads the writes that the database has accepted, in order, from the table "journal".
 func journal(t *testing.T, server sqlServer, db string) faults.Account {
 	t.Helper()
 	account := faults.Account{}

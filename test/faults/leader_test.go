@@ -11,11 +11,12 @@ import (
 // leaderResource is written only by the elected leader.
 const leaderResource = "scheduler"
 
-// leaderTTL outlasts most faults and the stalls of a busy machine. A leader that is stuck must not
-// be rescued by the chance loss of its lock.
+// leaderTTL outlasts most faults and the stalls of a busy machine. With a shorter TTL, a stuck
+// leader could lose its lock by chance, and the test would miss that it was stuck.
 const leaderTTL = 2 * time.Second
 
-// campaign runs a leader that only records its errors, until ctx ends.
+// campaign runs for leader until ctx ends. As the leader, it keeps writing, and records errors
+// without stepping down.
 func (w *faultWorker) campaign(ctx context.Context) error {
 	r := w.newRand(0)
 	acquire := w.begin(faults.Op{Kind: faults.Acquire, Resource: leaderResource})

@@ -9,7 +9,7 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// patience bounds every wait: long, because the machine may be busy.
+// patience is the timeout for every wait. It is long because the machine may be busy.
 const patience = 2 * time.Minute
 
 func TestMain(m *testing.M) {

@@ -39,7 +39,7 @@ func newMySQLRegister(s faultSetup) (register, error) {
 	return sqlRegister{db, store, mysqlQueries}, err
 }
 
-// withMySQL gives a run a database on server, and harms the server.
+// withMySQL creates the run's database on server, and adds faults that pause and kill the server.
 func (r *faultRun) withMySQL(server *testenv.MySQL) (db string) {
 	r.Helper()
 	db = server.NewDatabase(r)
@@ -50,7 +50,7 @@ func (r *faultRun) withMySQL(server *testenv.MySQL) (db string) {
 	return db
 }
 
-// protectMySQL assigns each row of the register to its resource.
+// protectMySQL makes the table "register" refuse writes without the fence of the row's resource.
 func (r *faultRun) protectMySQL() {
 	r.Helper()
 	db, err := sql.Open("mysql", r.setup.MySQL)

@@ -13,7 +13,7 @@ import (
 	"github.com/fenced-go/fenced/test/faults"
 )
 
-// commandWithin is how long the operator waits for a command during the faults, before killing it.
+// commandWithin is the timeout for a fenced command that runs during the faults.
 const commandWithin = 5 * time.Second
 
 // operator runs the runbook's commands on the servers of a run.
@@ -23,14 +23,14 @@ type operator struct {
 	running sync.WaitGroup
 }
 
-// action is a remedy of the runbook, applied to one name.
+// action is a step from docs/runbook.md, such as "fenced release", applied to one resource.
 type action struct {
 	name string
 	do   func(ctx context.Context, resource string) error
 }
 
-// addOperator adds the operator's actions to the faults. The operator reaches the servers as the
-// worker with setup does.
+// addOperator adds the runbook's commands to the run's faults. The commands use the server
+// addresses in setup.
 func (r *faultRun) addOperator(setup faultSetup) {
 	r.Helper()
 	r.operator = &operator{setup: setup, fenced: newCommand(r.T, setup.commandFlags()...)}
@@ -44,8 +44,8 @@ func (r *faultRun) addOperator(setup faultSetup) {
 	}
 }
 
-// startAction does not wait for the action, which may need a server that the plan has yet to
-// resume. The action may fail at any point.
+// startAction runs the action in the background, because it may need a server that a fault has
+// paused. Errors are expected during faults, and are ignored.
 func (r *faultRun) startAction(a action, resource string) {
 	r.operator.running.Go(func() {
 		ctx, cancel := context.WithTimeout(r.Context(), commandWithin)
@@ -56,8 +56,8 @@ func (r *faultRun) startAction(a action, resource string) {
 	})
 }
 
-// wantLifeAfterEachAction applies each action to the leader while nothing else goes wrong. During
-// the plan, the next fault would end the term of a leader that is stuck, and so hide it.
+// wantLifeAfterEachAction applies each action to the leader's lock, and checks that writes resume.
+// It runs after the faults, because a fault could depose a leader that an action has left stuck.
 func (r *faultRun) wantLifeAfterEachAction() {
 	r.Helper()
 	start := time.Now()
@@ -79,7 +79,8 @@ func (r *faultRun) wantLifeAfterEachAction() {
 
 func (o *operator) actions() []action {
 	release := action{"fenced release", o.fenced.release}
-	if o.setup.Postgres == "" && o.setup.MySQL == "" { // the command knows no other store
+	// The other commands need a SQL database.
+	if o.setup.Postgres == "" && o.setup.MySQL == "" {
 		return []action{release}
 	}
 	return []action{release, {"fenced evict", o.evict}, {"fenced forget", o.forget}, {"fenced raise", o.raise}}
@@ -95,12 +96,13 @@ func (o *operator) raise(ctx context.Context, _ string) error {
 	return err
 }
 
-// forget deletes the mark of resource, as if its holder had worked for 31 days.
+// forget backdates the mark of resource by 31 days, and deletes it with "fenced forget".
 func (o *operator) forget(ctx context.Context, resource string) error {
 	if err := o.backdateMark(ctx, resource); err != nil {
 		return err
 	}
-	// Those days have not passed, so a raised fence is still ahead of the clock. That needs --one-counter.
+	// After "fenced raise", the fence ID is a time in the future. "fenced forget" refuses such a
+	// mark without --one-counter.
 	out, err := o.fenced.run(ctx, "forget", "--older-than", "30d", "--one-counter", "--yes")
 	if strings.Contains(out, "Marks deleted: 0") {
 		return fmt.Errorf("the mark of %s was in use", resource)
@@ -124,7 +126,7 @@ func (o *operator) backdateMark(ctx context.Context, resource string) error {
 	return err
 }
 
-// commandFlags returns the flags that lead fenced to the worker's servers.
+// commandFlags returns the flags that point the fenced command at the worker's servers.
 func (s faultSetup) commandFlags() []string {
 	flags := []string{"--ttl", leaderTTL.String()}
 	if s.Quorum {

@@ -10,14 +10,14 @@ import (
 	"github.com/fenced-go/fenced/test/faults"
 )
 
-// story makes a history by hand: one operation after the other, a second each.
+// story builds a history for a test. Its operations begin one second apart.
 type story struct {
 	h   faults.History
 	now time.Time
 	ids int
 }
 
-// tell adds an operation that takes from its beginning on as many seconds.
+// tell appends an operation that lasts the given number of seconds.
 func (s *story) tell(o faults.Op, seconds int) {
 	if s.now.IsZero() {
 		s.now = time.Date(2026, 12, 1, 0, 0, 0, 0, time.UTC)
@@ -56,7 +56,7 @@ func kept(fence int64, saw, value string) faults.Accepted {
 	return faults.Accepted{Value: value, Saw: saw, Fence: fence, Holder: fmt.Sprintf("h%d", fence)}
 }
 
-// good is two tenures, one after the other, with every result that there is.
+// good builds a valid history of two successive holders, with every possible result of a write.
 func good(s *story) []faults.Accepted {
 	s.acquire(1)
 	s.read(1, "")
@@ -73,7 +73,7 @@ func good(s *story) []faults.Accepted {
 
 var badHistories = []struct {
 	name, rule string
-	proof      int // operations that prove it
+	proof      int // how many operations the violation must cite
 	tell       func(*story) []faults.Accepted
 }{
 	{"an older holder writes after a newer", "fence order", 2, func(s *story) []faults.Accepted {
@@ -222,8 +222,8 @@ func TestChainIsTheAccountOfAStoreThatKeepsNone(t *testing.T) {
 	}
 }
 
-// A standby that lacks "b" is promoted. The holder of fence 1 is let in until
-// fence 3 claims, and nobody afterwards.
+// A standby that lacks the write "b" is promoted. The old holder of fence 1 may write there until
+// fence 3 is claimed, but not afterwards.
 func TestStoreThatForgotIsJudgedByThoseWhoCameAfterwards(t *testing.T) {
 	t.Parallel()
 	var s story
@@ -268,7 +268,8 @@ func TestUnansweredDoTxIsJudgedAfterAStoreForgot(t *testing.T) {
 	}
 }
 
-// The old primary has claimed fence 9, after a raise that the standby lacks.
+// Fence 9 was claimed on the old primary, and the promoted standby never saw it. So a later fence 2
+// is a violation only if the new primary has accepted a write of fence 9.
 func TestAcquisitionDuringAFailoverCountsOnceTheNewStoreAcceptsIt(t *testing.T) {
 	t.Parallel()
 	var s story

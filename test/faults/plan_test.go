@@ -12,7 +12,7 @@ import (
 	"github.com/fenced-go/fenced/test/faults"
 )
 
-// recorder makes faults that write down what is done to them.
+// recorder makes fake faults that log when they begin and end.
 type recorder struct{ done []string }
 
 func (r *recorder) fault(lane, name string, longest time.Duration) faults.Fault {
@@ -75,7 +75,7 @@ func TestPlanKeepsFaultsOfALaneApartAndUsesThemAll(t *testing.T) {
 	}
 }
 
-// kinds counts the faults of a plan by their names without a number at the end.
+// kinds counts the faults of a plan by name, ignoring trailing digits.
 func kinds(steps []faults.Step) map[string]int {
 	n := make(map[string]int)
 	for _, s := range steps {
@@ -84,7 +84,8 @@ func kinds(steps []faults.Step) map[string]int {
 	return n
 }
 
-// alike makes n kinds of faults for each lane; lanes that differ in a number share them.
+// alike returns n kinds of faults for each lane (a target, such as a server). Lanes whose names
+// differ only in a digit get the same kinds.
 func alike(n int, longest time.Duration, lanes ...string) (all []faults.Fault) {
 	for _, lane := range lanes {
 		for i := range n {
@@ -98,9 +99,11 @@ func TestPlanHasEveryKindThatThereIsTimeFor(t *testing.T) {
 	t.Parallel()
 	const long = 1200 * time.Millisecond
 	all := slices.Concat(
-		alike(8, long, "way 1", "way 2", "way 3"), // a lane has time for four, as a rule
+		// A lane usually has time for four faults, so these lanes must share the eight kinds.
+		alike(8, long, "way 1", "way 2", "way 3"),
 		alike(2, long, "worker 1", "worker 2", "worker 3"),
-		alike(10, long, "redis"), // alone with them, it gets more
+		// No other lane has these kinds, so this lane must get more faults than usual.
+		alike(10, long, "redis"),
 	)
 	for seed := range uint64(200) {
 		steps := faults.Plan(seed, 10*time.Second, all)
@@ -120,7 +123,7 @@ func TestPlanHasEveryKindThatThereIsTimeFor(t *testing.T) {
 func TestKindsTakeTurnsWhereThereIsNoTimeForAll(t *testing.T) {
 	t.Parallel()
 	all := alike(10, 4*time.Second, "redis")
-	for i := range all { // the same to another node
+	for i := range all { // duplicate each fault for a second node
 		f := all[i]
 		all[i].Name += "1"
 		f.Name += "2"

@@ -35,7 +35,6 @@ INSERT INTO journal SELECT $1, version, $2, $3, $4, $5 FROM next`
 
 var postgresOptions = &postgres.Options{LockTimeout: lockTimeout, EvictAfter: evictAfter}
 
-// pgxRegister is a txRegister on a pgx pool.
 type pgxRegister struct {
 	store *postgres.Store
 	repo  *postgres.Repo
@@ -68,7 +67,8 @@ func newPgxRegister(ctx context.Context, s faultSetup) (txRegister, error) {
 	if err != nil {
 		return nil, err
 	}
-	repo := store.RepoWith(&postgres.RepoOptions{AllowUnfenced: true}) // so that a write without a lock reaches the table
+	// AllowUnfenced lets a write without a lock reach the table, which must refuse it.
+	repo := store.RepoWith(&postgres.RepoOptions{AllowUnfenced: true})
 	return pgxRegister{store, repo}, nil
 }
 
@@ -115,7 +115,6 @@ func (p pgxRegister) doTx(ctx context.Context, l *fencedlock.Locker, resources [
 	})
 }
 
-// pgxTx is a registerTx of pgx.
 type pgxTx struct{ tx pgx.Tx }
 
 func (t pgxTx) read(ctx context.Context, f fencedstore.Fence) (value string, err error) {
@@ -128,7 +127,6 @@ func (t pgxTx) write(ctx context.Context, o *faults.Op) error {
 	return err
 }
 
-// postgresSQLRegister is a txRegister on database/sql.
 type postgresSQLRegister struct {
 	sqlRegister
 	txStore *postgres.SQLStore
@@ -156,7 +154,7 @@ func (p postgresSQLRegister) doTx(ctx context.Context, l *fencedlock.Locker, res
 	})
 }
 
-// withPostgres gives a run a Postgres of its own, and harms it.
+// withPostgres creates the run's database on p, and adds faults that pause and kill p.
 func (r *faultRun) withPostgres(p *testenv.Postgres) (db string) {
 	r.Helper()
 	db = testdb.New(r.T, p)
@@ -166,14 +164,14 @@ func (r *faultRun) withPostgres(p *testenv.Postgres) (db string) {
 	return db
 }
 
-// protectPostgres assigns each row of the register to its resource.
+// protectPostgres makes the table "register" refuse writes without the fence of the row's resource.
 func (r *faultRun) protectPostgres(p *testenv.Postgres, db string) {
 	r.Helper()
 	p.Do(r, db, "SELECT fencedstore.protect_by('register', 'resource', '')")
 	r.setup.Protected = true
 }
 
-// atAddr is a database URL with another address.
+// atAddr returns the database URL with its host and port replaced by addr.
 func atAddr(t *testing.T, database, addr string) string {
 	t.Helper()
 	u, err := url.Parse(database)

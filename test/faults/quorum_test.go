@@ -7,11 +7,10 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// Any node may be harmed at any time, so that now and then there is no majority,
-// and now and then one that has forgotten.
+// Faults hit the nodes independently, so at times a majority is down, or has lost its data.
 //
-// This test is not parallel. A node gets a fifth of the short lease to answer, and beside other
-// stacks the workers can miss that for longer than recoverWithin.
+// This test is not parallel. A node has only a fifth of the short TTL to reply. Under the load of
+// other tests, requests can keep timing out for longer than recoverWithin.
 func TestFaultsOnAQuorumAndPostgres(t *testing.T) {
 	const size = 5
 	r := newFaultRun(t)

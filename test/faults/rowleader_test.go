@@ -23,7 +23,8 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv/testdb"
 )
 
-// The leader claims its row before each write, so it never sends a write that could be refused.
+// A leader that claims its row before each write never sends a stale write: its claim is refused
+// first. That refusal must also log a warning.
 func TestLeaderInRowModeIsWarnedAfterTheRunbook(t *testing.T) {
 	t.Parallel()
 	d := &deployment{T: t, postgres: testenv.SharedPostgres(t)}
@@ -70,7 +71,7 @@ func TestLeaderInRowModeIsWarnedAfterTheRunbook(t *testing.T) {
 	d.check(err)
 }
 
-// raiseRows returns the runbook's statement for a table in row mode.
+// raiseRows returns the UPDATE from docs/runbook.md that raises the fences in a table's rows.
 func raiseRows(t *testing.T) string {
 	t.Helper()
 	page, err := os.ReadFile("../../docs/runbook.md")

@@ -17,11 +17,11 @@ import (
 	"github.com/fenced-go/fenced/test/faults"
 )
 
-// recoverWithin bounds the time from the last fault or command to the next write of every
-// worker and to every name. It takes about a lease, and longer on a busy machine.
+// recoverWithin is how soon after the last fault or command every worker must write again, and
+// every resource must be written. Recovery normally takes about one TTL.
 const recoverWithin = 30 * time.Second
 
-// faultRun is one run of workers, faults and judgement.
+// faultRun is one test run: it starts workers, injects faults, and checks the recorded history.
 type faultRun struct {
 	*testing.T
 	seed      uint64
@@ -29,25 +29,24 @@ type faultRun struct {
 	resources []string
 	history   faults.History
 	faults    []faults.Fault
-	last      *faults.Fault // comes after the plan, in its own time, if it is not nil
-	setup     faultSetup    // of every worker but for its name
-	dataNodes []string      // of Sentinel or a Cluster, including replicas
-	paths     []faults.Path // of the crew
+	last      *faults.Fault // optional; runs after all planned faults
+	setup     faultSetup    // shared by all workers
+	dataNodes []string      // addresses of all Sentinel or Cluster data nodes
+	paths     []faults.Path // the ways to write that the run must cover
 
 	witness  *witness
 	operator *operator
 	workers  map[string]*faultProcess
 }
 
-// faultProcess is a worker.
 type faultProcess struct {
 	*testenv.Child
 	heard   sync.WaitGroup
-	lastErr error // of receiving; read after heard
-	odd     bool  // it is expected to be of no use: cut off for good
+	lastErr error // why reading the worker's output ended; valid after heard.Wait
+	odd     bool  // may be cut off for good, so it need not recover
 }
 
-// newFaultRun reads the knobs.
+// newFaultRun returns a run that is configured by FENCED_TEST_SEED and FENCED_TEST_FAULTS.
 func newFaultRun(t *testing.T) *faultRun {
 	t.Helper()
 	r := &faultRun{
@@ -77,10 +76,9 @@ func newFaultRun(t *testing.T) *faultRun {
 // names returns all resources that are written, including the leader's.
 func (r *faultRun) names() []string { return append(slices.Clone(r.resources), leaderResource) }
 
-// harm adds faults.
 func (r *faultRun) harm(list ...faults.Fault) { r.faults = append(r.faults, list...) }
 
-// start starts a worker. change may be nil.
+// start starts a worker process. If change is not nil, it adjusts the worker's setup.
 func (r *faultRun) start(name string, change func(*faultSetup)) *faultProcess {
 	r.Helper()
 	s := r.setup
@@ -103,12 +101,11 @@ func (r *faultRun) start(name string, change func(*faultSetup)) *faultProcess {
 	return p
 }
 
-// crewSize is how many workers there are: one more than two, so that somebody
-// waits while one holds and one is stopped.
+// crewSize is three, so that one worker can wait while one holds the lock and one is paused.
 const crewSize = 3
 
-// crew starts the witness, the operator, the steady worker, and the workers that may be paused
-// and killed. change may be nil.
+// crew starts all participants of a run, including crewSize workers that faults pause and kill. If
+// change is not nil, it adjusts the setup of worker i.
 func (r *faultRun) crew(change func(i int, s *faultSetup)) {
 	r.Helper()
 	first := r.setup
@@ -157,8 +154,8 @@ func (r *faultRun) crew(change func(i int, s *faultSetup)) {
 	}
 }
 
-// startSteady starts a worker with a separate handle for claims. It is never killed, so its pools
-// must recover from every fault of the run. It reaches the servers as the worker with setup does.
+// startSteady starts a worker that is never killed, so its connection pools must recover from every
+// fault of the run. It claims through a separate database handle.
 func (r *faultRun) startSteady(setup faultSetup) {
 	r.Helper()
 	setup.Name = "steady"
@@ -168,8 +165,8 @@ func (r *faultRun) startSteady(setup faultSetup) {
 	r.start(setup.Name, func(s *faultSetup) { *s = setup })
 }
 
-// run does the harm. In the quiet phase that follows, no process is restarted: everybody must work
-// again, also after each action of the operator, and all paths must be covered. Then the workers end.
+// run injects the faults. It then checks that all workers recover without a restart, also after
+// each runbook command, and that every way to write has worked. Finally it stops the workers.
 func (r *faultRun) run() {
 	r.Helper()
 	length := r.length
@@ -213,7 +210,7 @@ func (r *faultRun) stopWorkers() {
 	}
 }
 
-// wantLife waits until every worker has written since an instant, and every name was written.
+// wantLife waits until all workers that must recover have written again after the given time.
 func (r *faultRun) wantLife(since time.Time, what string) {
 	r.Helper()
 	var workers []string
@@ -225,7 +222,7 @@ func (r *faultRun) wantLife(since time.Time, what string) {
 	r.wantWrites(since, what, workers)
 }
 
-// wantWrites waits until each of workers has written since an instant, and every name was written.
+// wantWrites waits until each given worker, and each resource, has a write after the given time.
 func (r *faultRun) wantWrites(since time.Time, what string, workers []string) {
 	r.Helper()
 	for {
@@ -242,7 +239,7 @@ func (r *faultRun) wantWrites(since time.Time, what string, workers []string) {
 	}
 }
 
-// tellLast shows the end of what idle workers did.
+// tellLast logs the last operations of each idle worker or resource.
 func (r *faultRun) tellLast(idle []string) {
 	r.Helper()
 	const most = 10
@@ -266,13 +263,13 @@ func (r *faultRun) counts() string {
 		h.Count(faults.Write, faults.Unknown), h.Count(faults.Write, faults.Never))
 }
 
-// judge compares the history with what the store has kept.
+// judge checks the workers' history against the writes that the store has accepted.
 func (r *faultRun) judge(account faults.Account) {
 	r.Helper()
 	r.judgeOps(r.history.Ops(), account)
 }
 
-// judgeOps is judge for a part of the history.
+// judgeOps is like judge, but checks only ops.
 func (r *faultRun) judgeOps(ops []*faults.Op, account faults.Account) {
 	r.Helper()
 	const most = 3

@@ -26,14 +26,15 @@ import (
 )
 
 const (
-	// deploymentTTL is so long that only the commands end a tenure. It also bounds each recovery.
+	// deploymentTTL is long, so that only the commands can make a holder lose its lock. It is also
+	// the timeout for each recovery.
 	deploymentTTL = 20 * time.Second
-	// writeEvery is the pace of the leader and of the billing job.
+	// writeEvery is the interval between the writes of each service.
 	writeEvery = 50 * time.Millisecond
 )
 
-// The commands are those of docs/runbook.md and docs/operating.md. The test is not parallel,
-// because fenced rehearse uses short leases.
+// The commands come from docs/runbook.md and docs/operating.md. The test is not parallel, because
+// the short leases of "fenced rehearse" could expire under load.
 func TestServicesKeepWorkingThroughTheRunbook(t *testing.T) {
 	testenv.SkipIfShort(t)
 	d := newDeployment(t)
@@ -62,8 +63,8 @@ func TestServicesKeepWorkingThroughTheRunbook(t *testing.T) {
 	d.audit()
 }
 
-// deployment is the services of the runbook test, and their servers. Each method that runs a
-// command also waits until the services work again.
+// deployment is a scheduler and a billing service, with their servers. Each method that runs a
+// command then waits until both services work again.
 type deployment struct {
 	*testing.T
 	redis    *testenv.Redis
@@ -85,7 +86,7 @@ func newDeployment(t *testing.T) *deployment {
 	d.fenced = newCommand(t, "--redis", d.redis.DirectAddr(), "--postgres", d.url(), "--ttl", deploymentTTL.String())
 	d.postgres.Do(t, d.db, "CREATE TABLE ticks (id bigserial PRIMARY KEY, fence_id bigint NOT NULL)")
 	d.postgres.Do(t, d.db, service.Schema)
-	// The backlog outlasts the test, so that each command meets a running job.
+	// Leave 12,000 days unbilled, so that the billing job is still running during every command.
 	d.postgres.Do(t, d.db, "INSERT INTO accounts VALUES (1, 'a@example.com', current_date - 12000, 10, 0)")
 	return d
 }
@@ -117,7 +118,7 @@ func (d *deployment) serve(run func(context.Context) error) {
 	})
 }
 
-// startLeader starts a replica with clients of its own. Its task only logs its errors.
+// startLeader starts a replica of the scheduler. Its task logs errors, but never steps down.
 func (d *deployment) startLeader() {
 	d.Helper()
 	db, err := postgres.OpenSQL("pgx", d.url(), &postgres.ConnectorOptions{Strict: true})
@@ -144,7 +145,7 @@ func (d *deployment) startLeader() {
 	})
 }
 
-// leadScheduler is the leader of docs/locks.md.
+// leadScheduler is the leader election example of docs/locks.md.
 func leadScheduler(ctx context.Context, locker *fencedlock.Locker, schedule gocron.JobDefinition, task func(context.Context) error) error {
 	return locker.Elect(ctx, leaderResource, nil, func(ctx context.Context, _ fencedstore.Fence) error {
 		s, err := gocron.NewScheduler()
@@ -161,7 +162,8 @@ func leadScheduler(ctx context.Context, locker *fencedlock.Locker, schedule gocr
 	})
 }
 
-// startBilling starts a single replica, so that no standby can hide its failure to recover.
+// startBilling starts the billing service. It has only one replica, because a second one could take
+// over and hide a failure to recover.
 func (d *deployment) startBilling() {
 	d.Helper()
 	pool, err := pgxpool.New(d.Context(), d.url())
@@ -194,7 +196,8 @@ func (d *deployment) count(from string) int {
 	return n
 }
 
-// wantWork waits for two more rows of each service. The first may have been under way already.
+// wantWork waits until each service has written two more rows. One row would prove nothing, since
+// its write may have begun before the command.
 func (d *deployment) wantWork(after string) {
 	d.Helper()
 	ticks, invoices := d.count("ticks"), d.count("invoices")
@@ -219,7 +222,8 @@ func (d *deployment) exec(statement string) {
 
 var endedASession = regexp.MustCompile(`Sessions ended: [1-9]`)
 
-// evict locks table so that a transaction of the holder of name hangs, and ends that transaction.
+// evict blocks the transaction of name's holder with a table lock, and ends that transaction with
+// "fenced evict".
 func (d *deployment) evict(name, table string) {
 	d.Helper()
 	conn, err := pgx.Connect(d.Context(), d.url())
@@ -245,7 +249,7 @@ func (d *deployment) release(name string) {
 	d.wantWork("fenced release " + name)
 }
 
-// forget deletes all marks, as if their holders had worked for 31 days.
+// forget backdates all marks by 31 days, and deletes them with "fenced forget".
 func (d *deployment) forget() {
 	d.Helper()
 	d.postgres.Do(d, d.db, "UPDATE fencedstore.fence SET claimed_at = now() - interval '31 days'")
@@ -262,7 +266,7 @@ func (d *deployment) forget() {
 
 func (d *deployment) audit() {
 	d.Helper()
-	const terms = 5 // the first, and one after release, forget and each raise
+	const terms = 5 // the first term, plus one each for release, forget and the two raises
 	if got := d.count("(SELECT DISTINCT fence_id FROM ticks) terms"); got != terms {
 		d.Errorf("leaders wrote in %d terms, want %d", got, terms)
 	}

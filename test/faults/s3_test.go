@@ -17,7 +17,6 @@ import (
 	"github.com/fenced-go/fenced/test/faults"
 )
 
-// s3Setup is a bucket.
 type s3Setup struct{ URL, Bucket, AccessKey, SecretKey string }
 
 func (s s3Setup) client() *s3.Client {
@@ -31,15 +30,14 @@ func (s s3Setup) client() *s3.Client {
 	})
 }
 
-// s3Register keeps values in objects. Nobody but the register's last value tells
-// what was accepted: see faults.Chain.
+// s3Register stores values in S3. There is no journal, so faults.Chain reconstructs the accepted
+// writes from the last value.
 type s3Register struct {
 	*s3compat.Store
 }
 
 const s3Key = "value"
 
-// newS3Register has every third value or so in an object of its own.
 func newS3Register(ctx context.Context, setup s3Setup) (register, error) {
 	s, err := s3compat.Open(ctx, setup.client(), setup.Bucket, &s3compat.Options{
 		InlineLimit: s3Inline, AttemptTimeout: time.Second, SettleTimeout: 3 * time.Second,
@@ -47,7 +45,8 @@ func newS3Register(ctx context.Context, setup s3Setup) (register, error) {
 	return s3Register{s}, err
 }
 
-// s3Inline is what the register holds of a value; longer ones become objects.
+// s3Inline is the store's InlineLimit. A third of the values are padded beyond it, so that they are
+// stored as separate objects.
 const s3Inline = 256
 
 func (s s3Register) claimer() fencedstore.Claimer { return s.Store }
@@ -56,7 +55,7 @@ func (s s3Register) read(ctx context.Context, f fencedstore.Fence) (string, erro
 	return s3Value(ctx, s.Store, f.Resource)
 }
 
-// s3Value is what is stored without the blanks that made it long.
+// s3Value returns the stored value of resource, without the padding that write may have added.
 func s3Value(ctx context.Context, s *s3compat.Store, resource string) (string, error) {
 	o, err := s.Get(ctx, resource, s3Key, nil)
 	if errors.Is(err, fencedstore.ErrNotFound) {
@@ -77,7 +76,8 @@ func (s s3Register) write(ctx context.Context, f fencedstore.Fence, o *faults.Op
 	return s.Put(ctx, f, s3Key, strings.NewReader(value), nil)
 }
 
-// chains is the account of a store that keeps none.
+// chains reconstructs the writes that S3 has accepted, working back from each resource's last
+// value.
 func chains(t *testing.T, setup s3Setup, ops []*faults.Op, resources []string) faults.Account {
 	t.Helper()
 	s, err := s3compat.Open(t.Context(), setup.client(), setup.Bucket, nil)

@@ -10,21 +10,20 @@ import (
 	"github.com/fenced-go/fenced/test/faults"
 )
 
-// sqlRegister is a register behind a wrapped handle of database/sql. Only the context tells the
-// handle about fences.
+// sqlRegister reads and writes through a wrapped sql.DB, which takes the fences from the context.
 type sqlRegister struct {
 	db      *sql.DB
 	store   fencedstore.Claimer
 	queries registerQueries
 }
 
-// registerQueries are the statements of one kind of database.
 type registerQueries struct {
-	read  string // takes the resource
-	write string // takes writeArgs
+	read  string // its argument is the resource
+	write string // its arguments come from writeArgs
 }
 
-// handleForClaims returns db, or a separate handle as in the manual.
+// handleForClaims returns the handle to use for claims: a new one if ClaimHandle is set, or else
+// db.
 func (s faultSetup) handleForClaims(db *sql.DB, driver, address string) (*sql.DB, error) {
 	if !s.ClaimHandle {
 		return db, nil
@@ -78,7 +77,6 @@ func (s sqlRegister) inTx(ctx context.Context, fn func(sqlTx) error) error {
 	return tx.Commit()
 }
 
-// sqlTx is a registerTx of database/sql.
 type sqlTx struct {
 	tx      *sql.Tx
 	queries registerQueries

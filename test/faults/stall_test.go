@@ -13,11 +13,11 @@ import (
 	"github.com/fenced-go/fenced/test/faults"
 )
 
-// A primary is cut off: its synchronous standby stalls for longer than the workers' deadlines, and
-// is then promoted as it is. A commit with an unknown outcome may vanish. Every job and every claim
-// that was acknowledged must be there.
+// The synchronous standby is cut off for longer than the workers' deadlines, and is then promoted
+// without catching up. A commit with an unknown outcome may be lost, but every acknowledged job and
+// claim must survive.
 //
-// This test is not parallel, because beside other stacks its jobs miss their short deadline.
+// This test is not parallel, because under load its jobs miss their short deadline.
 func TestFaultsOnAStalledStandby(t *testing.T) {
 	const db = "postgres"
 	r := newFaultRun(t)
@@ -47,7 +47,7 @@ func TestFaultsOnAStalledStandby(t *testing.T) {
 	stall.Ended = time.Now()
 	r.history.Harmed(stall)
 
-	standby.Proxy.Cut() // no worker claims before the marks are read
+	standby.Proxy.Cut() // keep the workers from claiming until the marks are read
 	standby.Promote(t)
 	marks := readMarks(t, standby.Postgres, db)
 	reachable := time.Now()
@@ -60,7 +60,7 @@ func TestFaultsOnAStalledStandby(t *testing.T) {
 	r.judge(journal(t, standby.Postgres, db))
 }
 
-// jobCrew returns a worker for each client, and makes their resources those of the run.
+// jobCrew returns a worker setup for each Postgres client, and sets r.resources to their resources.
 func (r *faultRun) jobCrew() []faultSetup {
 	const resourcesPerWorker = 4
 	crew := []faultSetup{
@@ -82,7 +82,7 @@ func (r *faultRun) jobCrew() []faultSetup {
 	return crew
 }
 
-// awaitJobs waits until each resource has had a whole job since an instant.
+// awaitJobs waits until each resource has completed a job that began after the given time.
 func (r *faultRun) awaitJobs(since time.Time) {
 	r.Helper()
 	defer func() {
@@ -96,7 +96,8 @@ func (r *faultRun) awaitJobs(since time.Time) {
 	})
 }
 
-// awaitCalls waits until each resource has had count whole acquisitions since an instant, with any result.
+// awaitCalls waits until each resource has count finished acquire attempts, successful or not, that
+// began after the given time.
 func (r *faultRun) awaitCalls(p *testenv.Postgres, since time.Time, count int) {
 	r.Helper()
 	defer func() {
@@ -144,8 +145,8 @@ func readMarks(t *testing.T, p *testenv.Postgres, db string) map[string]int64 {
 	return marks
 }
 
-// judgeMarks wants marks to include each claim that was acknowledged before an instant. Otherwise
-// the store would accept an older holder.
+// judgeMarks checks that the promoted standby's marks include every claim that was acknowledged
+// before the given time. If a claim was lost, the store would accept an older holder.
 func (r *faultRun) judgeMarks(marks map[string]int64, before time.Time) {
 	r.Helper()
 	lost := make(map[string]*faults.Op)

@@ -10,19 +10,19 @@ import (
 	"github.com/fenced-go/fenced/test/faults"
 )
 
-// pair is a primary and its standby. The primary fails over once, for good.
+// pair is a Postgres primary and its standby. It fails over once, and never back.
 type pair struct {
 	*testing.T
 	primary *testenv.Postgres
 	standby *testenv.Standby
-	lags    bool // it is asynchronous, and need not have everything
-	calls   int  // of failOver
-	down    bool // what takes writes is paused or dead
+	lags    bool // replication is asynchronous
+	calls   int  // number of calls to failOver
+	down    bool // the current primary is paused or killed
 	over    bool
-	forgot  time.Time // when the old primary was gone
+	forgot  time.Time // when the failover killed the old primary
 }
 
-// now is the server that takes writes.
+// now returns the current primary.
 func (p *pair) now() *testenv.Postgres {
 	if p.over {
 		return p.standby.Postgres
@@ -30,8 +30,8 @@ func (p *pair) now() *testenv.Postgres {
 	return p.primary
 }
 
-// faults are those of the pair, and one failover. The old primary stays dead: two
-// that take writes are two stores.
+// faults returns the faults for both servers, including a failover. The old primary is never
+// restarted after the failover, because that would cause a split brain.
 func (p *pair) faults() []faults.Fault {
 	const lane = "postgres"
 	var target *testenv.Postgres
@@ -63,8 +63,8 @@ func (p *pair) faults() []faults.Fault {
 	}
 }
 
-// rejoin ends a cut. The standby gets what was committed meanwhile, for the reason in
-// takeOver, before the primary is harmed again.
+// rejoin reconnects the standby. A synchronous standby also catches up before the next fault, so
+// that a failover loses no commit that clients have seen.
 func (p *pair) rejoin() {
 	p.standby.Link.Heal()
 	if !p.over && !p.lags && !p.down {
@@ -72,7 +72,7 @@ func (p *pair) rejoin() {
 	}
 }
 
-// failOver has the standby take over when it is called for the second time.
+// failOver promotes the standby on its second call, and otherwise does nothing.
 func (p *pair) failOver() {
 	p.calls++
 	if p.calls == 2 {
@@ -80,7 +80,7 @@ func (p *pair) failOver() {
 	}
 }
 
-// takeOver makes the standby the primary, once.
+// takeOver kills the primary and promotes the standby, unless that has already happened.
 func (p *pair) takeOver() {
 	if p.over {
 		return
@@ -89,10 +89,9 @@ func (p *pair) takeOver() {
 		p.standby.Link.Cut()
 		rest(p.Context(), faultTTL/2)
 	} else if !p.down {
-		// A wait for the standby that a client has given up leaves a commit that
-		// others see and the standby lacks. It gets what there is of those; what is
-		// committed from now on has to be there by itself. These workers repeat a write
-		// under the same lock. TestFaultsOnAStalledStandby has the failover without this help.
+		// If a client cancels a commit's wait for the standby, the commit is visible but not
+		// replicated. A retry under the same lock would count it as done. So let the standby catch
+		// up first. TestFaultsOnAStalledStandby fails over without this help.
 		p.standby.Link.Heal()
 		p.standby.CatchUp(p)
 	}
@@ -100,13 +99,13 @@ func (p *pair) takeOver() {
 	p.forgot = time.Now()
 	p.standby.Promote(p)
 	p.over = true
-	// it has no standby of its own to wait for
+	// The new primary has no standby, so its commits must not wait for one.
 	p.standby.Do(p, "", "ALTER SYSTEM RESET synchronous_standby_names")
 	p.standby.Do(p, "", "SELECT pg_reload_conf()")
 }
 
-// onAPair runs workers on a primary with a standby until the standby has taken
-// over, whatever the plan says. It also returns the name of their database.
+// onAPair sets up a run on a primary and a standby, which always includes a failover. It also
+// returns the name of the database.
 func onAPair(t *testing.T, synchronous string) (*faultRun, *pair, string) {
 	t.Helper()
 	r := newFaultRun(t)
@@ -119,7 +118,8 @@ func onAPair(t *testing.T, synchronous string) (*faultRun, *pair, string) {
 	p.primary.Do(t, "", "ALTER SYSTEM SET synchronous_standby_names = '"+synchronous+"'")
 	p.primary.Do(t, "", "SELECT pg_reload_conf()")
 	r.harm(p.faults()...)
-	r.last = &faults.Fault{Name: "fail over at last", Begin: p.takeOver} // some plans have none before
+	// The random plan may not include a failover, so force one at the end.
+	r.last = &faults.Fault{Name: "fail over at last", Begin: p.takeOver}
 	r.harm(processFaults(t, "redis", redis)...)
 	r.setup.Redis = []string{redis.Addr()}
 	r.setup.Postgres = firstWritable(t, p.primary.URL(db), p.standby.URL(db))
@@ -127,7 +127,7 @@ func onAPair(t *testing.T, synchronous string) (*faultRun, *pair, string) {
 	return r, p, db
 }
 
-// firstWritable is a database at whichever of two servers takes writes.
+// firstWritable returns a multi-host URL that connects to whichever of a and b accepts writes.
 func firstWritable(t *testing.T, a, b string) string {
 	t.Helper()
 	first, err := url.Parse(a)
@@ -138,7 +138,7 @@ func firstWritable(t *testing.T, a, b string) string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	q := first.Query() // lib/pq takes several servers only as parameters
+	q := first.Query() // lib/pq accepts multiple hosts only as query parameters
 	q.Set("host", first.Hostname()+","+second.Hostname())
 	q.Set("port", first.Port()+","+second.Port())
 	first.Host = ""
@@ -147,8 +147,7 @@ func firstWritable(t *testing.T, a, b string) string {
 	return first.String()
 }
 
-// A synchronous standby has every claim and every acknowledged write: nothing is
-// lost by a failover.
+// With a synchronous standby, a failover must lose no claim and no acknowledged write.
 func TestFaultsOnASynchronousStandby(t *testing.T) {
 	t.Parallel()
 	r, p, db := onAPair(t, "standby")
@@ -159,12 +158,12 @@ func TestFaultsOnASynchronousStandby(t *testing.T) {
 	r.judge(journal(t, p.standby.Postgres, db))
 }
 
-// An asynchronous standby may lack the last claims and writes, which is said in
-// docs/guarantees.md. Everything holds for those who acquire afterwards.
+// An asynchronous standby may lose the last claims and writes (see docs/guarantees.md). All
+// guarantees must still hold for locks that are acquired after the failover.
 func TestFaultsOnAnAsynchronousStandby(t *testing.T) {
 	t.Parallel()
 	r, p, db := onAPair(t, "")
-	r.length /= 2 // only what follows the failover is judged
+	r.length /= 2 // a short run is enough: only operations after the failover are checked
 	r.run()
 	if !p.over {
 		t.Fatal("there was no failover: the run shows nothing")

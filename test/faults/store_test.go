@@ -9,13 +9,13 @@ import (
 	"github.com/fenced-go/fenced/test/faults"
 )
 
-// register is one value per resource, at a store that checks fences. The context of read and
-// write carries f, unless the path has no lock.
+// register stores one value per resource, in a store that checks fences. The ctx of read and write
+// also carries f, except in a deliberate write without a lock.
 type register interface {
 	// claimer returns the store for the Locker.
 	claimer() fencedstore.Claimer
 	read(ctx context.Context, f fencedstore.Fence) (string, error)
-	// write makes one attempt to store the value of o, by the method of its path.
+	// write makes one attempt to store o.Value, using o.Path.Method.
 	write(ctx context.Context, f fencedstore.Fence, o *faults.Op) error
 }
 

@@ -11,11 +11,10 @@ import (
 	"github.com/fenced-go/fenced/test/faults"
 )
 
-// The fault suite: workers that acquire and write all the time, faults at random
-// instants on everything below them, and an oracle. See docs/internals/testing.md.
+// In these tests, workers keep locking and writing while random faults hit the servers and the
+// network. The recorded history is then checked for violations. See docs/internals/testing.md.
 
-// ownWays gives every worker a way of its own to a server, so that one can be cut
-// off while the others are not.
+// ownWays gives each worker its own proxy to a server, so that a fault can cut off a single worker.
 func ownWays(r *faultRun, to, addr string) []*testenv.Proxy {
 	r.Helper()
 	ways := make([]*testenv.Proxy, crewSize)
@@ -62,8 +61,8 @@ func TestFaultsOnSentinelsAndPostgres(t *testing.T) {
 	toPostgres := ownWays(r, "postgres", postgres.DirectAddr())
 	r.setup.Redis, r.setup.Master = testenv.Addrs(group.Sentinels...), testenv.SentinelMaster
 	r.crew(func(i int, s *faultSetup) { s.Postgres = atAddr(t, s.Postgres, toPostgres[i].Addr()) })
-	// This one stays with the first master whatever the others elect: a client on
-	// the wrong side of every partition.
+	// This worker keeps using the original master after a failover, like a client on the wrong side
+	// of a network partition.
 	r.start("stray", func(s *faultSetup) {
 		s.Redis, s.Master = []string{group.Master.DirectAddr()}, ""
 		s.Client = faults.PgxPool
@@ -72,8 +71,8 @@ func TestFaultsOnSentinelsAndPostgres(t *testing.T) {
 	r.judge(journal(t, postgres, db))
 }
 
-// One of the resources has a replica, and its primary fails over; the slot of the other
-// one moves between the nodes that are left.
+// The node that serves one resource fails over to its replica. The other resource's slot migrates
+// between the remaining nodes.
 func TestFaultsOnClusterAndPostgres(t *testing.T) {
 	t.Parallel()
 	r := newFaultRun(t)
@@ -99,7 +98,7 @@ func TestFaultsOnAFullDisk(t *testing.T) {
 	disk := testenv.NewDisk(t, 64<<20)
 	redis, postgres := testenv.NewRedis(t), testenv.NewPostgresOnDisk(t, disk)
 	db := r.withPostgres(postgres)
-	// eight rows fill a page, so that a table needs room soon
+	// Pad the rows, so that the tables soon need more disk space.
 	postgres.Do(t, db, "ALTER TABLE journal ADD filler text NOT NULL DEFAULT repeat('x', 900)")
 	postgres.Do(t, db, "ALTER TABLE register ADD filler text NOT NULL DEFAULT repeat('x', 900)")
 	r.harm(faults.Fault{
@@ -132,7 +131,6 @@ func TestFaultsOnAProtectedMySQLTable(t *testing.T) {
 	r.judge(journal(t, server, db))
 }
 
-// runOnMySQL runs the workers on one Redis and on server.
 func (r *faultRun) runOnMySQL(server *testenv.MySQL) {
 	r.Helper()
 	redis := testenv.NewRedis(r)
@@ -163,8 +161,7 @@ func TestFaultsOnS3(t *testing.T) {
 	r.judge(chains(t, direct, r.history.Ops(), r.names()))
 }
 
-// Here servers are harmed as containers are: frozen, killed, and taken off their
-// network, under a proxy that stays.
+// The servers run in containers, which are paused, killed and disconnected from their network.
 func TestContainerFaults(t *testing.T) {
 	t.Parallel()
 	r := newFaultRun(t)

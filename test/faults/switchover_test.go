@@ -9,14 +9,14 @@ import (
 	"github.com/fenced-go/fenced/test/faults"
 )
 
-// The former primary stays up, read-only, and does not replicate. No connection breaks, so each
-// pool has to leave that server by itself. An earlier holder can still read old data there, so only
-// later holders are judged. Nobody may write there.
+// After the switchover, the old primary stays up and read-only. No connection breaks, so each pool
+// must leave that server by itself, and nobody may write there. Earlier holders can still read
+// stale data from it, so only later holders are checked.
 func TestFaultsBeforeASwitchover(t *testing.T) {
 	t.Parallel()
 	const db = "postgres"
 	r := newFaultRun(t)
-	r.length /= 2 // the other stacks have the same faults
+	r.length /= 2 // a short run is enough: other tests cover the same faults
 	redis, primary := testenv.NewRedis(t), testenv.NewPrimary(t)
 	testdb.Migrate(t, primary.DirectURL(db))
 	r.tables(primary, db, postgresTables)

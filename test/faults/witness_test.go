@@ -19,24 +19,24 @@ import (
 const (
 	witnessPrefix = "witness:"
 	witnessTTL    = 20 * time.Second
-	// renewWithin is how long a lock may be renewable without being renewed.
+	// renewWithin is how soon a Locker must renew its lock once Redis is reachable.
 	renewWithin = 5 * time.Second
 )
 
-// witness is a healthy holder with a long lease, by which a run judges availability. It
-// shares a Cluster slot with the last resource.
+// witness holds a lock with a long TTL, to check that no lock is lost while Redis could renew it.
+// On a Cluster, its lock is in the same slot as the run's last resource.
 type witness struct {
 	run      *faultRun
 	setup    faultSetup
 	resource string
-	servers  []string // as its client reaches them
+	servers  []string // Redis addresses to probe
 
 	mu        sync.Mutex
 	probes    []faults.Probe
-	confirmed time.Time // by the last acquire or renewal
+	confirmed time.Time // time of the last successful acquire or renewal
 }
 
-// startWitness reaches Redis as the worker with setup does.
+// startWitness starts the witness on the Redis addresses in setup, and waits until it has its lock.
 func (r *faultRun) startWitness(setup faultSetup) {
 	r.Helper()
 	w := &witness{run: r, setup: setup, resource: r.resources[len(r.resources)-1], servers: r.dataNodes}
@@ -83,8 +83,9 @@ func (w *witness) hold(ctx context.Context, _ fencedstore.Fence) error {
 	return nil
 }
 
-// awaitSuccess returns how long after since Redis first confirmed the lock. After data loss
-// the witness may have to wait for a restored lock to expire.
+// awaitSuccess waits until the witness acquires or renews its lock after the given time, and
+// returns how long that took. If Redis restarted with old data, an old lock may have to expire
+// first.
 func (w *witness) awaitSuccess(since time.Time) (took time.Duration) {
 	testenv.Eventually(w.run, witnessTTL+recoverWithin, "the witness has its lock confirmed", func() bool {
 		w.mu.Lock()

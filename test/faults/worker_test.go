@@ -23,25 +23,25 @@ import (
 
 var faultWorkerRole = testenv.Role[faultSetup]{Name: "worker", Run: runFaultWorker}
 
-// faultTTL is short, so that faults outlast it.
+// faultTTL is the TTL of the workers' locks. It is short, so that locks expire during faults.
 const faultTTL = 400 * time.Millisecond
 
-// What one thing may take before its worker goes on to another.
+// Timeouts of a worker's operations.
 const (
 	acquireWithin = 3 * time.Second
-	writeWithin   = 2 * time.Second // one attempt
-	settleWithin  = 6 * time.Second // all of them
+	writeWithin   = 2 * time.Second // one attempt of a write
+	settleWithin  = 6 * time.Second // all attempts of a write
 )
 
-// faultSetup is what a worker of the fault suite works with.
+// faultSetup configures a worker process.
 type faultSetup struct {
 	Name string
 	Seed uint64
-	// Redis are addresses; Master is the name that sentinels at them know.
+	// Redis lists the server addresses. If they are sentinels, Master is the master's name.
 	Redis   []string
 	Master  string
 	Cluster bool
-	// Quorum says that Redis are independent servers.
+	// Quorum says that the Redis servers are the independent nodes of a quorum.
 	Quorum bool
 	// One of Postgres, MySQL and S3 is the store.
 	Postgres string // a URL
@@ -50,21 +50,22 @@ type faultSetup struct {
 	Client   faults.Client
 	// SendsCancelRequests says that a pgx pool asks the server to cancel when a context ends.
 	SendsCancelRequests bool
-	// RepeatsJobs says that the worker runs idempotent jobs in place of short tenures.
+	// RepeatsJobs says that the worker runs repeatJobs instead of takeLocks.
 	RepeatsJobs bool
 	// Protected says that the table must refuse writes without a fence.
 	Protected bool
 	Resources []string
-	// ClaimHandle says that claims have a separate handle of the database.
+	// ClaimHandle says that claims use a separate database handle.
 	ClaimHandle bool
 	// Campaigns says that the process also runs a candidate for the leadership.
 	Campaigns bool
-	// Loops is how many goroutines take locks. They share a Locker, so that turns are passed on.
+	// Loops is how many goroutines take locks. They share a Locker, so that locks are also handed
+	// over within the process.
 	Loops int
 }
 
-// faultWorker acquires, reads and writes until it is told to stop, and says what
-// it does and what it is told.
+// faultWorker locks, reads and writes until it is stopped. It reports each operation and its result
+// to the parent process.
 type faultWorker struct {
 	faultSetup
 	locker *fencedlock.Locker
@@ -77,7 +78,7 @@ type faultWorker struct {
 	covered map[faults.Path]bool
 }
 
-// runFaultWorker is main of a worker process. It ends when its input does.
+// runFaultWorker is the main function of a worker process. It returns when stdin is closed.
 func runFaultWorker(t *testing.T, s faultSetup, parent *testenv.Parent) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
@@ -110,7 +111,7 @@ func runFaultWorker(t *testing.T, s faultSetup, parent *testenv.Parent) {
 	running.Wait()
 }
 
-// takeLocks runs short tenures until ctx ends.
+// takeLocks repeatedly takes locks and works briefly under them, until ctx ends.
 func (w *faultWorker) takeLocks(ctx context.Context) error {
 	var loops sync.WaitGroup
 	for i := range w.Loops {
@@ -127,14 +128,14 @@ func (w *faultWorker) takeLocks(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// newRand returns the seeded choices of one of the worker's loops.
+// newRand returns a reproducible random source for one of the worker's loops.
 func (w *faultWorker) newRand(loop int) *rand.Rand {
 	hash := fnv.New64a()
 	_, _ = fmt.Fprint(hash, w.Name, loop)
 	return rand.New(rand.NewPCG(w.Seed, hash.Sum64()))
 }
 
-// open makes the clients. A store that must be asked first may be down.
+// open creates the store and the Locker. It retries the store, because its server may be down.
 func (w *faultWorker) open(ctx context.Context, ttl time.Duration) (err error) {
 	for {
 		w.store, err = w.newRegister(ctx)
@@ -170,7 +171,7 @@ func (s faultSetup) newLocker(clients []redis.UniversalClient, opts *fencedlock.
 	return fencedlock.New(clients[0], opts)
 }
 
-// begin records that an operation begins; end, that it has ended.
+// begin reports the start of an operation to the parent process.
 func (w *faultWorker) begin(o faults.Op) *faults.Op {
 	o.Who, o.ID = w.Name, int(w.ops.Add(1))
 	o.Began = time.Now()
@@ -178,7 +179,7 @@ func (w *faultWorker) begin(o faults.Op) *faults.Op {
 	return &o
 }
 
-// beginWrite records that a write begins, which replaces saw by a new value.
+// beginWrite reports the start of a write of a new, unique value. saw is the value last read.
 func (w *faultWorker) beginWrite(path faults.Path, f fencedstore.Fence, saw string) *faults.Op {
 	o := opUnder(faults.Write, f)
 	o.Path = path
@@ -201,12 +202,12 @@ func (w *faultWorker) endAt(at time.Time, o *faults.Op, err error) {
 	}
 }
 
-// opUnder returns an operation of the holder of f.
+// opUnder returns an Op with the resource, ID and holder of f.
 func opUnder(kind faults.Kind, f fencedstore.Fence) faults.Op {
 	return faults.Op{Kind: kind, Resource: f.Resource, Fence: f.ID, Holder: digest(f.Holder)}
 }
 
-// resultOf is what an error of a store or of the lock says by its contract.
+// resultOf classifies an error from a store or the Locker.
 func resultOf(err error) faults.Result {
 	switch {
 	case err == nil:
@@ -221,7 +222,7 @@ func resultOf(err error) faults.Result {
 	}
 }
 
-// digest stands for a holder, which is a secret.
+// digest returns a short hash of a holder token, so that the secret token is not logged.
 func digest(holder string) string {
 	sum := sha256.Sum256([]byte(holder))
 	return fmt.Sprintf("%x", sum[:4])
