@@ -83,7 +83,7 @@ func newPGVariable(t *testing.T) variable {
 	return pgVariable{store, pool}
 }
 
-// recorder is a store whose claims are kept in a history.
+// recorder wraps a store, and records its claims in a history.
 type recorder struct {
 	variable
 	h      *history
@@ -94,16 +94,16 @@ func (r recorder) Claim(ctx context.Context, f fencedstore.Fence) error {
 	return r.h.record(r.client, input{op: "claim", fence: f}, func() (int64, error) { return 0, r.variable.Claim(ctx, f) })
 }
 
-// contender is one caller of several.
+// contender is one of the clients that compete for a lock.
 type contender struct {
 	h      *history
 	client int
 	locker *fencedlock.Locker
-	store  variable // nil: there is only the lock
+	store  variable // nil if only the lock is tested
 }
 
-// turn acquires, reads, writes and releases. Then it writes once more, as one who
-// has not noticed that it has lost the lock.
+// turn acquires, reads, writes and releases. Then it writes once more, like a holder that has not
+// noticed the loss of its lock.
 func (c *contender) turn(ctx context.Context, resource string) (fencedstore.Fence, error) {
 	began := c.h.now()
 	k, err := c.locker.Acquire(ctx, resource, nil)
@@ -132,21 +132,20 @@ func (c *contender) write(ctx context.Context, f fencedstore.Fence) {
 	}
 }
 
-// contest is several contenders at work on one resource.
+// contest is a group of contenders that compete for one resource.
 type contest struct {
 	*history
 	any    *contender
-	turns  atomic.Int64 // that came to their end
+	turns  atomic.Int64 // number of completed turns
 	cancel context.CancelFunc
 	wg     sync.WaitGroup
 }
 
-// A contest has two callers at each of some lockers, so that turns are passed on
-// in the process too.
+// Each Locker has two callers, so that the lock is also handed over within a Locker.
 const lockers, callers = 3, 2
 
-// startContest has contenders take turns until end. open makes a Locker whose
-// stores are those given.
+// startContest starts contenders that compete for resource until contest.end is called. open must
+// return a Locker that claims at the given stores.
 func startContest(t *testing.T, resource string, store variable, open func(t *testing.T, stores []fencedstore.Claimer) *fencedlock.Locker) *contest {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
@@ -175,7 +174,7 @@ func (c *contest) repeat(ctx context.Context, one *contender, resource string) {
 	}
 }
 
-// goesOn waits for some more turns.
+// goesOn waits until the contenders have completed several more turns.
 func (c *contest) goesOn(t *testing.T) {
 	t.Helper()
 	want := c.turns.Load() + 2*lockers*callers
@@ -187,7 +186,7 @@ func (c *contest) end() {
 	c.wg.Wait()
 }
 
-// comeBack has the first holder of all go on, as if nothing had happened since.
+// comeBack reads and writes with the first holder's fence, which is stale by now.
 func (c *contest) comeBack(t *testing.T) {
 	t.Helper()
 	for _, call := range c.calls {
@@ -198,7 +197,7 @@ func (c *contest) comeBack(t *testing.T) {
 	}
 }
 
-// newLocker is a Locker on one server or a quorum, with clients of its own.
+// newLocker returns a Locker for one Redis, or a quorum Locker if there are several addrs.
 func newLocker(t *testing.T, addrs []string, stores []fencedstore.Claimer) *fencedlock.Locker {
 	t.Helper()
 	var clients []redis.UniversalClient

@@ -18,8 +18,8 @@ import (
 	"github.com/fenced-go/fenced/test/model"
 )
 
-// history is what callers of a lock and a store did and were answered, with the
-// moments before and after. No two moments are equal.
+// history records the calls to a lock and a store, with their results and logical timestamps. No
+// two timestamps are equal.
 type history struct {
 	moments atomic.Int64
 	mu      sync.Mutex
@@ -27,7 +27,6 @@ type history struct {
 	tenures []model.Tenure
 }
 
-// call is one of them.
 type call struct {
 	client       int
 	in           input
@@ -35,14 +34,14 @@ type call struct {
 	began, ended int64
 }
 
-// input is what was asked for. The value is what it wrote, unique in its history.
+// input is the request of a call. For a write, value is unique within the history.
 type input struct {
 	op    string // "acquire", "claim", "write" or "read"
 	fence fencedstore.Fence
 	value int64
 }
 
-// output is the answer. The value is what was read.
+// output is the result of a call. For a read, value is the value that was read.
 type output struct {
 	answer answer
 	value  int64
@@ -55,8 +54,8 @@ const (
 	stale     answer = "stale"
 	reused    answer = "reused"
 	unclaimed answer = "not claimed"
-	unknown   answer = "unknown" // it happens later, or has happened, or never does
-	failed    answer = "failed"  // nothing has happened: such calls are left out
+	unknown   answer = "unknown" // may take effect at any later time, or never
+	failed    answer = "failed"  // had no effect; left out of the history
 )
 
 func answerOf(err error) answer {
@@ -76,7 +75,7 @@ func answerOf(err error) answer {
 
 func (h *history) now() int64 { return h.moments.Add(1) }
 
-// record does something and keeps it.
+// record runs do(), and adds it to the history as one call.
 func (h *history) record(client int, in input, do func() (int64, error)) error {
 	began := h.now()
 	value, err := do()
@@ -100,14 +99,15 @@ func (h *history) keep(client int, in input, out output, began int64) {
 	}
 }
 
-// resourceState is a resource as lock and store together are to look like: there
-// is a newest tenure, it began in one moment, and since then it alone writes.
+// resourceState is the state of the model: the newest claimed fence, which alone may write, and the
+// stored value.
 type resourceState struct {
 	newest fencedstore.Fence
 	value  int64
 }
 
-// resourceModel lets everything happen in some moment between call and answer.
+// resourceModel is porcupine's model of a fenced resource. It is nondeterministic, because a call
+// with an unknown outcome may or may not take effect.
 var resourceModel = porcupine.NondeterministicModel{
 	Init: func() []any { return []any{resourceState{}} },
 	Step: func(state, in, out any) []any {
@@ -121,7 +121,7 @@ var resourceModel = porcupine.NondeterministicModel{
 	},
 }
 
-// resourceStep returns the states that an answer is possible in, afterwards.
+// resourceStep returns the possible states after a call, or nil if its result is impossible in s.
 func resourceStep(s resourceState, in input, out output) []any {
 	right, after := s.does(in, out.value)
 	switch {
@@ -135,7 +135,7 @@ func resourceStep(s resourceState, in input, out output) []any {
 	return nil
 }
 
-// replace makes one answer another, if it was that.
+// replace changes the answer only if it equals old, and reports whether it did.
 func (o *output) replace(old, by answer) bool {
 	if o.answer != old {
 		return false
@@ -144,7 +144,7 @@ func (o *output) replace(old, by answer) bool {
 	return true
 }
 
-// does is the right answer to a call, and the state after it.
+// does returns the correct answer to a call in state s, and the next state.
 func (s resourceState) does(in input, read int64) (answer, resourceState) {
 	newest := s.newest
 	switch {
@@ -166,7 +166,7 @@ func (s resourceState) does(in input, read int64) (answer, resourceState) {
 	return done, s
 }
 
-// linearizable says whether one order of all calls explains all answers.
+// linearizable checks whether some sequential order of the calls explains all their results.
 func (h *history) linearizable() porcupine.CheckResult {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -177,7 +177,7 @@ func (h *history) linearizable() porcupine.CheckResult {
 	return porcupine.CheckOperationsTimeout(resourceModel.ToModel(), ops, patience)
 }
 
-// checkTenures checks what the lock promises by itself.
+// checkTenures checks that the lock's fences are unique and increasing.
 func (h *history) checkTenures(t *testing.T) {
 	t.Helper()
 	h.mu.Lock()
@@ -187,7 +187,7 @@ func (h *history) checkTenures(t *testing.T) {
 	}
 }
 
-// check checks what lock and store promise together.
+// check checks the lock's fences, and that the history is linearizable.
 func (h *history) check(t *testing.T) {
 	t.Helper()
 	h.checkTenures(t)
@@ -198,8 +198,7 @@ func (h *history) check(t *testing.T) {
 	t.Logf("%d calls checked in %v: %v", len(h.calls), time.Since(began).Round(time.Millisecond), h.count())
 }
 
-// count counts answers by call, for the log and to see that a run had what it is
-// about.
+// count counts the calls by operation and result, for log messages.
 func (h *history) count() map[string]int {
 	n := map[string]int{}
 	for _, c := range h.calls {
@@ -208,7 +207,7 @@ func (h *history) count() map[string]int {
 	return n
 }
 
-// with is a copy with the first call forged that forge accepts.
+// with returns a copy of h with one falsified call: the first for which forge returns true.
 func (h *history) with(t *testing.T, what string, forge func(c *call) bool) *history {
 	t.Helper()
 	forged := &history{calls: slices.Clone(h.calls), tenures: h.tenures}
@@ -221,7 +220,7 @@ func (h *history) with(t *testing.T, what string, forge func(c *call) bool) *his
 	return nil
 }
 
-// lax is a store that checks nothing.
+// lax is a store that ignores fences.
 type lax struct{ value atomic.Int64 }
 
 func (*lax) Claim(context.Context, fencedstore.Fence) error { return nil }
@@ -233,8 +232,8 @@ func (s *lax) write(_ context.Context, _ fencedstore.Fence, v int64) error {
 
 func (s *lax) read(context.Context) (int64, error) { return s.value.Load(), nil }
 
-// The same calls, of an older holder that writes after a newer one, on a store
-// that checks and on one that does not.
+// An older holder writes after a newer one. The checker must accept the history of a store that
+// checks fences, and reject that of a store that ignores them.
 func TestStoreThatDoesNotCheckIsFoundOut(t *testing.T) {
 	t.Parallel()
 	for want, store := range map[porcupine.CheckResult]variable{

@@ -10,7 +10,7 @@ import (
 )
 
 const (
-	// patience bounds every wait: long, because the machine may be busy.
+	// patience is the timeout for every wait. It is long because the machine may be busy.
 	patience = 2 * time.Minute
 	// ttl is short enough to wait for, and long enough for a renewal on a busy machine.
 	ttl = 1500 * time.Millisecond

@@ -16,12 +16,12 @@ import (
 	"github.com/fenced-go/fenced/test/model"
 )
 
-// servers are those of one lock, and what befalls them.
+// servers are the Redis nodes of one lock, with the faults to inject into them.
 type servers struct {
 	nodes  []*testenv.Redis
 	clocks []*testenv.Clock
 	rnd    *rand.Rand
-	faults []fault // that befall them
+	faults []fault
 }
 
 func newServers(t *testing.T, n int) *servers {
@@ -37,11 +37,11 @@ func newServers(t *testing.T, n int) *servers {
 	return s
 }
 
-// farthest is the longest way of a Locker to a server.
+// farthest is the maximum network delay between a Locker and a server.
 const farthest = 10 * time.Millisecond
 
-// open makes a Locker which is nearer to some servers than to others, so that
-// those who ask at the same time do not come in the same order everywhere.
+// open returns a Locker with a random delay to each server, so that concurrent requests reach the
+// servers in different orders.
 func (s *servers) open(t *testing.T, stores []fencedstore.Claimer) *fencedlock.Locker {
 	t.Helper()
 	var addrs []string
@@ -57,14 +57,14 @@ func (s *servers) open(t *testing.T, stores []fencedstore.Claimer) *fencedlock.L
 	return newLocker(t, addrs, stores)
 }
 
-// fault befalls one server, until undo.
+// fault disrupts one server until undo is called.
 type fault struct {
 	name string
 	do   func(t *testing.T, r *testenv.Redis, c *testenv.Clock)
 	undo func(t *testing.T, r *testenv.Redis, c *testenv.Clock)
 }
 
-// Those after which a server still has its data.
+// keepingFaults are the faults that leave a server's data intact.
 var keepingFaults = []fault{
 	{
 		"frozen",
@@ -104,7 +104,7 @@ var losingFaults = []fault{{
 	func(t *testing.T, r *testenv.Redis, _ *testenv.Clock) { t.Helper(); r.Start(t) },
 }}
 
-// harm has faults befall one server or several, at most n, until done.
+// harm injects random faults into 1 to n servers, and undoes them when until() returns.
 func (s *servers) harm(t *testing.T, n int, until func()) {
 	t.Helper()
 	var undo []func()
@@ -122,7 +122,6 @@ func (s *servers) harm(t *testing.T, n int, until func()) {
 	}
 }
 
-// forget has all servers lose everything.
 func (s *servers) forget(t *testing.T) {
 	t.Helper()
 	for _, r := range s.nodes {
@@ -130,7 +129,7 @@ func (s *servers) forget(t *testing.T) {
 	}
 }
 
-// episodes runs f once, or again and again for as long as FENCED_TEST_SOAK says.
+// episodes runs f once, or repeatedly for the duration in FENCED_TEST_SOAK.
 func episodes(t *testing.T, f func(resource string)) {
 	t.Helper()
 	length := testenv.Soak(t, 0)
@@ -140,22 +139,24 @@ func episodes(t *testing.T, f func(resource string)) {
 	}
 }
 
-// rounds is how many times servers are harmed in an episode.
+// rounds is how many times faults are injected in one episode.
 const rounds = 5
 
-// What the lock promises by itself, without a store to correct it.
+// The lock has no store here, so no claim can correct a duplicate or low fence.
 func TestFencesOfAQuorumAreUniqueAndRiseWhileAMinorityFails(t *testing.T) {
 	t.Parallel()
 	s := newServers(t, 5)
 	episodes(t, s.contestFences(t))
 }
 
-// With the counters of all servers far ahead of the clocks of all callers every
-// proposal is made from what another one has heard, so that they often collide.
+// The servers' counters are an hour ahead of the callers' clocks. So callers derive their proposed
+// fences from the counters, and often propose the same fence.
 func TestFencesOfAQuorumAreUniqueAndRiseWithClocksFarBehind(t *testing.T) {
 	t.Parallel()
 	s := newServers(t, 5)
-	s.faults = keepingFaults // a server that forgets needs clocks
+	// Leave out data loss: fences only recover from it if the clocks are ahead of the lost
+	// counters.
+	s.faults = keepingFaults
 	contest := s.contestFences(t)
 	episodes(t, func(resource string) {
 		ahead := strconv.FormatInt(time.Now().Add(time.Hour).UnixMicro(), 10)
@@ -166,7 +167,7 @@ func TestFencesOfAQuorumAreUniqueAndRiseWithClocksFarBehind(t *testing.T) {
 	})
 }
 
-// contestFences returns an episode with nothing but the lock.
+// contestFences returns an episode that checks the fences of a lock without a store.
 func (s *servers) contestFences(t *testing.T) func(resource string) {
 	t.Helper()
 	return func(resource string) {
@@ -190,7 +191,8 @@ func TestQuorumAndStoreAreLinearizable(t *testing.T) {
 	})
 }
 
-// One server that is down stops everybody: its faults end before they go on.
+// With a single Redis, no caller can make progress during a fault. So each fault ends after one
+// TTL.
 func TestRedisAndStoreAreLinearizable(t *testing.T) {
 	t.Parallel()
 	linearizable(t, 1, func(t *testing.T, s *servers, _ *contest) {
@@ -224,8 +226,8 @@ func linearizable(t *testing.T, n int, harm func(t *testing.T, s *servers, c *co
 	}
 }
 
-// refusesForgeries changes single answers of a true history: none of the results
-// may pass.
+// refusesForgeries tests the checker: it falsifies single results of a valid history, and expects
+// each falsified history to be rejected.
 func (h *history) refusesForgeries(t *testing.T) {
 	t.Helper()
 	for what, forge := range map[string]func(c *call) bool{

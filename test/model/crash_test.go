@@ -14,7 +14,7 @@ func TestFlushedClaimsKeepEveryRuleWhenTheStoreCrashes(t *testing.T) {
 	}.Model())
 }
 
-// One crash is enough, with a perfect lock and one store.
+// If claims are not flushed, a single crash of the store breaks a rule, even with a perfect lock.
 func TestAsyncClaimsLoseUpdates(t *testing.T) {
 	t.Parallel()
 	async := model.Store{Tenures: 2, Claims: true, Holders: true, Crashes: 1, AsyncClaims: true}
@@ -36,7 +36,8 @@ func TestAsyncClaimsLoseUpdates(t *testing.T) {
 	}
 }
 
-// A store cannot enforce these conditions: any process that has the fence can break them.
+// Unflushed claims lose no update under the three conditions in the test's name. But a store cannot
+// enforce them: any process that has the fence can violate them.
 func TestAsyncClaimsLoseNoUpdateWithOneClaimInnerFencesAndDurableWrites(t *testing.T) {
 	t.Parallel()
 	m := model.Store{Tenures: 3, Arbitrary: true, Highest: 3, Claims: true, Holders: true, Crashes: 2, AsyncClaims: true}

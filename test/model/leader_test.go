@@ -6,7 +6,7 @@ import (
 	"github.com/fenced-go/fenced/test/model"
 )
 
-// leaderOrder is what package leader does.
+// leaderOrder is the order in which package leader performs its steps.
 var leaderOrder = []model.Action{model.Choose, model.Confirm, model.Claim, model.Confirm}
 
 func TestLeadersKeepEveryRuleWithAgreeingClocks(t *testing.T) {

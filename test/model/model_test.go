@@ -8,10 +8,10 @@ import (
 	"github.com/fenced-go/fenced/test/model"
 )
 
-// limit bounds memory and time; every exploration here is well below it.
+// limit is the maximum number of states to explore. Every model here stays well below it.
 const limit = 3_000_000
 
-// explore fails the test when an exploration does not get to its end.
+// explore explores the states of m, and fails the test if there are more than limit.
 func explore[S comparable](t *testing.T, m model.Model[S], until model.Rule) *model.Result {
 	t.Helper()
 	r, err := m.Explore(limit, until)
@@ -30,7 +30,7 @@ func keeps[S comparable](t *testing.T, m model.Model[S]) {
 	}
 }
 
-// breaks checks that a rule can be broken, and shows how.
+// breaks checks that m can violate rule, and logs the trace that does.
 func breaks[S comparable](t *testing.T, m model.Model[S], rule model.Rule) {
 	t.Helper()
 	if trace := explore(t, m, rule).Broken[rule]; trace == nil {
@@ -40,7 +40,7 @@ func breaks[S comparable](t *testing.T, m model.Model[S], rule model.Rule) {
 	}
 }
 
-// ring has n places; one goes round forward by one or by three.
+// ring returns a toy model with n positions in a circle. Each step moves forward by 1 or 3.
 func ring(n int) model.Model[int] {
 	return model.Model[int]{
 		Steps: func(at int, happens func(model.Step[int])) {
@@ -67,7 +67,7 @@ func TestExplorationVisitsAllAndFindsTheShortestWays(t *testing.T) {
 	if r.States != 8 || r.Steps != 16 {
 		t.Errorf("%d states and %d steps, want 8 and 16", r.States, r.Steps)
 	}
-	if got, want := len(r.Broken[model.Unique]), 3; got != want { // 1 + 3 + 3
+	if got, want := len(r.Broken[model.Unique]), 3; got != want {
 		t.Errorf("7 is reached in %d steps, want %d:\n%v", got, want, r.Broken[model.Unique])
 	}
 	if got, want := r.Broken[model.Served].String(), "1. forward by 1\n2. forward by 3  <== not Served\n"; got != want {

@@ -40,8 +40,9 @@ func TestRejectedWaysToFenceAnObject(t *testing.T) {
 	}
 }
 
-// A claim cannot tell a dead completion from a slow one. If it gives up too early, the object can
-// change once more. With conditions, no entry whose write returned nil is lost even then.
+// A claim cannot tell whether its predecessor's upload has died or is slow to complete. If the
+// claim stops waiting too early, the object can change once more. If S3 honours If-Match, no
+// acknowledged write is lost even then.
 func TestCompletionThatOutlastsTheWait(t *testing.T) {
 	t.Parallel()
 	stalls := model.Object{Tenures: 3, Loses: true, Stalls: true}

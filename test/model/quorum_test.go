@@ -10,7 +10,7 @@ import (
 func TestProposedFencesAreUniqueAndRise(t *testing.T) {
 	t.Parallel()
 	for name, q := range map[string]model.Quorum{
-		// Without locks there is every order of executions that there is with them.
+		// Cases without Locks are the most general: locks only restrict the order of requests.
 		"3 nodes, 4 attempts, any proposals":    {Nodes: 3, Majority: 2, Attempts: 4, Highest: 4, Repeats: true},
 		"3 nodes, locks that go at any time":    {Nodes: 3, Majority: 2, Attempts: 3, Highest: 3, Locks: true, Expiry: true},
 		"3 nodes, the same, requests repeated":  {Nodes: 3, Majority: 2, Attempts: 3, Highest: 3, Locks: true, Expiry: true, Repeats: true},
@@ -26,8 +26,8 @@ func TestProposedFencesAreUniqueAndRise(t *testing.T) {
 	}
 }
 
-// Two of these majorities share 2·majority - nodes of them. One that has
-// forgotten nothing is enough.
+// Any two majorities overlap in at least (2*majority - nodes) servers. Fences keep rising as long
+// as one server in the overlap has not lost its data.
 func TestMajorityBearsFewerLossesThanTwoOfThemShareNodes(t *testing.T) {
 	t.Parallel()
 	for nodes := 3; nodes <= 5; nodes++ {
@@ -53,9 +53,9 @@ func TestThreeAttemptsBearTheLosses(t *testing.T) {
 	keeps(t, q.Model())
 }
 
-// Each of these differs from the right way in one thing. Nothing is lost and
-// nothing repeated, and locks are perfect but for the one that needs a holder to
-// pause past its lease.
+// Each model changes one detail of the correct protocol, and must then issue a duplicate fence.
+// That needs no data loss or repeated request, and only "unconditional writes" needs an expired
+// lock.
 func TestWrongWaysBreakTheRules(t *testing.T) {
 	t.Parallel()
 	for name, q := range wrong {

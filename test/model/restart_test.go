@@ -7,9 +7,9 @@ import (
 	"github.com/fenced-go/fenced/test/model"
 )
 
-// A node that came back empty has to wait for as long as votes that it has
-// forgotten may still be counted, and until no clock proposes any more what it
-// has accepted: the deadline of an attempt and twice what clocks are off.
+// A node that restarts empty must not vote until its forgotten votes can no longer be counted, and
+// every clock has passed the fences that it accepted. That takes an attempt's deadline plus twice
+// the clock error.
 func TestEmptyNodeHasToWaitForVotesAndClocks(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct{ off, deadline int }{{0, 1}, {0, 3}, {1, 1}, {1, 2}} {
@@ -31,8 +31,8 @@ func TestEmptyNodeHasToWaitForVotesAndClocks(t *testing.T) {
 	}
 }
 
-// Nodes may lose their data one after another or at once: all of them with clocks
-// that are right, a majority with others.
+// Nodes may lose their data together or one by one. The test has three losses with exact clocks,
+// and two with skewed clocks.
 func TestMajorityMayComeBackEmptyAfterTheWait(t *testing.T) {
 	t.Parallel()
 	for off, losses := range []int{3, 2} {
