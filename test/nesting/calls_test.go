@@ -22,19 +22,19 @@ type style int
 
 const (
 	fromContext  style = iota
-	asArgument         // a method of a store, which also heeds the other locks of its context
-	withoutStore       // like asArgument, but a function, which cannot tell what a lock's stores mean
+	asArgument         // a store's method; it also checks the other locks in ctx
+	withoutStore       // a function such as Guard, which cannot tell if a lock lists this database
 	withOwnLock        // DoTx
 )
 
-// call writes the entry id. f is one of the fences of ctx.
+// call is one API for writing. It inserts the entry id, and f is one of the fences in ctx.
 type call struct {
 	name  string
 	style style
 	write func(ctx context.Context, f fencedstore.Fence, id int64) error
 }
 
-// transaction runs a body, and commits if the body returns nil.
+// transaction is one API for running a transaction. It commits if the body returns nil.
 type transaction struct {
 	name  string
 	style style
@@ -63,7 +63,7 @@ func (fn body) onSQL(ctx context.Context, tx *sql.Tx) error {
 	})
 }
 
-// at returns the call that writes in such a transaction.
+// at returns a call that inserts its entry in a transaction at the given isolation level.
 func (tr transaction) at(level sql.IsolationLevel) call {
 	return call{fmt.Sprint(tr.name, " at ", level), tr.style, func(ctx context.Context, f fencedstore.Fence, id int64) error {
 		return tr.run(ctx, f, level, func(ctx context.Context, tx openTx) error { return tx.exec(ctx, insert(id)) })

@@ -22,7 +22,8 @@ func (s *site) useClaimDB(t *testing.T, db, claimDB postgres.DB) {
 	s.transactions = pgxTransactions(s.locker, s.pgx)
 }
 
-// wantLookups checks that a lookup tells a lock of another database from a lock of this one.
+// wantLookups takes locks inside repeatable-read transactions, whose snapshots hide the claims. The
+// store must look each claim up, accept another database's lock, and refuse this database's.
 func (s *site) wantLookups(t *testing.T) {
 	t.Helper()
 	s.inEachTx(t, sql.LevelRepeatableRead, nil, s.writeUnder(s.otherDatabase))

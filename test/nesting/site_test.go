@@ -1,5 +1,5 @@
-// Package nesting_test checks that every store heeds every lock of a context. table_test.go has the
-// cases that all stores share. The other files have what needs a special set-up.
+// Package nesting_test checks that every store enforces every lock in a context. table_test.go has
+// the cases that all stores share. The other files have the cases that need a special setup.
 package nesting_test
 
 import (
@@ -32,10 +32,10 @@ import (
 
 func TestMain(m *testing.M) { testenv.Main(m) }
 
-// site is one client of one database. Each write stores an entry with an ID of its own.
+// site is a test fixture: one database and a client for it. Each write inserts a unique entry.
 type site struct {
 	locker *fencedlock.Locker
-	// store is on the handle of the calls.
+	// store uses the same database handle as the writes. embedded is a struct that embeds store.
 	store, embedded, otherPool, otherDatabase fencedstore.Claimer
 
 	calls        []call
@@ -53,7 +53,8 @@ type site struct {
 }
 
 var (
-	postgresClients = []string{"pgxpool", "pgx", "postgres", "pg"} // the last three are drivers
+	// All but pgxpool are database/sql driver names.
+	postgresClients = []string{"pgxpool", "pgx", "postgres", "pg"}
 	sqlClients      = append([]string{"mysql"}, postgresClients...)
 	allClients      = append([]string{"redis"}, sqlClients...)
 )
@@ -142,7 +143,7 @@ func (s *site) setUpPostgres(t *testing.T) {
 	s.exec(t, tables+"SELECT fencedstore.fence_rows('entry')")
 }
 
-// usePgx makes db the handle of the calls.
+// usePgx makes the site's store, calls and transactions use db.
 func (s *site) usePgx(t *testing.T, db postgres.DB) {
 	t.Helper()
 	s.pgx = must(postgres.New(db, nil))(t)
@@ -152,7 +153,7 @@ func (s *site) usePgx(t *testing.T, db postgres.DB) {
 	s.transactions = pgxTransactions(s.locker, s.pgx)
 }
 
-// useSQL makes db, a wrapped handle for Postgres, the handle of the calls.
+// useSQL is like usePgx, for a wrapped sql.DB.
 func (s *site) useSQL(t *testing.T, db *sql.DB) {
 	t.Helper()
 	s.db = closeLater(t, db)
@@ -179,7 +180,7 @@ func (s *site) exec(t *testing.T, query string) {
 	must(s.admin.ExecContext(context.WithoutCancel(t.Context()), query))(t)
 }
 
-// want runs a write. It must return the wanted error, and store its entry only if that is nil.
+// want checks that write returns the wanted error, and stores its entry only if that is nil.
 func (s *site) want(t *testing.T, what string, want error, write func(id int64) error) {
 	t.Helper()
 	id := lastID.Add(1)

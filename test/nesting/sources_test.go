@@ -17,12 +17,12 @@ import (
 
 type work = func(ctx context.Context, f fencedstore.Fence) error
 
-// source calls fn with a fence for a new resource, which it has claimed at store.
+// source is one way to get a fence. hold claims a new resource's fence at store, and calls fn.
 type source struct {
 	name       string
 	hold       func(s *site, ctx context.Context, store fencedstore.Claimer, fn work) error
 	hasLease   bool
-	listsStore bool // the context knows the store
+	listsStore bool // the fence's context records where it was claimed
 }
 
 var sources = []source{
@@ -34,7 +34,7 @@ var sources = []source{
 	{name: "another lock library", hold: (*site).lockElsewhere, hasLease: true},
 }
 
-// listing returns the options of a lock with that store, or without any if store is nil.
+// listing returns lock options that list store, or nil if store is nil.
 func listing(store fencedstore.Claimer) *fencedlock.AcquireOptions {
 	if store == nil {
 		return nil
@@ -52,7 +52,8 @@ func (s *site) lockSet(ctx context.Context, store fencedstore.Claimer, fn work) 
 	})
 }
 
-// lead is deposed after fn, so that a refusal does not make it call fn again.
+// lead runs fn as an elected leader. The term ends with fn, so that Do does not retry fn after a
+// refused write.
 func (*site) lead(ctx context.Context, store fencedstore.Claimer, fn work) error {
 	fencer, err := leader.New(newName(), []fencedstore.Claimer{store}, nil)
 	if err != nil {
@@ -66,7 +67,7 @@ func (*site) lead(ctx context.Context, store fencedstore.Claimer, fn work) error
 	})
 }
 
-// serve calls fn in a handler. Only the request's header tells the handler of the caller's lock.
+// serve calls fn in an HTTP handler, which gets the caller's fence only from the request header.
 func (s *site) serve(ctx context.Context, store fencedstore.Claimer, fn work) error {
 	return s.lock(fencedstore.WithoutFences(ctx), store, func(caller context.Context, f fencedstore.Fence) error {
 		sent, err := remote.NewSplitCall(caller, nil)
@@ -97,7 +98,7 @@ func (s *site) lockElsewhere(ctx context.Context, store fencedstore.Claimer, fn 
 	})
 }
 
-// overtake claims a newer fence behind the back of f's holder.
+// overtake makes f stale by claiming a newer fence, without telling f's holder.
 func overtake(t *testing.T, store fencedstore.Claimer, f fencedstore.Fence) {
 	t.Helper()
 	check(t, store.Claim(t.Context(), fencedstore.Fence{Resource: f.Resource, ID: f.ID + 1, Holder: fencedstore.NewHolder()}))

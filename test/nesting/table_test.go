@@ -13,10 +13,10 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// Each cell has two locks. The anchor is healthy, and lists the call's own store. The subject is the
-// lock that a store might skip.
+// Each case writes under two locks. The "anchor" is valid, and lists the store that is written to.
+// The "subject" is the lock under test, which a store might wrongly skip.
 
-// route says how the subject's claim gets to a database.
+// route is the kind of Claimer through which the lock under test is claimed.
 type route string
 
 const (
@@ -28,7 +28,7 @@ const (
 	otherDatabase route = "another database"
 )
 
-// place says where the subject is taken.
+// place says where the lock under test is acquired.
 type place string
 
 const (
@@ -38,7 +38,7 @@ const (
 	afterPrepare place = "in a transaction that has only prepared"
 )
 
-// state is that of the subject at the time of the write.
+// state is the condition of the lock under test at the time of the write.
 type state string
 
 const (
@@ -49,7 +49,8 @@ const (
 
 var levels = []sql.IsolationLevel{sql.LevelReadUncommitted, sql.LevelReadCommitted, sql.LevelRepeatableRead, sql.LevelSerializable}
 
-// exception is a part of the line in guarantees.md that lets a stale holder commit.
+// exception is a documented case in which a stale holder can commit. Its value is a quote from
+// docs/guarantees.md.
 type exception string
 
 const (
@@ -67,12 +68,13 @@ type cell struct {
 	place   place
 	state   state
 	style   style
-	level   sql.IsolationLevel // only for a subject inside a transaction
+	level   sql.IsolationLevel // set only if the lock is taken inside a transaction
 }
 
 func (c cell) inTx() bool { return c.place == afterRead || c.place == afterPrepare }
 
-// isRequired reports whether the call fails if its database has no mark for the subject.
+// isRequired reports whether the write must fail if the database has no mark for the lock under
+// test.
 func (c cell) isRequired() bool {
 	if c.route == direct && c.source.listsStore {
 		return c.style != withoutStore
@@ -89,7 +91,7 @@ func (c cell) hasOldSnapshot() bool {
 	return c.inTx() && c.level >= sql.LevelRepeatableRead
 }
 
-// exception returns why the call does not check the subject, if so.
+// exception returns the documented reason why the write skips the lock under test, or "".
 func (c cell) exception() exception {
 	switch {
 	case c.inTx() && c.style == asArgument && !c.source.hasLease && !c.source.listsStore:
@@ -106,7 +108,8 @@ func (c cell) exception() exception {
 	return ""
 }
 
-// refusal returns the error that the comments of postgres.Store.InTx and package mysql promise.
+// refusal returns the error that the write must get, according to the docs of postgres.Store.InTx
+// and package mysql.
 func (c cell) refusal() error {
 	hiddenOnPostgres := c.hasOldSnapshot() && !c.isMySQL
 	switch {
@@ -140,7 +143,8 @@ func TestExceptionsAreDocumented(t *testing.T) {
 
 func TestEveryLockGuardsEveryWrite(t *testing.T) {
 	clients := allClients
-	if !testenv.Full() { // the other drivers share the code of pgx's
+	// The other database/sql drivers use the same wrapper code as "pgx".
+	if !testenv.Full() {
 		clients = []string{"redis", "mysql", "pgxpool", "pgx"}
 	}
 	forEach(t, clients, func(t *testing.T, s *site) {
@@ -231,7 +235,9 @@ func (c cell) runInTransaction(ctx context.Context, t *testing.T, tr transaction
 			return lockAndWrite(ctx, tx, id)
 		})
 	})
-	if tr.style != fromContext { // its first guard has taken the snapshot
+	// The next case needs a transaction without a snapshot, but these styles begin with a guard
+	// query, which takes one.
+	if tr.style != fromContext {
 		return
 	}
 	c.place = afterPrepare

@@ -15,7 +15,8 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/postgres"
 )
 
-// The tests here end a guard with SQL whose effect the wrapper sees late, or never.
+// These tests undo a transaction's guard with SQL that the wrapper notices late or never, such as a
+// ROLLBACK TO on the raw connection.
 
 func TestFenceIsRefusedAfterACommitWhoseRowsAreOpen(t *testing.T) {
 	forEach(t, []string{"pgx", "postgres", "pg", "mysql"}, func(t *testing.T, s *site) {
@@ -51,8 +52,8 @@ func TestFenceIsRefusedAfterABeginWhoseRowsAreOpen(t *testing.T) {
 	})
 }
 
-// writeAfterUnseenRollback leaves a write in the transaction whose guard is gone, and whose lock
-// has a new holder.
+// writeAfterUnseenRollback returns a body that undoes a lock's guard with a hidden ROLLBACK TO,
+// writes again, and lets a successor claim. The commit must then fail.
 func (s *site) writeAfterUnseenRollback(t *testing.T, id int64, unseen func(query string) error) body {
 	t.Helper()
 	return func(ctx context.Context, tx openTx) error {
@@ -122,7 +123,8 @@ func TestReleasedLockStillGuardsAHandleAfterUnseenSQL(t *testing.T) {
 	})
 }
 
-// Whatever unseen SQL did, the rollback of the nested transaction has undone all writes of the lock.
+// After tx.Conn, the wrapper may have missed SQL. But the nested transaction's rollback undoes all
+// writes under the lock regardless, so a successor's claim must not fail the commit.
 func TestLockOfARolledBackNestedTransactionIsLetGoAfterUnseenSQL(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, "pgxpool")
@@ -159,8 +161,9 @@ func TestLockThatOutlastsItsNestedTransactionStillGuardsUnseenSQL(t *testing.T) 
 	})
 }
 
-// dropResentGuard leaves a released lock whose guard was resent once, and has been dropped again.
-// The lock's write is still in tx. It returns the lock's context, without the cancellation.
+// dropResentGuard writes under a lock and releases it. It then rolls back to a later savepoint
+// twice: the guard is resent after the first rollback, but not after the second. The write stays in
+// tx. The returned context has the lock, but is not cancelled.
 func (s *site) dropResentGuard(ctx context.Context, t *testing.T, tx pgx.Tx, id int64) (locked context.Context, fence fencedstore.Fence) {
 	t.Helper()
 	must(tx.Exec(ctx, "SAVEPOINT a"))(t)
@@ -215,8 +218,8 @@ func TestGuardThatIsNoLongerResentIsStillChecked(t *testing.T) {
 	})
 }
 
-// The commit checks the lock of an item that was rolled back as SQL text. A successor would fail
-// the whole batch there, so the resent guard must keep the successor waiting.
+// Each item is undone with a plain ROLLBACK TO, so the commit still checks the item's lock. A
+// successor's claim would fail the whole batch, so the resent guard must keep blocking that claim.
 func TestResentGuardOutlastsTheRollbacksOfLaterItems(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, "pgxpool")
