@@ -16,14 +16,14 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv/testdb"
 )
 
-// slow marks a test that waits for the grace.
+// slow marks a test as parallel, and skips it with -short.
 func slow(t *testing.T) {
 	t.Helper()
 	testenv.SkipIfShort(t)
 	t.Parallel()
 }
 
-// forEach runs test for clients on database/sql, each behind a proxy.
+// forEach runs test once for each kind of client, connected through a proxy.
 func forEach(t *testing.T, test func(*testing.T, site, *testenv.Proxy, *client), kinds ...kind) {
 	t.Helper()
 	slow(t)
@@ -57,7 +57,7 @@ func wantError(t *testing.T, err error, want ...error) {
 	}
 }
 
-// cancelAt runs call, and cancels it when began is closed.
+// cancelAt starts call, and cancels its context shortly after began is closed.
 func cancelAt(t *testing.T, began <-chan struct{}, call func(context.Context) error) <-chan error {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
@@ -129,16 +129,17 @@ func TestStatementEndsAfterItsOwnDeadline(t *testing.T) {
 	}, pgxDriver, libPQ, bunDriver, mysqlDriver)
 }
 
-// digits is a table of eight rows.
+// digits is a subquery that returns eight rows.
 const digits = "(SELECT 1 AS n UNION SELECT 2 UNION SELECT 3 UNION SELECT 4 UNION SELECT 5 UNION SELECT 6 UNION SELECT 7 UNION SELECT 8)"
 
 func TestLargeResultThatStopsEnds(t *testing.T) {
 	slow(t)
-	// 64 MB fit into no socket's buffers.
+	// The result has 64 MB, so that it cannot fit into the socket buffers.
 	const large = "SELECT repeat('x', 1000000) FROM " + digits + " a, " + digits + " b"
 	for readsOn, kinds := range map[bool][]kind{
-		true:  {pgxDriver, libPQ, bunDriver, mysqlDriver},
-		false: {pgxDriver, libPQ, bunDriver}, // the manual lists the Close of the MySQL driver as an exception
+		true: {pgxDriver, libPQ, bunDriver, mysqlDriver},
+		// The MySQL driver is left out: its Rows.Close is documented to block here.
+		false: {pgxDriver, libPQ, bunDriver},
 	} {
 		t.Run("reads on: "+strconv.FormatBool(readsOn), func(t *testing.T) {
 			forEach(t, func(t *testing.T, s site, proxy *testenv.Proxy, c *client) {
@@ -169,7 +170,8 @@ func TestLargeResultThatStopsEnds(t *testing.T) {
 	}
 }
 
-// The wrapper's question whether that call has left a transaction open needs a limit too.
+// After a failed call, the wrapper asks the server whether a transaction is still open. That query
+// must not hang on a silent connection either.
 func TestCallsEndAfterAFailedCallWithoutAFence(t *testing.T) {
 	slow(t)
 	for _, silentFor := range []string{"the claim", "the statement"} {
@@ -215,7 +217,8 @@ func TestPrepareWithoutAContextReportsTheDeadlineOfItsTransaction(t *testing.T) 
 	}, pgxDriver, libPQ, mysqlDriver)
 }
 
-// The manual asks for connect_timeout, because the wrapper cannot end these two waits of lib/pq.
+// The wrapper cannot interrupt lib/pq while it opens a connection, so the docs tell users to set
+// connect_timeout. That setting must end both waits below.
 func TestConnectTimeoutLimitsNewConnectionsOfLibpq(t *testing.T) {
 	slow(t)
 	for waitsFor, call := range map[string]func(context.Context, *client, func()) error{
@@ -255,7 +258,8 @@ func TestConnectTimeoutLimitsNewConnectionsOfLibpq(t *testing.T) {
 	}
 }
 
-// Postgres ignores a cancel request that arrives between two messages, and lib/pq sends no second one.
+// Postgres ignores a cancel request that arrives between two messages, and lib/pq does not resend
+// it. The call must still return.
 func TestWaitForAStalledStandbyEndsAfterALostCancelRequest(t *testing.T) {
 	slow(t)
 	isBind := func(request []byte) bool { return request[0] == 'B' }
@@ -278,7 +282,8 @@ func TestWaitForAStalledStandbyEndsAfterALostCancelRequest(t *testing.T) {
 			cancel()
 			<-cancelled
 			deliverCancel()
-			wantRunning(t, result, grace/10) // meanwhile the server handles the request
+			// Give the server time to receive and ignore the cancel request.
+			wantRunning(t, result, grace/10)
 			deliver()
 			wantError(t, await(t, result), fencedstore.ErrUnknownOutcome, context.Canceled)
 			requireStandby(t, server, "")
@@ -287,7 +292,7 @@ func TestWaitForAStalledStandbyEndsAfterALostCancelRequest(t *testing.T) {
 	}
 }
 
-// requireStandby makes commits wait for the standby of that name, or for none.
+// requireStandby makes commits wait for the named synchronous standby. "" turns that off.
 func requireStandby(t *testing.T, server *testenv.Postgres, name string) {
 	t.Helper()
 	server.Do(t, "", fmt.Sprintf("ALTER SYSTEM SET synchronous_standby_names = '%s'", name))

@@ -20,13 +20,12 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/postgres"
 )
 
-// kind is a way to set a client up.
+// kind is a client configuration under test, such as a driver.
 type kind struct {
-	name string
-	open func(t *testing.T, address string) *client
-	// onMySQL is false for Postgres.
+	name    string
+	open    func(t *testing.T, address string) *client
 	onMySQL bool
-	// aboutRedis says that Redis goes silent, and not the database.
+	// aboutRedis says that the Redis connection goes silent, instead of the database's.
 	aboutRedis bool
 }
 
@@ -48,24 +47,26 @@ var (
 type client struct {
 	locker *fencedlock.Locker
 	store  fencedstore.Claimer
-	// param is how a statement names its one argument.
+	// param is the SQL placeholder: "$1" or "?".
 	param string
-	// spared is set by a job while its requests are no points of the sweep.
+	// spared is true while a job's requests must not be counted or silenced.
 	spared atomic.Bool
 
 	pool    *pgxpool.Pool
-	db      *sql.DB // guarded
-	claimDB *sql.DB // db, or a bare handle
+	db      *sql.DB // wrapped by fenced
+	claimDB *sql.DB // for claims: db, or an unwrapped handle
 }
 
-// evictAfter lets a rival end the transaction that a silent connection has left open.
+// evictAfter is short, so that the next holder soon ends a transaction that a silent connection has
+// left open.
 const evictAfter = 100 * time.Millisecond
 
-// connect returns a client with open connections, so that no job needs a login.
+// connect returns a client whose connections are already open, so that jobs send no login requests.
 func (k kind) connect(t *testing.T, r route) *client {
 	t.Helper()
 	c := k.open(t, r.database)
-	opts := &fencedlock.Options{Stores: []fencedstore.Claimer{c.store}, Logger: quiet, TTL: 10 * patience} // only a release frees the name
+	// The TTL outlasts the test, so only a release can free the lock.
+	opts := &fencedlock.Options{Stores: []fencedstore.Claimer{c.store}, Logger: quiet, TTL: 10 * patience}
 	if k.aboutRedis {
 		opts.TTL = grace
 	}
@@ -183,7 +184,7 @@ func openTraced(t *testing.T, address string) *client {
 	return onPostgres(t, db, db)
 }
 
-// tracer hides the types of a connector's connections, as otelsql does.
+// tracer wraps connections and hides their concrete type, as otelsql does.
 type tracer struct{ driver.Connector }
 
 type tracedConn interface {
@@ -202,6 +203,6 @@ func (t tracer) Connect(ctx context.Context) (driver.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	traced, _ := conn.(tracedConn) // the wrapper has all these methods
+	traced, _ := conn.(tracedConn) // cannot fail for fenced's connections
 	return struct{ tracedConn }{traced}, nil
 }

@@ -12,13 +12,13 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/postgres"
 )
 
-// job takes the lock of name, and writes one row of that name. It returns nil if the row is committed.
+// job locks name, and inserts one row with that name. run returns nil if the row is committed.
 type job struct {
 	name string
 	run  func(ctx context.Context, c *client, name string) error
-	// runsOn is nil if every client can run the job.
+	// runsOn reports whether a client can run the job. If it is nil, all clients can.
 	runsOn func(*client) bool
-	// isFirst says that the client has run no job before, so it has prepared and learned nothing.
+	// isFirst skips the warm-up run, so the client has no prepared statements or cached state.
 	isFirst bool
 }
 
@@ -75,7 +75,7 @@ func doTx(ctx context.Context, c *client, name string) error {
 	})
 }
 
-// repeatedClaim claims as the Locker does after a lost reply.
+// repeatedClaim claims its fence a second time, as the Locker does after a lost reply.
 func repeatedClaim(ctx context.Context, c *client, name string) error {
 	return c.locker.Do(ctx, name, nil, func(ctx context.Context, f fencedstore.Fence) error {
 		if err := c.store.Claim(ctx, f); err != nil {
@@ -102,7 +102,7 @@ func rollback(ctx context.Context, c *client, name string) error {
 	return c.inTx(ctx, name, errChangedMind)
 }
 
-// inTx writes in a transaction, and commits unless failure is set.
+// inTx writes in a transaction. It commits if failure is nil, and otherwise rolls back.
 func (c *client) inTx(ctx context.Context, name string, failure error) error {
 	if c.pool != nil {
 		return pgx.BeginFunc(ctx, c.pgxStore().RepoWith(nil), func(tx pgx.Tx) error {
@@ -128,7 +128,7 @@ func withoutContext(ctx context.Context, c *client, name string) error {
 	return c.inSQLTx(ctx, func(tx *sql.Tx) error { return c.writeSQL(context.Background(), tx, name) })
 }
 
-// prepared has a statement of the pool, and one that Commit closes.
+// prepared uses two prepared statements: one on the sql.DB, and one on a transaction.
 func prepared(ctx context.Context, c *client, name string) error {
 	read, err := c.db.PrepareContext(ctx, c.selectSQL())
 	if err != nil {
@@ -148,8 +148,8 @@ func prepared(ctx context.Context, c *client, name string) error {
 	})
 }
 
-// lateLock lets a fence join a transaction that began without one. Until then, the transaction is
-// left to the driver.
+// lateLock takes its lock inside a transaction. Requests before the lock are never silenced,
+// because fenced puts no time limit on them.
 func lateLock(ctx context.Context, c *client, name string) error {
 	c.spared.Store(true)
 	return c.inSQLTx(ctx, func(tx *sql.Tx) error {
@@ -160,7 +160,6 @@ func lateLock(ctx context.Context, c *client, name string) error {
 	})
 }
 
-// sqlHandle is an sql.DB or an sql.Tx.
 type sqlHandle interface {
 	ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error)
 	QueryRowContext(ctx context.Context, query string, args ...any) *sql.Row

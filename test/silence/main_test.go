@@ -1,5 +1,5 @@
-// Package silence_test lets connections go silent, as when a host vanishes. Calls under a lock must
-// end soon after their context, with a true result, and leave the name free.
+// Package silence_test makes connections stop responding, as when a host vanishes. A call under a
+// lock must return soon after its context ends, report its outcome correctly, and release the lock.
 package silence_test
 
 import (
@@ -16,7 +16,7 @@ func TestMain(m *testing.M) { testenv.MainWaiting(m) }
 const (
 	// grace is how long the library waits for an answer after a context has ended.
 	grace = 5 * time.Second
-	// patience is for what must happen at all. Nothing in these tests ends a silence by itself.
+	// patience is the timeout after which a call counts as hung.
 	patience = 30 * time.Second
 )
 
@@ -29,14 +29,13 @@ func must(t *testing.T, err error) {
 	}
 }
 
-// start runs call on a goroutine of its own.
 func start(call func() error) <-chan error {
 	result := make(chan error, 1)
 	go func() { result <- call() }()
 	return result
 }
 
-// await returns the result of a call whose context has ended.
+// await returns the result of a call, and fails the test if the call hangs.
 func await(t *testing.T, result <-chan error) error {
 	t.Helper()
 	select {
@@ -48,7 +47,7 @@ func await(t *testing.T, result <-chan error) error {
 	}
 }
 
-// withPatience returns a context for the steps of a test that meet no fault.
+// withPatience returns a context with a generous timeout, for steps that should not block.
 func withPatience(t *testing.T) context.Context {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), patience)

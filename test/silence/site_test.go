@@ -14,16 +14,16 @@ import (
 	migrations "github.com/fenced-go/fenced/migrations/mysql"
 )
 
-// site is a Redis, and a database with the table done.
+// site is a test fixture: a Redis server, and a database with the table "done".
 type site struct {
 	redis *testenv.Redis
-	// addr is that of the database's server, and address names the database as its drivers do.
+	// addr is the database server's host and port. address is the database's URL or DSN.
 	addr    string
 	address string
 	query   func(t *testing.T, query string) [][]string
 	// sessions is a query for the number of the database's other sessions.
 	sessions string
-	// rival is a client that can reach the database.
+	// rival is the kind of client that checks afterwards whether a lock is free.
 	rival kind
 }
 
@@ -81,12 +81,13 @@ func enableTLS(t *testing.T, server *testenv.Postgres) {
 	server.EnableTLS(t, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: cert}), pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key}))
 }
 
-// route is how a client reaches the servers of a site.
+// route has the addresses through which a client connects to Redis and the database.
 type route struct{ redis, database string }
 
 func (s site) direct() route { return route{s.redis.DirectAddr(), s.address} }
 
-// proxy returns a proxy for one test, before the server that k is about, and the route through it.
+// proxy starts a proxy in front of the server that goes silent for k. It also returns the addresses
+// that lead through the proxy.
 func (s site) proxy(t *testing.T, k kind) (*testenv.Proxy, route) {
 	t.Helper()
 	upstream := s.addr
@@ -100,7 +101,7 @@ func (s site) proxy(t *testing.T, k kind) (*testenv.Proxy, route) {
 	return proxy, route{through(s.redis.DirectAddr()), through(s.address)}
 }
 
-// hasWrite reports whether the job of name has written its row. It fails the test if it did so twice.
+// hasWrite reports whether the table has a row for name. It fails the test if there are several.
 func (s site) hasWrite(t *testing.T, name string) bool {
 	t.Helper()
 	rows := s.query(t, "SELECT name FROM done WHERE name = '"+name+"'")

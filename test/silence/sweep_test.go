@@ -31,20 +31,20 @@ func TestSweepOnMySQL(t *testing.T) {
 	sweep(t, newMySQLSite(t), 48, mysqlDriver, mysqlApart)
 }
 
-// silence is how a request goes unanswered.
+// silence is a way in which a request can go unanswered.
 type silence string
 
 const (
-	// stuckConnection holds the request, and leaves other connections alone. So a cancel request
-	// arrives, but finds nothing to cancel.
+	// stuckConnection holds back the request, while other connections still work. So a cancel
+	// request reaches the server, but finds nothing to cancel.
 	stuckConnection silence = "the connection is stuck"
 	// lostRequest silences all connections, also new ones, before the request arrives.
 	lostRequest silence = "the host vanishes before it"
-	// lostReply does so after the request has arrived.
+	// lostReply lets the request reach the server, but holds back all replies.
 	lostReply silence = "the host vanishes after it"
 )
 
-// point is a request of a job, counted from 1, at which a silence begins.
+// point is one test case: the connection goes silent at the job's nth request, counted from 1.
 type point struct {
 	kind    kind
 	job     job
@@ -56,11 +56,12 @@ func (p point) String() string {
 	return fmt.Sprintf("%s/%s/request %d/%s", p.kind.name, p.job.name, p.request, p.silence)
 }
 
-// concurrentPoints can be high, because a point mostly waits.
+// concurrentPoints is how many cases run at once. It is high because they mostly wait.
 const concurrentPoints = 48
 
-// sweep tries every point of the clients at full size, and otherwise a sample. It must not run beside
-// other tests, because it counts goroutines.
+// sweep silences each request of each job in turn, for each kind of client. Without
+// FENCED_TEST_FULL, it tries only a sample. It counts goroutines, so it must not run in parallel
+// with other tests.
 func sweep(t *testing.T, s site, sampleSize int, kinds ...kind) {
 	t.Helper()
 	goroutines := runtime.NumGoroutine()
@@ -107,7 +108,7 @@ func awaitGoroutines(t *testing.T, want int) {
 	testenv.Eventually(t, patience, "all goroutines have ended", func() bool { return runtime.NumGoroutine() <= want })
 }
 
-// pointsOf counts the requests of an undisturbed job.
+// pointsOf runs j without faults, and returns a test case for each request and kind of silence.
 func (s site) pointsOf(t *testing.T, k kind, j job) (points []point) {
 	t.Helper()
 	var requests atomic.Int64
@@ -143,7 +144,8 @@ func (s site) prepare(t *testing.T, k kind, j job) (*testenv.Proxy, *client) {
 	t.Helper()
 	proxy, through := s.proxy(t, k)
 	c := k.connect(t, through)
-	t.Cleanup(proxy.Refuse) // first, so that a call that hangs cannot block the others
+	// Cleanups run in reverse order. Reset the connections first, or a hung call blocks the rest.
+	t.Cleanup(proxy.Refuse)
 	if j.runsOn != nil && !j.runsOn(c) {
 		return nil, nil
 	}
@@ -173,7 +175,8 @@ func (s site) try(t *testing.T, p point) {
 	cancelSoonAfter(ctx, began, cancel)
 	err := await(t, result)
 
-	if p.kind.aboutRedis { // the name is free after its TTL at the latest
+	// A lock cannot be released on a silent Redis, so only expect it to be free after its TTL.
+	if p.kind.aboutRedis {
 		heal()
 	}
 	s.wantFree(t, name)
@@ -186,7 +189,7 @@ func (s site) try(t *testing.T, p point) {
 	s.wantTrue(t, next, nil)
 }
 
-// silenceAt begins a silence at the first request that matches, and then closes began.
+// silenceAt makes the proxy go silent at the first request that matches, and then closes began.
 func silenceAt(t *testing.T, proxy *testenv.Proxy, how silence, matches func(request []byte) bool) (began <-chan struct{}, heal func()) {
 	t.Helper()
 	matched := make(chan struct{})
@@ -217,7 +220,8 @@ func silenceAt(t *testing.T, proxy *testenv.Proxy, how silence, matches func(req
 	return matched, heal
 }
 
-// cancelSoonAfter leaves the request some time to be executed. It returns early if ctx ends.
+// cancelSoonAfter calls cancel 100 ms after began is closed, which gives the server time to execute
+// the request. It stops waiting if ctx ends.
 func cancelSoonAfter(ctx context.Context, began <-chan struct{}, cancel func()) {
 	select {
 	case <-began:
@@ -230,7 +234,8 @@ func cancelSoonAfter(ctx context.Context, began <-chan struct{}, cancel func()) 
 	cancel()
 }
 
-// wantFree has a rival take the name. After its claim, no write of the former holder can land.
+// wantFree checks that another client can lock name. After that client's claim, no late write of
+// the former holder can succeed.
 func (s site) wantFree(t *testing.T, name string) {
 	t.Helper()
 	rival := s.rival.connect(t, s.direct())
@@ -240,7 +245,7 @@ func (s site) wantFree(t *testing.T, name string) {
 	}
 }
 
-// wantTrue compares err, the result of a job, with the database.
+// wantTrue checks that err, the result of a job, agrees with whether its row was written.
 func (s site) wantTrue(t *testing.T, name string, err error) {
 	t.Helper()
 	written := s.hasWrite(t, name)

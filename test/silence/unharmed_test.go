@@ -14,9 +14,11 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// The limits must not harm calls without a fence, or calls to a server that answers.
+// These tests check that fenced's timeouts affect neither calls without a fence nor calls to a
+// responsive server.
 
-// The wrapped and the bare handle get the same calls. Both wait beyond the grace, and then succeed.
+// A commit without a fence must wait beyond the grace period and then succeed, with or without the
+// wrapper.
 func TestCommitWithoutAFenceWaitsAsOnTheBareDriver(t *testing.T) {
 	slow(t)
 	for _, k := range []kind{libPQApart, mysqlApart} {
@@ -51,7 +53,9 @@ func TestFinishedCallsLeaveTheirConnectionAlone(t *testing.T) {
 				must(t, err)
 			}
 		}
-		var sleepers []<-chan error // a connection that is closed meanwhile fails its transaction
+		// Keep each pooled connection busy beyond the grace period. If a leftover timer closes a
+		// connection, its transaction fails.
+		var sleepers []<-chan error
 		for range c.db.Stats().Idle {
 			tx, err := c.db.BeginTx(t.Context(), nil)
 			must(t, err)
@@ -113,7 +117,8 @@ func TestSessionWithoutAFenceSurvivesASlowCloseOfALocksStatement(t *testing.T) {
 	}, libPQ, bunDriver)
 }
 
-// After such an error, the driver's NextResultSet leaves rows whose Close never returns.
+// The query fails at its second row, which is never read. If the wrapper skipped unread rows with
+// the MySQL driver's NextResultSet, Close would hang after that error.
 func TestErrorAmongUnreadRowsOfMySQLIsReturned(t *testing.T) {
 	const failsLater = "SELECT (SELECT 1 UNION SELECT n) FROM (SELECT 1 AS n UNION SELECT 2) t"
 	forEach(t, func(t *testing.T, _ site, _ *testenv.Proxy, c *client) {
