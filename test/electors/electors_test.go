@@ -42,9 +42,9 @@ func open(t *testing.T, url string) (*postgres.Store, *leader.Fencer) {
 	return store, fencer
 }
 
-// stoppedLeaderIsRefused stops a leader's process until another has been elected. The first must
-// then neither write nor get a new fence, and the second must go on undisturbed. lead gives
-// Do a context that outlives the term, so that only the confirmation can stop the first.
+// stoppedLeaderIsRefused pauses a leader's process until a successor is elected. The old leader
+// must then neither write nor get a new fence, and the successor must not be disturbed. The context
+// that lead passes to Fencer.Do outlives the term, so only the ConfirmFunc can stop the old leader.
 func stoppedLeaderIsRefused(t *testing.T, start func(testing.TB) string, lead func(context.Context, string, *leader.Fencer, workFunc) error) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)

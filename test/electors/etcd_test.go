@@ -41,7 +41,7 @@ func leadWithEtcd(ctx context.Context, client *clientv3.Client, name string, fen
 	return fencer.Do(ctx, confirmEtcd(client, election), work)
 }
 
-// confirmEtcd belongs to the recipe. Its request is linearizable.
+// confirmEtcd checks with a linearizable request that this candidate is still the leader.
 func confirmEtcd(client *clientv3.Client, election *concurrency.Election) leader.ConfirmFunc {
 	owned := clientv3.Compare(clientv3.CreateRevision(election.Key()), "=", election.Rev())
 	return func(ctx context.Context) (bool, error) {

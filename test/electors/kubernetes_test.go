@@ -56,9 +56,10 @@ func leadWithLease(ctx context.Context, lock *resourcelock.LeaseLock, fencer *le
 	}
 }
 
-// confirmLease asks the API server. IsLeader and informers would read a cache.
+// confirmLease asks the API server whether this candidate is still the leader. IsLeader and
+// informers would read a cache, which may be stale.
 func confirmLease(lock *resourcelock.LeaseLock) leader.ConfirmFunc {
-	var term *coordination.Lease // as first confirmed
+	var term *coordination.Lease // the Lease at the first confirmation
 	return func(ctx context.Context) (bool, error) {
 		lease, err := lock.Client.Leases(lock.LeaseMeta.Namespace).Get(ctx, lock.LeaseMeta.Name, meta.GetOptions{})
 		if err != nil || lease.Spec.HolderIdentity == nil || *lease.Spec.HolderIdentity != lock.Identity() {
@@ -67,7 +68,8 @@ func confirmLease(lock *resourcelock.LeaseLock) leader.ConfirmFunc {
 		if term == nil {
 			term = lease
 		}
-		return lease.Spec.AcquireTime.Equal(term.Spec.AcquireTime), nil // it was not lost and taken again
+		// A different AcquireTime means that the Lease was lost and acquired again.
+		return lease.Spec.AcquireTime.Equal(term.Spec.AcquireTime), nil
 	}
 }
 
@@ -130,7 +132,8 @@ func TestKubernetesLeaseOnAFakeAPI(t *testing.T) {
 		case <-elected:
 		case <-ctx.Done():
 		}
-		return fencer.Do(ctx, confirmLease(lock), work) // ctx outlives the term, so only confirmLease can end it
+		// ctx outlives the term, so only confirmLease can stop a deposed leader.
+		return fencer.Do(ctx, confirmLease(lock), work)
 	})
 }
 
@@ -162,7 +165,8 @@ func TestLeaseRecipeOutlastsA500AndReleases(t *testing.T) {
 	var reads atomic.Int32
 	api := leaseHandler()
 	lock := newLeaseLock(t, serve(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.Method == http.MethodGet && reads.Add(1) == 2 { // client-go reads once, and renews without reading
+		// Fail the second GET, which is confirmLease's. client-go only reads the Lease once.
+		if r.Method == http.MethodGet && reads.Add(1) == 2 {
 			w.WriteHeader(http.StatusInternalServerError)
 			return
 		}

@@ -26,15 +26,15 @@ func campaign(ctx context.Context, term func(context.Context) error) {
 	}
 }
 
-// recipe runs one term of one candidate.
+// recipe campaigns in an election, and runs work for one term as the leader.
 type recipe func(ctx context.Context, fencer *leader.Fencer, work workFunc) error
 
-// failure strikes the first term of the first candidate.
+// failure is a fault that is injected into the first term of the first candidate.
 type failure struct {
 	name string
-	// claim comes before each claim of the term.
+	// claim, if set, runs before each claim of the term, and can make the claim fail.
 	claim func(s *scene, first bool) error
-	// work replaces the first run of the work.
+	// work, if set, runs instead of the leader's first call of its work function.
 	work func(ctx context.Context, s *scene, f fencedstore.Fence) error
 }
 
@@ -71,7 +71,8 @@ var failures = []failure{
 		return ctx.Err()
 	}},
 	{name: "the elector is down for the resignation", work: func(_ context.Context, s *scene, _ fencedstore.Fence) error {
-		<-time.After(blip) // a rival is waiting by now, and loses its connection too
+		// Let the rival begin to campaign, so that the outage hits its connection too.
+		<-time.After(blip)
 		s.outage(s.link.Refuse, blip)
 		return nil
 	}},
@@ -82,11 +83,11 @@ var failures = []failure{
 	}},
 }
 
-// scene is one election and its store.
+// scene is the state of one subtest: an election and its store.
 type scene struct {
-	link    *testenv.Proxy // from all candidates to the elector
+	link    *testenv.Proxy // between the candidates and the election server
 	store   atomic.Pointer[memstore.Store]
-	endTerm context.CancelFunc // of the term that fails
+	endTerm context.CancelFunc // ends the first candidate's first term
 	tasks   sync.WaitGroup
 	working atomic.Bool
 }
@@ -116,7 +117,8 @@ type claimFunc func(context.Context, fencedstore.Fence) error
 
 func (c claimFunc) Claim(ctx context.Context, f fencedstore.Fence) error { return c(ctx, f) }
 
-// fencer returns a Fencer on the scene's store, whose claims pass before first.
+// fencer returns a Fencer on the scene's store. Each claim first calls before(), and fails if that
+// hook returns an error.
 func (s *scene) fencer(t *testing.T, before func() error) *leader.Fencer {
 	t.Helper()
 	fencer, err := leader.New("scheduler", []fencedstore.Claimer{claimFunc(func(ctx context.Context, f fencedstore.Fence) error {
@@ -129,11 +131,13 @@ func (s *scene) fencer(t *testing.T, before func() error) *leader.Fencer {
 	return fencer
 }
 
-// recovers wants some candidate to work after each failure. A candidate that is alone campaigns
-// again. One with a rival does not, but keeps its client open, so it must have resigned.
+// recovers checks that some candidate leads again after each of the failures. If the failed
+// candidate is alone, it campaigns again. If it has a rival, it stays idle with its client open, so
+// a recipe that failed to resign would block the rival.
 func recovers(t *testing.T, elector func(*testing.T) string, candidate func(t *testing.T, addr, name string) recipe) {
 	t.Helper()
-	var scenes sync.WaitGroup // they mostly wait, so -parallel need not limit them
+	// The subtests mostly wait, so run them all at once, regardless of -parallel.
+	var scenes sync.WaitGroup
 	defer scenes.Wait()
 	for _, f := range failures {
 		for name, alone := range map[string]bool{"alone": true, "with a rival": false} {
@@ -155,7 +159,8 @@ func recovers(t *testing.T, elector func(*testing.T) string, candidate func(t *t
 	}
 }
 
-// strike lets f happen to first, and waits for a write. rival may be nil.
+// strike injects f into the first candidate's term, and waits until a leader writes. rival may be
+// nil.
 func (f failure) strike(t *testing.T, link *testenv.Proxy, first, rival recipe) {
 	t.Helper()
 	s := &scene{link: link}
@@ -183,7 +188,8 @@ func (f failure) strike(t *testing.T, link *testenv.Proxy, first, rival recipe) 
 	defer endTerm()
 	s.endTerm = endTerm
 	s.tasks.Go(func() {
-		for claims == 0 && testenv.Backoff(term) { // a server that has just started may turn a candidate away
+		// Retry until elected, because a server that has just started may reject a candidate.
+		for claims == 0 && testenv.Backoff(term) {
 			_ = first(term, failing, func(ctx context.Context, fence fencedstore.Fence) error {
 				runs++
 				if runs == 1 && f.work != nil {
@@ -199,7 +205,8 @@ func (f failure) strike(t *testing.T, link *testenv.Proxy, first, rival recipe) 
 	testenv.Eventually(t, 10*ttl, "some candidate works", s.working.Load)
 }
 
-// nestedNamesHaveALeaderEach is for electors whose names are paths.
+// nestedNamesHaveALeaderEach checks that "billing" and "billing/eu" are separate elections,
+// although etcd and ZooKeeper treat names as paths.
 func nestedNamesHaveALeaderEach(t *testing.T, candidate func(name string) recipe) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)

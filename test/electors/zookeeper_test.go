@@ -36,21 +36,23 @@ func leadWithZooKeeper(ctx context.Context, servers []string, acl []zk.ACL, name
 	defer conn.Close()                 // resigns; if the request fails, the session expires
 	context.AfterFunc(ctx, conn.Close) // zk.Lock takes no context
 
-	path, term := "/"+url.PathEscape(name), rand.Text() // zk.Lock hides its node's name
+	// zk.Lock hides its node's name, so tag the node with a random value to find it later.
+	path, term := "/"+url.PathEscape(name), rand.Text()
 	if err := zk.NewLock(conn, path, acl).LockWithData([]byte(term)); err != nil {
 		return err
 	}
 	return fencer.Do(ctx, confirmZooKeeper(conn, path, term), work)
 }
 
-// confirmZooKeeper belongs to the recipe. It looks for the node of this term.
+// confirmZooKeeper checks that the lock node of this term still exists.
 func confirmZooKeeper(conn *zk.Conn, path, term string) leader.ConfirmFunc {
 	return func(context.Context) (bool, error) {
 		nodes, _, err := conn.Children(path)
 		for _, node := range nodes {
 			data, _, err := conn.Get(path + "/" + node)
 			if string(data) == term {
-				_, err = conn.Set(path+"/"+node, data, -1) // only writes are linearizable
+				// A ZooKeeper read may be stale, so confirm with a write.
+				_, err = conn.Set(path+"/"+node, data, -1)
 				return err == nil, err
 			}
 			if err != nil && !errors.Is(err, zk.ErrNoNode) {
@@ -74,7 +76,8 @@ func TestZooKeeper(t *testing.T) {
 		term := rand.Text()
 		must(t, zk.NewLock(conn, "/scheduler", zk.WorldACL(zk.PermAll)).LockWithData([]byte(term)))
 		return fencer.Do(ctx, confirmZooKeeper(conn, "/scheduler", term), func(ctx context.Context, f fencedstore.Fence) error {
-			defer connected() // a new session must not pass for the expired one
+			// Wait for the reconnect: the confirmation must fail even on a working new session.
+			defer connected()
 			return work(ctx, f)
 		})
 	})
@@ -83,7 +86,8 @@ func TestZooKeeper(t *testing.T) {
 func TestZooKeeperRecipeRecovers(t *testing.T) {
 	t.Parallel()
 	addr := testenv.NewZooKeeper(t)
-	// A server that is starting can leave a handshake unanswered, and zk waits long for it.
+	// A starting server may never answer a handshake, and zk's timeout is long. So retry with new
+	// connections.
 	testenv.Eventually(t, time.Minute, "ZooKeeper accepts sessions", func() bool {
 		conn, _, err := zk.Connect([]string{addr}, ttl, zk.WithLogInfo(false))
 		must(t, err)

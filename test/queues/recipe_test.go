@@ -17,7 +17,7 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// lastStage is the stage that releases its lock.
+// lastStage is the stage of a job that releases the lock instead of handing it over.
 const lastStage = 2
 
 // ticketFor locks name, and returns a ticket that outlasts the test.
@@ -32,7 +32,7 @@ func (p *process) ticketFor(t *testing.T, name string) (ticket fencedlock.Ticket
 	return ticket
 }
 
-// goneTicketFor returns a ticket in the state that a crashed worker leaves.
+// goneTicketFor returns a ticket that no longer holds its lock, as after a worker's crash.
 func (p *process) goneTicketFor(t *testing.T, name string) fencedlock.Ticket {
 	t.Helper()
 	ticket := p.ticketFor(t, name)
@@ -237,7 +237,8 @@ func TestTicketOutlastsALastAttemptThatRiverDoesNotCount(t *testing.T) {
 	}
 }
 
-// River counts that attempt, unless it has a SoftStopTimeout.
+// Without a SoftStopTimeout, River counts an attempt that the client's context cancels. No retry
+// follows, so the lock must be released.
 func TestNameIsFreeIfTheClientsContextEndsTheLastAttempt(t *testing.T) {
 	t.Parallel()
 	p := connect(t, startServers(t))
@@ -260,7 +261,8 @@ func fencesOf(ctx context.Context) []fencedstore.Fence {
 	return []fencedstore.Fence{f}
 }
 
-// cancelFromOutside cancels a running job as another process would. That process's Discard frees nothing.
+// cancelFromOutside cancels a running job as another process would. Discard must fail there,
+// because the running attempt has taken the lock from the ticket.
 func cancelFromOutside(ctx context.Context, p *process, job *river.Job[stage]) error {
 	if err := p.locker.Discard(ctx, job.Args.Ticket); !errors.Is(err, fencedlock.ErrTicketGone) {
 		return errors.Join(errors.New("the ticket is not gone during its attempt"), err)

@@ -32,7 +32,7 @@ func TestMain(m *testing.M) {
 
 const (
 	within            = time.Minute
-	workersPerProcess = 3 // more than the busy names of any test
+	workersPerProcess = 3 // more than the number of locks that any test holds at once
 )
 
 func must(t *testing.T, err error) {
@@ -58,7 +58,7 @@ func startServers(t *testing.T) servers {
 	return s
 }
 
-// stage is a message. Stage 1 of a job hands the lock on to stage 2.
+// stage is the River message for one stage of a job. Its ticket hands over the job's lock.
 type stage struct {
 	Job, Stage int
 	Ticket     fencedlock.Ticket
@@ -67,7 +67,7 @@ type stage struct {
 // Kind implements river.JobArgs.
 func (stage) Kind() string { return "stage" }
 
-// process is a sender and a worker.
+// process simulates a service that both enqueues and runs jobs.
 type process struct {
 	river.WorkerDefaults[stage]
 	pool   *pgxpool.Pool
@@ -174,7 +174,7 @@ func (p *process) runStage(ctx context.Context, fences []fencedstore.Fence, s st
 	return fencedlock.HandOver(ctx, time.Hour, record)
 }
 
-// submit is stage 0 of a job.
+// submit locks names, and runs stage 0 of job, which enqueues stage 1.
 func (p *process) submit(ctx context.Context, job int, names ...string) error {
 	return p.locker.DoMany(ctx, names, nil, func(ctx context.Context, fences []fencedstore.Fence) error {
 		return p.runStage(ctx, fences, stage{Job: job})
@@ -272,7 +272,7 @@ func TestJobOfAKilledWorkerRunsAmongLaterJobs(t *testing.T) {
 		})
 	}
 	testenv.Eventually(t, within, "later jobs run", func() bool { return p.count(t, "step where stage = 2") > 3 })
-	// River's rescuer does this too, but only every 30 seconds.
+	// Requeue the killed worker's job. River's rescuer would do so too, but runs only every 30 s.
 	_, err := p.pool.Exec(t.Context(), "update river_job set state = 'available' where id = $1", id)
 	must(t, err)
 	testenv.Eventually(t, within, "the job is done", func() bool { return p.count(t, "step where job = 0") == 3 })

@@ -25,8 +25,8 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// startAPI runs two replicas over one database behind nginx. A request writes its path, and calls
-// at before and inside its transaction.
+// startAPI runs two replicas of an HTTP service behind nginx, on one database. Each request stores
+// its URL path in a transaction, and calls at() with the steps "before", "inside" and "after".
 func startAPI(t *testing.T, at func(step, value string)) (url string, pool *pgxpool.Pool) {
 	t.Helper()
 	_, pool = setUp(t)
@@ -88,7 +88,8 @@ func TestStoppedCallerBehindNginx(t *testing.T) {
 	}, func(url string) (fencedstore.Claimer, writeFunc) { return connectAPI(t, url) })
 }
 
-// One replica stalls after the middleware has passed the request; the other takes the next claim.
+// One replica stalls in its handler, after the fence middleware. The successor's claim goes to the
+// other replica, and must succeed.
 func TestStalledReplicaNeitherWritesNorBlocks(t *testing.T) {
 	t.Parallel()
 	for stallAt, want := range map[string]error{"before": fencedstore.ErrStale, "inside": fencedstore.ErrUnknownOutcome} {
@@ -108,7 +109,8 @@ func TestStalledReplicaNeitherWritesNorBlocks(t *testing.T) {
 			must(t, claimer.Claim(t.Context(), old))
 			go func() { result <- write(t.Context(), old, "stale", func() {}) }()
 			<-stalled
-			// The lease is renewed, but never has as long left as the store waits before it evicts.
+			// The successor's lease always has 100 ms left, which is less than the store waits
+			// before it evicts the stalled transaction. The claim must succeed anyway.
 			ctx, cancel := context.WithTimeout(fencedstore.NewLeaseContext(t.Context(), next, func() time.Duration { return 100 * time.Millisecond }), within/2)
 			defer cancel()
 			must(t, errors.Join(claimer.Claim(ctx, next), write(ctx, next, "successor", func() {})))
@@ -129,7 +131,7 @@ func TestReplicaThatDiesAfterItsCommitIsAnUnknownOutcome(t *testing.T) {
 	})
 	claimer, write := connectAPI(t, url)
 	var names []string
-	for i := range 100 { // which must fit nginx's header limit
+	for i := range 100 { // 100 fences must fit within nginx's header limit
 		names = append(names, fmt.Sprint("accounts/", i))
 	}
 	l := newLocker(t, testenv.NewRedis(t).Addr(), claimer, fencedlock.Options{})
@@ -148,9 +150,9 @@ func TestLateRefusalPassesNginx(t *testing.T) {
 		flush   bool
 		want    error
 	}{
-		{"1.0", 16_000, false, fencedstore.ErrStale}, // the default of nginx 1.22
+		{"1.0", 16_000, false, fencedstore.ErrStale}, // HTTP/1.0 is nginx 1.22's default
 		{"1.0", 1 << 20, false, fencedstore.ErrStale},
-		{"1.1", 16_000, true, fencedstore.ErrUnknownOutcome}, // the remedy in docs/guarantees.md
+		{"1.1", 16_000, true, fencedstore.ErrUnknownOutcome}, // docs/guarantees.md advises HTTP/1.1
 		{"1.1", 2 << 20, false, fencedstore.ErrUnknownOutcome},
 	} {
 		service := httptest.NewServer(httpfence.Require(nil, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
@@ -210,7 +212,7 @@ func TestLargeSetsPassNginx(t *testing.T) {
 	for _, n := range []int{100, 300, 400} {
 		value := fmt.Sprint("set", n)
 		err := l.DoMany(t.Context(), names[:n], nil, func(ctx context.Context, fs []fencedstore.Fence) (err error) {
-			if n == 400 { // more than nginx accepts
+			if n == 400 { // 400 fences exceed nginx's header limit, so send only one
 				ctx, err = remote.Only(ctx, fs[0].Resource)
 			}
 			return errors.Join(err, write(ctx, fs[0], value, func() {}))

@@ -112,7 +112,8 @@ func TestFirstSamplesOfTheS3Page(t *testing.T) {
 	wantEachLineClosedOnce(t, locker, store)
 }
 
-// wantEachLineClosedOnce starts closeMonth twice under each holder that adds a line to the draft.
+// wantEachLineClosedOnce adds lines to the draft while calls of closeMonth compete for the lock.
+// Each line must end up in the total exactly once.
 func wantEachLineClosedOnce(t *testing.T, locker *fencedlock.Locker, store *s3compat.Store) {
 	t.Helper()
 	var closers sync.WaitGroup

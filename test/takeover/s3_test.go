@@ -23,10 +23,10 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// index is a list of entries in one JSON object. Its key also names the lock.
+// index describes an S3 object that holds a JSON list of entries. Key is also the lock's name.
 type index struct {
 	Redis, URL, Bucket, AccessKey, SecretKey, Key string
-	// Bare says that writers use PutObject.
+	// Bare says that writers use a plain PutObject, without fencing.
 	Bare bool
 }
 
@@ -68,19 +68,20 @@ func (x index) locker(t *testing.T, stores ...fencedstore.Claimer) *fencedlock.L
 	return l
 }
 
-// indexJob is an entry to add. The indexer stalls before request number StallAt of its write, if that is not 0.
+// indexJob tells an indexer to add Entry. If StallAt is n > 0, the indexer stalls before the nth
+// request of its write.
 type indexJob struct {
 	Entry   string
 	StallAt int
 }
 
-// What an indexer says about a job. Any other text is an error.
+// Messages from an indexer process to the test. Any other message is an error text.
 const (
 	indexerStalled = "stalled"
 	indexerAdded   = "added"
 )
 
-// stallingTransport calls stall before a certain request.
+// stallingTransport calls stall before the nth request, where stallAt sets n.
 type stallingTransport struct {
 	mu    sync.Mutex
 	left  int
@@ -110,7 +111,8 @@ func (s *stallingTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 
 var indexerRole = testenv.Role[index]{Name: "indexer", Run: runIndexer}
 
-// runIndexer ignores the loss of its lock, so that only the store can stop it.
+// runIndexer is a child process that adds entries to the index. It ignores the loss of its lock, so
+// that only the store can stop a stale write.
 func runIndexer(t *testing.T, x index, parent *testenv.Parent) {
 	t.Helper()
 	transport := &stallingTransport{stall: func() { parent.Send(indexerStalled); parent.Wait() }}
@@ -154,12 +156,13 @@ func runIndexer(t *testing.T, x index, parent *testenv.Parent) {
 
 const entriesEach = 50
 
-// addEntries has one process add its entries until each is acknowledged. At every eighth the
-// process is paused past its TTL, or killed, each time at another request.
+// addEntries makes an indexer process add entries, and retries each until it is acknowledged.
+// During every eighth write, the process is killed or paused past its TTL, each time at a different
+// request.
 func addEntries(t *testing.T, x index, process int) {
 	t.Helper()
 	child, bystander := indexerRole.Start(t, x), x.locker(t)
-	requests := 6 // of a write, apart from HEAD
+	requests := 6 // number of S3 requests per write, not counting HEAD
 	if x.Bare {
 		requests = 1
 	}
@@ -192,7 +195,7 @@ func addEntries(t *testing.T, x index, process int) {
 	}
 }
 
-// lostEntries runs three indexers beside a reader, and counts the acknowledged entries that are gone.
+// lostEntries runs three indexers and a reader, and counts the acknowledged entries that were lost.
 func lostEntries(t *testing.T, bare bool) int {
 	t.Helper()
 	server := testenv.NewS3(t)

@@ -18,18 +18,20 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// writeFunc stores value, and calls stall as late before that as it can.
+// writeFunc stores value. It calls stall as late as possible before the write takes effect.
 type writeFunc func(ctx context.Context, f fencedstore.Fence, value string, stall func()) error
 
-// stoppedHolderIsRefused stops a holder's process past its TTL, and resumes it after its
-// successor's write. start runs in the parent only; connect runs in both.
+// stoppedHolderIsRefused pauses a holder's process past its TTL, and checks that its write is
+// refused after a successor has written. start runs only in the parent process; connect also runs
+// in the child.
 func stoppedHolderIsRefused(t *testing.T, start func() (addr string, read func() string), connect func(addr string) (fencedstore.Claimer, writeFunc)) {
 	t.Helper()
 	hold := func(redisAddr, addr, value string, stall func()) (result error) {
 		store, write := connect(addr)
 		l := newLocker(t, redisAddr, store, fencedlock.Options{TTL: 2 * time.Second})
 		err := l.Do(t.Context(), "r", nil, func(ctx context.Context, f fencedstore.Fence) error {
-			result = write(context.WithoutCancel(ctx), f, value, stall) // only the store can stop it
+			// Ignore the loss of the lock, so that only the store can stop the write.
+			result = write(context.WithoutCancel(ctx), f, value, stall)
 			return nil
 		})
 		return errors.Join(result, err)

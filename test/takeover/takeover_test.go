@@ -71,7 +71,8 @@ func storedValue(tb testing.TB, pool *pgxpool.Pool) (value string) {
 	return value
 }
 
-// stalls are the places in a transaction where a holder is stopped, by the server's wait event.
+// stalls lists the places in a transaction where a holder can stall. Each key is the session's
+// state and wait_event in pg_stat_activity.
 var stalls = map[string]func(ctx context.Context, tx pgx.Tx, stall func()) error{
 	"idle in transaction/ClientRead": func(_ context.Context, _ pgx.Tx, stall func()) error { stall(); return nil },
 	"active/ClientWrite": func(ctx context.Context, tx pgx.Tx, stall func()) error {
@@ -86,12 +87,13 @@ var stalls = map[string]func(ctx context.Context, tx pgx.Tx, stall func()) error
 	},
 }
 
-// stallConfig names one of stalls, and the servers.
+// stallConfig configures stalledHolder. Where is a key of stalls.
 type stallConfig struct{ Where, Redis, Postgres string }
 
 var stalledHolderRole = testenv.Role[stallConfig]{Name: "holder", Run: stalledHolder}
 
-// stalledHolder sends a message when it stalls, and goes on when its input is closed.
+// stalledHolder is a child process that stalls inside a transaction. It tells the parent, and
+// continues when its stdin is closed.
 func stalledHolder(t *testing.T, c stallConfig, parent *testenv.Parent) {
 	t.Helper()
 	s, _ := open(t, c.Postgres)
@@ -160,7 +162,9 @@ func TestDoManyClaimsInAFewCommits(t *testing.T) {
 		names = append(names, fmt.Sprint(i))
 	}
 	addr := testenv.NewRedis(t).Addr()
-	for _, s := range []*postgres.Store{single, pooled} { // one connection takes turns instead
+	// A single connection cannot batch claims, but must still work. Only the pool's commits are
+	// counted, because its claims come last.
+	for _, s := range []*postgres.Store{single, pooled} {
 		must(t, newLocker(t, addr, s, fencedlock.Options{}).DoMany(t.Context(), names, nil, func(ctx context.Context, fs []fencedstore.Fence) error {
 			return s.InTxMany(ctx, fs, func(pgx.Tx) error { return nil })
 		}))
