@@ -20,7 +20,7 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv/testdb"
 )
 
-// These tests follow our advice to the letter, on servers that have data.
+// These tests follow the advice that fenced prints, and check that no data is lost.
 
 // output returns the standard output of a command line, whatever its exit code is.
 func (s *shell) output(line string) string {
@@ -31,7 +31,7 @@ func (s *shell) output(line string) string {
 
 type printedFinding struct{ Text, Remedy string }
 
-// remedies returns those findings of fenced check that have a remedy.
+// remedies runs "fenced check", and returns the findings that have a remedy.
 func (s *shell) remedies() []printedFinding {
 	s.t.Helper()
 	var r struct{ Findings []printedFinding }
@@ -42,7 +42,7 @@ func (s *shell) remedies() []printedFinding {
 // defaultRedis is a Redis with a configuration file that sets only its address and its folder.
 type defaultRedis struct {
 	s       *shell
-	cli     string // begins a command line
+	cli     string // the redis-cli command, with its address
 	process *testenv.Process
 }
 
@@ -74,10 +74,10 @@ func (r *defaultRedis) restart() {
 	r.start()
 }
 
-// steps matches the commands in a remedy, and the fields of INFO that it waits for.
+// steps matches the commands in a remedy's text, and the INFO fields that it says to wait for.
 var steps = regexp.MustCompile(`CONFIG SET [\w-]+ \w+|CONFIG REWRITE|aof_\w+:\w+|fenced migrate up|ALTER ROLE .*?'5min'|SELECT fencedstore\.protect\(.*\)`)
 
-// follow takes the steps of a remedy in their order.
+// follow runs the commands in a remedy's text, in order.
 func (r *defaultRedis) follow(remedy string) {
 	s := r.s
 	s.t.Helper()
@@ -106,7 +106,8 @@ func TestRemediesOfCheckClearTheirFindingsAndKeepTheData(t *testing.T) {
 	server.Do(t, "postgres", "CREATE TABLE stock AS SELECT generate_series(1, 1000) AS n")
 	s.env = append(s.env, "FENCED_POSTGRES="+server.DirectURL("postgres"))
 
-	const rounds = 2 // the findings about tables follow the installation of the schema
+	// Round 1 installs the schema. Only then can "fenced check" report unprotected tables.
+	const rounds = 2
 	for range rounds {
 		for _, f := range s.remedies() {
 			redis.follow(f.Remedy)
@@ -116,7 +117,7 @@ func TestRemediesOfCheckClearTheirFindingsAndKeepTheData(t *testing.T) {
 	server.Kill(t)
 	server.Start(t)
 
-	// Only its owner can tell when the trial of a table is over.
+	// One finding must remain: the remedy protects the table in warn-only mode, called a trial.
 	if left := s.remedies(); len(left) != 1 || !strings.Contains(left[0].Text, "stock is on trial") {
 		t.Errorf("got the findings %+v, want only the trial", left)
 	}
@@ -124,7 +125,8 @@ func TestRemediesOfCheckClearTheirFindingsAndKeepTheData(t *testing.T) {
 	s.want(psql+"-Atc 'SELECT count(*) FROM stock'", 0, "^1000\n$")
 }
 
-// A rotation of logins leaves the schema to a role of which the new login is only a member.
+// After a credential rotation, the new login does not own the schema, but is a member of the owning
+// role. The migration must then advise switching to that role.
 func TestAdviceForASchemaOfAnotherRoleKeepsTheSchema(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
@@ -142,7 +144,8 @@ func TestAdviceForASchemaOfAnotherRoleKeepsTheSchema(t *testing.T) {
 	s.env = append(s.env, "FENCED_POSTGRES="+as("rotated"))
 	s.want("fenced run billing --once night -- true", 0, "")
 
-	// pgx does not print a hint. And the refusal must call no function that the other role could have made.
+	// The migration must not call functions that another role could have created, so this one fails
+	// if called. VERBOSITY=terse hides an error's hint, as pgx does.
 	server.Do(t, "postgres", "CREATE FUNCTION public.format(text, name) RETURNS text LANGUAGE sql AS 'SELECT (1 / 0)::text'")
 	const script = " | " + psql + "-q -v ON_ERROR_STOP=1 -v VERBOSITY=terse"
 	setRole := regexp.MustCompile(`SET ROLE .*?;`)
@@ -196,7 +199,7 @@ func TestManualsGooseFileInstallsTheSchema(t *testing.T) {
 	gooseUp()
 	s.want("fenced run billing --once night -- true", 0, "^$")
 
-	s.want(strings.Replace(recipe, "00002", "00003", 1), 0, "^$") // as for an upgrade
+	s.want(strings.Replace(recipe, "00002", "00003", 1), 0, "^$") // simulates an upgrade
 	gooseUp()
 	s.want("fenced migrate up", 0, "up to date")
 	if got := s.sql("SELECT (SELECT n FROM stock), (SELECT count(*) FROM fencedstore.once), max(version_id) FROM goose_db_version"); got != "[[7 1 3]]" {
@@ -244,7 +247,7 @@ func TestRunbookRepeatsANightExactlyOnceAfterAnyRestoreOfPostgres(t *testing.T) 
 	for name, flags := range map[string]string{"the whole database": "", "only the application's schema": "-n public"} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			server := testenv.NewPostgres(t) // a local server, of pg_dump's version
+			server := testenv.NewPostgres(t) // a local server, so that its version matches pg_dump
 			testdb.Migrate(t, server.DirectURL("postgres"))
 			server.Do(t, "postgres", "CREATE TABLE customer AS SELECT 1 AS id; CREATE TABLE invoice (customer_id int, day date)")
 			s := newShell(t)
@@ -255,7 +258,7 @@ func TestRunbookRepeatsANightExactlyOnceAfterAnyRestoreOfPostgres(t *testing.T) 
 			s.want(nightly, 0, "^$")
 			s.want(`pg_restore --clean --if-exists -d "$FENCED_POSTGRES" `+flags+" backup", 0, "")
 			if flags != "" {
-				s.want(nightly, 0, "skipped") // the key has survived
+				s.want(nightly, 0, "skipped") // the --once key survived the restore
 			}
 
 			s.want("OWNER_URL=$FENCED_POSTGRES; "+withYes(runbookBlock(t, "fenced raise")), 0, "Marks raised")
@@ -263,7 +266,7 @@ func TestRunbookRepeatsANightExactlyOnceAfterAnyRestoreOfPostgres(t *testing.T) 
 			s.want("unset FENCED_POSTGRES; "+recipe, 125, "--postgres is empty")
 			s.want(recipe, 0, "")
 			s.want(recipe, 0, "skipped")
-			s.want(nightly, 0, "skipped") // cron is resumed in the same night
+			s.want(nightly, 0, "skipped") // cron resumes the same night
 			s.want(psql+"-Atc 'TABLE invoice'", 0, `^1\|2026-03-09\n$`)
 		})
 	}

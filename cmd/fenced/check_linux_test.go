@@ -45,7 +45,7 @@ func TestCheckNamesTheIdleLimitOfRolesThatCannotEvict(t *testing.T) {
 	s.want(idleFindings, 0, "^$")
 }
 
-// The tables are empty, so only the server's estimate can cause the notice.
+// The tables stay empty. The test fakes the server's row estimate to trigger the notice.
 func TestCheckNamesForgetFromAMillionMarks(t *testing.T) {
 	t.Parallel()
 	const notice = `notice +marks \(\w+\): [^\n]*about 5\.0 million[^\n]*\n +remedy: [^\n]*fenced forget`
@@ -92,7 +92,7 @@ func TestCheckAndStatusNameTheSynchronousStandby(t *testing.T) {
 	s.want("fenced check", 0, `warning +commits \(Postgres\): [^\n]*no standby[^\n]*\n +remedy: [^\n]*synchronous_commit = on`)
 	s.want(`fenced check --postgres "$FENCED_POSTGRES&synchronous_commit=on" | grep commits`, 1, "^$")
 
-	// A claim waits for the standby whatever the setting is.
+	// A claim waits for the standby even with synchronous_commit=local.
 	s.start("sh -c 'echo ready; exec fenced run job -- true'", "ready")
 	testenv.Eventually(t, within, "the claim waits", func() bool {
 		return len(server.Do(t, "", "SELECT 1 FROM pg_stat_activity WHERE wait_event = 'SyncRep'")) > 0

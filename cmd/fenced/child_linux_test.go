@@ -11,7 +11,7 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// eachLock runs test with flock and with fenced. $LOCK goes before a command.
+// eachLock runs test twice: with $LOCK set to a flock command, and to "fenced run".
 func eachLock(t *testing.T, test func(s *shell)) {
 	t.Helper()
 	for name, prefix := range map[string]string{"flock": "flock lockfile", "fenced": "fenced run job --quiet --"} {
@@ -35,7 +35,7 @@ func TestShellHabitsWorkAsWithFlock(t *testing.T) {
 			code int
 			want string
 		}{
-			// The second $LOCK is the next job. It must find the first one's work complete.
+			// In four cases, the second $LOCK must wait for the first job's background processes.
 			{`$LOCK bash -c 'seq 100000 > >(sleep .3; gzip >out.gz)'; $LOCK zcat out.gz | tail -1`, 0, "100000\n"},
 			{`$LOCK sh -c '(sleep .3; echo late >a) & exit 3'; echo $?; $LOCK cat a`, 0, "3\nlate\n"},
 			{`$LOCK sh -c 'timeout 1h sh -c "sleep .3; echo late >b" &'; $LOCK cat b`, 0, "late\n"},
@@ -64,7 +64,7 @@ func TestInterruptStopsAScriptAsWithFlock(t *testing.T) {
 	})
 }
 
-// The worker ignores TERM. nextJob fails if the worker is alive.
+// worker is a script that ignores SIGTERM. nextJob takes the lock, and fails if worker still runs.
 const (
 	worker  = `trap '' TERM; echo $$ >pid; echo ready; exec sleep 600`
 	nextJob = `fenced run job --quiet -- sh -c '! grep -sv ") Z " /proc/$(cat pid)/stat'`
@@ -108,7 +108,8 @@ func TestWorkerEndsBeforeTheNextJob(t *testing.T) {
 			s := newShell(t)
 			s.env = append(s.env, "PROXY="+s.redis.Addr())
 			s.write("worker", worker)
-			// Three workers: in the command's group, in another, and in another session.
+			// Start three workers: in the job's process group, in another group, and in another
+			// session.
 			s.write("job", "echo $PPID >parent; for how in env 'timeout 1h' setsid; do mkdir \"$how\"; (cd \"$how\"; $how sh ../worker; true) & done; wait")
 			holder := s.start("fenced run job "+c.flags+" -- sh job", "ready\nready\nready\n")
 			next := testenv.Start(t, s.command(`fenced run job --quiet -- sh -c '! grep -sv ") Z " $(sed "s|.*|/proc/&/stat|" */pid)'`))
@@ -161,11 +162,12 @@ func TestOrphansAreReapedInAContainer(t *testing.T) {
 	}
 	s.write("job", `(sleep 0 & echo $! >pid); for i in $(seq 200); do [ -e /proc/$(cat pid) ] || exit 4; sleep .05; done`)
 	s.want(container+"--mount-proc fenced run job -- sh job", 4, "^$")
-	// This /proc has the numbers of the host.
+	// Without --mount-proc, /proc shows the host's PIDs instead of the container's.
 	s.want(container+"fenced run job -q -- sh -c '(sleep .3; echo late) &'", 0, "^late\n$")
 }
 
-// A shutdown signals all processes at once. A stopped fenced stands for one that a busy machine runs last.
+// A system shutdown signals all processes at once, so the job may exit with 0 before fenced sees
+// its own signal. The test forces that order with SIGSTOP.
 func TestJobThatAShutdownHasEndedIsNoSuccess(t *testing.T) {
 	t.Parallel()
 	for _, sig := range []syscall.Signal{syscall.SIGTERM, syscall.SIGINT, syscall.SIGQUIT} {

@@ -7,8 +7,8 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// typeKeys types the first text of each step into an interactive bash, and waits for the second.
-// script gives that bash a real pseudo-terminal.
+// typeKeys runs an interactive bash on a pseudo-terminal. For each step, it types step[0] and waits
+// for the output step[1].
 func (s *shell) typeKeys(steps [][2]string) {
 	s.t.Helper()
 	cmd := s.command("TERM=dumb HISTFILE= exec env --default-signal script -qec 'bash --norc' /dev/null")
@@ -39,7 +39,8 @@ func TestKeysOfATerminal(t *testing.T) {
 		{"fg\ntwo\n", "got two"},
 		{ctrlC, "<130>"},
 		{"fenced run job -n -- sed 's/^/got /;q7' /dev/tty </dev/null\nthree\n", "<7>"},
-		{"sh -c 'fenced run job -n -- true && read code && exit $code'\n9\n", "<9>"}, // the terminal was given back
+		// The final read works only if fenced has given the terminal back to the shell.
+		{"sh -c 'fenced run job -n -- true && read code && exit $code'\n9\n", "<9>"},
 		{`fenced run job --once day -- sh -c 'trap "" TERM; ` + awaitParent + "; kill 0'\n", "<0>"},
 		{"fenced run job -- sh -c 'sleep 600 &'\n", "waiting for sleep"},
 		{ctrlC, "<130>"},
@@ -48,8 +49,8 @@ func TestKeysOfATerminal(t *testing.T) {
 	})
 }
 
-// awaitParent waits until a Ctrl-C reaches the parent too. The supervisor joins the command's group
-// just after the start, which no person can outrun.
+// awaitParent waits until the job's parent, fenced's supervisor, has joined the job's process
+// group. A Ctrl-C typed earlier would miss the parent.
 const awaitParent = "until [ $(ps -o pgid= $PPID) = $(ps -o pgid= $$) ]; do sleep .01; done"
 
 func TestCtrlCStopsTheCallerAsWithFlock(t *testing.T) {

@@ -12,7 +12,7 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv/testdb"
 )
 
-// newRole creates a login role with what fenced grants prints for it, and returns its address.
+// newRole creates a login role, applies the output of "fenced grants", and returns the role's URL.
 func (s *shell) newRole(role string, flags ...string) (address string) {
 	s.t.Helper()
 	quoted := pgx.Identifier{role}.Sanitize()
@@ -85,7 +85,7 @@ func TestGrantsLetAnOwnerProtectButNotClaim(t *testing.T) {
 
 func TestGrantsDecideAboutEveryFunction(t *testing.T) {
 	t.Parallel()
-	// Only the schema's own functions and its migrations call these, except forget_scratch, which PUBLIC has.
+	// These functions need no grant: PUBLIC may call forget_scratch, and the others are internal.
 	decided := []string{"admits", "enforce_values", "forget_scratch", "is_scratch", "refuse", "reject", "seal", "shown", "transactions", "warn"}
 	for _, set := range grantSets {
 		decided = append(decided, set.functions...)
@@ -95,7 +95,7 @@ func TestGrantsDecideAboutEveryFunction(t *testing.T) {
 	for _, row := range server.Do(t, testdb.New(t, server), "select proname from pg_proc where pronamespace = 'fencedstore'::regnamespace") {
 		functions = append(functions, row[0])
 	}
-	// A name must not be overloaded either, because the statements have no argument types.
+	// An overloaded function fails this comparison too, because our GRANTs name no argument types.
 	slices.Sort(functions)
 	slices.Sort(decided)
 	if decided = slices.Compact(decided); !slices.Equal(functions, decided) {
@@ -126,7 +126,7 @@ func TestGrantsNeedNoServerAndRefuseBadInput(t *testing.T) {
 	}
 }
 
-// pg_restore --no-acl leaves every function with the default, which lets PUBLIC execute it.
+// "pg_restore --no-acl" resets functions to the default privileges, which let PUBLIC execute them.
 func TestCheckFindsOperatorsFunctionsThatEveryRoleMayCall(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)

@@ -19,7 +19,7 @@ import (
 
 const within = time.Minute
 
-// TestMain is the command itself when it is called by that name.
+// TestMain lets the test binary act as "fenced" or "mysql-job" when it is run under that name.
 func TestMain(m *testing.M) {
 	child.Main()
 	if filepath.Base(os.Args[0]) == "fenced" {
@@ -57,7 +57,7 @@ func newShell(t *testing.T) *shell {
 	return s
 }
 
-// withPostgres adds a database whose table t is protected by the resource job.
+// withPostgres adds a database with a table t that only holders of the lock "job" may write.
 func (s *shell) withPostgres() *shell {
 	server := testenv.SharedPostgres(s.t)
 	s.db = testdb.New(s.t, server)
@@ -76,7 +76,7 @@ func (s *shell) write(name, text string) {
 	must(s.t, os.WriteFile(filepath.Join(s.dir, name), []byte(text+"\n"), 0o755))
 }
 
-// shellWords quotes words for a command line. The path of an unpacked program can contain a space.
+// shellWords quotes each word for the shell, because a program's path may contain spaces.
 func shellWords(words ...string) string {
 	quoted := make([]string, len(words))
 	for i, word := range words {
@@ -118,7 +118,7 @@ func (s *shell) command(line string) *exec.Cmd {
 	return cmd
 }
 
-// start returns once the command has printed ready.
+// start runs line in the background, and waits until its output contains ready.
 func (s *shell) start(line, ready string) *testenv.Process {
 	s.t.Helper()
 	p := testenv.Start(s.t, s.command("exec "+line))
@@ -138,7 +138,7 @@ func (s *shell) await(p *testenv.Process, text string) {
 
 var continuation = regexp.MustCompile(`\n {9,}(remedy: )?`)
 
-// unwrapped returns the output of p with each text of a rehearsal on one line.
+// unwrapped returns the output of p with wrapped lines joined again.
 func unwrapped(p *testenv.Process) string {
 	return continuation.ReplaceAllStringFunc(p.Output(), func(start string) string {
 		if strings.HasSuffix(start, "remedy: ") {
@@ -148,7 +148,8 @@ func unwrapped(p *testenv.Process) string {
 	})
 }
 
-// wantExit also checks that no password or terminal escape was printed.
+// wantExit waits for p, and checks its exit code and output. The output must contain no password or
+// terminal escape.
 func (s *shell) wantExit(p *testenv.Process, code int, pattern string) {
 	s.t.Helper()
 	_ = p.Wait(s.t, 2*within)
@@ -215,7 +216,8 @@ func TestPasswordsAreNotPrinted(t *testing.T) {
 	s.want("fenced status postgres://u:sesame@h; fenced status postgres://u:sesame@h --json | jq -r .name", 0, `u:\*\*\*@h.*u:\*\*\*@h`)
 }
 
-// Sorting the passwords allocates nothing, so this test compares CPU time.
+// fenced sorts the passwords in the job's URLs to redact them. A slow sort would not show in
+// allocations, so this test compares CPU time.
 func TestStartGrowsLinearlyWithTheJobsURLs(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
@@ -230,7 +232,7 @@ func TestStartGrowsLinearlyWithTheJobsURLs(t *testing.T) {
 	}
 }
 
-// deployments start a kind of Redis, and return the variables that name it.
+// deployments has a function per Redis topology, which starts it and returns its FENCED_* settings.
 var deployments = map[string]func(s *shell) string{
 	"cluster": func(s *shell) string { return "FENCED_REDIS=" + testenv.NewRedisCluster(s.t, 3)[0].Addr() },
 	"cluster seeds": func(s *shell) string {

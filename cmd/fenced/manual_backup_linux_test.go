@@ -9,7 +9,7 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv/testdb"
 )
 
-// newBackup returns a shell, and the manual's backup as cron starts it on 2001-02-03.
+// newBackup returns a shell, and a command that runs the manual's backup cron job for 2001-02-03.
 func newBackup(t *testing.T) (s *shell, job string) {
 	t.Helper()
 	testenv.SkipIfShort(t)
@@ -39,7 +39,7 @@ func TestCrontabsOfTheManualEscapeEachPercentSign(t *testing.T) {
 func TestBackupOfTheManualSurvivesSkippedStarts(t *testing.T) {
 	t.Parallel()
 	s, job := newBackup(t)
-	server := testenv.NewPostgres(t) // a local server, of pg_dump's version
+	server := testenv.NewPostgres(t) // a local server, so that its version matches pg_dump
 	testdb.Migrate(t, server.DirectURL("postgres"))
 	server.Do(t, "postgres", "CREATE TABLE customer AS SELECT 'Ada' AS name")
 	s.env = append(s.env, "FENCED_POSTGRES="+server.DirectURL("postgres"))
@@ -57,21 +57,21 @@ func TestBackupOfTheManualKeepsAGoodFileIfTheDumpEndsHalfway(t *testing.T) {
 		code int
 	}{
 		"pg_dump fails":         {"exit 3", 3},
-		"an inner lock is busy": {"exit 75", 75}, // as from fenced run --no-wait
+		"an inner lock is busy": {"exit 75", 75}, // the exit code of "fenced run --no-wait"
 		"fenced is killed":      {`kill -KILL $(fenced status backup --json | jq -r '.holder | split("/")[1]'); sleep 600`, 137},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			s, job := newBackup(t)
 			s.withPostgres()
-			// A host that dies before its success is recorded leaves such a file.
+			// An earlier run wrote a good backup, but died before it recorded its success.
 			s.want("echo good | gzip >backup/2001-02-03.sql.gz", 0, "^$")
 			s.write("pg_dump", "echo half; "+c.end)
 			s.want(job+"; exit $?", c.code, "")
 			s.want("zcat backup/*.gz", 0, "^good\n$")
 			s.want("fenced runs backup --max-age 26h", 1, "has not succeeded")
 
-			s.redis.Do(t, "DEL", "fenced:{backup}:lock") // as after the TTL
+			s.redis.Do(t, "DEL", "fenced:{backup}:lock") // simulates the lock's expiry
 			s.write("pg_dump", "echo whole")
 			s.want(job, 0, "^$")
 			s.wantBackup("^whole\n$")
@@ -86,7 +86,8 @@ func TestBackupOfTheManualIsNotReplacedByALateHolder(t *testing.T) {
 	s.write("pg_dump", `cd ..; [ "$LATE" ] || exec echo new
 		until [ -e backup/*.part ]; do sleep .05; done
 		{ `+untilGo+`; } >&2; echo old`)
-	late := s.start("env LATE=1 FENCED_TTL=1h "+job, "ready") // notices no loss before its next renewal
+	// With a TTL of an hour, this holder does not renew, and so does not notice losing the lock.
+	late := s.start("env LATE=1 FENCED_TTL=1h "+job, "ready")
 	s.redis.Do(t, "FLUSHALL")
 	s.want(job, 0, "")
 	s.write("go", "")

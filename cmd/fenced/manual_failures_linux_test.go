@@ -8,10 +8,10 @@ import (
 	migrations "github.com/fenced-go/fenced/migrations/mysql"
 )
 
-// plainShell turns off the option with which the tests' shell shows failures that a user's shell hides.
+// plainShell turns off pipefail, which the tests' shell sets but a user's shell does not.
 const plainShell = "set +o pipefail\n"
 
-// commentBlock returns the code block that matches pattern in the comments of a file of the repository.
+// commentBlock returns the indented code block that matches pattern in a Go file's comments.
 func commentBlock(t *testing.T, file, pattern string) string {
 	t.Helper()
 	block := manualText(t, "../"+file, `(//\t.*\n)*//\t.*`+pattern+`.*\n(//\t.*\n)*`)
@@ -59,7 +59,7 @@ func TestPrintedCommandsFailIfTheirFirstStepFails(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			s := &shell{t: t, dir: t.TempDir()}
-			s.env = []string{"PATH=" + s.dir} // only the stand-ins
+			s.env = []string{"PATH=" + s.dir} // finds only the stubs below
 			for _, program := range []string{"psql", "mysql", "goose", "xargs"} {
 				s.write(program, "exit 0")
 			}
@@ -128,7 +128,7 @@ func TestBillingOfShardsGoesOnAfterAStuckTenant(t *testing.T) {
 				SELECT fencedstore.unprotect('invoice')`)
 			s.write("shards", "echo A 0")
 			s.write("bill.sql", example("bill.sql"))
-			// Only north gets a short limit, so that south succeeds on a slow machine too.
+			// Only the tenant north gets a short timeout, so south passes on a slow machine too.
 			flag, _, _ := strings.Cut(c.limit, " ")
 			s.write("bill.sh", strings.Replace(example("bill.sh"), c.limit, flag+` $([ "$1" = north ] && echo 1s || echo 1h)`, 1))
 			s.start(c.blocker, "ready")

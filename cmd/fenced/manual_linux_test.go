@@ -13,8 +13,8 @@ import (
 
 // cronForm is one of the manual's two ways to write a job in a crontab.
 type cronForm struct {
-	job, lock string // the names of the form's first job
-	// crontab and alert are texts that find the form's blocks in the manual.
+	job, lock string // the job name and lock name of the form's first job
+	// crontab and alert are search strings that locate this form's code blocks in the manual.
 	crontab, alert string
 }
 
@@ -33,13 +33,13 @@ func (f cronForm) jobs(t *testing.T, day string) (jobs []string) {
 	return jobs
 }
 
-// byHand returns the first job's command as an operator types it to repeat day.
+// byHand returns the command that an operator would type to rerun the first job for day.
 func (f cronForm) byHand(t *testing.T, day string) string {
 	t.Helper()
 	return withKey(f.jobs(t, day)[0], day)
 }
 
-// withKey puts day in the place of the call of date in command.
+// withKey replaces "$(date ...)" in command with day.
 func withKey(command, day string) string {
 	return regexp.MustCompile(`"\$\(date [^)]*\)"`).ReplaceAllLiteralString(strings.TrimSpace(command), day)
 }
@@ -51,7 +51,7 @@ func (f cronForm) check(t *testing.T) string {
 	return line
 }
 
-// withBilling adds the manual's table, which lock protects, and its script for the first job of each form.
+// withBilling creates the manual's invoice table, protected by lock, and the jobs' SQL scripts.
 func (s *shell) withBilling(lock string) *shell {
 	s.sql(manualBlock(s.t, "CREATE TABLE invoice"))
 	s.sql("create table customer as select 1 id; select fencedstore.protect('invoice', '" + lock + "')")
@@ -71,7 +71,8 @@ func TestFirstSampleOfTheManualRunsAsPrinted(t *testing.T) {
 	t.Parallel()
 	s := newShell(t).withPostgres()
 	s.env = append(s.env, "TMPDIR="+s.dir)
-	_, setUp, _ := strings.Cut(manualBlock(t, "export "), "\n") // only the addresses are ours
+	// Skip the sample's first line, which exports the server addresses.
+	_, setUp, _ := strings.Cut(manualBlock(t, "export "), "\n")
 	run := strings.Replace(manualBlock(t, "fenced run billing"), "date", "date -d 2001-02-03", 1)
 	s.want("set -e\n"+setUp+run+run, 0, `billed\s+\(1 row\)\s+fenced: skipped[^\n]*\n$`)
 }
@@ -101,7 +102,8 @@ func TestTableOfTheManualStopsAJobThatHasChangedItsForm(t *testing.T) {
 	s.wantBilledDays("[[2001-02-03] [2001-02-04]]")
 }
 
-// stopWhileWaiting ends job while it waits for a holder of lock. Then it lets the holder end with code.
+// stopWhileWaiting sends SIGTERM to job while it waits for lock. Then it lets the lock's holder
+// exit with the given code.
 func (s *shell) stopWhileWaiting(job, lock string, code int) {
 	holder := s.start(fmt.Sprintf(`fenced run %s -- sh -c "%s; exit %d"`, lock, untilGo, code), "ready")
 	s.want(job+" & until fenced status "+lock+" --json | jq -e '.waiters > 0'; do sleep .05; done; kill $!; wait $!", 143, "")
@@ -172,8 +174,8 @@ func TestJobsOfTheManualShareALock(t *testing.T) {
 	}
 }
 
-// cronHost runs Debian's cron with a host name and files of its own. Only cron's clock is set, to
-// shortly before the crontab's first minute.
+// cronHost is a script that runs Debian's cron with a private host name and mounts. It fakes cron's
+// clock, so that the first job is due in five seconds.
 const cronHost = `set -e
 hostname $1
 for dir in /run /dev/shm /etc/cron.d /var/spool/cron/crontabs /usr/local/bin /srv; do mount -t tmpfs -o mode=755 none $dir; done
@@ -199,7 +201,8 @@ func TestCrontabOfTheManual(t *testing.T) {
 			s.write("remind.sql", "insert into t values ('reminded');")
 			s.write("empty", "")
 			s.write("host", cronHost)
-			crontab := manualBlock(t, plainForm.crontab) + manualBlock(t, nestedForm.crontab) // only the addresses are ours
+			// Use the manual's crontab, with only the server addresses replaced.
+			crontab := manualBlock(t, plainForm.crontab) + manualBlock(t, nestedForm.crontab)
 			for _, variable := range s.env {
 				if name, _, _ := strings.Cut(variable, "="); strings.HasPrefix(name, "FENCED_") {
 					crontab = regexp.MustCompile("(?m)^"+name+"=.*").ReplaceAllLiteralString(crontab, variable)
@@ -211,7 +214,9 @@ func TestCrontabOfTheManual(t *testing.T) {
 				p := testenv.Start(t, s.command("PATH=$PATH:/usr/sbin exec unshare --mount --uts --pid --fork --kill-child --mount-proc sh host "+host))
 				defer func() { t.Logf("%s: %s", host, p.Output()) }()
 			}
-			runs := 6 + 2 + failures // a run for each host and job, and an inner run for each attempt of a nested job
+			// Two hosts each run three jobs. Nested jobs add two inner runs, and one more after a
+			// failure.
+			runs := 6 + 2 + failures
 			testenv.Eventually(t, within, "both hosts have started all their runs", func() bool {
 				stats, _ := s.redis.Do(t, "INFO", "commandstats").(string)
 				return regexp.MustCompile(fmt.Sprintf(`cmdstat_cluster(\|slots)?:calls=%d,`, runs)).MatchString(stats)

@@ -15,7 +15,7 @@ const (
 	onNewServer  = `export FENCED_POSTGRES=$NEW; `
 )
 
-// move is a database that has billed December, and an empty database on another server.
+// move is a fixture for moving a database from the server old to the server next.
 type move struct {
 	*shell
 	old, next *testenv.Postgres
@@ -44,19 +44,20 @@ func (m *move) awaitCopy() {
 	})
 }
 
-// wantNothingLost checks the keys, the marks, the protection and the trial of the new database.
+// wantNothingLost checks that the new database has the --once keys, the fence marks and the
+// protection of both tables.
 func (m *move) wantNothingLost() {
 	m.t.Helper()
-	m.redis.Do(m.t, "FLUSHALL") // so that only the database knows what is done
+	m.redis.Do(m.t, "FLUSHALL") // only the database may remember the finished job
 	m.want(onNewServer+psql+`-c "select fencedstore.enter('$(cat stale)')"`, 1, "stale")
 	m.want(onNewServer+billDecember+" && fenced run job -- "+psql+"-qAt -f bill.sql -c 'select count(*) from bill'", 0, "(^|\n)1\n$")
 	m.want(onNewServer+psql+"-c 'delete from bill'", 1, "is refused")
 	m.want(onNewServer+psql+"-c 'delete from trial' && fenced migrate up", 0, "DELETE 1.*up to date")
-	// A later migration adds such a row.
+	// This insert, like a later migration, fails unless the move has advanced the ID sequence.
 	m.next.Do(m.t, m.nextDB, "insert into fencedstore.goose_version (version_id, is_applied) values (99, true)")
 }
 
-// postgresManual returns the one match of a pattern's group in docs/postgres-operations.md.
+// postgresManual returns the first group of pattern's only match in docs/postgres-operations.md.
 func postgresManual(t *testing.T, pattern string) string {
 	t.Helper()
 	manual, err := os.ReadFile("../../docs/postgres-operations.md")
@@ -68,7 +69,8 @@ func postgresManual(t *testing.T, pattern string) string {
 	return found[0][1]
 }
 
-// wantQuietSuccess runs commands of which none may print an error. psql goes on after one.
+// wantQuietSuccess runs commands, and checks both the exit code and the output, because psql can
+// print an error and still exit with 0.
 func (m *move) wantQuietSuccess(commands string) {
 	m.t.Helper()
 	out, err := m.command("set -e; " + commands).CombinedOutput()

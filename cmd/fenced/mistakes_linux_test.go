@@ -37,7 +37,8 @@ func TestUnexpandedKeyIsRecognised(t *testing.T) {
 	}
 }
 
-// A service may have the same name, and a key may be meant as it is.
+// A "$" in a lock name or key may be an unexpanded variable, but may also be intended. So fenced
+// warns, and still runs the job.
 func TestWhatMayBeUnexpandedGetsAWarning(t *testing.T) {
 	t.Parallel()
 	s := newShell(t)
@@ -50,7 +51,7 @@ func TestWhatMayBeUnexpandedGetsAWarning(t *testing.T) {
 	s.want(`fenced run 'Job$Inner' -q --once '$AAPL-2026-12-30' -- echo ran`, 0, "^ran\n$")
 }
 
-// Kubernetes passes args to the command as they are.
+// Kubernetes runs no shell, so "$(date +%F)" in args reaches fenced unexpanded.
 func TestCronJobWithoutAShellIsRefused(t *testing.T) {
 	t.Parallel()
 	s := newShell(t)
@@ -69,8 +70,8 @@ func TestCronJobWithoutAShellIsRefused(t *testing.T) {
 	s.want(job, 0, `^run/billing/once/\d{4}-\d\d-\d\d\n$`)
 }
 
-// systemd replaces %Y by the unit's folder, %y by its file, %m by the machine's ID, and %d by the
-// folder of its credentials.
+// In a systemd unit, "date +%Y-%m-%d" does not yield a date: systemd expands %Y and %y to the
+// unit's folder and file, %m to the machine ID, and %d to the credentials folder.
 func TestDateThatSystemdHasReplacedIsRefused(t *testing.T) {
 	t.Parallel()
 	s := newShell(t)
@@ -104,7 +105,8 @@ func TestDatabaseInAVariableThatIsNotReadGetsAWarning(t *testing.T) {
 
 	s.want("FENCED_POSTGRES_URL=x fenced grants app", 0, "^(--|GRANT)")
 
-	// Kubernetes adds these for the Services fenced-postgres and fenced-mysql-rw.
+	// Kubernetes sets these variables for Services named fenced-postgres and fenced-mysql-rw.
+	// fenced must not warn about them.
 	for _, service := range []string{"FENCED_POSTGRES", "FENCED_MYSQL_RW"} {
 		for _, suffix := range []string{"_SERVICE_HOST", "_SERVICE_PORT", "_SERVICE_PORT_SQL", "_PORT", "_PORT_5432_TCP", "_PORT_5432_TCP_ADDR"} {
 			s.env = append(s.env, service+suffix+"=tcp://127.0.0.1:1")
@@ -140,7 +142,8 @@ func TestInvisibleCharacterInANameGetsAWarningAndStays(t *testing.T) {
 	s.want("fenced run 'große Rechnung' -- true", 0, "^$")
 }
 
-// Docker keeps the quotes of an env file.
+// Docker does not strip quotes from the values in an env file, so stray quotes are a likely
+// mistake.
 func TestQuotesInAPrefixOrANameGetAWarningAndStay(t *testing.T) {
 	t.Parallel()
 	s := newShell(t)

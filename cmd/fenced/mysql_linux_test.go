@@ -16,7 +16,8 @@ import (
 	migrations "github.com/fenced-go/fenced/migrations/mysql"
 )
 
-// mysqlJob is a child of fenced run. With an argument, it then keeps a transaction open.
+// mysqlJob is a job for "fenced run" that writes to MySQL. Given an argument, it also leaves a
+// transaction open.
 func mysqlJob() int {
 	if err := writeUnderFence(context.Background()); err != nil {
 		_, _ = fmt.Fprintln(os.Stdout, err)
@@ -43,7 +44,7 @@ func writeUnderFence(ctx context.Context) error {
 		return err
 	}
 	_, _ = fmt.Fprintln(os.Stdout, "ready")
-	<-time.After(within) // fenced ends it sooner
+	<-time.After(within) // blocks until fenced kills the job
 	return nil
 }
 
@@ -111,7 +112,7 @@ func TestMySQLSaysThatSessionsOfOtherAccountsMayBeHidden(t *testing.T) {
 	server := testenv.SharedMySQL(t)
 	withoutProcess := " --mysql '" + server.NewAccount(t, s.db, "ALL ON *") + "'"
 	withProcess := " --mysql '" + server.NewAccount(t, s.db, "ALL ON *", "PROCESS ON *.*") + "'"
-	// The older transaction has its lock under another prefix, so the next holder need not wait for a TTL.
+	// The first job locks under another Redis prefix, so the second job gets the lock at once.
 	s.start("fenced run job --prefix older -- mysql-job hang", "ready")
 	s.start("env FENCED_MYSQL= fenced run job -- "+untilGo, "ready")
 
@@ -190,7 +191,7 @@ func TestMySQLOverTLSAndASocket(t *testing.T) {
 	t.Parallel()
 	s := newShell(t)
 	s.want("for n in cert other; do openssl req -x509 -newkey rsa:2048 -nodes -keyout $n.key -out $n -subj /CN=$n -addext subjectAltName=DNS:localhost; done", 0, "")
-	// The server may run as another user.
+	// The MySQL server may run as another user, who must be able to read this folder.
 	dir, err := os.MkdirTemp("", "fenced-tls") //nolint:usetesting // the parent of t.TempDir is private
 	must(t, err)
 	t.Cleanup(func() { _ = os.RemoveAll(dir) })

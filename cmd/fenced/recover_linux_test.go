@@ -22,7 +22,7 @@ func TestRunRecoversAfterRaise(t *testing.T) {
 	s.want("fenced run job -- echo recovered", 0, "recovered")
 }
 
-// raise holds the table of marks while it rewrites them, which no timeout ends.
+// "fenced raise" locks the marks table while it rewrites all rows, and no timeout limits that.
 func TestRaisePromisesNoLimitForThePause(t *testing.T) {
 	t.Parallel()
 	s := newShell(t).withPostgres()
@@ -50,7 +50,7 @@ func TestForgetEndsWhileMarksComeOfAge(t *testing.T) {
 	t.Parallel()
 	s := newShell(t).withPostgres()
 	s.sql("insert into fencedstore.fence select n, n, sha256(''), now() - interval '1 day' from generate_series(1, 1000) n")
-	// During each of the first 30 batches, another batch comes of age.
+	// This trigger adds 1,000 newly expired marks during each of the first 30 batches.
 	s.sql(`create sequence batches;
 		create function refill() returns trigger language plpgsql as $$ begin
 			if nextval('public.batches') <= 30 then

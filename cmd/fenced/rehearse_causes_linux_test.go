@@ -57,7 +57,8 @@ func TestRehearsalWarnsOfSeveralHostsWithoutATimeout(t *testing.T) {
 	s.want("fenced rehearse -w 1s --postgres '"+address+"&connect_timeout=2'", 0, `^[^\n]*setup: [^\n]*\n[^\n]* info `)
 }
 
-// A restart from an older snapshot has the same effect: the long lock of the probe survives.
+// The canary is the test lock of "fenced rehearse". Deleting only its key simulates a Redis restart
+// from an older snapshot.
 func TestRehearsalPassesNoTTLIfTheCanaryIsLost(t *testing.T) {
 	slowRehearsal(t)
 	s := newShell(t)
@@ -100,7 +101,8 @@ func TestRehearsalDoesNotCallARestartATimeout(t *testing.T) {
 	slowRehearsal(t)
 	s := newShell(t).withPostgres()
 	p := s.start("fenced rehearse", "paused-holder")
-	terminate := strings.Replace(hungSessions, "count(*)", "count(pg_terminate_backend(pid))", 1) // as a fast shutdown does
+	// End the sessions, as a fast shutdown of Postgres does.
+	terminate := strings.Replace(hungSessions, "count(*)", "count(pg_terminate_backend(pid))", 1)
 	testenv.Eventually(t, within, "the hung transaction is ended", func() bool { return s.sql(terminate) == "[[1]]" })
 	s.wantExit(p, 1, "unknown +hung-transaction: [^\n]*57P01")
 }
@@ -111,7 +113,8 @@ func TestRehearsalSaysWhenThePrimaryChanges(t *testing.T) {
 		t.Parallel()
 		s, group := newShell(t), testenv.NewSentinels(t, 1, 1)
 		sentinel := group.Sentinels[0]
-		sentinel.Do(t, "SENTINEL", "SET", testenv.SentinelMaster, "failover-timeout", "60000") // or the failover aborts
+		// Allow enough time, or the sentinel aborts the failover.
+		sentinel.Do(t, "SENTINEL", "SET", testenv.SentinelMaster, "failover-timeout", "60000")
 		p := s.start("fenced rehearse --watch 1h --redis "+sentinel.Addr()+"?master_name="+testenv.SentinelMaster, watching)
 		testenv.Eventually(t, within, "a failover begins", func() bool {
 			_, err := sentinel.TryDo("SENTINEL", "FAILOVER", testenv.SentinelMaster)

@@ -24,7 +24,7 @@ const (
 	watching      = "trigger the failover"
 )
 
-// slowRehearsal marks a test of the suite rehearse.
+// slowRehearsal skips the test unless FENCED_TEST_REHEARSE is set.
 func slowRehearsal(t *testing.T) {
 	t.Helper()
 	if os.Getenv("FENCED_TEST_REHEARSE") == "" {
@@ -62,7 +62,7 @@ func manualText(t *testing.T, page, pattern string) string {
 	return string(found)
 }
 
-// asService switches to a new role and a new Redis user, which have only the manual's rights.
+// asService switches to a new Postgres role and Redis user with only the documented privileges.
 func (s *shell) asService() (role string) {
 	s.t.Helper()
 	role = "app_" + strings.ToLower(rand.Text())
@@ -72,7 +72,7 @@ func (s *shell) asService() (role string) {
 	return role
 }
 
-// monitor returns a function that lists the commands that Redis has run since, also those of scripts.
+// monitor starts MONITOR on Redis. The returned function lists the commands run since then.
 func (s *shell) monitor() (commands func() []string) {
 	s.t.Helper()
 	conn, err := new(net.Dialer).DialContext(s.t.Context(), "tcp", s.redis.DirectAddr())
@@ -105,7 +105,7 @@ func TestRehearsalTouchesOnlyItsOwnNames(t *testing.T) {
 		return fmt.Sprint(keys, s.redis.Do(t, append([]string{"MGET"}, keys...)...),
 			server.Do(t, db, "select xmin, f::text from fencedstore.fence f union all select xmin, f::text from fencedstore.floor f"))
 	}
-	// Redis logs what it refuses: any other key or channel, and any administrative command.
+	// This user may use only the rehearsal's keys and channels. Violations show up in ACL LOG.
 	s.redis.Do(t, "ACL", "SETUSER", "drill", "on", ">sesame", "~fenced:rehearsal-*", "resetchannels", "&fenced:rehearsal-*", "+@all", "-@admin", "-@dangerous")
 	before, commands := state(), s.monitor()
 	const rehearse = "PGAPPNAME=drill fenced rehearse --redis drill:sesame@$FENCED_REDIS"
@@ -217,7 +217,7 @@ func TestRehearsalOnEachDeployment(t *testing.T) {
 			t.Parallel()
 			s := newShell(t).withPostgres()
 			export, end := "export "+env(s)+"; ", nothingIsLeft
-			if name == "quorum" { // one of its servers is down
+			if name == "quorum" { // one Redis node is down, so cleanup cannot finish
 				end = "warning +cleanup: keys that begin with fenced:rehearsal-[^\n]*\n$"
 			}
 			s.want(export+"fenced rehearse", 0, allScenariosPass+end)
@@ -235,7 +235,8 @@ func TestRehearsalWithTheRightsOfAService(t *testing.T) {
 	s.want("fenced rehearse --watch 1s", 0, nothingIsLeft)
 	s.wantNothingLeft()
 
-	s.sql("drop function if exists fencedstore.forget_scratch") // as before schema 9
+	// Simulate a schema older than version 9.
+	s.sql("drop function if exists fencedstore.forget_scratch")
 	p := s.start("fenced rehearse", "DELETE")
 	s.wantExit(p, 0, allScenariosPass+"warning +cleanup: this role may not delete marks; rows left in fencedstore.fence: 1\n +remedy: [^\n]*fenced migrate up")
 	wantNo(t, p, "fenced forget")
@@ -297,7 +298,7 @@ func TestRehearsalFailsIfTheGuardIsBroken(t *testing.T) {
 		"lost-lock"+stale+"counter-behind: a stale write was accepted.*"+nothingIsLeft)
 }
 
-// Faults are injected below Postgres's TLS.
+// The rehearsal injects faults into its connections, which must also work with TLS.
 func TestRehearsalOverTLSToPostgres(t *testing.T) {
 	slowRehearsal(t)
 	s, server := newShell(t), testenv.NewPrimary(t)

@@ -16,14 +16,15 @@ import (
 
 const terminated = 128 + int(syscall.SIGTERM)
 
-// endWatch ends a watch early, and checks it as wantExit does.
+// endWatch sends SIGTERM to a "fenced rehearse --watch", and checks its exit code and output.
 func (s *shell) endWatch(p *testenv.Process, code int, pattern string) {
 	s.t.Helper()
 	must(s.t, syscall.Kill(p.Pid(), syscall.SIGTERM))
 	s.wantExit(p, code, pattern)
 }
 
-// lastEvents returns the last event of each name that a watch with --json has printed.
+// lastEvents parses the output of "fenced rehearse --json", and returns the last event of each
+// name.
 func lastEvents(t *testing.T, p *testenv.Process) map[string]rehearsal.Event {
 	t.Helper()
 	events := map[string]rehearsal.Event{}
@@ -57,7 +58,7 @@ func TestRehearsalWatchesASentinelFailover(t *testing.T) {
 			t.Errorf("%s: got %+v, want the outcome %v", name, events[name], rehearsal.Passed)
 		}
 	}
-	// The sentinels wait for a second.
+	// The outage lasts at least a second, the sentinels' down-after-milliseconds.
 	if ttl := events["ttl"]; ttl.TookMS < 1000 || ttl.EnoughTTLMS < ttl.TookMS*3/2 || !events["outage"].Time.Before(events["recovery"].Time) {
 		t.Errorf("got %+v, want a ttl event with TookMS >= 1000 and EnoughTTLMS >= 1.5 * TookMS, and the outage before the recovery", events)
 	}
@@ -133,7 +134,8 @@ func TestRehearsalWatchesEveryShardAndNode(t *testing.T) {
 	})
 }
 
-// promotion is a watch of a primary and its standby, which the address names both.
+// promotion is a Postgres primary, its standby, and a running "fenced rehearse --watch" whose URL
+// lists both servers.
 type promotion struct {
 	*shell
 	primary *testenv.Postgres
@@ -162,7 +164,8 @@ func (p *promotion) failOver(stop func(*testenv.Postgres, testing.TB), code int,
 	p.await(p.watch, "outage: Postgres")
 	p.standby.Promote(p.t)
 	p.await(p.watch, "recovery: Postgres")
-	awaitClaims(p.t, p.standby.Postgres, 3) // which overwrite every mark of the jobs
+	// Let the jobs overwrite all their marks on the new primary.
+	awaitClaims(p.t, p.standby.Postgres, 3)
 	p.endWatch(p.watch, code, pattern+".*"+nothingIsLeft)
 	if marks := p.standby.Do(p.t, "", "table fencedstore.fence"); len(marks) > 0 {
 		p.t.Errorf("marks are left: %s", marks)
@@ -185,14 +188,15 @@ func TestRehearsalPassesWithASynchronousStandby(t *testing.T) {
 	p.failOver((*testenv.Postgres).Kill, terminated, "recovery: jobs.*passed +jobs: .*passed +lock: .*passed +claims: ")
 }
 
-// Each new connection then waits for the first host of the address.
+// The frozen primary is the URL's first host, so each new connection must first time out on it.
 func TestRehearsalOutlastsASilentPrimary(t *testing.T) {
 	slowRehearsal(t)
 	p := newPromotion(t, "standby")
 	p.failOver((*testenv.Postgres).Pause, terminated, "passed +jobs: .*passed +lock: .*passed +claims: ")
 }
 
-// The end of a watch closes the connections that are in use. A new one first waits for the silent host.
+// The test kills all connections to the new primary. A reconnect first waits for the frozen old
+// primary, which must not prevent the final report.
 func TestRehearsalGivesItsVerdictWithoutAConnectionToTheNewPrimary(t *testing.T) {
 	slowRehearsal(t)
 	p := newPromotion(t, "standby")
@@ -211,7 +215,7 @@ func TestRehearsalWarnsOfAnAsynchronousStandby(t *testing.T) {
 	p.endWatch(p.watch, terminated, "warning +claims: no claim was lost this time[^\n]*\n +remedy: [^\n]*synchronous_standby_names")
 }
 
-// awaitClaims waits for n more claims. All but the last have then been confirmed to the jobs.
+// awaitClaims waits for n more claims. The jobs have then received the replies to all but the last.
 func awaitClaims(t *testing.T, server *testenv.Postgres, n int) {
 	t.Helper()
 	newest := func() string { return server.Do(t, "", "select max(fence_id) from fencedstore.fence")[0][0] }
@@ -242,7 +246,8 @@ func TestRehearsalAllowsForRaisedMarks(t *testing.T) {
 	s.want("fenced rehearse", 0, allScenariosPass+nothingIsLeft)
 }
 
-// Only the probe's key is broken, so the canary is held again before the outage ends.
+// The rehearsal's test lock, the canary, is lost and reacquired during an outage. It must not be
+// reported as having survived. Corrupting the health probe's key fakes the outage.
 func TestRehearsalDoesNotCallANewLockASurvivor(t *testing.T) {
 	slowRehearsal(t)
 	s := newShell(t)
@@ -257,7 +262,8 @@ func TestRehearsalDoesNotCallANewLockASurvivor(t *testing.T) {
 	s.await(p, "held again")
 	s.redis.Do(t, "DEL", probe)
 	s.await(p, "recovery: Redis")
-	s.redis.Do(t, "DEL", canary) // the canary has handled the recovery when it reports this loss
+	// Lose the canary again. Once that is reported, any "lock-survived" has been printed too.
+	s.redis.Do(t, "DEL", canary)
 	testenv.Eventually(t, within, "the canary is lost again", func() bool { return strings.Count(p.Output(), "lock-lost") >= 2 })
 	wantNo(t, p, "lock-survived")
 }

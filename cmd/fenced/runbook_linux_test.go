@@ -8,7 +8,7 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// nightly is a crontab's command on the day of the runbook's samples.
+// nightly is the cron job for the date that the runbook's examples use.
 const nightly = "fenced run billing --once 2026-03-09 -- ./bill 2026-03-09"
 
 func runbookBlock(t *testing.T, text string) string {
@@ -70,5 +70,5 @@ func TestRunbookRepeatsAJobThatARestoreOfPostgresHasUndone(t *testing.T) {
 	s.want(nightly, 0, "^fenced: skipped")
 }
 
-// withYes answers the question of the fenced command in line.
+// withYes makes each fenced command in line run with --yes.
 func withYes(line string) string { return `fenced() { command fenced "$@" --yes; }; ` + line }

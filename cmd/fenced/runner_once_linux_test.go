@@ -51,7 +51,7 @@ func TestSuccessIsRecordedAfterAnOutage(t *testing.T) {
 	s.redis.Proxy.Refuse()
 	s.want("touch go", 0, "")
 	s.await(p, "done")
-	s.want("sleep 4", 0, "") // longer than one attempt
+	s.want("sleep 4", 0, "") // outlasts fenced's first attempt to record the success
 	s.redis.Proxy.Heal()
 	s.wantExit(p, 0, "")
 	s.want("fenced run job -q --once day -- false", 0, "^$")
@@ -98,7 +98,7 @@ func TestReleasedFenceIsRefused(t *testing.T) {
 	s.want(psql+`-c "select fencedstore.enter('$(cat fence)')"`, 1, "is stale")
 }
 
-// The rights are those that docs/redis.md gives a program that locks.
+// Recording runs must work with the Redis ACL that docs/redis.md recommends for locking.
 func TestRecordsNeedNoFurtherRights(t *testing.T) {
 	t.Parallel()
 	s := newShell(t)

@@ -18,7 +18,7 @@ func TestPsqlIsFenced(t *testing.T) {
 	s.want(`PGOPTIONS='-c work_mem=7MB' fenced run job -- fenced run $'ü \\\n\t-c x=\'' -- `+psql+insert+" -c 'truncate u' -c 'show work_mem'", 0, "INSERT 0 1\nTRUNCATE.*7MB")
 	s.want("fenced run other -- "+psql+insert, 1, "ERROR")
 	s.want("fenced run job --no-pgoptions -- "+psql+insert, 1, "ERROR")
-	// Redis still has the lock, and psql exits with 0.
+	// raise() makes the job's fence stale. fenced must report that, although psql exits with 0.
 	s.want("fenced run job -- "+psql+"-c 'select fencedstore.raise()' "+insert+" -c 'select'", 76, "ERROR.*\nfenced: .*is stale")
 	if got := s.sql("table t"); got != "[[v]]" {
 		t.Errorf("got the rows %s, want [[v]]", got)
@@ -41,8 +41,8 @@ func TestSuccessorEvictsAStoppedPsql(t *testing.T) {
 	}
 }
 
-// The script knows nothing of fences, and waits between its read and its write. Its supervisor is
-// stopped too, as on a frozen machine: otherwise it would end the job in time.
+// The first run is paused between its read and its write, while a second run bills. The test also
+// stops fenced's supervisor process, which would otherwise kill the first job in time.
 func TestScriptOfAPausedRunCannotBillTwice(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()

@@ -86,13 +86,13 @@ func TestScriptOfTheManualBillsOnce(t *testing.T) {
 	}
 }
 
-// manualScriptWith returns the manual's bill.sql with other work.
+// manualScriptWith returns the manual's bill.sql with its INSERT replaced by work.
 func manualScriptWith(t *testing.T, work string) string {
 	t.Helper()
 	return regexp.MustCompile("INSERT INTO invoice.*").ReplaceAllLiteralString(manualBlock(t, "fencedstore.once("), work)
 }
 
-// withRole makes all clients use a role that may call only functions, which are separated by spaces.
+// withRole makes all clients use a role that may call only the given space-separated functions.
 func (s *shell) withRole(functions string) {
 	role := s.db + "_job"
 	s.sql("create role " + role + "; grant usage on schema fencedstore to " + role)
@@ -141,7 +141,7 @@ func TestFailedClaimKeepsTheStatusOfTheJob(t *testing.T) {
 			s.sql("alter table fencedstore.fence add check (false) not valid")
 		}, 3},
 		"Redis's reply is lost": {func(s *shell, _ *testenv.Proxy, p *testenv.Process) {
-			s.want("fenced run other -- false", 1, "") // loads the scripts
+			s.want("fenced run other -- false", 1, "") // makes Redis cache the Lua scripts
 			s.redis.Proxy.CutRepliesAt("{job}")
 			s.write("go", "")
 			s.await(p, warning)
@@ -188,7 +188,7 @@ func TestSuccessInPostgresWaitsForRedisBeyondTheLease(t *testing.T) {
 	s.redis.Proxy.Refuse()
 	s.write("go", "")
 	s.await(p, "done")
-	s.want("sleep 8", 0, "") // longer than the lease and one attempt
+	s.want("sleep 8", 0, "") // outlasts the TTL plus one attempt to record the success
 	s.redis.Proxy.Heal()
 	s.wantExit(p, 0, "")
 	s.want("fenced runs --max-age 1h", 0, "succeeded[^\n]* 0\n$")
@@ -239,7 +239,7 @@ func TestEndIsRecordedAfterAnOutage(t *testing.T) {
 	s.redis.Proxy.Refuse()
 	s.write("go", "")
 	s.await(p, "done")
-	s.want("sleep 7", 0, "") // longer than one attempt to record and one to release
+	s.want("sleep 7", 0, "") // outlasts the first attempts to record the run and release the lock
 	s.redis.Proxy.Heal()
 	s.wantExit(p, 0, "^ready\ndone\n$")
 	s.want("fenced status job", 0, "state +free.*exit +0\n$")

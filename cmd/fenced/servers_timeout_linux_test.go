@@ -10,14 +10,15 @@ import (
 	migrations "github.com/fenced-go/fenced/migrations/mysql"
 )
 
-// behindPausedPooler leads the shell to its database through a PgBouncer that holds all queries back.
+// behindPausedPooler connects the shell to its database through a paused PgBouncer.
 func (s *shell) behindPausedPooler() (resume func()) {
 	s.t.Helper()
 	url := testenv.SharedPostgres(s.t).DirectURL(s.db)
 	user := testenv.SharedPostgres(s.t).Do(s.t, "", "select current_user")[0][0]
 	pooler := testenv.NewPgBouncer(s.t, url, "admin_users = "+user)
 	s.env = append(s.env, "FENCED_POSTGRES="+pooler.URL(s.t, url))
-	s.want("fenced status job", 0, "free") // PgBouncer accepts logins by itself once it has seen the server
+	// After a first connection, PgBouncer accepts logins even while paused.
+	s.want("fenced status job", 0, "free")
 	console := testenv.SharedPostgres(s.t).DirectURL("pgbouncer")
 	pooler.Do(s.t, console, "PAUSE")
 	return func() { pooler.Do(s.t, console, "RESUME") }
@@ -91,7 +92,7 @@ func TestReadsEndIfTheDatabaseFallsSilent(t *testing.T) {
 	}
 }
 
-// proxyDatabase returns a new proxy for the shell's database, and the flag that leads through it.
+// proxyDatabase starts a proxy for the shell's database. flag makes fenced connect through it.
 func (s *shell) proxyDatabase(isMySQL bool) (flag string, _ *testenv.Proxy) {
 	s.t.Helper()
 	if isMySQL {

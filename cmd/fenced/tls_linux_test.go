@@ -62,7 +62,7 @@ func TestByteOrderMarkHidesNoCertificate(t *testing.T) {
 	}
 }
 
-// The job renews the certificates and their CA, and ends fenced's connections.
+// The job replaces the certificates and their CA, and then forces fenced to reconnect.
 func TestCertificatesMayChangeDuringAJob(t *testing.T) {
 	t.Parallel()
 	s := newShell(t)
@@ -92,7 +92,7 @@ func TestCertificatesMayChangeDuringAJob(t *testing.T) {
 	}
 }
 
-// Without a root certificate of its own, verify-ca trusts every public CA, so the name must match.
+// Without sslrootcert, verify-ca trusts every public CA, so fenced must also check the host name.
 func TestVerifyCARefusesTheCertificateOfAnotherHost(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()

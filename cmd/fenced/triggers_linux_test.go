@@ -11,7 +11,8 @@ import (
 	migrations "github.com/fenced-go/fenced/migrations/mysql"
 )
 
-// withMySQLClient adds the program mysql, which connects to the shell's database whichever it is given.
+// withMySQLClient adds a "mysql" command that ignores its arguments and connects to the shell's
+// database.
 func (s *shell) withMySQLClient(server *testenv.MySQL) *shell {
 	s.write("mysql", "#!/bin/sh\nexec "+shellWords(server.Client(s.t, "mysql")...)+" --unbuffered --skip-column-names "+s.db)
 	return s

@@ -28,7 +28,8 @@ func (s *shell) onTerminal(columns int, line string) string {
 func TestCheckHasTheSameWordsOnATerminalAndInAPipe(t *testing.T) {
 	t.Parallel()
 	s := newShell(t).withPostgres()
-	s.sql("drop table t; grant execute on function fencedstore.raise to public") // both remedies have SQL
+	// Cause two findings whose remedies contain SQL, which must not be wrapped.
+	s.sql("drop table t; grant execute on function fencedstore.raise to public")
 	piped := s.inPipe("fenced check")
 	const asText = `jq -r '(.findings[] | "\((.severity + "   ")[:8]) \(.name) (\(.server // "Redis")): \(.text)",
 		(.remedy // empty | "         remedy: \(.)")), "findings: \(.findings | length)"'`
@@ -63,7 +64,8 @@ func TestRehearseHasTheSameWordsOnATerminalAndInAPipe(t *testing.T) {
 	timeOrName := regexp.MustCompile(`(?m)^\d\d:\S+|rehearsal-\w+`)
 	words := func(out string) []string { return strings.Fields(timeOrName.ReplaceAllString(out, "")) }
 	for _, flags := range []string{"", " --watch 1s"} {
-		line := "fenced rehearse --redis nobody:sesame@$FENCED_REDIS" + flags // the text of a refused login has no durations
+		// Use a bad login, whose output has no durations that differ between runs.
+		line := "fenced rehearse --redis nobody:sesame@$FENCED_REDIS" + flags
 		piped := s.inPipe(line)
 		wantWidth(t, line, piped, 100)
 		if !regexp.MustCompile(`(?m)^.{81}`).MatchString(piped) {

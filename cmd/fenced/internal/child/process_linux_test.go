@@ -2,7 +2,7 @@ package child
 
 import "testing"
 
-// A process chooses its own name, which must not pass for other fields.
+// A process name in /proc/PID/stat may contain spaces and ")", which must not confuse the parser.
 func FuzzParseStat(f *testing.F) {
 	f.Add("sleep")
 	f.Add("a) S 1 1 1 (\n")
