@@ -58,7 +58,8 @@ func TestWrappedClientAndServerAgreeWithBareOnes(t *testing.T) {
 		handle := func(ctx context.Context) error {
 			own := metadata.MD{"own": metadata.ValueFromIncomingContext(ctx, "own")}
 			if result == nil {
-				_ = grpc.SetHeader(ctx, own) // with an error, a header would prevent the retries
+				// gRPC does not retry a call once headers are sent, so send them only on success.
+				_ = grpc.SetHeader(ctx, own)
 			}
 			_ = grpc.SetTrailer(ctx, own)
 			return result

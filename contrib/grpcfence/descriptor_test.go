@@ -23,7 +23,8 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/memstore"
 )
 
-// compileIn gives the test the registry of a program that has compiled one file.
+// compileIn replaces the global protobuf registry, as if the program had compiled in the file that
+// text describes.
 func compileIn(t *testing.T, text string) {
 	t.Helper()
 	original := protoregistry.GlobalFiles
@@ -38,7 +39,7 @@ func compileIn(t *testing.T, text string) {
 	}
 }
 
-// reflectClaimService starts a server, and returns the files that its reflection has for claims.
+// reflectClaimService starts a server, and fetches the claim service's descriptors by reflection.
 func reflectClaimService(t *testing.T) *protoregistry.Files {
 	t.Helper()
 	server := grpc.NewServer(grpc.WaitForHandlers(true))

@@ -49,13 +49,13 @@ func payload(key string, value []byte) *pb.Payload {
 	return &pb.Payload{Body: body}
 }
 
-// replica is one server over a store, and its client. Claims and writes go over gRPC.
+// replica is a gRPC server backed by a store, plus a client that sends it claims and writes.
 type replica struct {
 	ledger
 	*grpcfence.Claimer
 	conn   *grpc.ClientConn
 	client pb.TestServiceClient
-	// lost runs in place of the next unary reply.
+	// If lost is set, the server calls it after the next unary handler, and drops that reply.
 	lost atomic.Pointer[func()]
 }
 
@@ -153,7 +153,7 @@ func TestConformance(t *testing.T) {
 			p.lost.Store(&meanwhile)
 			return p
 		},
-		// A caller can be sure that nothing was applied only if the service is down.
+		// Simulate a read-only store with an unreachable service: only then is a failure certain.
 		ReadOnly: func(tb testing.TB, s fencedstore.Store) (fencedstore.Store, func()) {
 			tb.Helper()
 			return newReplica(tb, s, unreachable), func() {}
@@ -214,7 +214,7 @@ func TestBadFencesDoNotReachTheHandler(t *testing.T) {
 		if status.Code(streamErr) != codes.InvalidArgument || status.Code(unaryErr) != codes.InvalidArgument {
 			t.Errorf("%.20q: got %v and %v, want code InvalidArgument from the stream and the unary call", values, streamErr, unaryErr)
 		}
-		// The context's fence replaces them, and the handler's own error passes.
+		// A fence in the context replaces the bad metadata, so the call reaches the handler.
 		_, err = p.client.UnaryCall(fencedstore.NewContext(ctx, fence(1)), &pb.SimpleRequest{})
 		if status.Code(err) != codes.OutOfRange || errors.Is(err, fencedstore.ErrUnknownOutcome) {
 			t.Errorf("got %v, want code OutOfRange and no ErrUnknownOutcome", err)

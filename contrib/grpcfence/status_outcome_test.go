@@ -22,13 +22,13 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/remote"
 )
 
-// retryPolicy tries a call three times if it ends with one of the quoted codes.
+// retryPolicy allows three attempts per call. codes lists the retryable status codes, in JSON.
 func retryPolicy(codes string) grpc.DialOption {
 	return grpc.WithDefaultServiceConfig(`{"methodConfig": [{"name": [{}], "retryPolicy": {"maxAttempts": 3,
 		"initialBackoff": "0.001s", "maxBackoff": "0.001s", "backoffMultiplier": 1, "retryableStatusCodes": [` + codes + `]}}]}`)
 }
 
-// retryUnavailable is a retry interceptor, which knows nothing of pushback.
+// retryUnavailable is an interceptor that retries once, ignoring the server's retry pushback.
 var retryUnavailable = grpc.WithChainUnaryInterceptor(
 	func(ctx context.Context, method string, req, reply any, conn *grpc.ClientConn, next grpc.UnaryInvoker, opts ...grpc.CallOption) error {
 		if err := next(ctx, method, req, reply, conn, opts...); status.Code(err) != codes.Unavailable {
@@ -39,7 +39,7 @@ var retryUnavailable = grpc.WithChainUnaryInterceptor(
 
 var unreachable = grpc.WithContextDialer(func(context.Context, string) (net.Conn, error) { return nil, errors.New("refused") })
 
-// service runs handle for a unary call and for a stream, and counts the runs.
+// service is a test gRPC service that calls handle for every RPC, and counts the calls.
 type service struct {
 	pb.UnimplementedTestServiceServer
 	handle func(context.Context) error
@@ -91,7 +91,7 @@ func callUnary(ctx context.Context, conn *grpc.ClientConn) error {
 	return err
 }
 
-// callStream returns io.EOF for a stream that ends well.
+// callStream makes a streaming call, and returns its final error: io.EOF on success.
 func callStream(ctx context.Context, conn *grpc.ClientConn) error {
 	stream, err := pb.NewTestServiceClient(conn).StreamingOutputCall(ctx, &pb.StreamingOutputCallRequest{})
 	if err != nil {
@@ -113,7 +113,8 @@ func returning(err error) func(context.Context) error {
 	return func(context.Context) error { return err }
 }
 
-// failingOnce returns first, and afterwards later.
+// failingOnce returns a handler that fails with the error first once, and then always returns
+// later.
 func failingOnce(first, later error) func(context.Context) error {
 	var failed atomic.Bool
 	return func(context.Context) error {
@@ -149,7 +150,8 @@ func TestStatusOfABackendPassesUnchanged(t *testing.T) {
 		unknown bool
 	}{
 		{codes.ResourceExhausted, grpcfence.ServerOptions(nil), false},
-		{codes.ResourceExhausted, nil, true}, // it may stand for an oversized response
+		// From an unwrapped backend, this code may mean that a successful response was too large.
+		{codes.ResourceExhausted, nil, true},
 		{codes.Internal, grpcfence.ServerOptions(nil), true},
 		{codes.Unavailable, grpcfence.ServerOptions(nil), true},
 		{codes.NotFound, grpcfence.ServerOptions(nil), false},
@@ -170,7 +172,8 @@ func TestStatusOfABackendPassesUnchanged(t *testing.T) {
 
 func TestOversizedResponseIsAnUnknownOutcome(t *testing.T) {
 	t.Parallel()
-	for _, limit := range []int{1 << 10, 1 << 20} { // of the server, and then of the client
+	// The response exceeds the server's size limit in round 1, and the client's in round 2.
+	for _, limit := range []int{1 << 10, 1 << 20} {
 		s := startService(t, append(grpcfence.ServerOptions(nil), grpc.MaxSendMsgSize(limit)), returning(nil))
 		_, err := pb.NewTestServiceClient(dial(t, s.addr)).UnaryCall(fenced(t), &pb.SimpleRequest{ResponseSize: 1 << 12}, grpc.MaxCallRecvMsgSize(1<<11))
 		if !errors.Is(err, fencedstore.ErrUnknownOutcome) || status.Code(err) != codes.ResourceExhausted {

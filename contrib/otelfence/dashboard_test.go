@@ -39,8 +39,8 @@ func rateQueries(t *testing.T) (queries []dashboardQuery) {
 	return queries
 }
 
-// A rate needs two samples. Grafana's $__rate_interval spans at least four times the query's own
-// interval, which defaults to 15 s. A panel's interval is not multiplied.
+// rate() needs two samples. Grafana's $__rate_interval covers four times the query's interval, so
+// that interval must be 1m, not the default 15s. Setting it on the panel is not enough.
 func TestDashboardsRatesAllowOneScrapeAMinute(t *testing.T) {
 	for _, query := range rateQueries(t) {
 		if query.Interval != "1m" {
@@ -49,7 +49,7 @@ func TestDashboardsRatesAllowOneScrapeAMinute(t *testing.T) {
 	}
 }
 
-// A histogram has no series before its first event, so its first sample is not zero.
+// A histogram's series appears only with its first event, so rate() alone would miss that event.
 func TestDashboardCountsTheFirstSampleOfASeries(t *testing.T) {
 	var tests []object
 	for _, target := range rateQueries(t) {
@@ -114,7 +114,7 @@ func runQueryTests(t *testing.T, tests ...object) {
 	if _, err := exec.LookPath("promtool"); err != nil {
 		testenv.Missing(t, "promtool", err.Error())
 	}
-	text, err := json.Marshal(object{"tests": tests}) // JSON is YAML
+	text, err := json.Marshal(object{"tests": tests}) // promtool reads YAML, which includes JSON
 	if err != nil || len(tests) == 0 {
 		t.Fatalf("got %d tests, %v; want at least 1 and no error", len(tests), err)
 	}

@@ -10,7 +10,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
-// silentStore calls itself, and never answers a claim.
+// silentStore is a store that never replies. Its Claim calls the func, and blocks until ctx ends.
 type silentStore func()
 
 func (s silentStore) Claim(ctx context.Context, f fencedstore.Fence) error {
@@ -28,7 +28,8 @@ func (s *service) doWithin(t *testing.T, limit time.Duration, stores ...fencedst
 
 func TestCallersDeadlineAndCancellationAreNoErrors(t *testing.T) {
 	s := newService(t)
-	for range 6 { // more than a second in all, with successes in between
+	// The timeouts add up to over a second, but the successes show that no server is frozen.
+	for range 6 {
 		wantErr(t, s.doWithin(t, time.Minute), nil)
 		wantErr(t, s.doWithin(t, 200*time.Millisecond, silentStore(func() {})), context.DeadlineExceeded)
 	}
@@ -66,7 +67,7 @@ func TestWaiterThatTimesOutInAnOutageIsAnError(t *testing.T) {
 	s := newService(t)
 	hooks := s.telemetry.Hooks(nil)
 	ctx, down := hooks.Acquiring(t.Context(), "r"), &fencedlock.UnavailableError{Err: errors.ErrUnsupported}
-	hooks.RequestFailed(t.Context(), "r", down) // of the waiter in front
+	hooks.RequestFailed(t.Context(), "r", down) // another waiter's request fails
 	hooks.Interrupted(ctx, "r", 0)
 	hooks.AcquireFailed(ctx, "r", errors.Join(context.DeadlineExceeded, down))
 	s.wantMetrics(t, "lock.acquire_errors{} 1", "lock.request_failures{} 1")

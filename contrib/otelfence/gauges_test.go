@@ -44,11 +44,12 @@ func TestOutageIsCountedWhileDoWaits(t *testing.T) {
 	s.wantMetrics(t, "last_event.time{fenced.event=answered} "+positive)
 }
 
-// A hold that never ends would fire an alert for ever.
+// If the Lost hook runs before Acquired, the lock must not count as held forever.
 func TestLossBeforeTheAcquiredHookLeavesNoHold(t *testing.T) {
 	s := newService(t)
 	hooks, f := s.telemetry.Hooks(nil), fencedstore.Fence{Resource: "r", ID: 1, Holder: "h"}
-	for _, ctx := range []context.Context{hooks.Acquiring(t.Context(), "r"), t.Context()} { // the second as if Acquiring were replaced
+	// The second context simulates a user who has replaced the Acquiring hook.
+	for _, ctx := range []context.Context{hooks.Acquiring(t.Context(), "r"), t.Context()} {
 		hooks.Lost(ctx, &fencedlock.LostError{Fence: f, Reason: fencedlock.Expired})
 		hooks.Acquired(ctx, f, fencedlock.Acquisition{})
 	}

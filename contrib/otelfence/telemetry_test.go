@@ -26,7 +26,7 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// The tests are not parallel: each Telemetry sees all stores.
+// These tests are not parallel, because each Telemetry counts the events of all stores.
 
 func wantErr(t *testing.T, got, want error) {
 	t.Helper()
@@ -158,7 +158,8 @@ func TestFaultsAreCounted(t *testing.T) {
 	fencedstore.ReportEviction(ctx, ahead, 1)
 	s.wantMetrics(t, "lock.acquire_errors{} 1", `lock.renewal_failures{} [1-9]\d*`, "store.evictions{} 2",
 		"lock.wait.duration{error.type=unavailable,fenced.outcome=error} 1")
-	for _, event := range []string{"healed_fences", "evictions", "unknown_outcomes", "acquire_errors"} { // also after Close
+	// These gauges are still exported after Close.
+	for _, event := range []string{"healed_fences", "evictions", "unknown_outcomes", "acquire_errors"} {
 		s.wantMetrics(t, "last_event.time{fenced.event="+event+"} "+positive)
 	}
 	for _, m := range s.instruments(t) {
