@@ -9,7 +9,7 @@ import (
 	migrations "github.com/fenced-go/fenced/migrations/mysql"
 )
 
-// Azure's servers have this setting. On MySQL it changes the collation of information_schema.
+// Azure sets lower_case_table_names=1, which on MySQL changes information_schema's collation.
 func TestStoreWorksWhereTableNamesAreInLowerCase(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()

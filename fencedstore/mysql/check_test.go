@@ -91,14 +91,14 @@ func TestCheckNamesUnsafeSettings(t *testing.T) {
 	if strings.Count(s.log.String(), "advice=") != 3 {
 		t.Errorf("got the log %q, want three findings", s.log)
 	}
-	// Such a server still works.
+	// Despite the findings, writes, claims and Raise still work.
 	check(t, errors.Join(pay(s.hold("r", 1), s.db, 1), s.takeOver("r", 1), s.takeOver("r", 2), errorOf(s.store.Raise(t.Context(), 3))))
 
 	s.admin("ALTER TABLE fenced_marks ENGINE=MyISAM")
 	wantAdvice(t, s.store.Check(t.Context()), mysql.ErrUnsafe, "ALTER TABLE fenced_marks ENGINE=InnoDB")
 }
 
-// A service may refuse to start on any finding.
+// Applications may refuse to start on any finding, so the defaults must cause none.
 func TestDefaultServerAndOptionsHaveNoFindings(t *testing.T) {
 	t.Parallel()
 	if findings := must(newService(t).store.CheckDurability(t.Context()))(t); len(findings) > 0 {
@@ -106,13 +106,13 @@ func TestDefaultServerAndOptionsHaveNoFindings(t *testing.T) {
 	}
 }
 
-// Aurora's readers have this setting, and read_only off.
+// Aurora's read replicas set innodb_read_only, but not read_only.
 func TestServerWithReadOnlyInnoDBIsRefused(t *testing.T) {
 	t.Parallel()
 	s := newServiceOn(t, testenv.NewMySQL(t))
 	ctx := s.hold("r", 1)
 	s.server.Restart(t, "--innodb-read-only")
-	defer s.server.Restart(t, "--innodb-read-only=0") // for the clean-up
+	defer s.server.Restart(t, "--innodb-read-only=0") // the test's cleanup needs to write
 	for what, err := range map[string]error{
 		"a read": exec(ctx, s.db, "SELECT 1"), "a write": pay(ctx, s.db, 1), "check": s.store.Check(ctx),
 		"a claim": s.takeOver("r", 2), "a repeated claim": s.takeOver("r", 1),
@@ -131,7 +131,7 @@ func TestCheckWarnsOfAHandleThatIsNotWrapped(t *testing.T) {
 	}
 }
 
-// driverHider is a connector that has a driver of its own, as a tracer does.
+// driverHider is a connector whose Driver method hides the wrapped driver, as a tracer's does.
 type driverHider struct{ driver.Connector }
 
 func (driverHider) Driver() driver.Driver { return mysqldriver.MySQLDriver{} }
@@ -154,7 +154,7 @@ func TestReadOnlyServerIsRefusedUntilThePoolFindsThePrimary(t *testing.T) {
 	t.Parallel()
 	former := newServiceOn(t, testenv.NewMySQL(t))
 	ctx := former.hold("r", 1)
-	former.admin("SET GLOBAL read_only = 1") // the test's account may write all the same
+	former.admin("SET GLOBAL read_only = 1") // does not stop the test's privileged account
 	for what, err := range map[string]error{
 		"a write": pay(ctx, former.db, 1), "a claim": former.takeOver("r", 2), "a repeated claim": former.takeOver("r", 1), "check": former.store.Check(ctx),
 	} {
@@ -212,7 +212,8 @@ func TestCheckDurabilityFindsAReplica(t *testing.T) {
 	})
 }
 
-// clusterNode answers the query that names a variable with rows of its own.
+// clusterNode fakes server variables: it replaces any query that mentions variable with the query
+// in rows.
 type clusterNode struct {
 	driver.Connector
 	variable, rows string
@@ -278,7 +279,7 @@ func TestCheckRefusesTiDB(t *testing.T) {
 		wantAdvice(t, checkAs(version, comment), mysql.ErrUnsafe, "TiDB")
 	}
 
-	// Check must not advise a migration that cannot help.
+	// Even with a table missing, Check must report TiDB instead of advising a migration.
 	s.admin("DROP TABLE fenced_marks")
 	wantAdvice(t, checkAs("8.0.11-TiDB-v8.5.0", ""), mysql.ErrUnsafe, "TiDB")
 }

@@ -10,7 +10,8 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// KILL QUERY ends a commit's wait for a semi-synchronous replica, and the server answers OK.
+// A claim that times out is cancelled with KILL QUERY. If its commit was waiting for a
+// semi-synchronous replica, the server replies OK, although no replica has the claim.
 func TestWithdrawnClaimThatNoReplicaHasIsUnknown(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)

@@ -15,7 +15,7 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// serviceGrants are those that the manual lists.
+// serviceGrants are the privileges that the manual lists for an application's account.
 var serviceGrants = []string{"SELECT, INSERT, UPDATE ON fenced_marks", "SELECT, UPDATE ON fenced_state", "ALL ON account"}
 
 func (s *service) asAccount(opts mysql.Options, grants ...string) *service {
@@ -23,7 +23,8 @@ func (s *service) asAccount(opts mysql.Options, grants ...string) *service {
 	return s.open(s.server.NewAccount(s.tb, s.name, slices.Concat(serviceGrants, grants)...), nil, &opts)
 }
 
-// paused begins a transaction, writes in it, and returns it with the ID of its connection.
+// paused simulates a stalled holder: it writes in a transaction, and leaves the transaction open.
+// pid is the connection's ID.
 func (s *service) paused(ctx context.Context, account int) (tx *sql.Tx, pid int64) {
 	s.tb.Helper()
 	tx = s.begin(ctx, sql.LevelDefault)
@@ -36,7 +37,8 @@ func TestSuccessorEvictsAPausedHolderAndNobodyElse(t *testing.T) {
 	var evictions []mysql.Eviction
 	s := newService(t).asAccount(mysql.Options{Hooks: &mysql.Hooks{Evicted: func(_ context.Context, e mysql.Eviction) { evictions = append(evictions, e) }}})
 	old := s.hold("r", 1)
-	// A claim ends sessions by rising ID, and stops when it is through. So this one connects first.
+	// This idle session must not be evicted. Eviction starts at the lowest connection ID, so
+	// connect it first.
 	finished := must(s.db.Conn(t.Context()))(t)
 	defer func() { _ = finished.Close() }()
 	check(t, exec(old, finished, "SELECT 1"))
@@ -154,7 +156,8 @@ func TestClaimWithoutADeadlineGivesUpOnASilentServer(t *testing.T) {
 	proxy.Cut()
 	select {
 	case err := <-done:
-		if !errors.Is(err, mysql.ErrBusy) { // on a slow machine, the cut comes too late
+		// On a slow machine, the claim may time out with ErrBusy before the proxy is cut.
+		if !errors.Is(err, mysql.ErrBusy) {
 			wantClass(t, "the claim", err, fencedstore.ErrUnknownOutcome)
 		}
 	case <-time.After(patience):
@@ -220,7 +223,7 @@ func TestBlockedClaimsMakeWayForOthers(t *testing.T) {
 	check(t, errors.Join(tx.Commit(), <-blocked))
 }
 
-// The server allows 151 connections by default.
+// 400 concurrent claims must not exhaust the server's default limit of 151 connections.
 func TestConcurrentFirstClaimsShareFewConnections(t *testing.T) {
 	t.Parallel()
 	s := newService(t)
@@ -337,7 +340,8 @@ func TestClaimWhoseContextEndsAtALockedTableNamesIt(t *testing.T) {
 	cancel()
 	err = <-claimed
 	named := errors.Is(err, context.Canceled) && strings.Contains(err.Error(), "fenced_marks may be locked")
-	if !named && !errors.Is(err, fencedstore.ErrUnknownOutcome) { // a busy server may miss the withdrawal
+	// A busy server may not confirm the cancellation in time, which leaves the outcome unknown.
+	if !named && !errors.Is(err, fencedstore.ErrUnknownOutcome) {
 		t.Errorf("got %v, want context.Canceled with the table's name", err)
 	}
 }

@@ -13,12 +13,12 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv/reusetest"
 )
 
-// kv is a plain database/sql repository as a fencedstore.Store.
+// kv implements fencedstore.Store with plain database/sql calls.
 type kv struct{ *service }
 
 func (k *kv) Claim(ctx context.Context, f fencedstore.Fence) error { return k.store.Claim(ctx, f) }
 
-// Write deletes in a transaction, and stores outside of one.
+// Write covers both guard paths: it stores with a single statement, and deletes in a transaction.
 func (k *kv) Write(ctx context.Context, f fencedstore.Fence, key string, value []byte) error {
 	ctx = fencedstore.NewContext(ctx, f)
 	if value != nil {

@@ -22,7 +22,7 @@ import (
 	. "github.com/fenced-go/fenced/internal/testenv/parity"
 )
 
-// This file has what MySQL adds to the comparison of wrapped and bare handles in package parity.
+// These tests check that a wrapped sql.DB behaves like a plain one in MySQL-specific cases.
 
 var newComparison = mysqlparity.NewComparison
 
@@ -55,7 +55,7 @@ func TestParityOfTypesWithParseTime(t *testing.T) {
 func TestParityOfLoadData(t *testing.T) {
 	t.Parallel()
 	server := testenv.SharedMySQL(t)
-	if server.Do(t, "", "SELECT @@local_infile")[0][0] != "1" { // MySQL's default
+	if server.Do(t, "", "SELECT @@local_infile")[0][0] != "1" { // off by default on MySQL
 		server = testenv.NewMySQL(t, "--local-infile=1")
 	}
 	newComparison(t, server, "").Run(t,
@@ -141,7 +141,7 @@ func parityTypes() Operation {
 		Query("SELECT id, u, ? FROM typed WHERE u = ?", uint64(1<<63), uint64(math.MaxUint64)).PreparedTwice())...)
 }
 
-// paritySeveral has syntax errors without multiStatements.
+// paritySeveral sends several statements per query. Without multiStatements, each query fails.
 func paritySeveral() Operation {
 	const sets = "SELECT name FROM tag ORDER BY id; UPDATE tag SET n = n + 1; SELECT 1 FROM tag WHERE id < 0; SELECT n, id FROM tag ORDER BY id"
 	calls := []Step{
@@ -166,7 +166,7 @@ func parityLoad(lines string) Step {
 	})
 }
 
-// parityInterrupted cancels a statement while it waits for item 1.
+// parityInterrupted runs st while another session has locked item 1, and cancels st as it waits.
 func parityInterrupted(st Step) Step {
 	return Do("cancelled during "+st.String(), func(ctx context.Context, c Call) {
 		s := &service{tb: c.T, server: testenv.SharedMySQL(c.T), name: c.Name}
@@ -191,10 +191,10 @@ const parityPassed = "RowsAffected: 0"
 
 var (
 	parityRefused   = fmt.Sprintf("%q", fencedstore.ErrInvalidArgument)
-	parityCommitted = Elsewhere("SELECT qty FROM item WHERE id = 1") // 10 at first
+	parityCommitted = Elsewhere("SELECT qty FROM item WHERE id = 1") // qty starts at 10
 )
 
-// parityDifferences are deliberate, and the package overview lists each.
+// parityDifferences are the intended differences from a plain sql.DB. The package doc lists each.
 var parityDifferences = []Difference{
 	parityDifference("DDL is refused", parityPassed, parityRefused, Exec("CREATE TABLE other (n INT)")),
 	parityDifference("TRUNCATE is refused", parityPassed, parityRefused, Exec("TRUNCATE item")),

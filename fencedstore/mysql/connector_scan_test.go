@@ -14,7 +14,7 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv/parity"
 )
 
-// Since Go 1.27, the driver scans by itself. This test runs on each version of Go.
+// Since Go 1.27, the driver scans columns itself. The wrapper must match it on every Go version.
 func TestParityOfScans(t *testing.T) {
 	t.Parallel()
 	const columns = "flag, i, u, f, d, money, s, txt, bin, day, moment, span, yr, doc, choice, bits"

@@ -117,7 +117,8 @@ func TestSetTransactionAppliesToTheNextGuardedTransaction(t *testing.T) {
 		check(t, tx.Rollback())
 		check(t, pay(ctx, conn, 1))
 
-		// Of two payments, a snapshot must show the first, because the guard takes no snapshot.
+		// Another session pays 1 before each of two reads. Even at REPEATABLE READ, the first read
+		// must see 99, because the guard must not start the snapshot.
 		for level, want := range map[string][2]int{"READ COMMITTED": {99, 98}, "REPEATABLE READ": {99, 99}} {
 			s.admin("UPDATE account SET balance = 100")
 			check(t, exec(t.Context(), conn, "SET TRANSACTION ISOLATION LEVEL "+level))
@@ -148,7 +149,8 @@ func TestChainedGuardNamesCompletionType(t *testing.T) {
 	wantClass(t, "a guarded write", pay(nested, conn, 1), mysql.ErrUnsafe)
 }
 
-// A write has no rows, so the driver lets a program send its next statement before it closes them.
+// The driver allows the next statement while the empty Rows of an UPDATE are still open. The
+// wrapper must allow that too.
 func TestWriteThatIsSentAsAQueryLeavesTheTransactionUsable(t *testing.T) {
 	t.Parallel()
 	s := newService(t)

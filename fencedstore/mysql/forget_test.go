@@ -70,7 +70,8 @@ func TestForgetNeedsClocksOrOneCounter(t *testing.T) {
 
 func TestForgetReadsTheTableAboutTwice(t *testing.T) {
 	t.Parallel()
-	s := newServiceOn(t, testenv.NewMySQL(t)) // the counter is the server's
+	// A private server, because Handler_read_next counts the reads of all databases.
+	s := newServiceOn(t, testenv.NewMySQL(t))
 	const marks, young = 2400, 2000
 	s.fill(marks)
 	s.admin(fmt.Sprintf("UPDATE fenced_marks SET claimed_at = UTC_TIMESTAMP() WHERE resource < 'r%05d'", young))
@@ -103,7 +104,8 @@ func TestForgottenFenceNeverReturns(t *testing.T) {
 	check(t, <-forgot)
 }
 
-// A claim that has seen neither a mark nor a higher floor must still lose to a floor that comes first.
+// A resource without a mark accepts only fence IDs above a global floor. A claim that races with an
+// uncommitted raise of that floor must wait, and then be refused.
 func TestFirstClaimLosesToAFloorThatRisesMeanwhile(t *testing.T) {
 	t.Parallel()
 	s := newService(t)

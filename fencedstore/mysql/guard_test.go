@@ -58,7 +58,7 @@ func TestSetLocksItsMarksAndNoOthers(t *testing.T) {
 		t.Helper()
 		s := newService(t)
 		var set []fencedstore.Fence
-		for i := range 70 { // more than one statement
+		for i := range 70 { // too many for one guard statement
 			set = append(set, fence(fmt.Sprint("r", 100-i), 1))
 			s.hold(set[i].Resource, 1)
 		}
@@ -78,7 +78,7 @@ func TestSetLocksItsMarksAndNoOthers(t *testing.T) {
 	})
 }
 
-// With guards in opposite orders, each would hold one mark and queue behind a claim for the other.
+// Two guards that lock the same marks in opposite orders could deadlock with waiting claims.
 func TestSetsAreGuardedInOneOrder(t *testing.T) {
 	t.Parallel()
 	s := newService(t)
@@ -102,7 +102,8 @@ func TestOuterFenceAppliesOnlyIfItWasClaimedHere(t *testing.T) {
 		s.hold("z", 1)
 		nested := s.leased(fencedstore.NewContext(t.Context(), fence("leader", 5)), fence("z", 1))
 		tx := s.begin(nested, level)
-		check(t, s.store.Claim(t.Context(), fence("m", 1))) // a lock on the missing mark would block this
+		// "leader" has no mark. Had the guard taken a gap lock there, this claim would block.
+		check(t, s.store.Claim(t.Context(), fence("m", 1)))
 		check(t, tx.Commit())
 
 		s.hold("leader", 4)
@@ -168,14 +169,15 @@ func TestSnapshotOlderThanTheLockFailsTheCommit(t *testing.T) {
 	s.wantBalances("100 100 100")
 }
 
-// Code that locks a row and then reads relies on a snapshot that follows the row lock.
+// Applications may lock a row and then read, expecting current data. A guard added after BEGIN must
+// therefore not start the transaction's snapshot.
 func TestLateGuardDoesNotTakeTheSnapshot(t *testing.T) {
 	t.Parallel()
 	s := newService(t)
 	for i, outer := range []context.Context{t.Context(), s.hold("outer", 1), fencedstore.NewContext(t.Context(), fence("leader", 1))} {
 		beginCtx := outer
 		if i == 2 {
-			beginCtx = t.Context() // the leader has no claim here
+			beginCtx = t.Context() // the fence "leader" is unclaimed, so BEGIN would fail
 		}
 		tx := s.begin(beginCtx, sql.LevelRepeatableRead)
 		check(t, exec(beginCtx, tx, "SAVEPOINT a"))
@@ -241,7 +243,8 @@ func TestGuardDoesNotTakeTheSnapshot(t *testing.T) {
 	s.wantBalances("6 100 100")
 }
 
-// The server drops all locks at a rollback to a savepoint that was the transaction's first statement.
+// If a savepoint is the transaction's first statement, rolling back to it releases all row locks,
+// including the guard's. The wrapper must then guard again.
 func TestGuardReturnsAfterARollbackToASavepoint(t *testing.T) {
 	t.Parallel()
 	s := newService(t).withParams("multiStatements=true")
@@ -392,8 +395,8 @@ func TestStatementWithArgumentsIsGuardedOnce(t *testing.T) {
 	}
 }
 
-// The wrapper knows the driver by the package of its connection type. It would take an unknown type
-// for a tracer, whose transaction needs a second commit.
+// Behind a tracing driver, the wrapper must send a second COMMIT. It must recognize the plain
+// driver, and skip that round trip.
 func TestStatementOnThePlainDriverCommitsOnce(t *testing.T) {
 	t.Parallel()
 	s := newService(t).withParams("")
@@ -432,7 +435,7 @@ func TestLostCommitIsUnknownAndNotRetried(t *testing.T) {
 		wantClass(t, what, call(), fencedstore.ErrUnknownOutcome)
 	}
 	proxy.LoseReply("RELEASE_LOCK")
-	check(t, pay(ctx, lossy.db, 2)) // the commit was answered
+	check(t, pay(ctx, lossy.db, 2)) // succeeds, because only the reply after COMMIT is lost
 	s.wantBalances("97 99 100")
 }
 
@@ -457,7 +460,7 @@ func TestBadOptionsAreRefused(t *testing.T) {
 	}
 }
 
-// Processes of different releases find each other's guards by this name.
+// Claims find guarded sessions by this GET_LOCK name, so it must not change between releases.
 func TestTagHasTheDocumentedForm(t *testing.T) {
 	t.Parallel()
 	s := newService(t)

@@ -13,8 +13,8 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// The guards of a few hundred new names can leave a gap lock, depending on the server's page
-// splits. This test takes that lock directly.
+// Guarding hundreds of new resources in one transaction sometimes leaves an InnoDB gap lock that
+// blocks claims. To be deterministic, this test takes the gap lock directly.
 func TestClaimBehindAGapLockNamesTheRemedies(t *testing.T) {
 	t.Parallel()
 	s := newService(t)

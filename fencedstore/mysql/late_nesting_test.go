@@ -16,7 +16,7 @@ import (
 	"github.com/fenced-go/fenced/internal/bridge"
 )
 
-// orderedLease is a lease that knows when it was acquired, as that of a Locker does.
+// orderedLease is a fake lease that records its stores and acquisition time, like a Locker's.
 type orderedLease struct {
 	lease
 	stores   []fencedstore.Claimer
@@ -29,7 +29,7 @@ func (l *orderedLease) IsForOneTx() bool              { return false }
 func (l *orderedLease) Stores() []fencedstore.Claimer { return l.stores }
 func (l *orderedLease) AcquiredAt() bridge.Moment     { return l.acquired }
 
-// newLock claims a fence at stores as a Locker does.
+// newLock simulates a Locker's acquire: it claims a fence in each store.
 func newLock(t *testing.T, name string, stores ...fencedstore.Claimer) fencedstore.Tenure {
 	t.Helper()
 	held := &orderedLease{stores: stores}
@@ -49,8 +49,9 @@ func under(ctx context.Context, locks ...fencedstore.Tenure) context.Context {
 	return under(fencedstore.WithTenures(ctx, locks[0]), locks[1:]...)
 }
 
-// Lock 0 is older than the transaction, lock 1 is older than its snapshot, and lock 2 may be newer.
-// The test is not parallel, because the claims by hand of other tests would hide a fault.
+// locks[2] is acquired last. If the transaction has already read, its snapshot predates that lock,
+// so the write must be refused in every nesting order. The test is not parallel, because other
+// tests' Claim calls could mask a failure.
 func TestOldSnapshotIsRefusedInEveryNesting(t *testing.T) {
 	s := newService(t)
 	stores := map[string]fencedstore.Claimer{
@@ -92,11 +93,13 @@ func TestLateLockOfAnotherDatabaseBlocksNoClaimBesideAClaimHandle(t *testing.T) 
 	tx := s.begin(under(t.Context(), here), sql.LevelDefault)
 	elsewhere := newLock(t, "elsewhere", newService(t).store)
 	check(t, payByReading(under(t.Context(), elsewhere, here), tx))
-	check(t, s.store.Claim(t.Context(), fence("elsewhere", 1))) // a lock on the mark's gap would block this
+	// This claim would block if the transaction held a gap lock in fenced_marks.
+	check(t, s.store.Claim(t.Context(), fence("elsewhere", 1)))
 	check(t, tx.Commit())
 }
 
-// It is not parallel, because other tests claim by hand.
+// This test is not parallel, because direct Claim calls in other tests could make the guard read
+// the marks again.
 func TestLateLockWithoutAMySQLStoreCostsNoSecondRead(t *testing.T) {
 	cases := map[string][]fencedstore.Claimer{
 		"no store":     nil,
@@ -113,13 +116,16 @@ func TestLateLockWithoutAMySQLStoreCostsNoSecondRead(t *testing.T) {
 			tx := limited.begin(outer, sql.LevelDefault)
 			newLock(t, "unrelated", s.store)
 			check(t, payByReading(under(outer, newLock(t, "inner", stores...)), tx))
-			check(t, s.store.Claim(t.Context(), fence("new", 1))) // without a second connection, a second read would lock this gap
+			// Without a spare connection, a second read of the marks would take a gap lock, and
+			// block this claim.
+			check(t, s.store.Claim(t.Context(), fence("new", 1)))
 			check(t, tx.Commit())
 		})
 	}
 }
 
-// The snapshot shows every claim of a lock that is older than the transaction.
+// If a lock was acquired before BEGIN, the snapshot includes its claim. The guard then has no
+// reason to read the marks again.
 func TestLockOlderThanItsTransactionCostsNoSecondRead(t *testing.T) {
 	t.Parallel()
 	s := newService(t)
@@ -128,11 +134,13 @@ func TestLockOlderThanItsTransactionCostsNoSecondRead(t *testing.T) {
 	here := under(t.Context(), newLock(t, "here", limited.store))
 	tx := limited.begin(here, sql.LevelDefault)
 	check(t, payByReading(under(here, elsewhere), tx))
-	check(t, s.store.Claim(t.Context(), fence("elsewhere", 1))) // without a second connection, a second read would lock this gap
+	// Without a spare connection, a second read of the marks would take a gap lock, and block this
+	// claim.
+	check(t, s.store.Claim(t.Context(), fence("elsewhere", 1)))
 	check(t, tx.Commit())
 }
 
-// It is not parallel, because the claims of other tests would hide a fault.
+// Not parallel, because other tests' claims could mask a failure.
 func TestOldSnapshotIsRefusedAfterAClaimByHand(t *testing.T) {
 	s := newService(t)
 	first := newLock(t, "first", s.store)
@@ -158,8 +166,8 @@ func TestOldSnapshotIsRefusedAfterAClaimByHand(t *testing.T) {
 	}
 }
 
-// Another process's claim leaves no trace in this one, and neither does a statement of the test's.
-// It is not parallel, because the claims of other tests would hide a fault.
+// The test simulates another process's claim with a plain UPDATE. It is not parallel, because other
+// tests' claims could mask a failure.
 func TestOldSnapshotIsRefusedAfterAClaimOfAnotherProcess(t *testing.T) {
 	s := newService(t)
 	first := newLock(t, "first", s.store)
@@ -189,6 +197,7 @@ func TestOldMarkOfALockThatIsNowElsewhereRefusesNothing(t *testing.T) {
 	tx := s.begin(under(t.Context(), first), sql.LevelDefault)
 	check(t, exec(t.Context(), tx, readBalance))
 	check(t, payByReading(under(t.Context(), newLock(t, "moved", memstore.New()), first), tx))
-	check(t, s.store.Claim(t.Context(), fence("moved", 2))) // a lock on the mark would block this
+	// This claim would block if the transaction had locked the mark's row.
+	check(t, s.store.Claim(t.Context(), fence("moved", 2)))
 	check(t, tx.Commit())
 }

@@ -14,7 +14,7 @@ import (
 
 const readBalance = "SELECT balance FROM account WHERE id = 1"
 
-// payByReading is pay for account 1, as a read and a write.
+// payByReading takes 1 from account 1 with a SELECT and a separate UPDATE.
 func payByReading(ctx context.Context, tx *sql.Tx) error {
 	var balance int
 	if err := tx.QueryRowContext(ctx, readBalance).Scan(&balance); err != nil {
@@ -23,7 +23,7 @@ func payByReading(ctx context.Context, tx *sql.Tx) error {
 	return exec(ctx, tx, "UPDATE account SET balance = ? WHERE id = 1", balance-1)
 }
 
-// test/nesting has the cases with a new name.
+// Here the resource already has a mark. test/nesting covers resources without one.
 func TestLateLockOfAKnownNameIsRefusedThroughEveryStoreOfTheDatabase(t *testing.T) {
 	t.Parallel()
 	s := newService(t)
@@ -72,7 +72,8 @@ func TestLateLockOfAnotherDatabaseIsIgnored(t *testing.T) {
 			other.hold(resource, 5)
 			check(t, other.db.Close()) // the transaction must not depend on the other database
 			check(t, payByReading(other.leased(outer, fence(resource, 5)), tx))
-			check(t, s.store.Claim(t.Context(), fence(resource, 2))) // a lock on the mark or its gap would block this
+			// This claim would block if the transaction held a row or gap lock on the mark.
+			check(t, s.store.Claim(t.Context(), fence(resource, 2)))
 			check(t, tx.Commit())
 		}
 	}
@@ -104,7 +105,7 @@ func TestLateLockOfAnotherDatabaseDoesNotWaitForAFullPool(t *testing.T) {
 	if got := s.db.Stats().WaitCount - waits; got != 0 {
 		t.Errorf("the transaction waited %d times for the pool, whose only connection it has", got)
 	}
-	s.hold("inner", 2) // a lock on the mark's gap would block this
+	s.hold("inner", 2) // would block if the transaction held a gap lock in fenced_marks
 	check(t, tx.Commit())
 	s.wantBalances("99 100 100")
 }

@@ -21,20 +21,21 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	_ = mysqldriver.SetLogger(&mysqldriver.NopLogger{}) // it logs every connection that a test ends
+	// The driver would log every connection that a test kills.
+	_ = mysqldriver.SetLogger(&mysqldriver.NopLogger{})
 	testenv.Main(m)
 }
 
-// patience bounds waits for what must happen.
+// patience is the timeout for events that must happen.
 const patience = 20 * time.Second
 
 var isolationLevels = []sql.IsolationLevel{sql.LevelReadUncommitted, sql.LevelReadCommitted, sql.LevelRepeatableRead, sql.LevelSerializable}
 
-// service is a wrapped handle and its store, on a migrated database with three accounts of 100.
+// service is a wrapped sql.DB and its store, on a database whose three accounts hold 100 each.
 type service struct {
 	tb     testing.TB
 	server *testenv.MySQL
-	name   string // of the database
+	name   string // the database's name
 	db     *sql.DB
 	store  *mysql.SQLStore
 	log    *testenv.Log
@@ -74,7 +75,7 @@ func (s *service) with(opts mysql.Options) *service { return s.open(s.dsn(), nil
 
 func (s *service) withParams(params string) *service { return s.open(s.dsn()+"?"+params, nil, nil) }
 
-// bare returns a handle that is not wrapped.
+// bare returns a plain sql.DB, without fenced's wrapper.
 func (s *service) bare(params string) *sql.DB {
 	s.tb.Helper()
 	db := must(sql.Open("mysql", s.dsn()+"?"+params))(s.tb)
@@ -88,7 +89,7 @@ func (s *service) admin(statements string) [][]string {
 	return s.server.Do(s.tb, s.name, statements)
 }
 
-// newReplica starts a server that follows the service's, which needs a binary log.
+// newReplica starts a replica of s.server, which must have a binary log.
 func (s *service) newReplica() *testenv.MySQL {
 	s.tb.Helper()
 	replica, config := testenv.NewMySQL(s.tb, "--server-id=2"), must(mysqldriver.ParseDSN(s.dsn()))(s.tb)
@@ -105,7 +106,7 @@ func fence(resource string, id int64) fencedstore.Fence {
 	return fencedstore.Fence{Resource: resource, ID: id, Holder: fmt.Sprint("holder-", id)}
 }
 
-// lease lasts for ever, and has claimed at one store.
+// lease is a fake lease that never expires. Its fence was claimed in store.
 type lease struct {
 	store    fencedstore.Claimer
 	released bool
@@ -124,7 +125,7 @@ func (s *service) leased(ctx context.Context, fences ...fencedstore.Fence) conte
 	return fencedstore.WithTenures(ctx, tenures...)
 }
 
-// takeOver claims as a Locker does.
+// takeOver claims a fence with a lease, as a Locker does, and so may evict the previous holder.
 func (s *service) takeOver(resource string, id int64) error {
 	ctx, cancel := context.WithTimeout(s.tb.Context(), patience)
 	defer cancel()
@@ -179,7 +180,7 @@ func (s *service) wantMark(resource string, want int64) {
 	}
 }
 
-// running counts the statements in the database that contain text.
+// running counts the running statements that contain text.
 func (s *service) running(text string) int {
 	s.tb.Helper()
 	return len(s.connectionsRunning(text))
@@ -196,7 +197,7 @@ func (s *service) connectionsRunning(text string) (ids []string) {
 	return ids
 }
 
-// awaitBlocked returns when a statement that contains text waits for a row.
+// awaitBlocked waits until a statement that contains text is blocked on a row lock.
 func (s *service) awaitBlocked(text string) {
 	s.tb.Helper()
 	testenv.Eventually(s.tb, patience, "a statement with "+text+" waits", func() bool {
@@ -204,11 +205,12 @@ func (s *service) awaitBlocked(text string) {
 	})
 }
 
-// waitsForARow asks InnoDB, because the process list also shows statements that have yet to reach
-// their row. The table innodb_trx would not do: it is not refreshed while any test polls it.
+// waitsForARow reports whether connection waits for a row lock. The process list cannot tell, and
+// innodb_trx is not refreshed while tests poll it.
 func (s *service) waitsForARow(connection string) bool {
 	s.tb.Helper()
-	if !s.server.IsMariaDB(s.tb) { // MySQL's status leaves out transactions that have not written
+	// MySQL's InnoDB status omits transactions that have not written, so use performance_schema.
+	if !s.server.IsMariaDB(s.tb) {
 		const waits = "SELECT 1 FROM performance_schema.data_lock_waits JOIN performance_schema.threads" +
 			" ON thread_id = requesting_thread_id WHERE processlist_id = "
 		return len(s.admin(waits+connection)) > 0
@@ -250,7 +252,7 @@ var errorClasses = []error{
 	mysql.ErrReadOnly, mysql.ErrUnsafe, mysql.ErrNumbering,
 }
 
-// wantClass wants err to match want, and no other class.
+// wantClass checks that err matches want, and none of the other errorClasses.
 func wantClass(tb testing.TB, what string, err, want error) {
 	tb.Helper()
 	if !errors.Is(err, want) {

@@ -16,7 +16,7 @@ import (
 	"github.com/fenced-go/fenced/migrations/mysql/migrate"
 )
 
-// fuse is a tracer that panics in the call that counts callsLeft down to zero.
+// fuse is a connector that counts driver calls down in callsLeft, and panics at zero.
 type fuse struct {
 	driver.Connector
 
@@ -51,8 +51,8 @@ func (c fusedConn) ExecContext(ctx context.Context, query string, args []driver.
 	return c.Conn.ExecContext(ctx, query, args)
 }
 
-// A takeover evicts from a second goroutine. Each of its calls panics in turn, and the store must
-// still be able to take over afterwards.
+// A takeover evicts from a second goroutine, whose panics must reach the caller too. Round n makes
+// the nth driver call panic.
 func TestPanicInATakeoverReachesTheCaller(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)
@@ -91,7 +91,7 @@ func await[T any](t *testing.T, call func() T) T {
 	return <-result
 }
 
-// Each call of the driver panics in turn. A connection that stayed in use would keep its locks.
+// Round n makes the nth driver call panic. A leaked connection would keep its locks.
 func TestPanicInMaintenanceReachesTheCallerAndFreesTheConnection(t *testing.T) {
 	t.Parallel()
 	ctx := t.Context()

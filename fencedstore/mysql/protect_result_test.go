@@ -9,7 +9,8 @@ import (
 	"github.com/fenced-go/fenced/internal/triggers"
 )
 
-// wantProtectedOrUntouched checks the table account after a call that has returned err.
+// wantProtectedOrUntouched checks that err matches want. The account table must then be protected
+// if want is nil, and have no triggers otherwise.
 func (s *service) wantProtectedOrUntouched(err, want error, resource string) {
 	s.tb.Helper()
 	if want != nil {
@@ -27,7 +28,7 @@ func TestProtectNeedsTheRightsThatItsTriggersNeed(t *testing.T) {
 	for name, c := range map[string]struct {
 		own, ofRole      []string
 		whole, byColumn  error
-		worksExceptMaria bool // MariaDB runs a trigger without the roles of its account
+		worksExceptMaria bool // fails on MariaDB, whose triggers ignore the definer's roles
 	}{
 		"TRIGGER alone":        {own: []string{"TRIGGER ON *"}, byColumn: mysql.ErrRights},
 		"writes but no SELECT": {own: []string{"TRIGGER, INSERT, UPDATE, DELETE ON *"}, byColumn: mysql.ErrRights},
@@ -62,7 +63,7 @@ func TestProtectNeedsTheRightsThatItsTriggersNeed(t *testing.T) {
 	}
 }
 
-// information_schema does not show the account this grant.
+// information_schema does not show an account the privileges that it has through PUBLIC.
 func TestProtectAcceptsTheRightsOfPublicBesideARole(t *testing.T) {
 	t.Parallel()
 	s := newService(t)
@@ -94,7 +95,8 @@ func (s *service) giveDefaultRole(dsn string, grants []string) {
 	}
 }
 
-// protectUnderOtherNames leaves the table account as a tool does that copies triggers to a new table.
+// protectUnderOtherNames creates fenced's triggers under other names, as a schema change tool does
+// when it copies a table.
 func (s *service) protectUnderOtherNames(rename func(name string) string) {
 	s.tb.Helper()
 	script := must(triggers.Protect("account", "old"))(s.tb)

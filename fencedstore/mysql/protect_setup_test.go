@@ -25,7 +25,7 @@ func (s *service) wantTriggers(want string) {
 	}
 }
 
-// wantClosed wants each kind of write to be refused without a fence.
+// wantClosed checks that INSERT, UPDATE and DELETE are refused without a fence.
 func (s *service) wantClosed(when string) {
 	s.tb.Helper()
 	for _, write := range []string{"INSERT INTO account VALUES (4, 0)", "UPDATE account SET balance = 0", "DELETE FROM account"} {
@@ -72,9 +72,10 @@ func TestTableStaysProtectedWhereverAScriptStops(t *testing.T) {
 	s := newService(t)
 	script := must(triggers.ProtectBy("account", "id", "account/"))(t)
 	for stop := range script.Statements {
-		check(t, mysql.Protect(t.Context(), s.db, "account", "ledger")) // also repairs the last round
+		// Protect must also repair what the previous iteration left half done.
+		check(t, mysql.Protect(t.Context(), s.db, "account", "ledger"))
 		s.wantTriggers("3")
-		for range 2 { // a second attempt stops at the same place
+		for range 2 { // rerunning an interrupted script must be safe too
 			for i, statement := range script.Statements[:stop+1] {
 				s.admin(statement)
 				s.wantClosed(fmt.Sprint("after statement ", i))
@@ -154,7 +155,7 @@ func TestProtectByRefusesAColumnThatNamesNoLock(t *testing.T) {
 	}
 }
 
-// A scan of all databases opens every table of the server, and shows the session in each database.
+// Unless the Obstacle query is limited to one database, it opens every table on the server.
 func TestObstaclesScanOnlyTheirDatabase(t *testing.T) {
 	t.Parallel()
 	s := newService(t)
@@ -234,7 +235,6 @@ func TestTablesThatDifferInCaseAreProtectedAsTheServerSeesThem(t *testing.T) {
 	s.wantClosed("with names in lower case")
 }
 
-// newLoggingService has a server with a binary log.
 func newLoggingService(t *testing.T, args ...string) *service {
 	t.Helper()
 	return newServiceOn(t, testenv.NewMySQL(t, append(args, "--log-bin", "--server-id=1")...))
@@ -272,7 +272,8 @@ func TestReplicaFollowsAProtectedTable(t *testing.T) {
 	}
 }
 
-// This is why fenced check reports that format.
+// With binlog_format=STATEMENT, a replica runs the triggers without a fence, and stops. That is why
+// "fenced check" reports this format.
 func TestReplicaStopsUnderTheStatementFormat(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()

@@ -16,7 +16,8 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// protections make account 1, and the new account 4, belong to the resources that they return.
+// protections are the two ways to protect the account table. Each returns the resources to lock for
+// writing accounts 1 and 4.
 var protections = map[string]func(s *service) (resources []string){
 	"whole table": func(s *service) []string {
 		check(s.tb, mysql.Protect(s.tb.Context(), s.db, "account", "ledger"))
@@ -39,7 +40,7 @@ func withEachProtection(t *testing.T, test func(t *testing.T, s *service, resour
 	}
 }
 
-// holdAll is hold for a set.
+// holdAll claims a fence for each resource, and returns a context that holds them all.
 func (s *service) holdAll(id int64, resources ...string) context.Context {
 	s.tb.Helper()
 	var fences []fencedstore.Fence
@@ -50,7 +51,7 @@ func (s *service) holdAll(id int64, resources ...string) context.Context {
 	return s.leased(s.tb.Context(), fences...)
 }
 
-// wantUnfenced wants the refusal of a trigger, whose message ends with text.
+// wantUnfenced checks that err is a trigger's ErrNoFence, with a message that ends in text.
 func wantUnfenced(tb testing.TB, what string, err error, text string) {
 	tb.Helper()
 	wantClass(tb, what, err, fencedstore.ErrNoFence)
@@ -60,7 +61,7 @@ func wantUnfenced(tb testing.TB, what string, err error, text string) {
 	}
 }
 
-// accountWrites change account 1 or add account 4, and leave these balances.
+// accountWrites maps each kind of write to the balances that it leaves.
 var accountWrites = map[string]string{
 	"UPDATE account SET balance = 7 WHERE id = 1":                                         "7 100 100",
 	"UPDATE IGNORE account SET balance = 7 WHERE id = 1":                                  "7 100 100",
@@ -273,7 +274,7 @@ func TestRowLockIsNamedAsGoPrintsTheValue(t *testing.T) {
 			t.Parallel()
 			s := newService(t)
 			if column == "UUID" && !s.server.IsMariaDB(t) {
-				column = "VARCHAR(36)" // MySQL has no such type
+				column = "VARCHAR(36)" // MySQL has no UUID type
 			}
 			s.admin("CREATE TABLE t (k " + column + ")")
 			check(t, mysql.ProtectBy(t.Context(), s.db, "t", "k", "é/"))
@@ -300,7 +301,8 @@ func TestNamesOfAProtectedTableStayText(t *testing.T) {
 			s := newService(t)
 			admin := s.bare(params)
 			for i, name := range []string{"order", "a`; DROP TABLE account; --", `'"\`, "订单`é", "a.b %s ? */\nc", strings.Repeat("ü", 50) + strings.Repeat("x", 14)} {
-				column := strings.Replace(name, "`é", "é", 1) // MySQL can store no trigger whose body has that name
+				// MySQL cannot store a trigger that names this column, so drop the backtick.
+				column := strings.Replace(name, "`é", "é", 1)
 				insert := "INSERT INTO " + quote(name) + " VALUES (1)"
 				lock := fmt.Sprint(i, name, "😀\xff\x00\x1b")
 				s.admin("CREATE TABLE " + quote(name) + " (" + quote(column) + " INT)")

@@ -33,7 +33,7 @@ func TestRaiseWaitsForGuardsAndNeedsClocks(t *testing.T) {
 	s.wantMark("r", 9)
 }
 
-// The runbook says so.
+// docs/runbook.md promises that Raise needs only an application's privileges.
 func TestServiceMayRaise(t *testing.T) {
 	t.Parallel()
 	s := newService(t)

@@ -13,7 +13,7 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// Each statement first shows on a bare handle that it ends a transaction.
+// Each statement first runs on an unwrapped sql.DB, to prove that it really ends a transaction.
 func TestStatementsThatEndTheGuardAreNotSent(t *testing.T) {
 	t.Parallel()
 	s := newService(t).withParams("multiStatements=true")
@@ -64,8 +64,8 @@ func TestAdmittedStatementsKeepTheGuard(t *testing.T) {
 	s.wantBalances("5 5 5")
 }
 
-// deadlock makes the transaction tx, which has changed account 1, a deadlock's victim in touch,
-// which must lock account 2. It returns the error of touch.
+// deadlock makes touch the victim of a deadlock, and returns its error. touch must lock account 2
+// in a transaction that has already changed account 1.
 func (s *service) deadlock(touch func() error) error {
 	s.tb.Helper()
 	ctx := s.tb.Context()
@@ -103,7 +103,8 @@ func TestNothingIsSentAfterADeadlock(t *testing.T) {
 				s := newService(t)
 				ctx, db, want := s.hold("r", 1), s.db, "100 100 100"
 				if !wrapped {
-					db, want = s.bare(""), "100 100 99" // the write outlives the rollback
+					// Without the wrapper, the write after the deadlock is committed.
+					db, want = s.bare(""), "100 100 99"
 				}
 				tx := begin(ctx, t, db, sql.LevelDefault)
 				check(t, pay(ctx, tx, 1))
@@ -208,7 +209,8 @@ func TestRoutinesCannotHideADeadlock(t *testing.T) {
 	}
 }
 
-// With innodb_snapshot_isolation, MariaDB rolls back where a write meets a newer row.
+// With innodb_snapshot_isolation, MariaDB rolls the transaction back if it writes a row that
+// changed after its snapshot. MySQL allows the write.
 func TestSnapshotConflictEndsTheTransactionOrNothing(t *testing.T) {
 	t.Parallel()
 	s := newService(t)
@@ -230,7 +232,8 @@ func TestSnapshotConflictEndsTheTransactionOrNothing(t *testing.T) {
 	s.wantBalances("50 100 100")
 }
 
-// A caller that takes a duplicate key for "done already" must not take a lost transaction for that.
+// Callers may treat a duplicate-key error as "already done". So the error of an evicted transaction
+// must not wrap an earlier duplicate-key error.
 func TestEvictionIsNotBlamedOnAnEarlierError(t *testing.T) {
 	t.Parallel()
 	s := newService(t)
@@ -246,7 +249,8 @@ func TestEvictionIsNotBlamedOnAnEarlierError(t *testing.T) {
 	}
 }
 
-// MariaDB sets no savepoint in a transaction that has used an Aria table.
+// After an error, the wrapper sets a savepoint to see whether the transaction is still open.
+// MariaDB refuses savepoints once a transaction has used an Aria table.
 func TestTransactionThatHasReadAriaGoesOnAfterAnError(t *testing.T) {
 	t.Parallel()
 	s := newService(t)

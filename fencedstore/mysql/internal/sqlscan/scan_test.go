@@ -10,7 +10,8 @@ import (
 
 const endsGuard = sqltext.Begin | sqltext.End | sqltext.Standalone
 
-// cases name the first statement that could end a guard, without and with multiStatements.
+// Each case has SQL, and the first command in it that could end a guarded transaction, if any.
+// single is the result without multiStatements, and multi the result with it.
 var cases = []struct{ sql, single, multi string }{
 	{sql: ""},
 	{sql: " -- COMMIT\n# COMMIT\n/* COMMIT */ ((select 1)) ; "},
@@ -112,11 +113,11 @@ func FuzzScan(f *testing.F) {
 		if single.Statements > 1 {
 			t.Errorf("got %d statements on a connection that runs one", single.Statements)
 		}
-		// Nothing that follows can hide a COMMIT.
+		// No text after a COMMIT may hide it from the scanner.
 		if got := sqlscan.Scan("SELECT 1; COMMIT;"+sql, true).Find(endsGuard); got != "COMMIT" {
 			t.Errorf("got %q ahead of the text, want COMMIT", got)
 		}
-		// Nor can what precedes it, unless that opens a quote or a comment.
+		// Text before a COMMIT may hide it only by opening a quote or a comment.
 		if !strings.ContainsAny(sql, "'\"`") && !strings.Contains(sql, "/*") && !sqlscan.Scan(sql+"\n;COMMIT", true).Has(endsGuard) {
 			t.Error("missed a COMMIT after the text")
 		}
