@@ -11,7 +11,8 @@ import (
 func firstFault()  { panic("first secret") }
 func secondFault() { panic("second secret") }
 
-// relayFaults returns what the caller recovers after both faults. The default logger writes to w.
+// relayFaults panics in two goroutines, and returns the value that Relay.Raise then panics with.
+// Log output goes to w.
 func relayFaults(w io.Writer) (value any) {
 	defer log.SetOutput(log.Writer())
 	log.SetOutput(w)

@@ -11,7 +11,8 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// adderRole adds its configuration to each number that it receives. It fails on a negative one.
+// adderRole is a child process that adds summand to each number it receives, and fails on a
+// negative number.
 var adderRole = testenv.Role[int]{Name: "adder", Run: func(t *testing.T, summand int, parent *testenv.Parent) {
 	t.Helper()
 	_, _ = fmt.Fprintln(os.Stdout, "this is no message")

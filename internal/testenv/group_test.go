@@ -73,7 +73,8 @@ func TestSentinelsReplaceACutMasterThatGoesOn(t *testing.T) {
 	g := testenv.NewSentinels(t, 1, 3)
 	g.Master.Proxy.Cut()
 	testenv.Eventually(t, readyWithin, "the replica is master", func() bool {
-		role, err := g.Replicas[0].TryDo("ROLE") // a sentinel breaks connections when it promotes
+		// The promotion drops connections, so this call may fail.
+		role, err := g.Replicas[0].TryDo("ROLE")
 		return err == nil && strings.Contains(fmt.Sprint(role), "[master ")
 	})
 	if role := fmt.Sprint(g.Master.Do(t, "ROLE")); !strings.Contains(role, "[master ") {

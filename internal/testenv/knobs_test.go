@@ -10,10 +10,10 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// readyWithin is for what starts servers in a process of its own.
+// readyWithin is how long a child process may take to start its servers.
 const readyWithin = 4 * time.Minute
 
-// onlyKnobs returns env after settings that empty every knob of this process.
+// onlyKnobs returns settings that clear all inherited FENCED_TEST_* variables, followed by env.
 func onlyKnobs(env ...string) []string {
 	var emptied []string
 	for _, setting := range os.Environ() {
@@ -24,7 +24,7 @@ func onlyKnobs(env ...string) []string {
 	return append(emptied, env...)
 }
 
-// outcome runs one test in a child process that has no knobs but env.
+// outcome runs one test in a child process, with only the FENCED_TEST_* variables in env.
 func outcome(t *testing.T, test string, env ...string) (how testenv.Verdict, output string) {
 	t.Helper()
 	return testenv.RunTest(t, test, onlyKnobs(env...)...)
@@ -38,7 +38,8 @@ func TestKnobs(t *testing.T) {
 	const noRedis, noPostgres = "FENCED_TEST_REDIS_SERVER=/nowhere", "FENCED_TEST_POSTGRES_BIN=/nowhere"
 	onLocalRedis := testenv.Pass
 	if _, err := exec.LookPath("redis-server"); err != nil {
-		onLocalRedis = testenv.Skip // a child that used the URL would fail
+		// Local mode must then skip, and not fall back to FENCED_TEST_REDIS_URL.
+		onLocalRedis = testenv.Skip
 	}
 	for _, c := range []struct {
 		name, test string
@@ -104,14 +105,16 @@ func TestSkipAdvisesNoURLThatTheTestCannotUse(t *testing.T) {
 
 func TestMissingPgBouncerSkips(t *testing.T) {
 	t.Parallel()
-	postgres := "FENCED_TEST_POSTGRES_URL=" + testenv.Database(t) // the child may be unable to start a server
+	// Pass the child a running Postgres, because it may be unable to start its own.
+	postgres := "FENCED_TEST_POSTGRES_URL=" + testenv.Database(t)
 	how, output := outcome(t, "TestPgBouncerPassesSessionsOn", postgres, "FENCED_TEST_PGBOUNCER=/nowhere")
 	if how != testenv.Skip || !strings.Contains(output, "/nowhere") || !strings.Contains(output, "FENCED_TEST_PGBOUNCER") {
 		t.Errorf("got %s, want a skip that names the path and the knob: %s", how, output)
 	}
 }
 
-// Tests change the roles and settings of their own servers, and a server of a URL is shared.
+// Tests change the roles and settings of a private server. So NewPostgres and NewMySQL must never
+// return the shared server that FENCED_TEST_*_URL names.
 func TestOwnServerIsNeverTheServerOfAURL(t *testing.T) {
 	t.Run("Postgres", func(t *testing.T) {
 		shared := testenv.SharedPostgres(t)

@@ -90,8 +90,8 @@ func TestInstallNamesHomebrewsPackagesOnMacOS(t *testing.T) {
 	}
 }
 
-// runMake makes a target with stubs of go and docker. It returns a line for each run of tests:
-// the packages, the URLs of servers, and GOMAXPROCS.
+// runMake runs "make target" with stubs of go and docker. runs has a line per test run, with its
+// packages, server URLs and GOMAXPROCS.
 func runMake(t *testing.T, target string, env ...string) (runs []string, output string) {
 	t.Helper()
 	dir := filepath.Join(t.TempDir(), "my code")

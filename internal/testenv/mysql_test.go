@@ -95,7 +95,7 @@ func TestKilledMySQLKeepsWhatItCommitted(t *testing.T) {
 	}
 	m.Start(t)
 	wantRows(t, m, name, "SELECT n FROM t", "[[1]]")
-	m.Kill(t) // the clean-up must cope
+	m.Kill(t) // cleanup must cope with a dead server
 }
 
 func TestMySQLCommitsWhileItsReplyIsLost(t *testing.T) {

@@ -6,8 +6,7 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// Two clients one after the other use the same server session: what a session
-// keeps is the next client's too.
+// Consecutive clients must share one server session, or tests could not detect leaked state.
 func TestPgBouncerPassesSessionsOn(t *testing.T) {
 	t.Parallel()
 	url := testenv.Database(t)

@@ -11,8 +11,8 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// startChildren starts processes until the test ends. Each has a copy of every open
-// socket from its fork until its exec.
+// startChildren keeps forking processes until the test ends. Between fork and exec, each child
+// holds a copy of every open socket.
 func startChildren(t *testing.T) {
 	t.Helper()
 	forking, done := t.Context(), make(chan struct{})
@@ -35,8 +35,8 @@ func startChildren(t *testing.T) {
 	})
 }
 
-// What was opened to see whether a port is free must not be in the way of who gets
-// the port.
+// NewPort opens a socket to see whether a port is free. A forked child's copy of that socket must
+// not keep the caller from listening.
 func TestAPortIsFreeForItsOwnerWhileChildrenAreStarted(t *testing.T) {
 	t.Parallel()
 	startChildren(t)

@@ -67,7 +67,7 @@ func TestPausedPostgresAnswersLater(t *testing.T) {
 	before := p.Do(t, "", "SELECT pg_postmaster_start_time()")[0][0]
 	p.Pause(t)
 	c := dial(t, p.Addr())
-	if _, err := c.Write([]byte("\x00\x00\x00\x08\x04\xd2\x16\x2f")); err != nil { // may we use TLS?
+	if _, err := c.Write([]byte("\x00\x00\x00\x08\x04\xd2\x16\x2f")); err != nil { // SSLRequest
 		t.Fatal(err)
 	}
 	silent(t, c)

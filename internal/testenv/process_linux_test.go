@@ -13,7 +13,7 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// state is the letter that the kernel gives a process, "" when it is gone.
+// state returns the state letter from /proc/PID/stat, or "" if the process is gone.
 func state(pid int) string {
 	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	if err != nil {
@@ -25,8 +25,8 @@ func state(pid int) string {
 
 func gone(pid int) bool { s := state(pid); return s == "" || s == "Z" }
 
-// family starts a shell with a grandchild in a session of its own, as the
-// backends of Postgres are, and returns the process IDs of both.
+// family starts a shell whose child has its own session, like a Postgres backend. It returns the
+// shell, and the PIDs of both.
 func family(t *testing.T) (*testenv.Process, []int) {
 	t.Helper()
 	p := testenv.Start(t, exec.CommandContext(t.Context(), "sh", "-c", "setsid sleep 600 & echo $!; wait"))
@@ -66,7 +66,7 @@ func TestKillEndsTheWholeTreeEvenPaused(t *testing.T) {
 				t.Errorf("paused=%v: process %d is in state %s after Kill", paused, pid, state(pid))
 			}
 		}
-		p.Kill(t) // no error
+		p.Kill(t) // killing twice is harmless
 	}
 }
 
@@ -82,8 +82,8 @@ func TestWaitReturnsHowAProcessEnded(t *testing.T) {
 	}
 }
 
-// TestServersOutlivedBy is no test: it is run as a process of its own, starts
-// servers, says so, and waits to be killed.
+// TestServersOutlivedBy is a helper process: it starts servers, prints their PIDs, and waits to be
+// killed.
 func TestServersOutlivedBy(t *testing.T) {
 	which := os.Getenv("TESTENV_HOLD_SERVERS")
 	if which == "" {
@@ -100,8 +100,8 @@ func TestServersOutlivedBy(t *testing.T) {
 	select {}
 }
 
-// holdServers starts TestServersOutlivedBy in a child process without knobs, and returns the process
-// IDs of its servers. If the child skips because it finds no local server, t skips too.
+// holdServers starts TestServersOutlivedBy in a child process, and returns the PIDs of its servers.
+// If the child skips because it finds no local server, t skips too.
 func holdServers(t *testing.T, env ...string) (child *testenv.Process, pids []string) {
 	t.Helper()
 	child = testenv.StartTest(t, "TestServersOutlivedBy", onlyKnobs(env...)...)
@@ -127,7 +127,8 @@ func TestServersEndWithAKilledTestBinary(t *testing.T) {
 	if len(pids) != 2 {
 		t.Fatalf("got the process IDs %q, want those of Redis and Postgres", pids)
 	}
-	if err := syscall.Kill(p.Pid(), syscall.SIGKILL); err != nil { // the binary only, not its tree
+	// Kill only the test binary, not its servers.
+	if err := syscall.Kill(p.Pid(), syscall.SIGKILL); err != nil {
 		t.Fatal(err)
 	}
 	for _, text := range pids {

@@ -6,14 +6,14 @@ import (
 	"testing"
 )
 
-// Other Unix systems have only pgrep and ps.
+// Unix systems without /proc fall back to pgrep and ps, which must give the same answers.
 func TestPgrepAndPSAgreeWithProc(t *testing.T) {
 	t.Parallel()
 	if _, err := exec.LookPath("pgrep"); err != nil {
 		Missing(t, "procps", err.Error())
 	}
 	parent := Start(t, exec.CommandContext(t.Context(), "sh", "-c", "sleep 600 & sleep 600 & wait"))
-	defer parent.Kill(t) // the end of the context would kill the shell alone
+	defer parent.Kill(t) // cancelling the context would leave the children running
 	Eventually(t, childWithin, "both children run", func() bool { return len(children(parent.Pid())) == 2 })
 	pids := tree(parent.Pid())
 	compare := func(when string) {

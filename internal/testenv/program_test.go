@@ -43,7 +43,7 @@ func TestProgramsHaveServersWithoutATest(t *testing.T) {
 	}
 }
 
-// unavailable ends a test that cannot have a server.
+// unavailable skips the test if err says that the server is missing, and fails it otherwise.
 func unavailable(t *testing.T, service string, err error) {
 	t.Helper()
 	if errors.Is(err, testenv.ErrUnavailable) {
@@ -53,7 +53,7 @@ func unavailable(t *testing.T, service string, err error) {
 }
 
 func TestProgramsLearnWhyThereIsNoServer(t *testing.T) {
-	t.Setenv("FENCED_TEST_MODE", "docker") // not linked into this binary
+	t.Setenv("FENCED_TEST_MODE", "docker") // this test binary has no Docker support
 	if _, err := testenv.StartRedis(); !errors.Is(err, testenv.ErrUnavailable) {
 		t.Errorf("got %v, want an ErrUnavailable", err)
 	}

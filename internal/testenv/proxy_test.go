@@ -62,7 +62,7 @@ func TestProxyCutRequestsExecutesNothing(t *testing.T) {
 	r := testenv.NewRedis(t)
 	c := dial(t, r.Addr())
 	send(t, c, "SUBSCRIBE news")
-	for range 4 { // the lines of the confirmation
+	for range 4 { // skips the reply to SUBSCRIBE
 		receive(t, c)
 	}
 	r.Proxy.CutRequests()
@@ -87,7 +87,7 @@ func TestProxyCutHoldsTheEndOfAConnection(t *testing.T) {
 	}
 	r.Proxy.Cut()
 	_ = gone.Close()
-	// a later connection has been through the server once, the end has not
+	// This direct round trip gives Redis time to notice the close, if the proxy had forwarded it.
 	r.Do(t, "PING")
 	if !listed() {
 		t.Error("the server saw the end of a connection behind a cut")
@@ -165,7 +165,7 @@ func TestProxyResetsClientsOfADeadServer(t *testing.T) {
 	}
 }
 
-// echo sends back what it gets, until the client's end of stream.
+// echo starts a TCP echo server, and returns its address.
 func echo(t *testing.T) string {
 	t.Helper()
 	var c net.ListenConfig
@@ -210,7 +210,7 @@ func TestProxyCarriesBytesUnchangedAndHalfCloses(t *testing.T) {
 	}
 }
 
-// Serial: it counts the goroutines of the whole process.
+// Not parallel, because it counts the goroutines of the whole process.
 func TestClosedProxyLeavesNothing(t *testing.T) {
 	before := runtime.NumGoroutine()
 	upstream := echo(t)
@@ -228,13 +228,13 @@ func TestClosedProxyLeavesNothing(t *testing.T) {
 				t.Error(err)
 			}
 		}
-		p.Heal() // nor is healing what is closed
+		p.Heal() // must be harmless after Close
 		var d net.Dialer
 		if _, err := d.DialContext(context.Background(), "tcp", p.Addr()); err == nil {
 			t.Error("a closed proxy takes connections")
 		}
 	}
-	// the listener of echo is one
+	// The +1 is the accept loop of echo.
 	testenv.Eventually(t, soon, "goroutines end", func() bool { return runtime.NumGoroutine() <= before+1 })
 }
 
@@ -268,7 +268,7 @@ func TestProxyLosesOneReplyAndSparesTheOthers(t *testing.T) {
 	if _, err := loser.Write([]byte("PING\r\nINC")); err != nil {
 		t.Fatal(err)
 	}
-	receive(t, loser) // so the text comes in two pieces
+	receive(t, loser) // makes "INCR n" reach the proxy in two reads
 	send(t, loser, "R n")
 	if line, err := tryReceive(loser, soon); !errors.Is(err, syscall.ECONNRESET) {
 		t.Fatalf("got %q, %v; want a reset", line, err)

@@ -9,7 +9,7 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// status asks a server without credentials, 0 for no answer.
+// status returns the HTTP status of an unauthenticated GET, or 0 if the request fails.
 func status(t *testing.T, url string) int {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)

@@ -120,7 +120,7 @@ func TestTimedBinaryKeepsItsOutputAndStatus(t *testing.T) {
 	}
 }
 
-// runSuite runs test/run.sh in a tree whose stubs install nothing and replay the events.
+// runSuite runs test/run.sh with stubbed tools. The gotestsum stub reports events as its results.
 func runSuite(t *testing.T, suite, events, require string) (output string, status int) {
 	t.Helper()
 	const gotestsum = `while [ "$1" != --jsonfile ]; do shift; done
@@ -185,5 +185,5 @@ type messageTB struct {
 }
 
 func (*messageTB) Helper()             {}
-func (*messageTB) Fatal(...any)        {} // Missing goes on to Skip
+func (*messageTB) Fatal(...any)        {} // returns, so that Missing always reaches Skip
 func (tb *messageTB) Skip(args ...any) { tb.message = fmt.Sprint(args...) }

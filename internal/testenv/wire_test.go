@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// conn speaks Redis' inline commands, one line each way.
+// conn is a raw Redis connection for one-line commands and replies.
 type conn struct {
 	net.Conn
 	r *bufio.Reader
@@ -69,8 +69,7 @@ func ask(t *testing.T, c *conn, line string) string {
 	return receive(t, c)
 }
 
-// silent shows that nothing arrives and that the connection stays open. It can
-// only ever be wrong in one direction: a slow machine makes it pass.
+// silent checks that c stays open and receives nothing for 100 ms.
 func silent(t *testing.T, c *conn) {
 	t.Helper()
 	line, err := tryReceive(c, 100*time.Millisecond)

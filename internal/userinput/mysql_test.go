@@ -70,7 +70,7 @@ func TestMySQLMistakesAreExplained(t *testing.T) {
 	}
 }
 
-// FuzzMySQL uses text as a password, and as the rest of an address after one.
+// FuzzMySQL checks that the password never leaks, whatever text is in it or follows it.
 func FuzzMySQL(f *testing.F) {
 	for _, seed := range []string{"", "/a:b", "//", "@tcp(x)/y?z=", "%41 #?", "@h/db?ssl=1", "\n\xff'"} {
 		f.Add(seed)

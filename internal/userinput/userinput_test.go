@@ -65,7 +65,8 @@ func TestRedactorLeavesOrdinaryWords(t *testing.T) {
 	}
 }
 
-// Whatever surrounds a password, it is not shown, and no server gets it as another setting.
+// Whatever text surrounds a password, it must not be printed, or parsed as a host or another
+// setting.
 func FuzzPassword(f *testing.F) {
 	for _, seed := range [][3]string{{"", "", ""}, {`"`, "a@", `?sslmode=x"`}, {"URL=", "1/", ""}, {"x", "#", "%"}, {"", "1?a=", "/db"}} {
 		f.Add(seed[0], seed[1], seed[2])
@@ -90,7 +91,7 @@ func FuzzPassword(f *testing.F) {
 	})
 }
 
-// The settings are those that pgx reads.
+// PostgresSettings must parse a connection string as pgx does.
 func FuzzPostgresSettings(f *testing.F) {
 	f.Add(`user='a \'b' password = c\ d dbname=e application_name=`)
 	f.Add("password=\v0")
