@@ -22,7 +22,7 @@ func withdrawBun(ctx context.Context, db *bun.DB, f fencedstore.Fence, id, amoun
 		done = err == nil
 		return err
 	})
-	if done { // err is that of COMMIT
+	if done { // the callback succeeded, so any error comes from COMMIT
 		return fencedpg.CommitOutcome(err)
 	}
 	return err

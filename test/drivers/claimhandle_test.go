@@ -27,7 +27,7 @@ func openClaimStore(driver, directURL string) (*sql.DB, *fencedpg.SQLStore, erro
 	return claimDB, store, err
 }
 
-// withClaimHandle replaces the store of w by that of the recipe.
+// withClaimHandle gives w a store that claims on separate connections to directURL.
 func withClaimHandle(w wrappertest.Client, directURL string) wrappertest.Client {
 	if w.Driver == wrappertest.Repo {
 		w.Store = newStore(w.T, openPool(w.T, w.URL), &fencedpg.Options{ClaimDB: openPool(w.T, directURL)})
@@ -53,7 +53,8 @@ func TestClaimHandleGetsPastAFullPgBouncer(t *testing.T) {
 		own := newLocker(withClaimHandle(w, direct.URL), redis)
 		shared := newLocker(w, redis)
 		sharedDone := make(chan error, 1)
-		check(w.T, w.InTx(ctx, func(tx wrappertest.Handle) error { // it has the only server connection
+		// This transaction occupies PgBouncer's only server connection.
+		check(w.T, w.InTx(ctx, func(tx wrappertest.Handle) error {
 			go func() {
 				sharedDone <- shared.Do(ctx, "acct/8", nil, func(context.Context, fencedstore.Fence) error { return nil })
 			}()
@@ -74,7 +75,7 @@ func TestClaimHandleGetsPastAFullPgBouncer(t *testing.T) {
 	})
 }
 
-// A lock on the table of marks stands in for a slow disk.
+// The test slows claims down by locking the marks table.
 func TestSlowClaimsOnTheirOwnHandleLeaveThePoolFree(t *testing.T) {
 	t.Parallel()
 	w := wrappertest.Open(t, wrappertest.Pgx, database(t), false)

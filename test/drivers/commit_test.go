@@ -17,8 +17,8 @@ import (
 	fencedpg "github.com/fenced-go/fenced/fencedstore/postgres"
 )
 
-// A statement has failed, the caller goes on all the same, and COMMIT rolls back. Every
-// driver says so in its own way.
+// After an ignored statement error, COMMIT rolls back. Each driver reports that differently, and
+// CommitOutcome must recognize them all.
 func TestCommitOfAFailedTransactionIsACertainFailure(t *testing.T) {
 	t.Parallel()
 	const duplicate = "INSERT INTO account VALUES (7, 1)"

@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// The code that docs/postgres.md shows is code that runs here, in droppedcontext or manual, or in an example.
+// Every Go block in the Postgres docs must appear verbatim in a test or an example.
 func TestDocumentedCodeIsWhatRuns(t *testing.T) {
 	t.Parallel()
 	files, err := filepath.Glob("*_test.go")

@@ -12,21 +12,20 @@ import (
 	fencedpg "github.com/fenced-go/fenced/fencedstore/postgres"
 )
 
-// way is one driver or ORM on a database, used as its own documentation says.
+// way holds the test operations, implemented with one driver or ORM.
 type way struct {
 	// pay withdraws from account 7 in a transaction that f guards.
 	pay func(ctx context.Context, f fencedstore.Fence, amount int64) error
-	// nest pays in a transaction that f guards. Before, inside it, it nests two
-	// more that pay and are rolled back, and calls meanwhile.
+	// nest begins a transaction that f guards. In it, nest rolls back two nested payments, calls
+	// meanwhile, and then pays.
 	nest func(ctx context.Context, f fencedstore.Fence, amount int64, meanwhile func()) error
-	// guardInside begins a transaction, nests another, and guards that one only;
-	// nil where nesting is an error already.
+	// guardInside guards only a nested transaction. It is nil if the library cannot nest.
 	guardInside func(ctx context.Context, f fencedstore.Fence) error
 }
 
 var errUndo = errors.New("roll this one back")
 
-// ways are all of them, each with what it needs opened.
+// ways has a constructor for each driver and ORM under test.
 var ways = map[string]func(tb testing.TB, url string) way{
 	"pgx pool":                  pgxPool,
 	"pgx conn":                  pgxConn,
@@ -49,14 +48,14 @@ var ways = map[string]func(tb testing.TB, url string) way{
 	"ent with lib/pq": func(tb testing.TB, url string) way { tb.Helper(); return entWay(openSQL(tb, "postgres", url)) },
 }
 
-// env is what a test of one way has.
+// env is a test's fixture for one driver or ORM.
 type env struct {
 	way
-	pool  *pgxpool.Pool     // the test's own
-	fence fencedstore.Fence // number 5, claimed
+	pool  *pgxpool.Pool     // for setup and assertions
+	fence fencedstore.Fence // already claimed, with ID 5
 }
 
-// forEach runs a test for each way, on a database of its own.
+// forEach runs test for each driver and ORM, on a new database.
 func forEach(t *testing.T, test func(t *testing.T, e env)) {
 	t.Helper()
 	for name, open := range ways {
@@ -108,7 +107,7 @@ func TestOthersAreRefusedWithTheReason(t *testing.T) {
 		} {
 			g := fencedstore.Fence{Resource: e.fence.Resource, ID: c.id, Holder: fencedstore.NewHolder()}
 			err := e.pay(t.Context(), g, 10)
-			var server interface{ SQLState() string } // of pgx and of lib/pq
+			var server interface{ SQLState() string } // matches the errors of pgx and lib/pq
 			if !errors.Is(err, c.want) || errors.As(err, &server) != (c.code != "") || c.code != "" && server.SQLState() != c.code {
 				t.Errorf("%v: got %v, want %v by %q", g, err, c.want, c.code)
 			}
@@ -126,14 +125,13 @@ func TestOthersAreRefusedWithTheReason(t *testing.T) {
 	})
 }
 
-// A transaction that is nested and rolled back takes neither the guard nor
-// another's work with it.
+// Rolling back a nested transaction must not release the outer transaction's guard.
 func TestNestedTransactionsKeepTheGuard(t *testing.T) {
 	t.Parallel()
 	forEach(t, func(t *testing.T, e env) {
 		t.Helper()
 		if e.nest == nil {
-			return // one statement is one transaction here
+			return // this library has no nested transactions
 		}
 		hasty := newStore(t, e.pool, &fencedpg.Options{LockTimeout: 20 * time.Millisecond})
 		newer := fencedstore.Fence{Resource: e.fence.Resource, ID: 6, Holder: e.fence.Holder}
@@ -158,7 +156,7 @@ func TestGuardInsideANestedTransactionIsRefused(t *testing.T) {
 	forEach(t, func(t *testing.T, e env) {
 		t.Helper()
 		if e.guardInside == nil {
-			return // its transactions do not nest
+			return // this library has no nested transactions
 		}
 		if err := e.guardInside(t.Context(), e.fence); !errors.Is(err, fencedpg.ErrSavepoint) {
 			t.Errorf("got %v, want ErrSavepoint", err)
@@ -166,7 +164,7 @@ func TestGuardInsideANestedTransactionIsRefused(t *testing.T) {
 	})
 }
 
-// undoTwice runs two functions that must fail with errUndo.
+// undoTwice calls nest twice, and expects errUndo each time.
 func undoTwice(nest func() error) error {
 	for range 2 {
 		if err := nest(); !errors.Is(err, errUndo) {

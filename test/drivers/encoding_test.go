@@ -26,7 +26,8 @@ func TestLibpqInstallsTheSchemaInALatin1Database(t *testing.T) {
 	check(t, newStore(t, openPool(t, newLatin1Database(t)), nil).Check(t.Context()))
 }
 
-// docs/guarantees.md lists the first case, and gives the other two as remedies.
+// pgx and lib/pq encode "é" differently here, so the first case wrongly accepts a stale fence.
+// docs/guarantees.md lists this limit, and the other two cases as workarounds.
 func TestDriversShareAMarkInALatin1DatabaseOnlyInOneEncoding(t *testing.T) {
 	t.Parallel()
 	url := newLatin1Database(t)

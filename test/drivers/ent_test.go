@@ -14,8 +14,7 @@ import (
 	"github.com/fenced-go/fenced/test/drivers/ent"
 )
 
-// guardedDriver guards every transaction of an ent client by the fence in its
-// context: ent.NewClient(ent.Driver(guardedDriver{entsql.OpenDB(dialect.Postgres, db)})).
+// guardedDriver is an ent driver that guards every transaction with the fence in its context.
 type guardedDriver struct{ *entsql.Driver }
 
 func (d guardedDriver) Tx(ctx context.Context) (dialect.Tx, error) { return d.BeginTx(ctx, nil) }
@@ -36,11 +35,12 @@ func (d guardedDriver) BeginTx(ctx context.Context, opts *sql.TxOptions) (dialec
 }
 
 func withdrawEnt(ctx context.Context, client *ent.Client, f fencedstore.Fence, id, amount int64) error {
-	tx, err := client.Tx(fencedstore.NewContext(ctx, f)) // a lock's context has it already
+	// Under a lock, ctx would already carry the fence.
+	tx, err := client.Tx(fencedstore.NewContext(ctx, f))
 	if err != nil {
 		return err
 	}
-	defer func() { _ = tx.Rollback() }() // after Commit: nothing
+	defer func() { _ = tx.Rollback() }()
 	if err := tx.Account.UpdateOneID(id).AddBalance(-amount).Exec(ctx); err != nil {
 		return err
 	}
@@ -60,8 +60,7 @@ func entWay(db *sql.DB) way {
 	}
 }
 
-// An ent client inside a transaction cannot begin another, so that there is no
-// savepoint to lose a guard in; one without a fence begins none at all.
+// ent refuses nested transactions, so no savepoint rollback can release the guard.
 func TestTransactionsOfEntDoNotNest(t *testing.T) {
 	t.Parallel()
 	url := database(t)

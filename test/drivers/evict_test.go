@@ -18,7 +18,7 @@ func claimOrEvict(ctx context.Context, store *fencedpg.Store, f fencedstore.Fenc
 		return err
 	}
 	if _, err := store.Evict(ctx, f.Resource); err != nil {
-		return err // ErrRights says what to grant
+		return err // an ErrRights names the missing privilege
 	}
 	return store.Claim(ctx, f)
 }
@@ -28,7 +28,7 @@ func TestHolderThatHangsIsEvicted(t *testing.T) {
 	forEach(t, func(t *testing.T, e env) {
 		t.Helper()
 		if e.nest == nil {
-			return // it holds nothing longer than a statement
+			return // this library cannot keep a transaction open
 		}
 		newer := fencedstore.Fence{Resource: e.fence.Resource, ID: 6, Holder: fencedstore.NewHolder()}
 		store := newStore(t, e.pool, &fencedpg.Options{LockTimeout: 20 * time.Millisecond})

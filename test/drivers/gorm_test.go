@@ -18,7 +18,6 @@ import (
 // Account is GORM's and bun's model.
 type Account struct{ ID, Balance int64 }
 
-// TableName implements GORM's Tabler.
 func (Account) TableName() string { return "account" }
 
 func withdrawGORM(ctx context.Context, db *gorm.DB, f fencedstore.Fence, id, amount int64) error {
@@ -31,16 +30,16 @@ func withdrawGORM(ctx context.Context, db *gorm.DB, f fencedstore.Fence, id, amo
 		done = err == nil
 		return err
 	})
-	if done { // err is that of COMMIT
+	if done { // the callback succeeded, so any error comes from COMMIT
 		return fencedpg.CommitOutcome(err)
 	}
 	return err
 }
 
-// guardGORM is the first call in a transaction, outside nested ones.
+// guardGORM guards tx with f. Call it first in the outermost transaction.
 func guardGORM(ctx context.Context, tx *gorm.DB, f fencedstore.Fence) error {
 	conn := tx.Statement.ConnPool
-	if prepared, ok := conn.(*gorm.PreparedStmtTX); ok { // Config.PrepareStmt
+	if prepared, ok := conn.(*gorm.PreparedStmtTX); ok { // with Config.PrepareStmt
 		conn = prepared.Tx
 	}
 	sqlTx, ok := conn.(*sql.Tx)

@@ -14,7 +14,8 @@ import (
 	fencedpg "github.com/fenced-go/fenced/fencedstore/postgres"
 )
 
-// The guard stays prepared only if the wrapper can read lib/pq's private process ID.
+// The guard needs one round trip only if its statement stays prepared. For that, the wrapper reads
+// an unexported field of lib/pq, which an upgrade could break.
 func TestGuardOnLibpqTakesOneRoundTrip(t *testing.T) {
 	t.Parallel()
 	url := database(t)
@@ -40,7 +41,7 @@ func TestGuardOnLibpqTakesOneRoundTrip(t *testing.T) {
 	}
 }
 
-// roundTripDialer is a [pq.Dialer] that counts the writes that follow a read.
+// roundTripDialer is a [pq.Dialer] that counts round trips, that is, writes that follow a read.
 type roundTripDialer struct {
 	roundTrips atomic.Int64
 	wrote      atomic.Bool

@@ -25,7 +25,7 @@ func TestListenerOfBunWorksOnAWrappedHandle(t *testing.T) {
 	defer func() { _ = listener.Close() }()
 	ctx := w.Hold(t.Context(), "r", 1)
 	check(t, listener.Listen(ctx, "paid"))
-	// Listen does not wait for the server.
+	// Listen may return before the server has subscribed, so repeat the NOTIFY.
 	testenv.Eventually(t, 20*time.Second, "a notification arrives", func() bool {
 		check(t, bunpg.Notify(ctx, db, "paid", "7"))
 		_, payload, err := listener.ReceiveTimeout(ctx, time.Second)

@@ -20,8 +20,8 @@ import (
 	mysqlmigrations "github.com/fenced-go/fenced/migrations/mysql"
 )
 
-// wantLockedTable wants a job on a free name to fail with class, and to name the table. On a slow
-// machine a claim's time can run out elsewhere, so the job is repeated with more time.
+// wantLockedTable checks that acquiring a free lock fails with an error that matches class and
+// names table. It retries with longer timeouts, for slow machines.
 func wantLockedTable(t *testing.T, store fencedstore.Claimer, class error, table string) {
 	t.Helper()
 	redis := locktest.Start(t)

@@ -38,7 +38,7 @@ func withdrawWithContext(ctx context.Context, g *gorm.DB, pause func()) error {
 	return withdrawWithoutContext(ctx, g.WithContext(ctx), pause)
 }
 
-// overtaken runs a withdrawal whose holder is paused while a successor makes another.
+// overtaken pauses a withdrawal after its read, while a successor takes the lock and withdraws too.
 func (s *mysqlService) overtaken(g *gorm.DB, withdraw withdrawal) (late, successor error) {
 	s.holding(s.t.Context(), "account/7", func(ctx context.Context) {
 		late = withdraw(ctx, g, func() {
@@ -57,7 +57,7 @@ func TestProtectedTableOnMySQLFindsAWriteWithoutContext(t *testing.T) {
 	g := openMySQLGORM(t, s.db, false)
 	late, successor := s.overtaken(g, withdrawWithoutContext)
 	check(t, errors.Join(late, successor))
-	s.wantBalance(99) // an open table has acknowledged two withdrawals, and lost one
+	s.wantBalance(99) // without triggers, both withdrawals succeed, but one is lost
 
 	check(t, fencedmysql.ProtectBy(t.Context(), s.db, "account", "id", "account/"))
 	s.holding(t.Context(), "account/7", func(ctx context.Context) {
@@ -105,7 +105,7 @@ func TestHoldersOnMySQLLoseNothingWhileTheirTableIsProtectedAgain(t *testing.T) 
 	s.wantBalance(100 - int(acknowledged.Load()))
 }
 
-// mysqlMigrators apply one migration, as each tool's own command does.
+// mysqlMigrators has a function per migration tool, which applies one migration script.
 var mysqlMigrators = map[string]func(t *testing.T, dsn, file string, script []byte){
 	"goose": func(t *testing.T, dsn, file string, script []byte) {
 		t.Helper()
@@ -126,7 +126,7 @@ var mysqlMigrators = map[string]func(t *testing.T, dsn, file string, script []by
 	},
 }
 
-// buildCommand returns the path of the program fenced.
+// buildCommand builds the fenced command, and returns its path.
 func buildCommand(t *testing.T) string {
 	t.Helper()
 	fenced := filepath.Join(t.TempDir(), "fenced")
@@ -136,7 +136,7 @@ func buildCommand(t *testing.T) string {
 	return fenced
 }
 
-// printTriggers returns the output of fenced triggers.
+// printTriggers returns the output of "fenced triggers".
 func printTriggers(t *testing.T, fenced string, args ...string) []byte {
 	t.Helper()
 	command := exec.CommandContext(t.Context(), fenced, append([]string{"triggers"}, args...)...)

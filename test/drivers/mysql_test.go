@@ -58,7 +58,8 @@ func (s *mysqlService) admin(statements string) [][]string {
 	return s.server.Do(s.t, s.name, statements)
 }
 
-// holding runs fn under a lock. Its context outlives the lock, so that only the database stops a write.
+// holding runs fn under a lock. Losing the lock does not cancel fn's context, so only the database
+// can stop a write.
 func (s *mysqlService) holding(ctx context.Context, resource string, fn func(ctx context.Context)) {
 	s.t.Helper()
 	ran := false
@@ -67,7 +68,8 @@ func (s *mysqlService) holding(ctx context.Context, resource string, fn func(ctx
 		fn(context.WithoutCancel(ctx))
 		return nil
 	})
-	if !ran { // afterwards, err may say that the test has taken the lock away
+	// Once fn has run, ignore err: the test may have taken the lock away on purpose.
+	if !ran {
 		s.t.Fatal(err)
 	}
 }
@@ -106,7 +108,7 @@ func openMySQLGORM(tb testing.TB, db *sql.DB, prepare bool) *gorm.DB {
 
 const mysqlPay = "UPDATE account SET balance = balance - ? WHERE id = ?"
 
-// mysqlPayments each withdraw 1. None knows of fences.
+// mysqlPayments are functions that each withdraw 1, without any fencing code.
 type mysqlPayments map[string]func(ctx context.Context) error
 
 var mysqlLevels = []sql.IsolationLevel{sql.LevelReadUncommitted, sql.LevelReadCommitted, sql.LevelRepeatableRead, sql.LevelSerializable}
@@ -209,7 +211,8 @@ func TestUnchangedRepositoriesAreGuardedOnMySQL(t *testing.T) {
 				s.wantPayments(ctx, ways, fencedstore.ErrStale)
 			})
 			s.wantBalance(100 - len(ways))
-			s.wantPayments(t.Context(), ways, nil) // a prepared statement keeps no fence
+			// Prepared statements must not remember the stale fence.
+			s.wantPayments(t.Context(), ways, nil)
 			s.wantBalance(100 - 2*len(ways))
 		})
 	}
@@ -299,7 +302,7 @@ type (
 	}
 )
 
-// runShop uses GORM as a repository would, and returns what it saw.
+// runShop runs typical GORM operations, and returns a log of their results.
 func runShop(g *gorm.DB) (seen []string) {
 	note := func(what string, result *gorm.DB) {
 		seen = append(seen, fmt.Sprint(what, ": ", result.Error, " ", result.RowsAffected))
@@ -392,7 +395,8 @@ func TestDeadlockInANestedGORMTransactionEndsTheOuterOneOnMySQL(t *testing.T) {
 		s.holding(t.Context(), "acct/7", func(ctx context.Context) {
 			heavier := openMySQLGORM(t, s.db, false).Begin(&sql.TxOptions{Isolation: sql.LevelReadCommitted})
 			defer heavier.Rollback()
-			for id := range 50 { // the server rolls the lighter transaction back
+			// MySQL picks the smaller transaction as the deadlock's victim, so make this one large.
+			for id := range 50 {
 				check(t, heavier.Exec(mysqlPay, 1, 1+id%6).Error)
 			}
 			blocked := make(chan error, 1)

@@ -35,7 +35,7 @@ type mysqlTellerConfig struct {
 	Wrapped    bool
 }
 
-// transferPoint is where a teller can wait for the test.
+// transferPoint is a step of a transfer at which the test can hold a teller process.
 type transferPoint string
 
 const (
@@ -46,7 +46,7 @@ const (
 
 type transferOrder struct {
 	From, To, Amount int64
-	FirstCounter     int // orders that differ in it can deadlock
+	FirstCounter     int // 0 or 1; transfers with different values can deadlock
 	Level            sql.IsolationLevel
 	WaitAt           transferPoint
 }
@@ -57,8 +57,8 @@ type transferReport struct {
 	Stale, Deadlock, Evicted, Aborted bool
 }
 
-// transfer is the repository, which knows nothing of fences. It has a common flaw: its statistics
-// are optional, so it goes on after their errors, even after a deadlock.
+// transfer is application code without fencing. It has a deliberate, common bug: it ignores errors
+// of its counter updates, even a deadlock.
 func transfer(g *gorm.DB, o transferOrder, reached func(transferPoint), ignore func(error)) error {
 	var from, to Account
 	if err := errors.Join(g.First(&from, o.From).Error, g.First(&to, o.To).Error); err != nil {
@@ -81,7 +81,7 @@ func transfer(g *gorm.DB, o transferOrder, reached func(transferPoint), ignore f
 	}, &sql.TxOptions{Isolation: o.Level})
 }
 
-// runMySQLTeller makes a transfer for each order, and reports on it.
+// runMySQLTeller is a child process that makes a transfer for each order, and reports the result.
 func runMySQLTeller(t *testing.T, c mysqlTellerConfig, parent *testenv.Parent) {
 	t.Helper()
 	db, err := fencedmysql.OpenSQL("mysql", c.DSN, nil)
@@ -118,8 +118,8 @@ func runMySQLTeller(t *testing.T, c mysqlTellerConfig, parent *testenv.Parent) {
 	}
 }
 
-// withAccounts runs fn once under the locks of an order, and returns its error. A busy machine
-// may cost the short lease before fn has begun.
+// withAccounts runs fn once, holding the locks of both accounts. It retries if the short lease
+// expires before fn starts.
 func withAccounts(ctx context.Context, locker *fencedlock.Locker, o transferOrder, fn func(context.Context) error) error {
 	var ran bool
 	var lockErr, err error
@@ -140,7 +140,7 @@ type mysqlTeller struct {
 	t *testing.T
 }
 
-// send starts a transfer. To a teller that waits, any order means to go on.
+// send starts a transfer, or resumes one that waits at a transferPoint.
 func (p *mysqlTeller) send(o transferOrder) {
 	p.t.Helper()
 	p.Send(p.t, o)
@@ -152,7 +152,7 @@ func (p *mysqlTeller) receive() (r transferReport) {
 	return r
 }
 
-// advance starts a transfer, and returns when it waits at a point.
+// advance starts a transfer, and returns once it has reached the given point.
 func (p *mysqlTeller) advance(o transferOrder, to transferPoint) {
 	p.t.Helper()
 	o.WaitAt = to
@@ -162,7 +162,8 @@ func (p *mysqlTeller) advance(o transferOrder, to transferPoint) {
 	}
 }
 
-// mysqlBranch is three tellers on four accounts, whose total is 0.
+// mysqlBranch is three teller processes that move money between four accounts. The balances must
+// always add up to 0.
 type mysqlBranch struct {
 	t       *testing.T
 	wrapped bool
@@ -175,8 +176,8 @@ func (b *mysqlBranch) order(from, to, firstCounter int) transferOrder {
 	return transferOrder{From: int64(1 + from), To: int64(1 + to), Amount: 1 + b.random.Int64N(1000), FirstCounter: firstCounter, Level: b.level}
 }
 
-// overtake stops a teller at a point until the others have taken its locks and used its accounts.
-// It returns the report of that teller, and whether the others evicted.
+// overtake pauses a teller while the others take its locks and write to its accounts. It returns
+// the paused teller's report, and whether its session was evicted.
 func (b *mysqlBranch) overtake(at transferPoint) (late transferReport, evicted bool) {
 	ids, paused := b.random.Perm(4), b.tellers[0]
 	paused.advance(b.order(ids[0], ids[1], 0), at)
@@ -224,7 +225,7 @@ func (b *mysqlBranch) deadlock() {
 	}
 }
 
-// pauseAnywhere lets all tellers compete, and stops one for two leases wherever it is.
+// pauseAnywhere runs all tellers concurrently, and pauses one at a random moment for twice the TTL.
 func (b *mysqlBranch) pauseAnywhere() {
 	const each = 8
 	for _, p := range b.tellers {
@@ -249,7 +250,7 @@ func (b *mysqlBranch) pauseAnywhere() {
 	}
 }
 
-// runMySQLBranch runs each incident at each isolation level, and audits the books after each.
+// runMySQLBranch injects each fault at each isolation level, and checks the balances after each.
 func runMySQLBranch(t *testing.T, wrapped bool) {
 	t.Helper()
 	server := testenv.SharedMySQL(t)
@@ -264,10 +265,11 @@ func runMySQLBranch(t *testing.T, wrapped bool) {
 		for _, incident := range []struct {
 			name    string
 			run     func()
-			certain bool // to change the total without the wrapper
+			certain bool // without fencing, the incident always corrupts the total
 		}{
 			{"a pause after the read", b.pauseAfterRead, true},
-			{"a pause in the transaction", b.pauseInTransaction, b.level != sql.LevelSerializable}, // MariaDB 11.8 may notice
+			// At SERIALIZABLE, MariaDB 11.8 may detect this conflict itself.
+			{"a pause in the transaction", b.pauseInTransaction, b.level != sql.LevelSerializable},
 			{"a deadlock", b.deadlock, true},
 			{"a pause anywhere", b.pauseAnywhere, false},
 		} {

@@ -19,14 +19,14 @@ func newLocker(w wrappertest.Client, redis *locktest.Server) *fencedlock.Locker 
 	return redis.Locker(w.T, &fencedlock.Options{Stores: []fencedstore.Claimer{w.Store}})
 }
 
-// nest runs fn under acct/7, acquired with outer, and under acct/8 inside it.
+// nest locks acct/7 with the options outer, then locks acct/8, and runs fn under both.
 func nest(ctx context.Context, l *fencedlock.Locker, outer *fencedlock.AcquireOptions, fn func(ctx context.Context, outer fencedstore.Fence) error) error {
 	return l.Do(ctx, "acct/7", outer, func(ctx context.Context, f fencedstore.Fence) error {
 		return l.Do(ctx, "acct/8", nil, func(ctx context.Context, _ fencedstore.Fence) error { return fn(ctx, f) })
 	})
 }
 
-// decorated hides which store claims, as a wrapper for metrics would.
+// decorated hides a store's concrete type, as a metrics wrapper would.
 type decorated struct{ fencedstore.Claimer }
 
 func TestLostOuterLockRefusesTheInnerWrite(t *testing.T) {
@@ -56,7 +56,7 @@ func TestLostOuterLockRefusesTheInnerWrite(t *testing.T) {
 func TestAllLocksOfAContextOpenAProtectedTable(t *testing.T) {
 	t.Parallel()
 	forClients(t, allClients, func(w wrappertest.Client) {
-		// A real Redis: under the race detector, locktest is too slow to renew the largest set.
+		// Use a real Redis: under -race, locktest's fake is too slow to renew this many locks.
 		rdb := goredis.NewClient(&goredis.Options{Addr: testenv.NewRedis(w.T).Addr()})
 		l, err := fencedlock.New(rdb, &fencedlock.Options{Stores: []fencedstore.Claimer{w.Store}})
 		check(w.T, err)
@@ -110,7 +110,7 @@ func TestWorkUnderItsOwnLockOutlivesAReleasedOne(t *testing.T) {
 	w := wrappertest.Open(t, wrappertest.Repo, database(t), false)
 	l := newLocker(w, locktest.Start(t))
 	detached := make(chan context.Context, 2)
-	for range 2 { // the second tenure makes the first stale
+	for range 2 { // the second acquire makes the first context's fence stale
 		check(t, l.Do(t.Context(), "request", nil, func(ctx context.Context, _ fencedstore.Fence) error {
 			detached <- context.WithoutCancel(ctx)
 			return nil

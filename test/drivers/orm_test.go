@@ -65,7 +65,7 @@ func openGORM(tb testing.TB, db *sql.DB, prepare bool) *gorm.DB {
 	return g
 }
 
-// payEveryWay withdraws 1 through each repository layer. None knows of fences.
+// payEveryWay withdraws 1 through each database library, without any fencing code.
 func payEveryWay(ctx context.Context, t *testing.T, db *sql.DB) map[string]error {
 	t.Helper()
 	x, b := sqlx.NewDb(db, "postgres"), bun.NewDB(db, pgdialect.New())

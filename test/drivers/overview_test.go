@@ -13,7 +13,7 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// These tests run the samples of fencedstore/postgres/doc.go. That of InTx is in withdrawPGX.
+// These tests run the examples in fencedstore/postgres/doc.go. withdrawPGX covers the InTx example.
 
 func TestOverviewOfOpenSQLRuns(t *testing.T) {
 	t.Parallel()

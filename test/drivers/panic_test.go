@@ -85,7 +85,8 @@ func TestPanicBelowDatabaseSQLEndsTheCallAndSparesTheNext(t *testing.T) {
 				"Forget": func() error { return errorOf(store.Forget(ctx, time.Hour, nil)) },
 				"Evict":  func() error { return errorOf(store.Evict(ctx, "r")) },
 			}
-			check(t, calls["Do"]()) // afterwards, DoTx claims together with its BEGIN
+			// Warm up the store, so that DoTx sends its claim together with BEGIN.
+			check(t, calls["Do"]())
 
 			tracer.armed.Store(true)
 			panicked := make(chan any, 1)
@@ -99,7 +100,7 @@ func TestPanicBelowDatabaseSQLEndsTheCallAndSparesTheNext(t *testing.T) {
 	}
 }
 
-// pgdriver notices only a deadline, so fenced must keep the COMMIT back.
+// pgdriver ignores context cancellation, so fenced must check the context itself before COMMIT.
 func TestCancelledClaimOnPgdriverIsNotCommitted(t *testing.T) {
 	t.Parallel()
 	server := testenv.NewPostgres(t)

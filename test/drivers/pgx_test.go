@@ -11,7 +11,6 @@ import (
 	fencedpg "github.com/fenced-go/fenced/fencedstore/postgres"
 )
 
-// withdrawPGX needs a store: fencedpg.New(pool, nil).
 func withdrawPGX(ctx context.Context, store *fencedpg.Store, f fencedstore.Fence, id, amount int64) error {
 	return store.InTx(ctx, f, func(tx pgx.Tx) error {
 		_, err := tx.Exec(ctx, "UPDATE account SET balance = balance - $1 WHERE id = $2", amount, id)
@@ -38,7 +37,7 @@ func payPGX(ctx context.Context, tx pgx.Tx, amount int64) error {
 	return err
 }
 
-// nestPGX is what nest does inside a guarded transaction of pgx.
+// nestPGX implements way.nest inside tx, which is already guarded.
 func nestPGX(ctx context.Context, tx pgx.Tx, amount int64, meanwhile func()) error {
 	err := undoTwice(func() error {
 		return pgx.BeginFunc(ctx, tx, func(tx pgx.Tx) error { return errors.Join(payPGX(ctx, tx, amount), errUndo) })
@@ -109,7 +108,7 @@ func pgxByHand(tb testing.TB, url string) way {
 	}
 }
 
-// COPY is many messages and no batch: it runs inside a guarded transaction.
+// COPY cannot share a batch with the guard, so it needs an explicit guarded transaction.
 func TestCopyInsideAGuardedTransaction(t *testing.T) {
 	t.Parallel()
 	pool := openPool(t, database(t))

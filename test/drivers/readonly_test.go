@@ -42,7 +42,8 @@ func (c *movingConnector) closed(db *sql.DB) int64 {
 	return c.opened.Load() - int64(db.Stats().OpenConnections)
 }
 
-// demotion is a read-only database, and the primary that later takes its address.
+// demotion simulates a failover: connections go to a read-only database first, and later to the
+// primary.
 type demotion struct {
 	driver            string
 	readOnly, primary string
@@ -50,10 +51,10 @@ type demotion struct {
 	wrap              func(driver.Connector) (driver.Connector, error)
 }
 
-// readOnlyJob needs a writable database. Each call has a resource of its own.
+// readOnlyJob is an operation that fails while the database is read-only.
 type readOnlyJob func(resource string) error
 
-// run checks that jobs keep their connections while they fail, and that they find the new primary.
+// run checks that failing jobs do not reconnect each time, but still find the new primary.
 func (d demotion) run(t *testing.T, name string, newJob func(*testing.T, *sql.DB) readOnlyJob) {
 	t.Helper()
 	const jobs = 50
@@ -81,7 +82,8 @@ func (d demotion) run(t *testing.T, name string, newJob func(*testing.T, *sql.DB
 			}
 			group.Wait()
 			took := time.Since(began)
-			limit := int64(workers+1) * (2 + int64(took/time.Second)) // the pool is filled, and replaced once a second
+			// Each connection may be opened once, and then replaced about once a second.
+			limit := int64(workers+1) * (2 + int64(took/time.Second))
 			t.Logf("%d jobs in %v opened %d connections", jobs, took, inner.opened.Load())
 			if got := inner.opened.Load(); got > limit {
 				t.Errorf("got %d connections, want at most %d", got, limit)
@@ -189,7 +191,7 @@ func guardLate(ctx context.Context, db *sql.DB) error {
 	return errorOf(tx.ExecContext(ctx, "SELECT 1"))
 }
 
-// poolOfReadOnlySessions returns a full pool, whose new sessions can write.
+// poolOfReadOnlySessions returns a pool full of read-only sessions. New sessions are writable.
 func poolOfReadOnlySessions(t *testing.T, size int) *pgxpool.Pool {
 	t.Helper()
 	pool := openPool(t, fmt.Sprint(database(t), "&pool_max_conns=", size))
@@ -202,7 +204,8 @@ func poolOfReadOnlySessions(t *testing.T, size int) *pgxpool.Pool {
 	return pool
 }
 
-// A bare handle hides the size of its pgx pool, so each failed claim must replace sessions.
+// The store cannot see the pgx pool behind an unwrapped sql.DB. So each failed claim must discard
+// read-only sessions, without the usual rate limit.
 func TestClaimsDrainAPgxPoolBelowABareHandle(t *testing.T) {
 	t.Parallel()
 	const size = 8
@@ -220,7 +223,8 @@ func TestClaimsDrainAPgxPoolBelowABareHandle(t *testing.T) {
 	check(t, job("r"))
 }
 
-// The sql.DB does not count the idle sessions of a pgx pool below it.
+// sql.DB.Stats omits the idle sessions of an underlying pgx pool. One claim must still get past all
+// eight read-only sessions.
 func TestClaimsReplaceAllReadOnlySessionsOfAPgxPool(t *testing.T) {
 	t.Parallel()
 	pool := poolOfReadOnlySessions(t, 8)

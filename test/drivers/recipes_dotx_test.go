@@ -28,7 +28,8 @@ func gormInTx(ctx context.Context, gormDB *gorm.DB, tx *sql.Tx) *gorm.DB {
 
 // sqlxInTx is the manual's recipe for sqlx inside DoTx.
 func sqlxInTx(sqlxDB *sqlx.DB, tx *sql.Tx) *sqlx.Tx {
-	sqlx.BindDriver("", sqlx.DOLLAR) // only sqlx can give a Tx a driver name
+	// A hand-built sqlx.Tx has no driver name, so register Postgres placeholders for "".
+	sqlx.BindDriver("", sqlx.DOLLAR)
 	return &sqlx.Tx{Tx: tx, Mapper: sqlxDB.Mapper}
 }
 
@@ -53,7 +54,6 @@ func newTxService(t *testing.T, driver string) *txService {
 	return &txService{t, db, store, locker, rival}
 }
 
-// txFunc is the function of a DoTx.
 type txFunc = func(ctx context.Context, tx *sql.Tx) error
 
 func (s *txService) doTx(fn txFunc) error {
@@ -69,7 +69,8 @@ func (s *txService) wantBalance(after string, want int) {
 	}
 }
 
-// overtake claims a newer fence than that of ctx. The lock stays held, so only Postgres stops a write.
+// overtake makes the fence in ctx stale. The Redis lock stays held, so only Postgres can stop a
+// write.
 func (s *txService) overtake(ctx context.Context) {
 	s.t.Helper()
 	successor, err := fencedstore.FromContext(ctx)
@@ -83,7 +84,8 @@ func (s *txService) overtake(ctx context.Context) {
 	check(s.t, err)
 }
 
-// wantOneTransaction checks that pay, which withdraws 1, shares the fate of DoTx's transaction.
+// wantOneTransaction checks that pay, which must withdraw 1, commits and rolls back together with
+// DoTx's transaction.
 func (s *txService) wantOneTransaction(pay txFunc) {
 	s.t.Helper()
 	check(s.t, s.doTx(pay))
@@ -112,7 +114,7 @@ func (s *txService) wantOneTransaction(pay txFunc) {
 	s.wantBalance("a successor's claim", 99)
 }
 
-// gormPayments each withdraw 1.
+// gormPayments are different ways to withdraw 1 with GORM.
 var gormPayments = map[string]func(g *gorm.DB) error{
 	"default transaction": func(g *gorm.DB) error { return payGORM(g, 1) },
 	"nested transactions": func(g *gorm.DB) error {
@@ -145,7 +147,7 @@ func TestGORMWorksInsideDoTx(t *testing.T) {
 					s.wantOneTransaction(func(ctx context.Context, tx *sql.Tx) error {
 						return pay(gormInTx(ctx, gormDB, tx))
 					})
-					// The shared handle must not keep the finished transaction.
+					// gormInTx must not have bound the shared gormDB to the finished transaction.
 					check(t, gormDB.First(&Account{}).Error)
 				}
 			})
@@ -153,7 +155,7 @@ func TestGORMWorksInsideDoTx(t *testing.T) {
 	})
 }
 
-// This is why the manual rules g.Begin out.
+// Committing g.Begin() commits DoTx's own transaction, so the manual forbids g.Begin.
 func TestBeginOfGORMInsideDoTxCommitsTheWorkSoFar(t *testing.T) {
 	t.Parallel()
 	s := newTxService(t, "pgx")
@@ -169,7 +171,7 @@ func TestBeginOfGORMInsideDoTxCommitsTheWorkSoFar(t *testing.T) {
 	s.wantBalance("the Commit of g.Begin", 70)
 }
 
-// payment needs the mapper of its handle, which reads the tag "col".
+// payment uses "col" tags, so it binds only if the transaction keeps the sqlx.DB's custom mapper.
 type payment struct {
 	Account int64 `col:"id"`
 	Amount  int64 `col:"balance"`
@@ -177,7 +179,7 @@ type payment struct {
 
 const namedPay = "UPDATE account SET balance = balance - :balance WHERE id = :id"
 
-// sqlxPayments each withdraw 1.
+// sqlxPayments are different ways to withdraw 1 with sqlx.
 var sqlxPayments = map[string]func(ctx context.Context, x *sqlx.Tx) error{
 	"named": func(ctx context.Context, x *sqlx.Tx) error {
 		return errorOf(x.NamedExecContext(ctx, namedPay, payment{7, 1}))

@@ -18,7 +18,7 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// runGORM uses what depends on GORM's driver and on its set-up of that driver.
+// runGORM runs queries whose results depend on how GORM has configured its driver.
 func runGORM(ctx context.Context, g *gorm.DB) (seen transcript) {
 	g = g.Session(&gorm.Session{Context: ctx, Logger: logger.Discard})
 	seen.note("migrate", g.AutoMigrate(&Event{})) // the table exists, so GORM reads its columns
@@ -65,7 +65,7 @@ func TestRecipeForGORMChangesNothing(t *testing.T) {
 	}.run(t)
 }
 
-// keywordDSN returns the settings of url in the form that GORM's manual uses.
+// keywordDSN converts url to a DSN of the form "host=... user=...".
 func keywordDSN(t *testing.T, url string) string {
 	t.Helper()
 	c, err := pgx.ParseConfig(url)
@@ -78,7 +78,8 @@ var nameShop = stdlib.OptionBeforeConnect(func(_ context.Context, config *pgx.Co
 	return nil
 })
 
-// gormSetUps are the settings that GORM skips for a given handle, and how each shows in runGORM.
+// gormSetUps are settings that GORM ignores when it is given an existing sql.DB. want is each
+// setting's effect on runGORM's transcript.
 var gormSetUps = map[string]struct {
 	config   postgres.Config
 	param    string
@@ -128,7 +129,8 @@ func TestExampleForGORMChangesNothing(t *testing.T) {
 	}
 }
 
-// The manual says from which version of GORM's driver a TimeZone needs openGuardedGORM.
+// From v1.6.0 of GORM's Postgres driver on, a TimeZone in the DSN shifts times unless the user
+// copies openGuardedGORM. This test confirms the version that the manual gives.
 func TestThreeCallsForGORMOnEachVersionOfItsDriver(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)

@@ -12,8 +12,8 @@ import (
 
 const mysqlEvents = "CREATE TABLE events (id BIGINT PRIMARY KEY, wall DATETIME(3), zoned TIMESTAMP(3) NULL)"
 
-// compareOnMySQL runs a program on a library that is opened as usual, and on one that is opened as
-// docs/mysql.md says, outside and inside a lock.
+// compareOnMySQL checks that program gets the same results whether its library is opened as usual
+// or as docs/mysql.md says.
 func compareOnMySQL[L any](t *testing.T, usual func(t *testing.T, dsn string) L, recipe func(s *mysqlService, dsn string) L, program func(context.Context, L) transcript) {
 	t.Helper()
 	for _, params := range []string{"loc=UTC", "loc=America%2FLima", "loc=America%2FLima&interpolateParams=true"} {
@@ -63,7 +63,7 @@ func runMySQLGORM(ctx context.Context, g *gorm.DB) (seen transcript) {
 	var event Event
 	err := g.First(&event).Error
 	seen.note("first", err, event)
-	// ToSQL and the log print times in the DSN's loc.
+	// ToSQL formats times in the DSN's time zone, so it shows whether GORM has seen the DSN.
 	seen.note("ToSQL", nil, g.ToSQL(func(g *gorm.DB) *gorm.DB { return g.Find(&Event{}, "wall = ?", noon) }))
 	seen.note("pay", payGORM(g, 1))
 	seen.note("duplicate", g.Create(&event).Error)

@@ -26,10 +26,11 @@ import (
 	"github.com/fenced-go/fenced/test/drivers/sqlc/stddb"
 )
 
-// A recipe of the manual must not change the user's program. These tests run one program on a
-// library that is opened as usual, and on one that is opened as the manual says.
+// These tests check that a program behaves the same whether its library is opened as usual or as
+// the manual says.
 
-// The pages print their recipes as inline code, which the tests of Go blocks do not see.
+// Each inline code recipe in the docs must appear in a test. TestDocumentedCodeIsWhatRuns checks
+// only code blocks.
 func TestDocumentedRecipesAreWhatRuns(t *testing.T) {
 	t.Parallel()
 	files, err := filepath.Glob("recipes*_test.go")
@@ -52,7 +53,7 @@ func TestDocumentedRecipesAreWhatRuns(t *testing.T) {
 	}
 }
 
-// transcript is what a program saw, a line for each step.
+// transcript records a program's results, one line per step.
 type transcript []string
 
 // note adds a step. The error's type is part of the line, because programs branch on it.
@@ -67,7 +68,8 @@ func (s *transcript) wantSame(t *testing.T, usual transcript) {
 	}
 }
 
-// wantParts keeps two programs that fail alike from passing a comparison.
+// wantParts checks that the transcript contains each part. Otherwise two equally broken runs would
+// pass the comparison.
 func (s *transcript) wantParts(t *testing.T, parts ...string) {
 	t.Helper()
 	all := strings.Join(*s, "\n")
@@ -78,12 +80,12 @@ func (s *transcript) wantParts(t *testing.T, parts ...string) {
 	}
 }
 
-// comparison is a program, and two ways to open its library L on Postgres.
+// comparison holds a test program, and two ways to open the library L that it uses.
 type comparison[L any] struct {
 	usual   func(t *testing.T, url string) L
 	recipe  func(t *testing.T, url string) (L, *sql.DB)
 	program func(ctx context.Context, library L) transcript
-	want    []string // parts of the usual transcript
+	want    []string // substrings that the reference transcript must contain
 }
 
 // run compares the recipe with the usual way, outside and inside a lock.
@@ -98,7 +100,7 @@ func (c comparison[L]) run(t *testing.T) {
 	})
 	t.Run("inside a lock", func(t *testing.T) {
 		library, db := c.recipe(t, eventDatabase(t))
-		// The protected table shows that the recipe guards the writes.
+		// Protect the table, so that any write that the recipe leaves unguarded fails.
 		check(t, errorOf(db.ExecContext(t.Context(), "SELECT fencedstore.protect('account', 'account/7')")))
 		store, err := fencedpg.NewSQL(db, nil)
 		check(t, err)
@@ -120,7 +122,7 @@ type Event struct {
 
 var noon = time.Date(2030, time.June, 1, 12, 0, 0, 0, time.FixedZone("CST", 8*60*60))
 
-// eventDatabase is database with an empty table of events.
+// eventDatabase returns the URL of a test database with an empty events table.
 func eventDatabase(t *testing.T) string {
 	t.Helper()
 	url := database(t)
@@ -164,7 +166,7 @@ func forDrivers(t *testing.T, test func(t *testing.T, driver string)) {
 	}
 }
 
-// runSQLX uses what depends on sqlx's driver name and mapper. It runs on Postgres and MySQL.
+// runSQLX runs queries that depend on sqlx's driver name and mapper.
 func runSQLX(ctx context.Context, x sqlx.ExtContext) (seen transcript) {
 	const insert = "INSERT INTO events (id, wall, zoned) VALUES (:id, :wall, :zoned)"
 	seen.note("named", errorOf(sqlx.NamedExecContext(ctx, x, insert, Event{1, noon, noon})))

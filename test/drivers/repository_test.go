@@ -12,7 +12,7 @@ import (
 )
 
 type InvoiceRepo struct {
-	db fencedpg.DBTX // was a *pgxpool.Pool, which fits as well
+	db fencedpg.DBTX // accepts a *pgxpool.Pool or fenced's wrapper
 }
 
 func (r *InvoiceRepo) Save(ctx context.Context, id, amount int64) error {

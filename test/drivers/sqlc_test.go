@@ -14,10 +14,11 @@ import (
 	"github.com/fenced-go/fenced/test/drivers/sqlc/stddb"
 )
 
-// withdrawRepo guards each query by the fence in its context:
-// q := pgxdb.New(store.RepoWith(nil)).
+// withdrawRepo needs a q that is built on store.RepoWith(nil). That wrapper guards each query with
+// the fence in ctx.
 func withdrawRepo(ctx context.Context, q *pgxdb.Queries, f fencedstore.Fence, id, amount int64) error {
-	ctx = fencedstore.NewContext(ctx, f) // a lock's context has it already
+	// Under a lock, ctx would already carry the fence.
+	ctx = fencedstore.NewContext(ctx, f)
 	_, err := q.Withdraw(ctx, pgxdb.WithdrawParams{ID: id, Amount: amount})
 	return err
 }
@@ -30,7 +31,7 @@ func withdrawQueries(ctx context.Context, store *fencedpg.Store, q *pgxdb.Querie
 	})
 }
 
-// withdrawStandard is the same with code for database/sql.
+// withdrawStandard guards queries that sqlc generated for database/sql.
 func withdrawStandard(ctx context.Context, db *sql.DB, q *stddb.Queries, f fencedstore.Fence, id, amount int64) error {
 	tx, err := db.BeginTx(ctx, nil)
 	if err != nil {
@@ -74,7 +75,6 @@ func sqlcStandard(db *sql.DB) way {
 	return w
 }
 
-// Every kind of query that sqlc generates for pgx, through the guarded DBTX.
 func TestGeneratedQueriesAreGuarded(t *testing.T) {
 	t.Parallel()
 	pool := openPool(t, database(t))

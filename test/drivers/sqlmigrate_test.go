@@ -21,8 +21,8 @@ func emptyDatabase(t *testing.T) *sql.DB {
 	return db
 }
 
-// functionsOf returns the text and the rights of the schema's functions. sql-migrate drops
-// lines that look like comments, also inside a function.
+// functionsOf returns the source and privileges of the schema's functions, to detect lines that
+// sql-migrate has dropped as comments.
 func functionsOf(t *testing.T, db *sql.DB) (text string) {
 	t.Helper()
 	check(t, db.QueryRowContext(t.Context(), `SELECT string_agg(concat(pg_get_functiondef(oid), proacl), '' ORDER BY proname)
@@ -42,7 +42,7 @@ func TestSQLMigrateInstallsTheSchema(t *testing.T) {
 		"script": sqlmigrate.MemoryMigrationSource{Migrations: []*sqlmigrate.Migration{script}},
 	} {
 		db, set := emptyDatabase(t), sqlmigrate.MigrationSet{TableName: "fenced_migrations"}
-		// Going down only forgets the record, so the second Up meets an installed schema.
+		// Down only deletes the version record, so the second Up runs on an installed schema.
 		for _, direction := range []sqlmigrate.MigrationDirection{sqlmigrate.Up, sqlmigrate.Down, sqlmigrate.Up} {
 			if n, err := set.ExecContext(t.Context(), db, "postgres", source, direction); n == 0 || err != nil {
 				t.Fatalf("%s: got %d migrations, %v; want at least 1 and no error", name, n, err)

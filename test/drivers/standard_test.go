@@ -7,8 +7,8 @@ import (
 	"testing"
 
 	"github.com/jackc/pgx/v5/pgxpool"
-	"github.com/jackc/pgx/v5/stdlib" // has the driver "pgx"
-	_ "github.com/lib/pq"            // the driver "postgres"
+	"github.com/jackc/pgx/v5/stdlib" // registers the driver "pgx"
+	_ "github.com/lib/pq"            // registers the driver "postgres"
 
 	"github.com/fenced-go/fenced/fencedstore"
 	fencedpg "github.com/fenced-go/fenced/fencedstore/postgres"
@@ -24,7 +24,7 @@ func withdrawSQL(ctx context.Context, db *sql.DB, f fencedstore.Fence, id, amoun
 	if err != nil {
 		return err
 	}
-	defer func() { _ = tx.Rollback() }() // after Commit: nothing
+	defer func() { _ = tx.Rollback() }()
 	if err := fencedpg.GuardSQL(ctx, tx, f); err != nil {
 		return err
 	}
@@ -46,7 +46,7 @@ func TestOnePoolClaimsAndServesDatabaseSQL(t *testing.T) {
 	}
 }
 
-// inTx is the frame of withdrawSQL.
+// inTx runs fn in a transaction, and commits if fn succeeds.
 func inTx(ctx context.Context, db *sql.DB, fn func(tx *sql.Tx) error) error {
 	tx, err := db.BeginTx(ctx, nil)
 	if err != nil {
@@ -64,7 +64,7 @@ func paySQL(ctx context.Context, tx *sql.Tx, amount int64) error {
 	return err
 }
 
-// inSavepoint is what nesting looks like in database/sql.
+// inSavepoint runs fn in a savepoint, and rolls back to it if fn fails.
 func inSavepoint(ctx context.Context, tx *sql.Tx, fn func() error) error {
 	if _, err := tx.ExecContext(ctx, "SAVEPOINT nested"); err != nil {
 		return err

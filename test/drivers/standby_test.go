@@ -20,12 +20,12 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv/wrappertest"
 )
 
-// lonePrimary waits for a synchronous standby that never comes, but only in the sessions of its url.
-// There, no write may be acknowledged.
+// lonePrimary is a Postgres server whose synchronous standby is missing. Commits through url wait
+// for that standby forever.
 type lonePrimary struct {
 	*testenv.Postgres
 	url   string
-	fence fencedstore.Fence // claimed
+	fence fencedstore.Fence // already claimed
 }
 
 func newLonePrimary(t *testing.T) lonePrimary {
@@ -47,7 +47,8 @@ func (p lonePrimary) isWaiting(t *testing.T) bool {
 	return len(p.Do(t, "", "SELECT 1 FROM pg_stat_activity WHERE wait_event = 'SyncRep'")) > 0
 }
 
-// wantUnknown ends the context of each call while its commit waits for the standby.
+// wantUnknown cancels each call while its commit waits for the standby, and expects
+// ErrUnknownOutcome.
 func (p lonePrimary) wantUnknown(t *testing.T, calls map[string]func(context.Context) error) {
 	t.Helper()
 	for name, call := range calls {
@@ -206,7 +207,8 @@ func TestLateCommitKeepsItsResultIfItCannotHaveLostAWrite(t *testing.T) {
 	}
 }
 
-// pgdriver sends no cancel request, so its late commit has waited for the standby.
+// pgdriver sends no cancel request, so its commit keeps waiting for the standby. A success after
+// the context has ended is therefore real.
 func TestLateCommitOfPgdriverIsASuccess(t *testing.T) {
 	t.Parallel()
 	p := newLonePrimary(t)
@@ -224,11 +226,12 @@ func TestLateCommitOfPgdriverIsASuccess(t *testing.T) {
 	if !p.isWaiting(t) {
 		t.Error("the commit no longer waits for the standby")
 	}
-	p.Do(t, "", "SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE wait_event = 'SyncRep'") // stands in for the standby
+	// Release the commit, as the standby's reply would.
+	p.Do(t, "", "SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE wait_event = 'SyncRep'")
 	check(t, <-result)
 }
 
-// The reply arrives before SendBatch returns, so the commit has ended before its context.
+// The batch has committed when SendBatch returns, so a later cancellation must not fail Close.
 func TestBatchMayBeClosedAfterItsContextHasEnded(t *testing.T) {
 	t.Parallel()
 	store := newStore(t, openPool(t, database(t)), nil)

@@ -104,14 +104,15 @@ func runTeller(t *testing.T, c tellerConfig, parent *testenv.Parent) {
 
 type teller struct{ *testenv.Child }
 
-// step lets the teller go on, and returns its next report; "" if it does not answer.
+// step resumes the teller process, and returns its next report, or "" if there is none.
 func (p teller) step() (report string) {
 	_ = p.TrySend("go on")
 	_ = p.TryReceive(&report)
 	return report
 }
 
-// until repeats step. A busy machine may cost a healthy teller its short lease.
+// until calls step until the teller reports want. It retries because a busy machine can make a
+// teller lose its lock.
 func (p teller) until(t *testing.T, want string) {
 	t.Helper()
 	for range 50 {
@@ -122,8 +123,8 @@ func (p teller) until(t *testing.T, want string) {
 	t.Errorf("the teller never reported %q", want)
 }
 
-// pausedTransfers stops each teller in turn between its read and its write, until the
-// others have taken its locks over. It counts the refusals, and the wrong totals.
+// pausedTransfers pauses each teller between its read and its write, while the others take over its
+// locks. It counts refused writes, and rounds that end with a wrong total.
 func pausedTransfers(t *testing.T, c tellerConfig, rounds int) (refused, wrong int) {
 	t.Helper()
 	c.Postgres, c.Redis = database(t), testenv.NewRedis(t).Addr()

@@ -3,7 +3,7 @@ package drivers_test
 import (
 	"testing"
 
-	_ "github.com/uptrace/bun/driver/pgdriver" // the driver "pg"
+	_ "github.com/uptrace/bun/driver/pgdriver" // registers the driver "pg"
 
 	"github.com/fenced-go/fenced/internal/testenv/wrappertest"
 )
