@@ -11,21 +11,21 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
-// The locks that people write themselves.
+// This file implements the Redis locks that people write without a library.
 
-// giveBack deletes a key that still holds the token.
+// giveBack releases a lock: it deletes the key only if the key still holds the caller's token.
 var giveBack = redis.NewScript(`
 if redis.call('GET', KEYS[1]) == ARGV[1] then return redis.call('DEL', KEYS[1]) end
 return 0`)
 
-// takeFenced runs what redislock's FenceKey does: a token that expires and a
-// counter beside it, in one step.
+// takeFenced acquires a lock and increments its fence counter atomically. It runs the same commands
+// as redislock's FenceKey option.
 var takeFenced = redis.NewScript(`
 if not redis.call('SET', KEYS[1], ARGV[1], 'NX', 'PX', ARGV[2]) then return 0 end
 return redis.call('INCR', KEYS[2])`)
 
-// openGetSet is two commands where there must be one, and a release that does
-// not look whose lock it deletes.
+// openGetSet returns a deliberately broken lock. Its GET and SET are not atomic, and its release
+// deletes the key without checking the owner.
 func openGetSet(w *world) (opened, error) {
 	rdb := w.client()
 	try := func(ctx context.Context, key, token string) (int64, error) {
@@ -70,8 +70,8 @@ func giveBackOn(rdb *redis.Client) func(ctx context.Context, key, token string) 
 	}
 }
 
-// polled makes a lock of a single try, which returns a fence ID above 0 when it
-// has the key. Whether the lock is held is asked with GET.
+// polled builds a blocking lock by retrying try, which returns a positive fence ID on success and 0
+// if the lock is taken.
 func polled(
 	rdb *redis.Client,
 	try func(ctx context.Context, key, token string) (int64, error),
@@ -97,7 +97,7 @@ func polled(
 	return opened{acquire: acquire, close: rdb.Close}
 }
 
-// wait lets time pass until ctx ends.
+// wait sleeps for d, or until ctx is done.
 func wait(ctx context.Context, d time.Duration) error {
 	t := time.NewTimer(d)
 	defer t.Stop()

@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// The chart's measures, in pixels.
+// The chart's dimensions, in pixels.
 const (
 	chartWidth  = 860
 	labelWidth  = 230
@@ -17,8 +17,8 @@ const (
 	footHeight  = 14
 )
 
-// The colours are read on white and on black alike; a picture cannot know which
-// of them a page has.
+// These colours are legible on both white and black, because the page may use a light or a dark
+// theme.
 const (
 	inkColour   = "#7d8590"
 	lostColour  = "#e5534b"
@@ -26,8 +26,7 @@ const (
 	safeColour  = "#2da44e"
 )
 
-// chart is the rows as SVG: two bars each, what was lost above what was taken
-// too late.
+// chart renders rows as an SVG bar chart of lost updates and accepted stale writes.
 func chart(rows []row) string {
 	most := 1
 	for _, r := range rows {
@@ -54,7 +53,7 @@ func legend(b *strings.Builder) {
 	text(b, labelWidth+138, 43, inkColour, "", "stale writes accepted")
 }
 
-// bars draws one row whose upper edge is at y.
+// bars draws the label and bars of r, with their top at y. most is the value of a full-width bar.
 func bars(b *strings.Builder, y int, r row, most int) {
 	colour, weight := inkColour, ""
 	if !r.harm() {
@@ -84,7 +83,7 @@ func text(b *strings.Builder, x, y int, colour, more, s string) {
 	_, _ = fmt.Fprintf(b, `<text x="%d" y="%d" fill="%s" %s>%s</text>`+"\n", x, y, colour, more, escape(s))
 }
 
-// summary is the chart for those who do not see it.
+// summary returns the chart's alternative text, for screen readers.
 func summary(rows []row) string {
 	list := make([]string, len(rows))
 	for i, r := range rows {

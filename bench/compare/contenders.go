@@ -8,47 +8,46 @@ import (
 )
 
 const (
-	// ttl is the lease under every lock.
+	// ttl is the TTL of every lock in the comparison.
 	ttl = 200 * time.Millisecond
-	// retry is how long the locks that poll wait between two tries.
+	// retry is the delay between attempts for the locks that poll.
 	retry = 5 * time.Millisecond
 )
 
-// tenure is one stay inside a lock.
+// tenure is an acquired lock, from any of the compared implementations.
 type tenure struct {
-	// fence is what the lock has issued, if it does. The fence by hand has
-	// nothing but the ID.
+	// fence is the lock's fencing token, if it issues one. Hand-written locks set only the ID.
 	fence fencedstore.Fence
-	// held asks the lock whether it is still held, in its own way.
+	// held reports whether the lock implementation believes that the lock is still held.
 	held func(ctx context.Context) bool
-	// release gives it back. That it is not there any more is no error.
+	// release releases the lock. It returns nil if the lock was already lost.
 	release func(ctx context.Context) error
 }
 
-// acquirer waits for the lock of a resource until ctx ends.
+// acquirer blocks until it has acquired the lock on resource, or ctx is done.
 type acquirer func(ctx context.Context, resource string) (*tenure, error)
 
-// opened is a lock as one worker has it.
+// opened is one worker's client for a lock implementation.
 type opened struct {
 	acquire acquirer
 	close   func() error
 }
 
-// contender is a lock, and what its users write to the store.
+// contender is a lock implementation to compare, with its way of writing to the database.
 type contender struct {
 	name string
-	// how is the remark in the table.
+	// how is a short description, printed after the name in the results table.
 	how  string
 	open func(w *world) (opened, error)
 	// write commits an entry, or fails with errRefused.
 	write func(ctx context.Context, w *world, t *tenure, e entry) error
 	// naive marks the locks that are expected to lose updates in every run.
 	naive bool
-	// ours marks the one under which none may be lost.
+	// ours marks fenced itself, which must never lose an update.
 	ours bool
 }
 
-// contenders are the rows of the table.
+// contenders returns the locks to compare, in the order of the results table.
 func contenders() []contender {
 	return []contender{
 		{name: "GET, then SET", how: "asks with GET", open: openGetSet, write: writePlain, naive: true},
@@ -62,7 +61,6 @@ func contenders() []contender {
 	}
 }
 
-// find returns a contender by name.
 func find(name string) (contender, bool) {
 	for _, c := range contenders() {
 		if c.name == name {

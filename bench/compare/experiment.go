@@ -10,10 +10,10 @@ import (
 	"time"
 )
 
-// workers is how many processes want the accounts.
+// workers is the number of processes that compete for the accounts.
 const workers = 8
 
-// row is what was counted under one lock.
+// row holds the results of one lock: a row of the results table.
 type row struct {
 	Lock, How             string
 	Acknowledged, Unknown int
@@ -22,13 +22,13 @@ type row struct {
 	verdict
 }
 
-// harm says whether anything went wrong that a lock is there to prevent.
+// harm reports whether the lock allowed a lost update, a stale write or a duplicate invoice.
 func (r row) harm() bool { return r.Lost != 0 || r.Stale != 0 || r.Duplicates != 0 }
 
-// errOracle is about figures that cannot be true.
+// errOracle means that the database's count of commits contradicts the workers' reports.
 var errOracle = errors.New("the store and the workers do not agree")
 
-// consistent compares what workers were told with what the store has.
+// consistent checks the number of committed writes against the outcomes that the workers reported.
 func (r row) consistent() error {
 	if r.Committed < r.Acknowledged || r.Committed > r.Acknowledged+r.Unknown {
 		return fmt.Errorf("%w: %d writes are committed, %d were acknowledged, %d are unknown",
@@ -37,7 +37,7 @@ func (r row) consistent() error {
 	return nil
 }
 
-// experiment is one contender at work.
+// experiment runs the worker processes for one lock implementation, and pauses them.
 type experiment struct {
 	contender contender
 	world     world
@@ -47,17 +47,17 @@ type experiment struct {
 	said map[string]int
 }
 
-// plan is how long an experiment lasts.
+// plan configures an experiment.
 type plan struct {
-	// Pauses is after how many it ends.
+	// Pauses is the number of pauses after which the experiment ends.
 	Pauses int
-	// Within bounds it all the same: a lock may hang.
+	// Within limits the experiment's duration, in case a lock hangs.
 	Within time.Duration
-	// Seed draws the pauses.
+	// Seed seeds the random choice of pauses.
 	Seed uint64
 }
 
-// measure runs one contender from an empty store to the verdict.
+// measure resets the database, runs the experiment for c, and returns its results.
 func measure(ctx context.Context, c contender, w world, p plan) (row, error) {
 	if err := prepare(ctx, w.Postgres); err != nil {
 		return row{}, err
@@ -82,7 +82,7 @@ func measure(ctx context.Context, c contender, w world, p plan) (row, error) {
 	return r, r.consistent()
 }
 
-// run has all workers work until there were enough pauses, and waits for them.
+// run starts the workers and waits until they exit, which they do after the planned pauses.
 func (x *experiment) run(ctx context.Context, within time.Duration) error {
 	ctx, cancel := context.WithTimeout(ctx, within)
 	defer cancel()
@@ -97,7 +97,7 @@ func (x *experiment) run(ctx context.Context, within time.Duration) error {
 		}
 		all.Go(func() {
 			if errs[i] = errors.Join(x.drive(ctx, p), p.wait()); errs[i] != nil {
-				cancel() // one that fails ends all
+				cancel() // stop the other workers too
 			}
 		})
 	}
@@ -105,7 +105,7 @@ func (x *experiment) run(ctx context.Context, within time.Duration) error {
 	return errors.Join(errs...)
 }
 
-// drive answers a worker until it has ended.
+// drive responds to a worker's messages until the worker exits.
 func (x *experiment) drive(ctx context.Context, p *process) error {
 	defer func() { _ = p.in.Close() }()
 	for {

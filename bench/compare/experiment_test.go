@@ -27,7 +27,7 @@ func TestNothingIsLostUnderFenced(t *testing.T) {
 	}
 }
 
-// TestUpdatesAreLostUnderNaiveLocks shows that the experiment would see a loss.
+// This is the control: it shows that the experiment can detect lost updates.
 func TestUpdatesAreLostUnderNaiveLocks(t *testing.T) {
 	t.Parallel()
 	for _, c := range contenders() {
@@ -36,7 +36,7 @@ func TestUpdatesAreLostUnderNaiveLocks(t *testing.T) {
 		}
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
-			const tries = 5 // chance may spare one run of twelve pauses
+			const tries = 5 // a single short run may lose nothing by chance
 			for range tries {
 				if r := tryOut(t, c, rand.Uint64()); r.Lost > 0 && r.Stale > 0 {
 					return

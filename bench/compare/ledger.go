@@ -13,13 +13,13 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
-// accounts is how many resources there are: few, so that somebody always waits
-// for the one whose holder is paused.
+// accounts is the number of locked resources. It is small, so that another worker is always waiting
+// for a paused holder's lock.
 const accounts = 2
 
-// schema is that of an application, but for two things: event is the oracle's,
-// and no constraint keeps invoices apart. The fence is for the row that checks
-// one by hand.
+// schema creates the workload's tables. The event table logs reads and writes for verdictSQL. The
+// invoice table has no unique constraint, so that duplicates can be counted. Only writeByHand uses
+// the fence column.
 const schema = `
 DROP TABLE IF EXISTS counter, event, invoice;
 CREATE TABLE counter (account int PRIMARY KEY, value bigint NOT NULL DEFAULT 0, fence bigint NOT NULL DEFAULT 0);
@@ -28,30 +28,30 @@ CREATE TABLE event (seq bigserial PRIMARY KEY, account int NOT NULL, tenure bigi
 CREATE INDEX ON event (tenure);
 INSERT INTO counter (account) SELECT generate_series(1, %d);`
 
-// readSQL locks the row while it draws its place in the order. The lock ends
-// with the statement, so it protects nobody afterwards.
+// readSQL reads a counter and logs the read. FOR UPDATE keeps the log in order. The row lock ends
+// with the statement, so it does not protect the later write.
 const readSQL = `
 WITH c AS (SELECT value FROM counter WHERE account = $1 FOR UPDATE),
      e AS (INSERT INTO event (account, tenure, write) SELECT $1, $2, false FROM c)
 SELECT value FROM c`
 
-// errRefused says that the store did not take a write.
+// errRefused means that the database rejected a write because of its fence.
 var errRefused = errors.New("refused")
 
-// entry is what a worker writes.
+// entry is one write to an account.
 type entry struct {
 	account int
-	tenure  int64 // names the stay of the worker inside the lock
-	value   int64 // of the counter, and the invoice's number
+	tenure  int64 // identifies the lock acquisition
+	value   int64 // the counter's new value, also used as the invoice number
 }
 
-// read begins the work of a tenure.
+// read returns the account's counter, and logs the read in the event table.
 func (w *world) read(ctx context.Context, account int, tenure int64) (value int64, err error) {
 	err = w.pool.QueryRow(ctx, readSQL, account, tenure).Scan(&value)
 	return value, err
 }
 
-// record is the application's work inside whatever transaction.
+// record updates the counter, logs the write and inserts the invoice, all in tx.
 func record(ctx context.Context, tx pgx.Tx, e entry) error {
 	var b pgx.Batch
 	b.Queue("UPDATE counter SET value = $2 WHERE account = $1", e.account, e.value)
@@ -64,8 +64,8 @@ func writePlain(ctx context.Context, w *world, _ *tenure, e entry) error {
 	return pgx.BeginFunc(ctx, w.pool, func(tx pgx.Tx) error { return record(ctx, tx, e) })
 }
 
-// writeByHand is what READMEs ask for: the resource takes a write only if its
-// fence is not below the highest one that it has processed.
+// writeByHand implements textbook fencing: it rejects a write whose fence is lower than that of an
+// earlier write.
 func writeByHand(ctx context.Context, w *world, t *tenure, e entry) error {
 	return pgx.BeginFunc(ctx, w.pool, func(tx pgx.Tx) error {
 		tag, err := tx.Exec(ctx, "UPDATE counter SET fence = $2 WHERE account = $1 AND fence <= $2", e.account, t.fence.ID)
@@ -89,16 +89,16 @@ func writeGuarded(ctx context.Context, w *world, t *tenure, e entry) error {
 	return err
 }
 
-// prepare makes the tables, empty, and those of the guard.
+// prepare installs fenced's schema and recreates the workload's tables.
 func prepare(ctx context.Context, url string) error {
 	return database.Prepare(ctx, url, fmt.Sprintf(schema, accounts))
 }
 
-// verdict is what the oracle finds.
+// verdict holds the counts that verdictSQL computes from the database after a run.
 type verdict struct{ Committed, Lost, Stale, Duplicates int }
 
-// verdictSQL counts a write as stale if another tenure has read the account
-// between this tenure's own read and the write.
+// verdictSQL counts the committed, lost, stale and duplicate writes. A write is stale if another
+// holder read the account between the writer's own read and its write.
 const verdictSQL = `
 SELECT (SELECT count(*) FROM event WHERE write),
        (SELECT count(*) FROM event WHERE write) - (SELECT sum(value) FROM counter),

@@ -11,7 +11,7 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// ledger is an empty store and somebody who writes to it.
+// ledger creates a fresh database with the workload's tables, and connects to it.
 func ledger(t *testing.T) *world {
 	t.Helper()
 	w := &world{Postgres: testenv.Database(t)}
@@ -29,7 +29,8 @@ func ledger(t *testing.T) *world {
 	return w
 }
 
-// begin reads account 1 as a tenure and returns what that would write.
+// begin reads account 1 as the given lock holder, and returns the entry that the holder would
+// write.
 func begin(t *testing.T, w *world, tenure int64) entry {
 	t.Helper()
 	value, err := w.read(t.Context(), 1, tenure)
@@ -47,8 +48,8 @@ func wantVerdict(t *testing.T, w *world, want verdict) {
 	}
 }
 
-// TestOracleCountsWhatWasLost replays the story: a sleeps, b and c write, a
-// wakes up and writes what it had read before.
+// Holder a reads the counter and stalls, while two later holders increment it. Then a writes its
+// outdated value, which overwrites both increments.
 func TestOracleCountsWhatWasLost(t *testing.T) {
 	t.Parallel()
 	w := ledger(t)
@@ -65,7 +66,8 @@ func TestOracleCountsWhatWasLost(t *testing.T) {
 	wantVerdict(t, w, verdict{Committed: 3, Lost: 2, Stale: 1, Duplicates: 1})
 }
 
-// TestFenceByHandRefusesOnlyAfterAWrite is why a claim comes before the read.
+// A fence that is checked only on writes still accepts the old holder's write after the new holder
+// has read. That is why fenced records the new fence before the first read.
 func TestFenceByHandRefusesOnlyAfterAWrite(t *testing.T) {
 	t.Parallel()
 	w := ledger(t)

@@ -27,13 +27,13 @@ func main() {
 	}
 }
 
-// The plans; QUICK=1 asks for the second, which takes less than a minute.
+// The default plan, and a plan of under a minute that QUICK=1 selects.
 var (
 	full  = plan{Pauses: 120, Within: 90 * time.Second}
 	quick = plan{Pauses: 20, Within: 5 * time.Second}
 )
 
-// errUnsafe ends the program when the lock that it is about did not do its work.
+// errUnsafe makes the command fail if fenced itself did not protect the data.
 var errUnsafe = errors.New("something was lost, taken late or written twice under fenced")
 
 func compare(ctx context.Context, out io.Writer, args []string) error {
@@ -62,7 +62,7 @@ func compare(ctx context.Context, out io.Writer, args []string) error {
 	return r.check()
 }
 
-// all measures every contender on servers of its own.
+// all starts Redis and Postgres, and measures each lock implementation on them.
 func all(ctx context.Context, p plan) (r result, err error) {
 	servers, err := startServers()
 	if err != nil {
@@ -84,7 +84,6 @@ func all(ctx context.Context, p plan) (r result, err error) {
 	return r, nil
 }
 
-// servers are one Redis and one Postgres.
 type servers struct {
 	redis    *testenv.Redis
 	postgres *testenv.Postgres
@@ -108,7 +107,7 @@ func (s *servers) world() world {
 	return world{Redis: s.redis.DirectAddr(), Postgres: s.postgres.DirectURL("postgres")}
 }
 
-// check fails if ours is not what it promises to be.
+// check returns errUnsafe if the results of fenced are missing or show a bad write.
 func (r result) check() error {
 	for i, c := range contenders() {
 		if c.ours && (i >= len(r.rows) || r.rows[i].harm()) {

@@ -8,7 +8,7 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// TestMain makes this binary a worker where the experiment starts one.
+// TestMain runs the worker's main function if the experiment started this test binary as a worker.
 func TestMain(m *testing.M) {
 	if os.Getenv(workerEnv) != "" {
 		main()
@@ -16,10 +16,10 @@ func TestMain(m *testing.M) {
 	testenv.Main(m)
 }
 
-// short is a run of seconds, on a machine that has something else to do as well.
+// short returns a plan that normally takes seconds. Its time limit allows for a busy machine.
 func short(seed uint64) plan { return plan{Pauses: 12, Within: 2 * time.Minute, Seed: seed} }
 
-// tryOut runs one contender on servers of the test's own.
+// tryOut runs a short experiment for c on a fresh Redis and database.
 func tryOut(t *testing.T, c contender, seed uint64) row {
 	t.Helper()
 	w := world{Redis: testenv.NewRedis(t).DirectAddr(), Postgres: testenv.Database(t)}

@@ -7,26 +7,25 @@ import (
 )
 
 const (
-	// chanceWorking and chanceWriting are how many of a hundred sections are
-	// paused before and after the worker has asked its lock.
+	// The probability, in percent, that a worker is paused before (chanceWorking) or after
+	// (chanceWriting) it checks that it still holds the lock.
 	chanceWorking, chanceWriting = 8, 12
-	// beyondLeast and beyondMost are by how much a pause is longer than the TTL:
-	// it ends while a successor is at work.
+	// A pause lasts for the TTL plus a random time in this range, so that it ends while the next
+	// holder is working.
 	beyondLeast, beyondMost = 10 * time.Millisecond, 100 * time.Millisecond
 )
 
-// pauses decides who is stopped, and for how long, until there were enough.
+// pauses decides at random when to pause a worker, and for how long.
 type pauses struct {
 	mu       sync.Mutex
 	rand     *rand.Rand
 	wanted   int
 	deadline time.Time
 	made     int
-	late     int // of them, after the question
+	late     int // pauses made after the worker had checked its lock
 }
 
-// next says how long the worker is stopped that has just said something, 0 for
-// not at all.
+// next returns how long to pause a worker, or 0 for no pause. said is the worker's latest message.
 func (p *pauses) next(said string) time.Duration {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -44,7 +43,7 @@ func (p *pauses) next(said string) time.Duration {
 	return ttl + beyondLeast + time.Duration(p.rand.Int64N(int64(beyondMost-beyondLeast)))
 }
 
-// over says whether a worker that begins anew should end.
+// over reports whether the experiment has made all of its pauses or run out of time.
 func (p *pauses) over() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()

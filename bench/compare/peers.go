@@ -17,7 +17,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
-// The libraries, each as its README shows it, with the TTL of all.
+// This file sets up each lock library as its README shows, with the same TTL for all.
 
 func openRedislock(w *world) (opened, error) {
 	rdb := w.client()
@@ -54,7 +54,7 @@ func openRedsync(w *world) (opened, error) {
 		return &tenure{
 			held: func(context.Context) bool { return time.Now().Before(m.Until()) },
 			release: func(ctx context.Context) error {
-				_, _ = m.UnlockContext(ctx) // it reports a lock that is lost in several ways
+				_, _ = m.UnlockContext(ctx) // ignored: an expired lock causes various errors
 				return nil
 			},
 		}, nil
@@ -62,8 +62,8 @@ func openRedsync(w *world) (opened, error) {
 	return opened{acquire: acquire, close: rdb.Close}, nil
 }
 
-// openRueidislock leaves more time for an answer than the README does: with
-// its 20 ms one slow answer can make a worker wait for ever on a free lock.
+// openRueidislock raises TryNextAfter, the timeout for Redis' reply. With the default of 20 ms, one
+// slow reply can make a worker wait forever for a free lock.
 func openRueidislock(w *world) (opened, error) {
 	l, err := rueidislock.NewLocker(rueidislock.LockerOption{
 		KeyMajority: 1, NoLoopTracking: true, KeyValidity: ttl, TryNextAfter: time.Second,
@@ -98,7 +98,8 @@ func ours(w *world, stores []fencedstore.Claimer) (opened, error) {
 	acquire := func(ctx context.Context, resource string) (*tenure, error) {
 		k, err := l.Acquire(ctx, resource, nil)
 		if errors.Is(err, fencedlock.ErrLost) || errors.Is(err, fencedstore.ErrStale) {
-			return nil, fmt.Errorf("%w: %w", errBusy, err) // the lease ended before the claim did
+			// The lock expired before Acquire could record its fence in the database.
+			return nil, fmt.Errorf("%w: %w", errBusy, err)
 		}
 		if err != nil {
 			return nil, err

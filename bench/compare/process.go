@@ -14,10 +14,10 @@ import (
 	"time"
 )
 
-// endWithin is how long a worker may take to end after it was told to.
+// endWithin is how long a worker may take to exit after it is told to stop.
 const endWithin = 30 * time.Second
 
-// process is one worker.
+// process is the parent's handle on a worker process.
 type process struct {
 	cmd    *exec.Cmd
 	in     io.WriteCloser
@@ -25,8 +25,8 @@ type process struct {
 	stderr bytes.Buffer
 }
 
-// start runs this program again as a worker. It ends with ctx, and with this
-// process.
+// start runs this executable as a worker. The worker is killed when ctx is done or this process
+// dies.
 func start(ctx context.Context, w world) (*process, error) {
 	self, err := os.Executable()
 	if err != nil {
@@ -51,7 +51,7 @@ func start(ctx context.Context, w world) (*process, error) {
 	return p, spawn(p.cmd)
 }
 
-// hear returns what the worker says next, io.EOF when it has ended.
+// hear returns the worker's next message, or io.EOF once the worker has exited.
 func (p *process) hear() (string, error) {
 	text, err := p.out.ReadString('\n')
 	return strings.TrimSpace(text), err
@@ -62,7 +62,7 @@ func (p *process) answer(text string) error {
 	return err
 }
 
-// wait returns how the worker ended, with what it complained about.
+// wait waits for the worker to exit. If the worker failed, the error includes its stderr.
 func (p *process) wait() error {
 	if err := p.cmd.Wait(); err != nil {
 		return fmt.Errorf("%w: %s", err, strings.TrimSpace(p.stderr.String()))
@@ -70,7 +70,7 @@ func (p *process) wait() error {
 	return nil
 }
 
-// pause stops the process for d. It stands still when before is called.
+// pause suspends the process for d. The function "before" runs once the process has stopped.
 func (p *process) pause(ctx context.Context, d time.Duration, before func() error) error {
 	if err := stop(ctx, p.cmd.Process); err != nil {
 		return err

@@ -11,8 +11,8 @@ import (
 	"time"
 )
 
-// children starts processes from one thread that never ends: the signal that
-// kills a worker with its parent follows the thread that started it.
+// children runs functions on an OS thread that never exits. Workers must be started there, because
+// Linux sends Pdeathsig when the parent thread exits, not the parent process.
 var children = make(chan func())
 
 func init() {
@@ -31,8 +31,8 @@ func spawn(cmd *exec.Cmd) error {
 	return <-result
 }
 
-// stop returns when every thread of p stands still: the signal is not waited
-// for by kill.
+// stop sends SIGSTOP to p. Signals are asynchronous, so it then waits until every thread of p has
+// stopped.
 func stop(ctx context.Context, p *os.Process) error {
 	if err := p.Signal(syscall.SIGSTOP); err != nil {
 		return err
@@ -45,8 +45,7 @@ func stop(ctx context.Context, p *os.Process) error {
 	return nil
 }
 
-// stopped reads the state of every thread, and is true for a process that has
-// ended.
+// stopped reports whether every thread of the process has stopped or exited.
 func stopped(pid int) bool {
 	threads, err := os.ReadDir(fmt.Sprintf("/proc/%d/task", pid))
 	if err != nil {
@@ -57,7 +56,7 @@ func stopped(pid int) bool {
 		if err != nil {
 			continue
 		}
-		i := bytes.LastIndexByte(b, ')') // "tid (name) state …"
+		i := bytes.LastIndexByte(b, ')') // the format is "tid (name) state …"
 		if i >= 0 && i+2 < len(b) && !bytes.ContainsRune([]byte("TZX"), rune(b[i+2])) {
 			return false
 		}

@@ -10,7 +10,7 @@ import (
 	"os/exec"
 )
 
-// errLinux says what is missing elsewhere: to know that a process has stopped.
+// errLinux is returned on other systems, because we need /proc to see that a process has stopped.
 var errLinux = fmt.Errorf("pausing a worker needs Linux: %w", errors.ErrUnsupported)
 
 func spawn(*exec.Cmd) error { return errLinux }

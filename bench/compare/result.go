@@ -15,7 +15,7 @@ import (
 	"github.com/redis/go-redis/v9"
 )
 
-// result is everything that is shown.
+// result holds the figures of a whole comparison, and the conditions under which it ran.
 type result struct {
 	plan     plan
 	when     time.Time
@@ -24,10 +24,10 @@ type result struct {
 	rows     []row
 }
 
-// note explains the one row that is not a library's own code.
+// note is the footnote for the table row that imitates redislock's FenceKey instead of calling it.
 const note = "¹ newer than the version compared: the row runs the same commands, SET NX PX and INCR in one script."
 
-// markdown is the table and how it came about.
+// markdown renders the results table, followed by the run's parameters, machine and versions.
 func (r result) markdown() string {
 	return fmt.Sprintf("%s%s\n%s\n\n`make compare`, seed %d: %d processes, %d accounts, a TTL of %v; pauses are SIGSTOPs of %v to %v.\n"+
 		"%s, on %s.\n%s.\n",
@@ -35,7 +35,7 @@ func (r result) markdown() string {
 		r.when.Format("2006-01-02"), r.machine, r.versions)
 }
 
-// The lines of docs/internals/benchmarks.md between which the result is written.
+// These markers enclose the generated section of docs/internals/benchmarks.md.
 const (
 	begins = "<!-- written by make compare -->\n"
 	ends   = "<!-- until here -->\n"
@@ -43,7 +43,8 @@ const (
 
 var errMarkers = errors.New("the file has no markers for the result")
 
-// save writes the result where it was asked for.
+// save writes the table into the Markdown file at page, and the chart to the file at svg. Either
+// path may be empty, to skip that output.
 func (r result) save(page, svg string) error {
 	if svg != "" {
 		if err := os.WriteFile(svg, []byte(chart(r.rows)), 0o644); err != nil {
@@ -65,7 +66,7 @@ func (r result) save(page, svg string) error {
 	return os.WriteFile(page, []byte(before+begins+r.markdown()+ends+after), 0o644)
 }
 
-// machine names the CPUs and the platform.
+// machine describes this machine's CPUs, OS and architecture.
 func machine() string {
 	model := "an unknown CPU"
 	if f, err := os.Open("/proc/cpuinfo"); err == nil {
@@ -80,13 +81,13 @@ func machine() string {
 	return fmt.Sprintf("%d × %s, %s/%s", runtime.NumCPU(), model, runtime.GOOS, runtime.GOARCH)
 }
 
-// compared are the modules whose versions matter.
+// compared lists the modules whose versions are printed with the results.
 var compared = []string{
 	"github.com/bsm/redislock", "github.com/go-redsync/redsync/v4", "github.com/redis/rueidis",
 	"github.com/redis/go-redis/v9", "github.com/jackc/pgx/v5",
 }
 
-// versions are those of the servers, of Go and of the libraries.
+// versions returns the versions of Redis, Postgres, Go and the compared libraries.
 func versions(ctx context.Context, s *servers) (text string, err error) {
 	rdb := redis.NewClient(&redis.Options{Addr: s.redis.DirectAddr()})
 	defer func() { err = errors.Join(err, rdb.Close()) }()

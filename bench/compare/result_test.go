@@ -18,7 +18,7 @@ var some = []row{
 	{Lock: "ours", How: "y", Acknowledged: 90, Pauses: 9, Late: 5, Refused: 4, verdict: verdict{Committed: 90}},
 }
 
-// words are the texts of an SVG, which must be well-formed.
+// words returns the text nodes of svg, joined by "|". It fails the test on malformed XML.
 func words(t *testing.T, svg string) string {
 	t.Helper()
 	var all []string
@@ -56,7 +56,7 @@ func TestResultIsWrittenBetweenTheMarkers(t *testing.T) {
 	}
 	r := result{rows: some, machine: "m", versions: "v"}
 	write("before\n" + begins + "old\n" + ends + "after\n")
-	for range 2 { // also over itself
+	for range 2 { // the second save replaces the output of the first
 		if err := r.save(file, ""); err != nil {
 			t.Fatal(err)
 		}
@@ -97,8 +97,7 @@ func TestHarmUnderFencedIsAnError(t *testing.T) {
 	}
 }
 
-// TestPageShowsOneRun compares the table of docs/internals/benchmarks.md with the chart beside
-// it, which are written together.
+// The published table and chart must come from the same run of "make compare".
 func TestPageShowsOneRun(t *testing.T) {
 	t.Parallel()
 	rows := published(t)
@@ -124,7 +123,7 @@ func TestPageShowsOneRun(t *testing.T) {
 
 var rowOf = regexp.MustCompile(`^\| ([^|:]+): ([^|]+) \| (\d+) \| (\d+) \((\d+)\) \| (\d+) \| (\d+) \| (\d+) \| (\d+) \| \*\*(\d+)\*\* \|$`)
 
-// published reads the table of docs/internals/benchmarks.md back.
+// published parses the results table in docs/internals/benchmarks.md.
 func published(t *testing.T) (rows []row) {
 	t.Helper()
 	b, err := os.ReadFile("../../docs/internals/benchmarks.md")

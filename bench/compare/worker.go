@@ -19,15 +19,15 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/postgres"
 )
 
-// workerEnv is set in worker processes, to a world.
+// workerEnv is the environment variable that passes a worker process its configuration, as JSON.
 const workerEnv = "FENCED_COMPARE_WORKER"
 
-// What a worker tells the experiment, one a line. To the first three it waits
-// for an answer, "go" or "stop".
+// The messages between a worker and its parent process, one per line. After each of the first
+// three, the worker waits for the answer "go" or "stop".
 const (
-	sayNext         = "next"    // not inside the lock
-	sayWorking      = "working" // has read, has not asked
-	sayWriting      = "writing" // the lock has said that it is held
+	sayNext         = "next"    // about to acquire the lock
+	sayWorking      = "working" // has read the counter, and will check the lock next
+	sayWriting      = "writing" // has checked that it holds the lock, and will write next
 	sayAcknowledged = "acknowledged"
 	sayNoticed      = "noticed"
 	sayRefused      = "refused"
@@ -39,16 +39,16 @@ const (
 )
 
 const (
-	// acquireWithin bounds one wait for the lock.
+	// acquireWithin is the timeout for acquiring the lock.
 	acquireWithin = 5 * time.Second
 	// workLeast and workMost bound the time between read and write.
 	workLeast, workMost = 10 * time.Millisecond, 30 * time.Millisecond
 )
 
-// errBusy is about a lock that was not got, and may be next time.
+// errBusy means that an acquire failed, but can be retried.
 var errBusy = errors.New("busy")
 
-// world is what one worker has to do with.
+// world holds a worker's configuration and its database handles.
 type world struct {
 	Contender, Redis, Postgres string
 
@@ -56,10 +56,9 @@ type world struct {
 	store *postgres.Store
 }
 
-// client is a go-redis client with its defaults.
 func (w *world) client() *redis.Client { return redis.NewClient(&redis.Options{Addr: w.Redis}) }
 
-// workerMain is the whole worker; its result is an exit status.
+// workerMain runs a worker process and returns its exit status.
 func workerMain() int {
 	ctx := context.Background()
 	err := func() error {
@@ -107,8 +106,8 @@ func (w *world) run(ctx context.Context, to *line) (err error) {
 	}
 }
 
-// section is one stay inside the lock. Its write is sent with a context that
-// does not end with the lock: it is about workers that notice nothing.
+// section acquires a lock, increments a counter and releases the lock. The write's context is not
+// cancelled when the lock is lost, because we simulate a worker that does not notice the loss.
 func (w *world) section(ctx context.Context, to *line, c contender, acquire acquirer) (result string, err error) {
 	account := 1 + rand.IntN(accounts)
 	waiting, cancel := context.WithTimeout(ctx, acquireWithin)
@@ -142,7 +141,7 @@ func (w *world) section(ctx context.Context, to *line, c contender, acquire acqu
 	return outcome(c.write(ctx, w, t, e))
 }
 
-// outcome names how a write ended.
+// outcome converts the error of a write into the message for the parent process.
 func outcome(err error) (string, error) {
 	switch {
 	case err == nil:
@@ -156,13 +155,13 @@ func outcome(err error) (string, error) {
 	}
 }
 
-// line is the pipe between a worker and the experiment.
+// line is a worker's connection to its parent process.
 type line struct {
 	in  *bufio.Reader
 	out io.Writer
 }
 
-// errStop says that the experiment is over.
+// errStop means that the parent process told the worker to stop.
 var errStop = errors.New("stopped")
 
 func (l *line) say(what string) error {
@@ -170,7 +169,7 @@ func (l *line) say(what string) error {
 	return err
 }
 
-// ask says something and waits to be told to go on.
+// ask sends a message to the parent, and returns errStop unless the answer is "go".
 func (l *line) ask(what string) error {
 	if err := l.say(what); err != nil {
 		return err

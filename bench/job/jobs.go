@@ -39,7 +39,9 @@ type jobs struct {
 }
 
 func newJobs(rdb *redis.Client, pool *pgxpool.Pool) (*jobs, error) {
-	store, err := postgres.New(pool, &postgres.Options{ClaimDB: pool}) // no spare connection: the others have none
+	// Setting ClaimDB stops the store from opening extra connections, which would be unfair to the
+	// other variants.
+	store, err := postgres.New(pool, &postgres.Options{ClaimDB: pool})
 	if err != nil {
 		return nil, err
 	}

@@ -1,36 +1,35 @@
-// Command job measures a whole job: take a lock, update one row, give the lock back. Each row
-// has a lock of its own, and nobody waits for one. Clients have default options, except that
-// the Locker of the variant fenced has a logger, as in production. The pool has 16 connections, and
-// every commit is synced to the disk.
+// Command job measures a whole job: acquire a lock, update one row, release the lock. It has three
+// scenarios. SETTING=local, remote or overload in the environment selects one of them.
 //
-//	setnx     SET NX, a bare UPDATE, and a script that releases
+// In the local scenario, each row has its own lock, so there is no contention. Clients have default
+// options, the pool has 16 connections, and every commit is synced to disk. The variants are:
+//
+//	setnx     SET NX, a plain UPDATE, and a script that releases
 //	fenced    Locker.Do with a Store: acquire, claim, Store.Exec, release
 //	redsync   as setnx, through redsync
 //	advisory  BEGIN, pg_advisory_xact_lock, UPDATE, COMMIT
 //	batched   pg_advisory_xact_lock and UPDATE in one batch
 //
-// setnx and redsync do not stop a paused holder. An advisory lock covers one transaction.
+// setnx and redsync do not stop a paused holder. An advisory lock covers only one transaction.
 //
-// That is the local setting. In the remote setting, a round trip to Redis or Postgres takes 1 ms
-// more, and a commit 2 ms more. One caller runs a SELECT and an UPDATE under the lock:
+// The remote scenario adds 1 ms to each round trip to Redis or Postgres, and 2 ms to each commit.
+// One caller runs a SELECT and an UPDATE under the lock:
 //
 //	sql_pgx    database/sql on pgx's driver, through postgres.NewConnector
 //	sqltx_pgx  the same in one transaction
 //	sql_pq     database/sql on lib/pq, through postgres.NewConnector
 //	repo       pgx, through Store.Repo
 //
-// Each is compared with setnx_NAME, the same job under SET NX on a bare handle of its driver.
+// Each is compared with setnx_NAME, the same job under SET NX on the unwrapped driver.
 //
-// Both settings end with one transaction of a SELECT and an UPDATE, under SET NX, Do and DoTx.
+// Both scenarios also compare SET NX, Do and DoTx on a transaction with a SELECT and an UPDATE.
 //
-// In the overload setting, one name gets more requests than it can serve. They arrive at random
-// instants, have a deadline, and use database/sql on pgx's driver:
+// In the overload scenario, one lock gets more requests than it can serve. The requests arrive at
+// random times, have a deadline, and use database/sql on pgx's driver:
 //
 //	redsync   with its default retries
 //	maxwait   Locker.Do with a MaxWait of half the deadline
 //	no_limit  Locker.Do with default options
-//
-// SETTING=local, remote or overload in the environment runs only that setting.
 package main
 
 import (

@@ -26,11 +26,11 @@ const (
 	slowUpdateSQL  = "UPDATE account SET balance = balance + 1 FROM pg_sleep(0.1) WHERE id = 0"
 	requestTimeout = time.Second
 	maxReplicas    = 4
-	// quietGap is the mean time between the requests of the quiet replica.
+	// quietGap is the mean time between requests on the one replica that gets little traffic.
 	quietGap = time.Second
 )
 
-// replica is one process of the overloaded service.
+// replica simulates one instance of the overloaded service, with its own clients.
 type replica struct {
 	bare, wrapped *sql.DB
 	locker        *fencedlock.Locker
@@ -38,7 +38,7 @@ type replica struct {
 	closers       []func() error
 }
 
-// handler serves one request under the lock of that name.
+// handler serves one request on r while it holds the named lock.
 type handler func(r *replica, ctx context.Context, name string) error
 
 func runOverload(ctx context.Context, p *rounds.Program) (err error) {
@@ -54,7 +54,7 @@ func runOverload(ctx context.Context, p *rounds.Program) (err error) {
 		return err
 	}
 	closers = append(closers, server.Stop)
-	replicas := make([]*replica, maxReplicas+1) // the last is the quiet one
+	replicas := make([]*replica, maxReplicas+1) // the extra replica gets little traffic
 	for i := range replicas {
 		replicas[i] = new(replica)
 		closers = append(closers, replicas[i].close)
@@ -75,7 +75,8 @@ func runOverload(ctx context.Context, p *rounds.Program) (err error) {
 	}
 	o := overload{
 		replicas: replicas[:maxReplicas], quiet: replicas[maxReplicas], factor: 2, job: job,
-		window: rounds.Pick(p, time.Minute, 3*time.Second), // the quiet replica sends only one request a second
+		// The window is long because the quiet replica gets only one request per second.
+		window: rounds.Pick(p, time.Minute, 3*time.Second),
 	}
 	o.compareWithQuiet(ctx, p)
 	return measureBesideWorkers(ctx, p, replicas)
@@ -128,13 +129,13 @@ func fencedHandler(maxWait time.Duration) handler {
 	}
 }
 
-// overload sends one name factor times the requests that it can serve.
+// overload is a scenario in which one lock gets factor times as many requests as it can serve.
 type overload struct {
 	replicas []*replica
-	quiet    *replica // may be nil; its requests come on top
+	quiet    *replica // optional extra replica with little traffic
 	factor   int
-	job      time.Duration // without a lock
-	window   time.Duration // in which jobs are counted
+	job      time.Duration // duration of one job, without locking
+	window   time.Duration // length of the measurement
 }
 
 func (o overload) compare(ctx context.Context, p *rounds.Program) {
@@ -162,9 +163,10 @@ func (o overload) compare(ctx context.Context, p *rounds.Program) {
 	p.Report.AtLeast("overload_vs_capacity_"+suffix, rounds.SpreadOf(limited), 0.95)
 }
 
-// compareWithQuiet compares the chances of a request on the quiet replica and on the busy ones.
+// compareWithQuiet measures fairness: it compares the success rate of requests on a replica with
+// little traffic with that on the busy replicas.
 func (o overload) compareWithQuiet(ctx context.Context, p *rounds.Program) {
-	brief := o // for redsync, of which only the capacity is used
+	brief := o // redsync gets a shorter run, because we only need its throughput
 	brief.window /= 4
 	variants := []struct {
 		load   overload
@@ -188,20 +190,20 @@ func (o overload) compareWithQuiet(ctx context.Context, p *rounds.Program) {
 		versus = append(versus, ours.capacity/peer.capacity)
 	}
 	p.Printf("  with a quiet replica, requests served ÷ sent: busy %.2f, quiet %.2f\n", rounds.SpreadOf(busy).Mid, rounds.SpreadOf(quiet).Mid)
-	if !p.Quick { // in a quick run, the quiet replica sends about three requests
+	if !p.Quick { // a quick run has too few requests to judge fairness
 		p.Report.AtLeast("overload_quiet_vs_busy", rounds.SpreadOf(fairness), 0.8)
 	}
 	p.Report.AtLeast("overload_vs_redsync_quiet", rounds.SpreadOf(versus), 1)
 }
 
-// shares is the result of one run.
+// shares holds the results of one overload run, as fractions.
 type shares struct {
-	capacity    float64 // the part of the name's capacity that went to jobs which succeeded
-	busy, quiet float64 // requests served ÷ sent
+	capacity    float64 // fraction of the measured time that was spent on successful jobs
+	busy, quiet float64 // fraction of requests served, on the busy replicas and the quiet one
 }
 
-// serve starts counting the capacity when the queue has had one deadline's time to fill. A job at the
-// edge of the window counts in part.
+// serve runs the scenario with handle. Measuring starts after requestTimeout, so that the lock's
+// queue has filled. A job that is partly outside the measured window counts in proportion.
 func (o overload) serve(ctx context.Context, seed uint64, handle handler) shares {
 	name := fmt.Sprint("hot/", rand.Uint64())
 	from := time.Now().Add(requestTimeout)
@@ -231,7 +233,7 @@ func (o overload) serve(ctx context.Context, seed uint64, handle handler) shares
 	return result
 }
 
-// arrivals are requests at random instants, each on a random replica.
+// arrivals generates requests at random times, each on a random replica.
 type arrivals struct {
 	replicas  []*replica
 	from, end time.Time
@@ -239,7 +241,7 @@ type arrivals struct {
 	seed      uint64
 }
 
-// send returns the share of the requests that were served.
+// send issues the requests, and returns the fraction that were served.
 func (a arrivals) send(ctx context.Context, request func(*replica) (served bool)) float64 {
 	random := rand.New(rand.NewPCG(a.seed, 0))
 	sent := 0

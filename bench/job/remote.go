@@ -18,7 +18,8 @@ import (
 const commitDelay = 2 * time.Millisecond
 
 func runRemote(ctx context.Context, p *rounds.Program) (err error) {
-	// Postgres skips commit_delay without fsync, or with fewer than commit_siblings other transactions.
+	// Simulate slow commits with commit_delay. Postgres applies that delay only with fsync on, and
+	// with at least commit_siblings other open transactions.
 	pg, err := database.Start(ctx, fmt.Sprintf(tables, rowsEach-1),
 		fmt.Sprintf("commit_delay=%d", commitDelay.Microseconds()), "commit_siblings=0")
 	if err != nil {
@@ -45,7 +46,8 @@ func runRemote(ctx context.Context, p *rounds.Program) (err error) {
 	return withTxJobs(ctx, rdb, j.pool, func(j *txJobs) error { return j.compareRemote(ctx, p) })
 }
 
-// checkLatency prints what a round trip and a commit take, and fails if a delay has no effect.
+// checkLatency prints the duration of a round trip and of a commit. It fails if the simulated
+// delays have no effect.
 func checkLatency(ctx context.Context, p *rounds.Program, rdb *redis.Client, pool *pgxpool.Pool) error {
 	exec := func(sql string) func() error {
 		return func() error { _, err := pool.Exec(ctx, sql); return err }

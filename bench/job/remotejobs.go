@@ -25,10 +25,10 @@ const (
 	writeSQL = "UPDATE account SET balance = $2 WHERE id = $1"
 )
 
-// work is what a job does under its lock: it reads a balance, and writes the next.
+// work is the body of a job: it reads a row's balance and writes it back incremented.
 type work func(ctx context.Context, row int) error
 
-// remoteJobs are the variants of the remote setting, for one caller.
+// remoteJobs holds the variants that run with simulated network latency.
 type remoteJobs struct {
 	rdb      *redis.Client
 	pool     *pgxpool.Pool
@@ -82,7 +82,8 @@ func (j *remoteJobs) addRepo(ctx context.Context, config *pgxpool.Config) (err e
 	return j.addPair("repo", store, pgxWork(j.pool), pgxWork(store.RepoWith(nil)))
 }
 
-// addPair adds the variant name, which claims at store, and its baseline setnx_name.
+// addPair adds two variants: one runs the guarded work under a fenced lock, and its baseline
+// "setnx_NAME" runs the bare work under a SET NX lock.
 func (j *remoteJobs) addPair(name string, store fencedstore.Claimer, bare, guarded work) error {
 	locker, err := fencedlock.New(j.rdb, &fencedlock.Options{Stores: []fencedstore.Claimer{store}})
 	if err != nil {
@@ -105,7 +106,7 @@ func (j *remoteJobs) add(name string, job func(ctx context.Context, row int) err
 	}})
 }
 
-// close closes in reverse, so that a Locker goes before its store's handle.
+// close runs the closers in reverse, so that each Locker is closed before its database handle.
 func (j *remoteJobs) close() error { return rounds.CloseAll(j.closers) }
 
 func pgxWork(db postgres.DBTX) work {
@@ -150,7 +151,7 @@ func sqlTxWork(db *sql.DB) work {
 	}
 }
 
-// pqDialer is [distant.Dial] for lib/pq.
+// pqDialer adapts [distant.Dial] to lib/pq's Dialer interface.
 type pqDialer struct{}
 
 func (pqDialer) Dial(network, addr string) (net.Conn, error) {

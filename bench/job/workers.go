@@ -17,12 +17,12 @@ const (
 	batchWorkers = 3
 	batchJob     = 350 * time.Millisecond
 	handlerJob   = 20 * time.Millisecond
-	// handlerGap is the mean time between the handlers' requests.
+	// handlerGap is the mean time between incoming requests.
 	handlerGap = 100 * time.Millisecond
 )
 
-// measureBesideWorkers reports the share of requests that one replica serves with MaxWait, while
-// other replicas loop over the same name without a limit.
+// measureBesideWorkers reports the fraction of requests that get a lock within MaxWait, while batch
+// workers on other replicas acquire the same lock in a loop.
 func measureBesideWorkers(ctx context.Context, p *rounds.Program, replicas []*replica) error {
 	window := rounds.Pick(p, 20*time.Second, 3*time.Second)
 	var served []float64
@@ -34,7 +34,7 @@ func measureBesideWorkers(ctx context.Context, p *rounds.Program, replicas []*re
 		served = append(served, share)
 	}
 	p.Printf("  beside %d batch workers, requests served ÷ sent: %.2f\n", batchWorkers, rounds.SpreadOf(served).Mid)
-	if !p.Quick { // a quick run has only three turns
+	if !p.Quick { // a quick run has too few requests to judge
 		p.Report.AtLeast("overload_served_beside_workers", rounds.SpreadOf(served), 0.35)
 	}
 	return nil
@@ -62,7 +62,7 @@ func serveBesideWorkers(ctx context.Context, handlers *replica, workers []*repli
 	return share, errors.Join(errs...)
 }
 
-// updateFor runs a statement that takes length, under the lock of name.
+// updateFor acquires the named lock and runs an UPDATE that lasts for length.
 func (r *replica) updateFor(ctx context.Context, name string, maxWait, length time.Duration) error {
 	const update = "UPDATE account SET balance = balance + 1 FROM pg_sleep($1) WHERE id = 0"
 	return r.locker.Do(ctx, name, &fencedlock.AcquireOptions{MaxWait: maxWait}, func(ctx context.Context, _ fencedstore.Fence) error {

@@ -1,22 +1,20 @@
-// Command load keeps the lock and the guard busy for a minute, and looks at
-// what does not come back: errors, memory, goroutines, keys.
+// Command load runs a one-minute soak test of the lock and the Postgres store. It looks for errors,
+// and for leaks of memory, goroutines and Redis keys.
 //
-// Four kinds of work share one process, one real Redis and one real Postgres
-// that syncs every commit:
+// Four workloads share one process, one real Redis and one real Postgres that syncs every commit:
 //
-//	free      acquire and release of a resource that nobody else wants
+//	free      acquire and release of an uncontended resource
 //	guarded   acquire, claim, one guarded transaction, release
-//	waiting   acquire and release of one of four resources, sixteen waiters
+//	waiting   acquire and release of one of four resources, by sixteen waiters
 //	          in two Lockers
 //	held      a thousand locks that are only renewed
 //
-// First the workers go as fast as they can, for a tenth of the time: that is the
-// rate which the machine can do. Then they are given 60 % of it, each at instants
-// that are fixed before, and a latency counts from its instant: work that
-// comes late because the machine stood still is slow, not absent.
+// The workers first run at full speed for a tenth of the duration, to find the maximum rate. Then
+// they run at 60 % of that rate, on a fixed schedule. Latency is measured from the scheduled start,
+// so a stall shows up as high latency (no coordinated omission).
 //
-// Every tenure is checked: nobody else is inside, and its fence is above the last
-// one. At the end every acknowledged write is in the database, and all held locks
-// are still held. One error, or a late third that needs more of something than
-// the early third by more than a bound, is exit status 1.
+// Contended locks are checked for overlapping holders and for rising fences. At the end, every
+// acknowledged write must be in the database, and no held lock may be lost. The command fails on
+// any error, or if resource usage has grown too much between the first and the last third of the
+// run.
 package main

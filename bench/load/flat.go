@@ -15,17 +15,17 @@ import (
 	"github.com/redis/go-redis/v9"
 )
 
-// gauge is something that must not grow.
+// gauge is a measure of resource usage that must not grow under steady load.
 type gauge struct {
 	name string
-	// slack is by how much it may grow beyond a quarter, in units of its own.
+	// slack is an absolute tolerance. The gauge may grow by 25 % plus slack.
 	slack float64
 	read  func(ctx context.Context) (float64, error)
 }
 
 const mega = 1 << 20
 
-// gauges are those of this process and of Redis.
+// gauges returns the gauges for this process and for Redis.
 func gauges(rdb *redis.Client) []gauge {
 	return []gauge{
 		{"goroutines", 8, runtimeMetric("/sched/goroutines:goroutines", 1)},
@@ -58,12 +58,12 @@ func runtimeMetric(name string, unit float64) func(context.Context) (float64, er
 	}
 }
 
-// samples are how often every gauge is read.
+// samples is the number of times that each gauge is read during a run.
 const samples = 24
 
-// watch reads all gauges, evenly over d, and returns a series for each.
+// watch samples the gauges at regular intervals for d, and returns one series per gauge.
 func watch(ctx context.Context, list []gauge, d time.Duration) ([][]float64, error) {
-	runtime.GC() // before the first one nothing is known to live
+	runtime.GC() // the live-heap metric is 0 until the first GC
 	series := make([][]float64, len(list))
 	tick := time.NewTicker(d / samples)
 	defer tick.Stop()
@@ -84,7 +84,7 @@ func watch(ctx context.Context, list []gauge, d time.Duration) ([][]float64, err
 	return series, nil
 }
 
-// growth is the median of the first third of a series, and of the last one.
+// growth returns the medians of the first and the last third of series.
 func growth(series []float64) (early, late float64) {
 	third := len(series) / 3
 	return median(series[:third]), median(series[len(series)-third:])
@@ -96,10 +96,11 @@ func median(list []float64) float64 {
 	return list[len(list)/2]
 }
 
-// flat says whether late is not above early by more than a quarter and the slack.
+// flat reports whether the growth from early to late is within the tolerance.
 func (g gauge) flat(early, late float64) bool { return late <= 1.25*early+g.slack }
 
-// writeGrowth writes the table and returns the names of what grew.
+// writeGrowth prints each gauge's early and late values, and returns the names of the gauges that
+// grew too much.
 func writeGrowth(w io.Writer, list []gauge, series [][]float64) (grown []string, err error) {
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', tabwriter.AlignRight)
 	_, _ = fmt.Fprint(t, "early\tlate\tlate ÷ early\t \n")

@@ -6,13 +6,12 @@ import (
 )
 
 const (
-	fine    = 64 // microseconds that have a bucket each
-	perStep = 32 // buckets for every doubling above
-	steps   = 30 // doublings: up to 19 hours
+	fine    = 64 // the first 64 buckets are 1 µs wide
+	perStep = 32 // after those, each doubling of the duration has 32 buckets
+	steps   = 30 // number of doublings, enough for 19 hours
 )
 
-// histogram counts durations in buckets that are 3 % wide. Its size does not
-// depend on how much it has counted.
+// histogram counts durations in constant memory, with a precision of about 3 %.
 type histogram struct {
 	counts [fine + perStep*steps]uint64
 	n      uint64
@@ -37,7 +36,7 @@ func bucket(d time.Duration) int {
 	return fine + perStep*(step-1) + int(v>>step) - perStep
 }
 
-// edge is the first duration above a bucket.
+// edge returns the exclusive upper bound of bucket i.
 func edge(i int) time.Duration {
 	if i < fine {
 		return time.Duration(i+1) * time.Microsecond
@@ -55,7 +54,7 @@ func (h *histogram) merge(other *histogram) {
 	h.most = max(h.most, other.most)
 }
 
-// quantile is what q of all durations were below, rounded up to a bucket.
+// quantile returns the q-quantile of the durations, rounded up to the end of its bucket.
 func (h *histogram) quantile(q float64) time.Duration {
 	rank := uint64(q * float64(h.n))
 	seen := uint64(0)

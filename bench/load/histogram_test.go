@@ -82,7 +82,7 @@ func TestGrowthIsFound(t *testing.T) {
 
 func TestGaugesOfTheRuntimeCanBeRead(t *testing.T) {
 	t.Parallel()
-	runtime.GC() // before the first one nothing is known to live
+	runtime.GC() // the live-heap metric is 0 until the first GC
 	for name, unit := range map[string]float64{"/sched/goroutines:goroutines": 1, "/gc/heap/live:bytes": 1} {
 		if n, err := runtimeMetric(name, unit)(context.Background()); err != nil || n <= 0 {
 			t.Errorf("%s: got %v, %v", name, n, err)

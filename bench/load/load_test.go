@@ -12,7 +12,6 @@ import (
 
 func TestMain(m *testing.M) { testenv.Main(m) }
 
-// TestLoadIsHeldWithoutErrorsOrGrowth is the program in short.
 func TestLoadIsHeldWithoutErrorsOrGrowth(t *testing.T) {
 	t.Parallel()
 	var out strings.Builder
@@ -28,7 +27,7 @@ func TestLoadIsHeldWithoutErrorsOrGrowth(t *testing.T) {
 	}
 }
 
-// TestLostHeldLockIsFound shows that the end of a run looks at all locks.
+// Redis loses all held locks, and an acknowledged write is missing. settle must report both.
 func TestLostHeldLockIsFound(t *testing.T) {
 	t.Parallel()
 	r := testenv.NewRedis(t)
@@ -40,7 +39,7 @@ func TestLostHeldLockIsFound(t *testing.T) {
 	if n := len(l.held); n != heldLocks {
 		t.Fatalf("%d locks are held, want %d", n, heldLocks)
 	}
-	l.commits.Add(1) // of a write that is not there
+	l.commits.Add(1) // pretend that a write was acknowledged, but never stored
 	r.Do(t, "FLUSHALL")
 	err := l.settle(t.Context())
 	if err == nil || !strings.Contains(err.Error(), "1 writes were acknowledged, 0 are there") {

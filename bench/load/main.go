@@ -26,7 +26,7 @@ func main() {
 	}
 }
 
-// defaults undo what testenv chooses for tests.
+// defaults restores the durability settings of Postgres, which testenv turns off for speed.
 var defaults = []string{
 	"-c", "fsync=on", "-c", "full_page_writes=on", "-c", "synchronous_commit=on", "-c", "wal_level=replica",
 }
@@ -54,9 +54,9 @@ func program(ctx context.Context, out io.Writer, args []string) (err error) {
 }
 
 const (
-	// warmUp is which part of the time finds the rate.
+	// The warm-up, which finds the maximum rate, lasts 1/warmUp of the run's duration.
 	warmUp = 10
-	// share is how much of the highest rate is asked for.
+	// share is the fraction of the maximum rate at which the measured phase runs.
 	share = 0.6
 )
 
@@ -66,9 +66,10 @@ var (
 	errGrown  = errors.New("grew under a steady load")
 )
 
-// run puts the load on two servers for d and writes what came of it.
+// run puts load on Redis and Postgres for d, and prints the results to out.
 func run(ctx context.Context, out io.Writer, redisAddr, url string, d time.Duration) (err error) {
-	ctx, cancel := context.WithTimeout(ctx, 5*d+time.Minute) // work that is late is done all the same
+	// The timeout is generous, because operations that fall behind schedule still run.
+	ctx, cancel := context.WithTimeout(ctx, 5*d+time.Minute)
 	defer cancel()
 	l := &load{}
 	defer func() { err = errors.Join(err, l.close()) }()
@@ -106,7 +107,7 @@ func run(ctx context.Context, out io.Writer, redisAddr, url string, d time.Durat
 	return errors.Join(err, verdict(kinds, tallies), l.settle(ctx))
 }
 
-// verdict is an error if any operation failed, or none was done.
+// verdict returns an error if an operation failed, or if a workload ran no operation at all.
 func verdict(kinds []kind, tallies []tally) error {
 	var errs []error
 	for i := range tallies {

@@ -6,22 +6,21 @@ import (
 	"time"
 )
 
-// kind is one sort of work.
+// kind is a workload: an operation, and the number of goroutines that repeat it.
 type kind struct {
 	name    string
 	workers int
 	do      func(ctx context.Context, worker int) error
 }
 
-// tally is what one kind has done.
+// tally holds the latencies and errors of one workload.
 type tally struct {
 	histogram
 	errors int
-	err    error // one of them
+	err    error // one of the errors, as an example
 	took   time.Duration
 }
 
-// perSecond is the rate of what was done.
 func (t *tally) perSecond() float64 { return float64(t.n) / t.took.Seconds() }
 
 func (t *tally) merge(other *tally) {
@@ -33,8 +32,8 @@ func (t *tally) merge(other *tally) {
 	t.took = max(t.took, other.took)
 }
 
-// drive has all workers of all kinds work for d, and returns a tally for each
-// kind. rates are operations a second, by kind; nil means as fast as possible.
+// drive runs all workloads concurrently for d, and returns a tally for each. rates gives each
+// workload's operations per second. If it is nil, they run at full speed.
 func drive(ctx context.Context, kinds []kind, rates []float64, d time.Duration) []tally {
 	tallies := make([]tally, len(kinds))
 	var all sync.WaitGroup
@@ -58,8 +57,8 @@ func drive(ctx context.Context, kinds []kind, rates []float64, d time.Duration) 
 	return tallies
 }
 
-// repeat works at first, and then every interval, until d has passed. What is due
-// is done, however late.
+// repeat runs k's operation once per interval until d has passed. first is the initial delay. It
+// never skips an operation that is behind schedule.
 func repeat(ctx context.Context, k kind, worker int, first, interval, d time.Duration) *tally {
 	t := &tally{}
 	began := time.Now()

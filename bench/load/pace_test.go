@@ -10,8 +10,8 @@ import (
 
 func pause(d time.Duration) { <-time.After(d) }
 
-// TestLateWorkIsSlow stops the world for two seconds out of ten: the work that
-// was due meanwhile is done, and its latency is from when it was due.
+// One operation stalls for two seconds. The operations that were due meanwhile must still run, and
+// their latency must count from their scheduled start.
 func TestLateWorkIsSlow(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

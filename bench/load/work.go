@@ -19,32 +19,32 @@ import (
 )
 
 const (
-	ttl = 10 * time.Second // a machine that stands still for as long loses locks, rightly
+	ttl = 10 * time.Second // lock TTL; a longer stall of the machine loses locks and fails the run
 
 	freeWorkers    = 8
 	guardedWorkers = 8
 	waitingWorkers = 16
-	namesEach      = 32 // resources of a free worker, in turn
-	contended      = 4  // resources that are waited for
+	namesEach      = 32 // resources that each "free" worker cycles through
+	contended      = 4  // resources that the "waiting" workers compete for
 	heldLocks      = 1000
 )
 
-// load is everything that works.
+// load holds the clients and the state of all workloads.
 type load struct {
 	pool    *pgxpool.Pool
 	store   *postgres.Store
 	rdb     *redis.Client
-	alone   *fencedlock.Locker    // free, guarded and held
-	crowd   [2]*fencedlock.Locker // waiting
+	alone   *fencedlock.Locker    // for the workloads "free", "guarded" and "held"
+	crowd   [2]*fencedlock.Locker // for the workload "waiting"
 	held    []*fencedlock.Lock
 	places  [contended]place
-	free    [freeWorkers]int // the next name of a worker
+	free    [freeWorkers]int // index of each worker's current resource
 	commits atomic.Int64
-	inside  func() // is called within every contended tenure, unless it is nil
+	inside  func() // optional test hook, called while a contended lock is held
 	closers []func() error
 }
 
-// place is a resource that is waited for.
+// place tracks a contended resource's number of holders and its latest fence ID.
 type place struct {
 	inside atomic.Int32
 	newest atomic.Int64
@@ -52,8 +52,7 @@ type place struct {
 
 var errOrder = errors.New("two tenures overlap, or their fences do not rise")
 
-// open connects and makes the tables. What it opens is closed by close, also
-// after an error.
+// open creates the tables and the clients. Call close afterwards, even if open fails.
 func (l *load) open(ctx context.Context, redisAddr, url string) error {
 	if err := prepare(ctx, url); err != nil {
 		return err
@@ -93,7 +92,7 @@ func prepare(ctx context.Context, url string) error {
 		INSERT INTO counter SELECT id, 0 FROM generate_series(0, %d) id`, guardedWorkers-1))
 }
 
-// hold acquires what is only renewed.
+// hold acquires the locks that stay held for the whole run.
 func (l *load) hold(ctx context.Context) error {
 	for i := range heldLocks {
 		k, err := l.alone.Acquire(ctx, fmt.Sprintf("held/%d", i), nil)
@@ -154,7 +153,7 @@ func (l *load) takeContended(ctx context.Context, worker int) error {
 	return errors.Join(err, k.Release(ctx))
 }
 
-// settle compares what is left with what should be.
+// settle checks, at the end of a run, that no held lock and no acknowledged write was lost.
 func (l *load) settle(ctx context.Context) error {
 	var errs []error
 	for _, k := range l.held {
@@ -169,5 +168,5 @@ func (l *load) settle(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// close closes in reverse, so that a Locker goes before its client.
+// close runs the closers in reverse, so that each Locker is closed before its Redis client.
 func (l *load) close() error { return rounds.CloseAll(l.closers) }

@@ -10,14 +10,14 @@ import (
 )
 
 var (
-	// incrAcquire is the shortest script that issues a fence. When Redis loses
-	// its data the fences begin at 1 again, and its counters stay for ever.
+	// incrAcquire is the simplest acquire script that issues a fence. It has two flaws: fences
+	// restart at 1 if Redis loses its data, and the counters never expire.
 	incrAcquire = redis.NewScript(`
 if not redis.call('SET', KEYS[1], ARGV[1], 'NX', 'PX', ARGV[2]) then return 0 end
 return redis.call('INCR', KEYS[2])`)
 
-	// bareAcquire has neither fault: the fence is proposed from the clock. These
-	// are the commands that fencedlock runs, without its checks.
+	// bareAcquire derives the fence from the client's clock, so fences keep rising after data loss.
+	// It runs the same commands as fencedlock, without the safety checks.
 	bareAcquire = redis.NewScript(`
 if redis.call('GET', KEYS[1]) then return 0 end
 local fence, counter = ARGV[3], redis.call('GET', KEYS[2])
@@ -33,13 +33,13 @@ return redis.call('DEL', KEYS[1])`)
 
 var errNotHeld = errors.New("the lock is not where it was expected")
 
-// incr is a pair of scripts and nothing else: no renewal, no check of the
-// lease, no retry, no recovery of lost data.
+// incr returns a minimal lock that uses incrAcquire. It has no renewal, expiry check, retry or
+// recovery from data loss.
 func incr(rdb *redis.Client) pair {
 	return scripted(rdb, incrAcquire, func() []any { return []any{rand.Text(), ttl.Milliseconds()} })
 }
 
-// bare is incr with fences from the clock.
+// bare returns a minimal lock whose fences come from the clock.
 func bare(rdb *redis.Client) pair {
 	return scripted(rdb, bareAcquire, func() []any {
 		return []any{rand.Text(), ttl.Milliseconds(), time.Now().UnixMicro()}
@@ -61,8 +61,7 @@ func scripted(rdb *redis.Client, acquire *redis.Script, args func() []any) pair 
 	}
 }
 
-// boxed is bare with the arguments in one place, pointers instead of copies,
-// and typed results.
+// boxed holds all script arguments of bareBoxed in one struct, to minimize allocations.
 type boxed struct {
 	name, counter, token string
 	fence                int64
@@ -94,7 +93,7 @@ func bareBoxed(rdb *redis.Client) pair {
 	}
 }
 
-// load puts the scripts into the server.
+// load loads the scripts into Redis, so that EVALSHA finds them.
 func load(ctx context.Context, rdb *redis.Client) error {
 	return errors.Join(
 		incrAcquire.Load(ctx, rdb).Err(), bareAcquire.Load(ctx, rdb).Err(), bareRelease.Load(ctx, rdb).Err())

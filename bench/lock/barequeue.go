@@ -10,9 +10,9 @@ import (
 )
 
 var (
-	// bareWait takes a free lock or queues, and bareGrant hands it to the first in the
-	// queue: the shortest scripts for a queue with direct grant. A waiter that dies or
-	// misses its message keeps all others waiting for ever.
+	// bareWait and bareGrant form a minimal queued lock, as a baseline. bareWait takes the lock or
+	// joins the queue, and bareGrant passes the lock to the first waiter. If a waiter dies or
+	// misses its notification, the queue stalls.
 	bareWait = redis.NewScript(`
 if redis.call('EXISTS', KEYS[1]) == 1 then
   redis.call('RPUSH', KEYS[3], ARGV[1])
@@ -30,7 +30,8 @@ redis.call('PUBLISH', string.sub(next, 1, 26), next .. ' ' .. redis.call('INCR',
 return 1`)
 )
 
-// bareQueue is one process: a token is its channel and 26 more letters.
+// bareQueue is one process's client for the minimal queued lock. Each lock token begins with the
+// name of the client's Pub/Sub channel, so that bareGrant knows where to notify the waiter.
 type bareQueue struct {
 	rdb     *redis.Client
 	channel string

@@ -18,15 +18,16 @@ import (
 	"github.com/fenced-go/fenced/fencedlock"
 )
 
-// contender waits for a lock that others want, too.
+// contender is a client of one lock implementation in the contention benchmark.
 type contender struct {
-	// acquire returns the fence, 0 where there is none, and what releases the lock.
+	// acquire blocks until it has the lock. It returns the fence ID (0 if the lock has no fences)
+	// and a release function.
 	acquire func(ctx context.Context, name string) (int64, func(context.Context) error, error)
 	close   func()
 }
 
-// contenders are the locks that are compared where there is a queue: as their
-// documentation says, with a lease that nobody has to renew.
+// contenders lists the locks that are compared under contention. Each is set up as its
+// documentation suggests, with a TTL long enough to need no renewal.
 var contenders = []struct {
 	name string
 	make func(addr string, w *wire) (contender, error)
@@ -69,7 +70,7 @@ func contendFenced(addr string, w *wire) (contender, error) {
 	}, nil
 }
 
-// contendRedislock tries ten times a second, as its README does.
+// contendRedislock returns a redislock client that retries every 100 ms, as in redislock's README.
 func contendRedislock(addr string, w *wire) (contender, error) {
 	rdb := counted(addr, w)
 	c := redislock.New(rdb)

@@ -12,10 +12,10 @@ import (
 	"github.com/fenced-go/fenced/bench/internal/rounds"
 )
 
-// sizes are processes × waiters in each, who all want one name.
+// sizes lists the contention levels: the number of processes, and of waiters in each process.
 var sizes = []struct{ processes, waiters int }{{1, 8}, {8, 8}, {64, 1}}
 
-// contest has processes contend for one name.
+// contest benchmarks each lock implementation while many waiters compete for a single lock.
 func contest(ctx context.Context, p *rounds.Program, addr string) error {
 	for _, s := range sizes {
 		size := fmt.Sprintf("%dx%d", s.processes, s.waiters)
@@ -59,23 +59,23 @@ func contest(ctx context.Context, p *rounds.Program, addr string) error {
 	return nil
 }
 
-// match is one lock and one crowd.
+// match is one run of the contention benchmark for one lock implementation.
 type match struct {
 	addr, lock, name string
 	waiters          int
 }
 
-// outcome is what became of it.
+// outcome holds the measurements of one benchmark run.
 type outcome struct {
-	handOff  []time.Duration // sorted; from the call of release to the next holder
-	rtt      time.Duration   // of a PING
+	handOff  []time.Duration // times from a release call to the next acquisition, sorted
+	rtt      time.Duration   // round-trip time of a PING
 	length   time.Duration
 	tenures  int
 	commands int64
-	counts   []float64 // by waiter
+	counts   []float64 // acquisitions per waiter
 	longest  time.Duration
-	drain    time.Duration // from the first release to the end of the last tenure
-	ideal    time.Duration // the tenures alone
+	drain    time.Duration // time for all queued waiters to hold the lock once
+	ideal    time.Duration // sum of the hold times, without any overhead
 }
 
 func (m match) play(ctx context.Context, processes int, length time.Duration) (o outcome, err error) {
@@ -97,7 +97,7 @@ func (m match) order(op string) order {
 	return order{Op: op, Lock: m.lock, Addr: m.addr, Name: m.name + ":" + op, Waiters: m.waiters}
 }
 
-// roundTrip is what a PING of one worker takes while the others are at rest.
+// roundTrip measures the latency of a PING from one worker, while the other workers are idle.
 func (m match) roundTrip(c *crew) (time.Duration, error) {
 	r, err := (&crew{c.members[:1]}).obey(m.order("ping"))
 	if err != nil {
@@ -106,8 +106,8 @@ func (m match) roundTrip(c *crew) (time.Duration, error) {
 	return r[0].RTT, nil
 }
 
-// loop has everybody take the name again and again: shortly at first, when
-// connections are made and wake-ups begin to be heard, and then in earnest.
+// loop makes all waiters acquire the lock repeatedly. The first, shorter pass is a warm-up that
+// opens the connections and subscriptions. Only the second is recorded in o.
 func (m match) loop(c *crew, length time.Duration, o *outcome) error {
 	rtt := o.rtt
 	for _, length := range []time.Duration{length / 4, length} {
@@ -125,10 +125,11 @@ func (m match) loop(c *crew, length time.Duration, o *outcome) error {
 	return nil
 }
 
-// settle is for how long a crowd that was told to wait is left alone.
+// settle is how long drain gives the waiters to queue up before it releases the lock.
 const settle = 300 * time.Millisecond
 
-// drain has everybody wait for one holder, and then take the name once.
+// drain queues all waiters behind one holder, and measures how long it takes until each has held
+// the lock once.
 func (m match) drain(ctx context.Context, c *crew, o *outcome) error {
 	first, err := contend(m.lock, m.addr, &wire{})
 	if err != nil {
@@ -171,7 +172,7 @@ func (m match) drain(ctx context.Context, c *crew, o *outcome) error {
 
 var errTwoInside = errors.New("two were inside at once, or a fence did not rise")
 
-// judge checks what the workers report and adds it up.
+// judge adds the workers' reports to o. It fails if two holders overlapped or a fence did not rise.
 func (o *outcome) judge(reports []report) error {
 	type stay struct {
 		tenure
@@ -218,7 +219,8 @@ func handOffRatio(o outcome) float64 { return float64(o.percentile(0.5)) / float
 func commands(o outcome) float64     { return float64(o.commands) / float64(o.tenures) }
 func drainRatio(o outcome) float64   { return float64(o.drain) / float64(o.ideal) }
 
-// jain is 1 when all waiters had equally many tenures, and 1/n when one had all.
+// jain returns Jain's fairness index: 1 if all n waiters got the lock equally often, and 1/n if one
+// waiter always got it.
 func jain(o outcome) float64 {
 	var sum, squares float64
 	for _, n := range o.counts {
@@ -227,7 +229,7 @@ func jain(o outcome) float64 {
 	return sum * sum / (float64(len(o.counts)) * squares)
 }
 
-// over is the spread of a figure over the rounds.
+// over returns the median and quartiles of figure across the outcomes in list.
 func over(list []outcome, figure func(outcome) float64) rounds.Spread {
 	var v []float64
 	for _, o := range list {

@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// sink is a connection that takes everything.
+// sink is a net.Conn that discards all writes.
 type sink struct{ net.Conn }
 
 func (sink) Write(b []byte) (int, error) { return len(b), nil }

@@ -11,7 +11,7 @@ import (
 	"sync"
 )
 
-// crew is processes of this program that do as they are told.
+// crew is a group of worker processes, which read orders from stdin and write reports to stdout.
 type crew struct{ members []*member }
 
 type member struct {
@@ -21,7 +21,7 @@ type member struct {
 	reports *json.Decoder
 }
 
-// muster starts n workers.
+// muster starts n worker processes.
 func muster(ctx context.Context, n int) (*crew, error) {
 	c := &crew{}
 	for range n {
@@ -56,7 +56,7 @@ func enlist(ctx context.Context) (*member, error) {
 	return &member{cmd: cmd, in: in, orders: json.NewEncoder(in), reports: json.NewDecoder(out)}, nil
 }
 
-// tell gives everybody an order.
+// tell sends o to every worker.
 func (c *crew) tell(o order) error {
 	var errs []error
 	for _, m := range c.members {
@@ -65,7 +65,7 @@ func (c *crew) tell(o order) error {
 	return errors.Join(errs...)
 }
 
-// hear waits for a report of everybody.
+// hear waits for one report from each worker.
 func (c *crew) hear() ([]report, error) {
 	reports, errs := make([]report, len(c.members)), make([]error, len(c.members))
 	var wg sync.WaitGroup
@@ -90,7 +90,7 @@ func (c *crew) obey(o order) ([]report, error) {
 	return c.hear()
 }
 
-// dismiss ends the workers: they end when nobody can tell them anything.
+// dismiss closes each worker's stdin, which makes the worker exit, and waits for it.
 func (c *crew) dismiss() error {
 	var errs []error
 	for _, m := range c.members {

@@ -1,12 +1,12 @@
-// Command lock compares the lock with what people write by hand and with other
-// lock libraries, on one real redis-server without persistence.
+// Command lock compares fencedlock with hand-written locks and with other lock libraries, on one
+// real redis-server without persistence.
 //
-// First an operation is a pair: acquire a free resource, release it. Every variant
-// has its own client and names. The variants are
+// The first benchmark acquires and releases an uncontended lock. Every variant has its own client
+// and lock names. The variants are:
 //
-//	bare          two scripts that run the same commands as fencedlock, unchecked
-//	bare-boxed    the same, with every allocation avoided that go-redis allows
-//	incr          the shortest scripts: SET NX and INCR, which starts at 1 again
+//	bare          two scripts with the same commands as fencedlock, but no checks
+//	bare-boxed    the same, with as few allocations as go-redis allows
+//	incr          the simplest scripts: SET NX and INCR, which restarts at 1
 //	              when Redis loses its data
 //	fenced        fencedlock
 //	redislock     github.com/bsm/redislock
@@ -15,6 +15,6 @@
 //
 // The last three issue no fences.
 //
-// After that processes of this program contend for one name, then they share eight slots,
-// and one process holds very many names. SLOTS=1 runs the slots alone.
+// In later benchmarks, worker processes compete for one lock, they share a semaphore of eight
+// slots, and one process holds 10,000 locks. SLOTS=1 runs only the semaphore benchmark.
 package main

@@ -20,19 +20,19 @@ import (
 // heldLocks is how many locks one process holds.
 const heldLocks = 10_000
 
-// heldReport is what it took to hold them.
+// heldReport records what it cost a worker to keep its locks renewed.
 type heldReport struct {
-	CPU        time.Duration // of the process
-	Server     time.Duration // of Redis
+	CPU        time.Duration // CPU time of the worker
+	Server     time.Duration // CPU time of Redis
 	Commands   int64
 	For        time.Duration
 	Goroutines int
-	Memory     int64 // bytes of the process that are resident
+	Memory     int64 // resident memory of the worker, in bytes
 	Lost       int64
 }
 
-// held compares one scheduler with a goroutine and a ticker for every lock, which
-// is what people write around a lock that does not renew itself.
+// held measures the cost of renewing many locks. It compares fencedlock's single renewal scheduler
+// with the usual hand-written approach: one goroutine and ticker per lock.
 func held(ctx context.Context, p *rounds.Program, addr string) error {
 	found := map[string][]heldReport{}
 	ways := []string{"fenced", "goroutine each"}
@@ -56,7 +56,6 @@ func held(ctx context.Context, p *rounds.Program, addr string) error {
 	return writeHeld(p, ways, found)
 }
 
-// heldFigures are one figure of every round.
 func heldFigures(list []heldReport, f func(heldReport) float64) []float64 {
 	var v []float64
 	for _, r := range list {
@@ -82,8 +81,8 @@ func writeHeld(p *rounds.Program, ways []string, found map[string][]heldReport) 
 	return t.Flush()
 }
 
-// heldCPU is what a renewal costs both sides. Renewals come in waves, of which a short
-// window has more or fewer, so that CPU time by itself would say little.
+// heldCPU returns the CPU seconds of the client and Redis per renewal command. Total CPU time would
+// be noisy, because renewals come in bursts.
 func heldCPU(r heldReport) float64 { return (r.CPU + r.Server).Seconds() / float64(r.Commands) }
 
 func holdIn(ctx context.Context, addr, way string, length time.Duration) (h heldReport, err error) {
@@ -99,7 +98,8 @@ func holdIn(ctx context.Context, addr, way string, length time.Duration) (h held
 	return r[0].Held, nil
 }
 
-// holdMany is the worker's part: it acquires, measures for some time, and releases.
+// holdMany runs in a worker process. It acquires o.Waiters locks, and measures the cost of holding
+// them for o.For.
 func holdMany(ctx context.Context, o order) (report, error) {
 	w := &wire{}
 	rdb := counted(o.Addr, w)
@@ -124,7 +124,7 @@ func holdMany(ctx context.Context, o order) (report, error) {
 	if err := takeAll(ctx, o, take); err != nil {
 		return report{}, err
 	}
-	time.Sleep(ttl / 3) // by then renewals are under way
+	time.Sleep(ttl / 3) // wait until renewals have begun
 	h := heldReport{For: o.For}
 	sent, cpu, server := w.sent.Load(), cpuTime(), serverCPU(ctx, rdb)
 	time.Sleep(o.For)
@@ -134,7 +134,7 @@ func holdMany(ctx context.Context, o order) (report, error) {
 	return report{Held: h}, nil
 }
 
-// takeAll acquires all locks, some at a time.
+// takeAll acquires o.Waiters locks with take, 32 at a time.
 func takeAll(ctx context.Context, o order, take func(context.Context, string) error) error {
 	errs := make([]error, 32)
 	var next atomic.Int64
@@ -154,8 +154,8 @@ func takeAll(ctx context.Context, o order, take func(context.Context, string) er
 	return errors.Join(errs...)
 }
 
-// holdEach renews every lock on a goroutine of its own, by a script that compares
-// the holder as redislock's does.
+// holdEach is the hand-written baseline. take acquires a lock and starts a goroutine that renews
+// it. end stops these goroutines and flushes Redis.
 func holdEach(ctx context.Context, rdb *redis.Client, lost *atomic.Int64) (take func(context.Context, string) error, end func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup

@@ -24,7 +24,7 @@ func main() {
 	rounds.Main(run)
 }
 
-// many is how many goroutines make "many".
+// many is the number of goroutines in the concurrent benchmark.
 const many = 64
 
 func run(ctx context.Context, p *rounds.Program) (err error) {
@@ -59,7 +59,7 @@ func run(ctx context.Context, p *rounds.Program) (err error) {
 	return held(ctx, p, s.addr)
 }
 
-// lone measures one goroutine that meets nobody.
+// lone measures the latency of an uncontended acquire and release on a single goroutine.
 func lone(ctx context.Context, p *rounds.Program, s *scene) error {
 	r, err := p.Compare(ctx, rounds.Plan{
 		Name:   "acquire and release a free name",
@@ -76,7 +76,7 @@ func lone(ctx context.Context, p *rounds.Program, s *scene) error {
 	return nil
 }
 
-// crowd measures many goroutines of one process that do not meet each other.
+// crowd measures the throughput of many goroutines, each with its own lock.
 func crowd(ctx context.Context, p *rounds.Program, s *scene) error {
 	r, err := p.Compare(ctx, rounds.Plan{
 		Name:   "the same, each goroutine with a name of its own",
@@ -89,7 +89,7 @@ func crowd(ctx context.Context, p *rounds.Program, s *scene) error {
 	return nil
 }
 
-// scene is all variants, each with a client of its own.
+// scene holds the variants of the uncontended benchmarks. Each variant has its own Redis client.
 type scene struct {
 	ctx      context.Context
 	addr     string
@@ -121,14 +121,14 @@ func (s *scene) build() error {
 	return nil
 }
 
-// client is a go-redis client with its defaults.
+// client returns a new Redis client, which s.close will close.
 func (s *scene) client() *redis.Client {
 	rdb := redis.NewClient(&redis.Options{Addr: s.addr})
 	s.closers = append(s.closers, rdb.Close)
 	return rdb
 }
 
-// add makes a variant, with a name for every worker.
+// add registers do as a variant. Each worker gets its own lock name.
 func (s *scene) add(variant string, do pair) {
 	names := make([]string, many)
 	for i := range names {
@@ -140,5 +140,5 @@ func (s *scene) add(variant string, do pair) {
 	})
 }
 
-// close closes in reverse, so that a Locker goes before its client.
+// close runs the closers in reverse, so that the Locker is closed before its Redis client.
 func (s *scene) close() error { return rounds.CloseAll(s.closers) }

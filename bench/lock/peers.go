@@ -15,13 +15,13 @@ import (
 	"github.com/fenced-go/fenced/fencedlock"
 )
 
-// ttl is the lease of every variant, long enough that nobody renews.
+// ttl is the lock TTL of every variant. It is long enough that short holds need no renewal.
 const ttl = 10 * time.Second
 
-// pair acquires a free name and releases it.
+// pair acquires and then releases the named lock, which must be free.
 type pair func(ctx context.Context, name string) error
 
-// fenced is ours; its Locker is closed by the function that it returns.
+// fenced returns the fencedlock variant, and a function that closes its Locker.
 func fenced(rdb *redis.Client) (pair, func() error, error) {
 	l, err := fencedlock.New(rdb, &fencedlock.Options{TTL: ttl})
 	if err != nil {
@@ -62,12 +62,12 @@ func redsyncPair(rdb *redis.Client) pair {
 	}
 }
 
-// errStuck is about a wait for a free name that did not end.
+// errStuck means that rueidislock kept waiting for a free lock until its context ended.
 var errStuck = errors.New("rueidislock waits for a lock that is free")
 
-// rueidisPair uses one key and no tracking of its own writes, which is its
-// quickest set-up. A slow answer can make it wait for ever on a free name; the
-// generous TryNextAfter makes that unlikely and bound ends it.
+// rueidisPair sets up rueidislock in its fastest configuration. A slow reply from Redis can make
+// rueidislock wait forever for a free lock. The long TryNextAfter makes that unlikely, and such a
+// wait ends when the context (bound) is done.
 func rueidisPair(bound context.Context, addr string) (pair, func() error, error) {
 	l, err := rueidislock.NewLocker(rueidislock.LockerOption{
 		KeyMajority: 1, NoLoopTracking: true,

@@ -14,7 +14,8 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
-// set measures a free set of 100 names against one name, over a network with latency.
+// set compares acquiring 100 free locks in one call with acquiring a single lock, under simulated
+// network latency.
 func set(ctx context.Context, p *rounds.Program, addr string) (err error) {
 	rdb := redis.NewClient(&redis.Options{Addr: addr, Dialer: distant.Dial})
 	defer func() { err = errors.Join(err, rdb.Close()) }()

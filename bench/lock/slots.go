@@ -17,14 +17,14 @@ import (
 const (
 	slotCount = 8
 	slotJob   = 20 * time.Millisecond
-	// slotWarmUp is the start of a round that does not count: connections are made in it.
+	// slotWarmUp is the unmeasured time at the start of a round, in which connections are opened.
 	slotWarmUp = time.Second
 )
 
-// slotSizes are processes × callers in each.
+// slotSizes lists the setups to measure: the number of processes, and of callers in each process.
 var slotSizes = []struct{ processes, callers int }{{4, 16}, {8, 8}, {64, 1}}
 
-// slots has 64 callers share 8 slots.
+// slots benchmarks DoAny as a semaphore: 64 callers compete for 8 locks.
 func slots(ctx context.Context, p *rounds.Program, addr string) error {
 	p.Printf("\n%d slots, %v of work: medians of the rounds\n\n", slotCount, slotJob)
 	t := tabwriter.NewWriter(p, 0, 0, 2, ' ', tabwriter.AlignRight)
@@ -52,7 +52,7 @@ func slots(ctx context.Context, p *rounds.Program, addr string) error {
 	return t.Flush()
 }
 
-// busy is the share of the time in which the slots were at work.
+// busy returns the slots' utilization, from 0 to 1.
 func busy(o outcome) float64 { return float64(o.ideal) / float64(slotCount*o.length) }
 
 func shareSlots(ctx context.Context, processes int, job order) (o outcome, err error) {
@@ -69,7 +69,8 @@ func shareSlots(ctx context.Context, processes int, job order) (o outcome, err e
 	return judgeSlots(reports, job)
 }
 
-// judgeSlots checks each slot as a lock, and adds up the work within the job's time.
+// judgeSlots checks that no slot had two holders at once, and sums up the work done in the measured
+// period.
 func judgeSlots(reports []report, job order) (outcome, error) {
 	o := outcome{length: job.For, counts: make([]float64, len(reports)*job.Waiters)}
 	from, to := job.From.UnixNano(), job.From.Add(job.For).UnixNano()
@@ -95,7 +96,8 @@ func judgeSlots(reports []report, job order) (outcome, error) {
 	return o, nil
 }
 
-// workInSlots is a worker's part.
+// workInSlots runs in a worker process. Its callers run jobs under DoAny until the measured period
+// ends.
 func workInSlots(ctx context.Context, o order) (r report, err error) {
 	w := &wire{}
 	rdb := counted(o.Addr, w)

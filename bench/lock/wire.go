@@ -8,11 +8,11 @@ import (
 	"time"
 )
 
-// wire counts the commands that go over connections of its own, whoever the
-// client is and whatever goes into one write.
+// wire counts the Redis commands sent over the connections that it dials. It parses the protocol,
+// so it works with any client library and with pipelining.
 type wire struct{ sent atomic.Int64 }
 
-// dial is for go-redis and, without the address family, for rueidis.
+// dial opens a connection whose commands are counted in w.
 func (w *wire) dial(ctx context.Context, network, addr string) (net.Conn, error) {
 	d := net.Dialer{Timeout: 5 * time.Second}
 	c, err := d.DialContext(ctx, network, addr)
@@ -22,13 +22,13 @@ func (w *wire) dial(ctx context.Context, network, addr string) (net.Conn, error)
 	return &wireConn{Conn: c, wire: w}, nil
 }
 
-// wireConn reads along as the client writes commands: *<parts>, then $<length> and
-// as many bytes for each part.
+// wireConn counts commands by parsing the RESP that the client writes. A command is "*<count>",
+// followed by "$<length>" and the data of each argument.
 type wireConn struct {
 	net.Conn
 	wire *wire
-	line []byte // what has come of a line
-	skip int    // bytes of a part that are to come
+	line []byte // the incomplete header line so far
+	skip int    // bytes left in the current argument
 }
 
 func (c *wireConn) Write(b []byte) (int, error) {

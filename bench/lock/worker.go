@@ -13,48 +13,51 @@ import (
 	"github.com/redis/go-redis/v9"
 )
 
-// workerEnv makes this program a worker: one process of those that contend.
+// workerEnv is the environment variable that makes this program run as a worker process.
 const workerEnv = "FENCED_BENCH_WORKER"
 
-// order is one thing that a worker is to do.
+// order is a command from the parent process to a worker.
 type order struct {
-	// Op is ping, loop, drain, hold or slots.
+	// Op selects the operation: "ping", "loop", "drain", "hold" or "slots".
 	Op string
-	// Lock is whose, Addr that of the server.
+	// Lock names the lock implementation, and Addr is the address of Redis.
 	Lock, Addr string
-	// Name is what is locked; hold and slots append a number to it.
+	// Name is the lock's name. The operations "hold" and "slots" use it as a prefix.
 	Name string
-	// Waiters is how many goroutines want it, or how many locks are to be held.
+	// Waiters is the number of competing goroutines or, for "hold", the number of locks.
 	Waiters int
-	// For is how long to loop or to hold.
+	// For is how long the operation runs.
 	For time.Duration
-	// From is when the time of slots begins to count.
+	// From is when the measured period of "slots" begins.
 	From time.Time
 }
 
-// tenure is one that a worker had; its times are by the clock of the machine.
+// tenure records one acquisition of a lock. Its times are Unix nanoseconds.
 type tenure struct {
-	Waiter              int
-	Slot                string `json:",omitempty"`
-	Fence               int64
-	Asked, From, To, At int64 // At is when the release had returned
+	Waiter int
+	Slot   string `json:",omitempty"`
+	Fence  int64
+	// These are the start and end of the acquire call (Asked, From) and of the release (To, At).
+	Asked, From, To, At int64
 }
 
-// report is what became of an order.
+// report is a worker's reply to an order.
 type report struct {
 	Err      string
-	Stuck    bool // Err is errStuck
-	Ready    bool // an order has begun: everybody waits
+	Stuck    bool // the error was errStuck
+	Ready    bool // an interim reply: the waiters of a "drain" order are about to start
 	Tenures  []tenure
 	Commands int64
 	RTT      time.Duration
 	Held     heldReport
 }
 
-// hold is how long a tenure lasts: long beside a round trip, short beside a poll.
+// hold is how long a waiter keeps the lock: longer than a round trip, but shorter than a polling
+// interval.
 const hold = time.Millisecond
 
-// work is the whole life of a worker.
+// work is a worker's main loop. It executes the orders from in until EOF, and writes reports to
+// out.
 func work(in io.Reader, out io.Writer) error {
 	orders, reports := json.NewDecoder(in), json.NewEncoder(out)
 	w := &worker{reports: reports}
@@ -116,10 +119,10 @@ func (w *worker) drop() {
 	}
 }
 
-// stuckAfter is when a wait has failed.
+// stuckAfter is how long a waiter may overrun the benchmark before it counts as stuck.
 const stuckAfter = 30 * time.Second
 
-// compete has all waiters take the lock once, or again and again for some time.
+// compete makes each waiter acquire the lock repeatedly for o.For, and at least once.
 func (w *worker) compete(ctx context.Context, o order) (report, error) {
 	ctx, cancel := context.WithTimeout(ctx, o.For+stuckAfter)
 	defer cancel()
@@ -155,7 +158,8 @@ func (w *worker) tenure(ctx context.Context, name string) (tenure, error) {
 	return t, err
 }
 
-// ping measures a round trip as one who waits has it: after a rest.
+// ping measures the median round-trip time to Redis. It sleeps before each PING, because a waiter
+// is also idle before it gets the lock.
 func ping(ctx context.Context, o order) (report, error) {
 	rdb := redis.NewClient(&redis.Options{Addr: o.Addr})
 	defer func() { _ = rdb.Close() }()

@@ -1,13 +1,13 @@
-// Command mysql measures what guarding work costs on one real MariaDB or MySQL, where every commit
-// is synced to the disk.
+// Command mysql measures the cost of fencing on one real MariaDB or MySQL, which syncs every commit
+// to disk.
 //
-// An operation updates one row, and every connection has a row of its own. The contexts are those
-// of a Locker, and all connections share the fences. The variants are
+// An operation updates one row, and every connection has its own row. All connections share the
+// same fences, which they get in a context like that of Locker.Do. The variants are:
 //
-//	update    one UPDATE on the bare driver, which commits by itself
+//	update    one autocommit UPDATE on the unwrapped driver
 //	unfenced  the same through OpenSQL, without a fence
 //	single    the same with a fence
-//	tx        BEGIN, UPDATE, COMMIT on the bare driver
+//	tx        BEGIN, UPDATE, COMMIT on the unwrapped driver
 //	guarded   the same through OpenSQL, with a fence
 //	set       the same under a set of 100 fences
 //	claim     SQLStore.Claim with a new fence, every connection on its own resource
@@ -15,8 +15,8 @@
 // Then one connection updates 1 and 1,000 rows of one account, with a fence, in these tables:
 //
 //	open      without triggers
-//	whole     under Protect
-//	by        under ProtectBy
+//	whole     with the triggers of Protect
+//	by        with the triggers of ProtectBy
 //
-// The DSN has the driver's defaults, so it prepares each UPDATE before it runs it.
+// The driver has its default options, so it prepares each UPDATE before running it.
 package main

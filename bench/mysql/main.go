@@ -18,7 +18,7 @@ func main() { rounds.Main(run) }
 
 const mostConns = 8
 
-// accounts has a row for each connection.
+// accounts creates the account table, with one row per connection.
 var accounts = "CREATE TABLE account (id INT PRIMARY KEY AUTO_INCREMENT, balance BIGINT NOT NULL);" +
 	strings.Repeat("INSERT INTO account (balance) VALUES (0);", mostConns)
 
@@ -54,7 +54,7 @@ func run(ctx context.Context, p *rounds.Program) (err error) {
 	return protectedTables(ctx, p, b)
 }
 
-// createDatabase makes the database bank, and returns the server's version.
+// createDatabase creates the database "bank" and its tables, and returns the server's version.
 func createDatabase(ctx context.Context, dsn string) (version string, err error) {
 	db, err := sql.Open("mysql", dsn+"?multiStatements=true")
 	if err != nil {
@@ -69,7 +69,7 @@ func createDatabase(ctx context.Context, dsn string) (version string, err error)
 	return version, err
 }
 
-// throughput compares how much work gets done over a number of connections.
+// throughput compares the variants' operations per second on conns connections.
 func throughput(ctx context.Context, p *rounds.Program, b *bank, conns int) error {
 	r, err := p.Compare(ctx, rounds.Plan{
 		Name:   fmt.Sprintf("one row in one transaction, connections: %d", conns),

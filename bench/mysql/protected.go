@@ -14,7 +14,8 @@ import (
 
 const manyRows = 1000
 
-// protectedTables compares the time of a guarded UPDATE on protected tables and on an open one.
+// protectedTables measures how much the triggers of Protect and ProtectBy slow down a fenced
+// UPDATE.
 func protectedTables(ctx context.Context, p *rounds.Program, b *bank) error {
 	tables := []string{"open", "whole", "by"}
 	for _, table := range tables {

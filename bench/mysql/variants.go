@@ -17,7 +17,7 @@ const (
 	setSize    = 100
 )
 
-// bank has the handles and the claimed fences of the variants.
+// bank holds the database handles and the fences that the variants share.
 type bank struct {
 	bare, wrapped *sql.DB
 	store         *mysql.SQLStore
@@ -25,8 +25,8 @@ type bank struct {
 	lastID        atomic.Int64
 }
 
-// lease is that of a Locker which claims at one store, and never loses its lock. Without a lease,
-// a guard would also set an idle timeout.
+// lease is a stub for a Locker's lease that never expires. Without a lease, the store would also
+// set an idle timeout in each transaction, which it does not do under a real Locker.
 type lease struct{ stores []fencedstore.Claimer }
 
 func (*lease) Remaining() time.Duration        { return time.Hour }
@@ -47,7 +47,7 @@ func newBank(ctx context.Context, bare, wrapped *sql.DB) (*bank, error) {
 	return b, nil
 }
 
-// claim claims a new fence as a Locker does.
+// claim creates a new fence for resource and records it in the store, as a Locker does on acquire.
 func (b *bank) claim(ctx context.Context, resource string) (fencedstore.Tenure, error) {
 	t := fencedstore.Tenure{
 		Fence: fencedstore.Fence{Resource: resource, ID: b.lastID.Add(1), Holder: fencedstore.NewHolder()},
@@ -73,8 +73,8 @@ func (b *bank) variants() []rounds.Variant {
 	}
 }
 
-// variant runs op under tenures. A Locker's context can be cancelled, which costs the driver
-// time, so all variants get such a context.
+// variant returns a variant that runs op with the fences of tenures in its context. The context is
+// cancellable, like a Locker's, because that costs the driver extra time.
 func variant(name string, op func(context.Context, *sql.DB, int) error, db *sql.DB, tenures []fencedstore.Tenure) rounds.Variant {
 	return rounds.Variant{Name: name, Do: func(ctx context.Context, worker int) error {
 		ctx, cancel := context.WithCancel(fencedstore.WithTenures(ctx, tenures...))

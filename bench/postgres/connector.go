@@ -12,8 +12,8 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// connector compares database/sql through postgres.OpenSQL with the bare driver. Commits
-// do not wait for the disk, which would hide the wrapper's cost.
+// connector measures the overhead of postgres.OpenSQL over the unwrapped driver. It turns off
+// synchronous_commit, because disk waits would hide that overhead.
 func connector(ctx context.Context, p *rounds.Program, server *testenv.Postgres) (err error) {
 	url := server.DirectURL("postgres") + "&synchronous_commit=off"
 	bare, bareErr := sql.Open("pgx", url)

@@ -16,18 +16,16 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// footprint is what a guarded write leaves in the server, beyond what its UPDATE
-// does.
+// footprint is the average storage cost of one write in Postgres.
 type footprint struct {
-	wal        float64 // bytes of log, for one write
-	versions   float64 // row versions in the table of the marks, dead after the next one
+	wal        float64 // WAL bytes
+	versions   float64 // new row versions in the tables that store fences
 	multixacts float64
 }
 
-// footprints prints what the forms leave behind, and checks that the guard leaves
-// nothing. Log bytes are the least of several rounds: the server writes some of
-// its own now and then. They are measured on one connection, because how often
-// concurrent sessions prune a page, and log that, depends on their timing.
+// footprints prints the storage cost of several variants. The goal is that checking the fence adds
+// none. For WAL bytes it takes the minimum of several rounds, to exclude background writes. It
+// measures them on one connection, because concurrent sessions log page pruning unpredictably.
 func footprints(ctx context.Context, p *rounds.Program, server *testenv.Postgres) error {
 	b, err := connect(ctx, server.DirectURL("postgres"), most, false)
 	if err != nil {
@@ -63,11 +61,11 @@ func footprints(ctx context.Context, p *rounds.Program, server *testenv.Postgres
 
 func exact(v float64) rounds.Spread { return rounds.Spread{Low: v, Mid: v, High: v} }
 
-// writes is how many writes the workers share in a round.
+// writes is the total number of writes that the workers make in one pass.
 const writes = 40 * most
 
-// leaves runs a form with a number of workers, once to warm up and once to measure, on
-// the same rows, so that no page is logged whole any more.
+// leaves measures the storage cost per write of the operation do. A warm-up pass first updates the
+// same rows, so that the measured pass logs no full-page images.
 func (b *bank) leaves(ctx context.Context, do func(context.Context, int) error, workers int) (f footprint, err error) {
 	pool := b.pool
 	var multixacts, wal, versions [2]float64
@@ -111,8 +109,8 @@ func together(ctx context.Context, do func(context.Context, int) error, workers 
 	return <-errs
 }
 
-// written is how much of the log there is, and how many row versions were made.
-// Sessions report what they changed when they are idle, so every one is asked to.
+// written returns the WAL position and the number of updates to the fence tables. Sessions report
+// their statistics lazily, so it first makes each session flush them.
 func written(ctx context.Context, pool *pgxpool.Pool) (wal, versions float64, err error) {
 	if err := pool.QueryRow(ctx, "SELECT (pg_current_wal_insert_lsn() - '0/0')::float8").Scan(&wal); err != nil {
 		return 0, 0, err
@@ -131,7 +129,8 @@ func written(ctx context.Context, pool *pgxpool.Pool) (wal, versions float64, er
 	return wal, versions, err
 }
 
-// nextMultixact is known after a checkpoint only.
+// nextMultixact returns the next multixact ID. It forces a checkpoint, because Postgres exposes the
+// ID only as of the last checkpoint.
 func nextMultixact(ctx context.Context, pool *pgxpool.Pool) (id float64, err error) {
 	if _, err := pool.Exec(ctx, "CHECKPOINT"); err != nil {
 		return 0, err

@@ -8,13 +8,13 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/postgres"
 )
 
-// What people write instead of the guard. Not all of it is safe: docs/internals/design.md
-// says what each lets through.
+// This file has hand-written alternatives to fenced's guard function. Some are unsafe: see
+// docs/internals/design.md.
 
 const (
 	upsertText = "INSERT INTO naive AS n VALUES ($1, $2) ON CONFLICT (resource)" +
 		" DO UPDATE SET fence_id = excluded.fence_id WHERE n.fence_id <= excluded.fence_id"
-	// An error where there is no row.
+	// shareText fails with a division by zero if the fence is not the current one.
 	shareText = "SELECT 1 / count(*) FROM (SELECT FROM naive WHERE resource = $1 AND fence_id = $2 FOR SHARE) g"
 	cteText   = "WITH g AS (SELECT FROM naive WHERE resource = $2 AND fence_id = $3 FOR SHARE)" +
 		" UPDATE account SET balance = balance + 1 WHERE id = $1 AND EXISTS (SELECT FROM g)"
@@ -22,8 +22,8 @@ const (
 	guardText = "SELECT fencedstore.guard($1::text, $2::int8, $3::bytea)"
 )
 
-// naiveTables are those of the other forms. bare_guard is the guard without its
-// hash, its rights and its idle timeout.
+// naiveTables creates the fence table of the hand-written variants, and bare_guard. That function
+// is fencedstore.guard without the holder's hash, SECURITY DEFINER and the idle timeout.
 const naiveTables = `CREATE TABLE naive (resource text PRIMARY KEY, fence_id bigint NOT NULL) WITH (fillfactor = 50);
 	CREATE FUNCTION bare_guard(p_resource text, p_fence bigint) RETURNS void LANGUAGE plpgsql AS $$
 	BEGIN
@@ -32,7 +32,7 @@ const naiveTables = `CREATE TABLE naive (resource text PRIMARY KEY, fence_id big
 	  IF NOT FOUND THEN RAISE EXCEPTION 'stale'; END IF;
 	END $$;`
 
-// twice sends two statements in one round trip and one transaction.
+// twice sends the given statement and the UPDATE as one batch: one round trip and one transaction.
 func (b *bank) twice(ctx context.Context, first string, args []any, worker int) error {
 	var batch pgx.Batch
 	batch.Queue(first, args...)
@@ -78,7 +78,7 @@ func (b *bank) rowLevel(ctx context.Context, worker int) error {
 	return err
 }
 
-// separate sends the guard as a statement of its own: four round trips.
+// separate checks the fence in a statement of its own, so the transaction takes four round trips.
 func (b *bank) separate(ctx context.Context, worker int) error {
 	f := b.fenceFor(worker)
 	return pgx.BeginFunc(ctx, b.pool, func(tx pgx.Tx) error {
@@ -90,7 +90,7 @@ func (b *bank) separate(ctx context.Context, worker int) error {
 	})
 }
 
-// beforeCommit sends the guard together with COMMIT.
+// beforeCommit checks the fence last, in the same round trip as COMMIT.
 func (b *bank) beforeCommit(ctx context.Context, worker int) error {
 	f := b.fenceFor(worker)
 	conn, err := b.pool.Acquire(ctx)

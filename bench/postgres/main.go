@@ -29,7 +29,7 @@ func run(ctx context.Context, p *rounds.Program) (err error) {
 			return err
 		}
 	}
-	for _, conns := range rounds.Pick(p, []int{1, 8, most}, nil) { // no ratio needs it
+	for _, conns := range rounds.Pick(p, []int{1, 8, most}, nil) { // skipped in a quick run
 		if err := manyResources(ctx, p, server, conns); err != nil {
 			return err
 		}
@@ -46,7 +46,8 @@ func run(ctx context.Context, p *rounds.Program) (err error) {
 	return latency(ctx, p, server)
 }
 
-// connect makes the variants over a pool of its own.
+// connect sets up the variants on a new pool of conns connections. If spread is true, each row has
+// its own fence.
 func connect(ctx context.Context, url string, conns int, spread bool) (*bank, error) {
 	config, err := pgxpool.ParseConfig(url)
 	if err != nil {
@@ -74,7 +75,7 @@ func (b *bank) close() {
 	b.pool.Close()
 }
 
-// throughput compares how much work gets done over a number of connections.
+// throughput compares the variants' operations per second on conns connections.
 func throughput(ctx context.Context, p *rounds.Program, server *testenv.Postgres, conns int) error {
 	b, err := connect(ctx, server.DirectURL("postgres"), conns, false)
 	if err != nil {
@@ -100,8 +101,8 @@ func throughput(ctx context.Context, p *rounds.Program, server *testenv.Postgres
 	return nil
 }
 
-// manyResources is the same with a resource for each row, so that nothing of the
-// guard is shared by two writes. It has no goals of its own.
+// manyResources measures throughput with a separate fence for each row, so that concurrent writes
+// never check the same fence.
 func manyResources(ctx context.Context, p *rounds.Program, server *testenv.Postgres, conns int) error {
 	b, err := connect(ctx, server.DirectURL("postgres"), conns, true)
 	if err != nil {
@@ -115,11 +116,10 @@ func manyResources(ctx context.Context, p *rounds.Program, server *testenv.Postg
 	return err
 }
 
-// oneWay is what the network of the latency comparison adds in each direction.
+// oneWay is the simulated network delay in each direction.
 const oneWay = 500 * time.Microsecond
 
-// latency compares how long a lone caller waits when the server is not on the
-// same machine.
+// latency compares the variants' latency for a single caller over a simulated network.
 func latency(ctx context.Context, p *rounds.Program, server *testenv.Postgres) error {
 	b, err := connect(ctx, server.URL("postgres"), 1, false)
 	if err != nil {

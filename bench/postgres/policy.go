@@ -8,9 +8,9 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 )
 
-// policyTables are a copy of account that a policy protects, and who is subject to
-// it: a superuser is not. The policy asks once for each statement. It raises an error,
-// because an UPDATE that a policy says no to changes no row and says nothing.
+// policyTables creates a copy of account whose row-level security policy checks the fence, once per
+// statement. The policy raises an error, because returning false would silently skip the rows.
+// Superusers bypass policies, so the benchmark connects as the role clerk.
 const policyTables = `CREATE TABLE walled_account WITH (fillfactor = 50) AS SELECT id, balance FROM account;
 	ALTER TABLE walled_account ADD PRIMARY KEY (id);
 	CREATE FUNCTION wall() RETURNS boolean LANGUAGE plpgsql AS $$
@@ -24,14 +24,15 @@ const policyTables = `CREATE TABLE walled_account WITH (fillfactor = 50) AS SELE
 	GRANT SELECT, UPDATE ON walled_account TO clerk;
 	GRANT SELECT ON naive TO clerk;`
 
-// clerks are connections of the role that the policy is for.
+// clerks returns a pool that connects as the role clerk, to which row-level security applies.
 func clerks(ctx context.Context, config *pgxpool.Config) (*pgxpool.Pool, error) {
 	config = config.Copy()
 	config.ConnConfig.User, config.ConnConfig.Password = "clerk", ""
 	return pgxpool.NewWithConfig(ctx, config)
 }
 
-// policy shows the fence by a setting, and has a policy on the table look at it.
+// policy passes the fence with set_config, and updates a table whose row-level security policy
+// checks it.
 func (b *bank) policy(ctx context.Context, worker int) error {
 	f := b.fenceFor(worker)
 	var batch pgx.Batch

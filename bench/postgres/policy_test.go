@@ -8,7 +8,7 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// What is measured must do its work: a policy that is skipped costs nothing.
+// If Postgres skipped the row-level security policy, the "policy" benchmark would look too fast.
 func TestPolicyRefusesAnOlderFence(t *testing.T) {
 	server := testenv.NewPostgres(t)
 	url := server.DirectURL("postgres")
@@ -27,7 +27,7 @@ func TestPolicyRefusesAnOlderFence(t *testing.T) {
 	if err := b.pool.QueryRow(t.Context(), "SELECT count(*) FROM walled_account WHERE balance = 1").Scan(&rows); err != nil || rows != 1 {
 		t.Errorf("%d rows changed (%v)", rows, err)
 	}
-	b.fence.ID-- // an older holder
+	b.fence.ID-- // simulate a stale holder
 	if err := b.policy(t.Context(), 0); err == nil || !strings.Contains(err.Error(), "stale") {
 		t.Errorf("an older fence: %v", err)
 	}

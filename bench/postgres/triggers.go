@@ -11,8 +11,9 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// shieldedTables are copies of account: one that no trigger protects, one that is
-// a resource, and one whose rows name theirs.
+// shieldedTables creates three copies of account for the trigger benchmark. open_account has no
+// triggers, one_account is fenced as a whole, and row_account is fenced per row, by its owner
+// column.
 const shieldedTables = `CREATE TABLE open_account WITH (fillfactor = 50) AS SELECT id, balance, 'bench'::text AS owner FROM account;
 	CREATE TABLE one_account WITH (fillfactor = 50) AS TABLE open_account;
 	CREATE TABLE row_account WITH (fillfactor = 50) AS TABLE open_account;
@@ -20,29 +21,31 @@ const shieldedTables = `CREATE TABLE open_account WITH (fillfactor = 50) AS SELE
 	ALTER TABLE one_account ADD PRIMARY KEY (id);
 	ALTER TABLE row_account ADD PRIMARY KEY (id);`
 
-// manyRows is how many rows the longer statements change.
+// manyRows is the number of rows that a bulk UPDATE changes.
 const manyRows = 1000
 
-// protectTables are their triggers. What postgres.Protect does is done in SQL, by
-// the connection that makes the tables.
+// protectTables installs the fencing triggers. It is the SQL equivalent of postgres.Protect and
+// postgres.ProtectBy.
 const protectTables = `SELECT fencedstore.protect('one_account', 'bench');
 	SELECT fencedstore.protect_by('row_account', 'owner', '');`
 
 const updateOneText = "UPDATE one_account SET balance = balance + 1 WHERE id = $1"
 
-// guarded is a guarded write to a protected table.
+// guarded runs a fenced UPDATE on a table that has fencing triggers.
 func (b *bank) guarded(ctx context.Context, worker int) error {
 	_, err := b.store.Exec(ctx, b.fence, updateOneText, b.id(worker))
 	return err
 }
 
-// shown sets by hand what the trigger looks at, in place of a guard.
+// shown measures the trigger alone. Instead of calling the guard function, it directly sets the
+// variable from which the trigger reads the fence.
 func (b *bank) shown(ctx context.Context, worker int) error {
 	text := fmt.Sprintf("\n=%s\n:%d:%x;", b.fence.Resource, b.fence.ID, b.fence.Holder)
 	return b.oneWith(ctx, "SELECT set_config('fencedstore.shown', $1, true)", text, worker)
 }
 
-// enter is a guard by the text of the fence.
+// enter checks the fence with the SQL function fencedstore.enter, which takes the fence as one
+// string.
 func (b *bank) enter(ctx context.Context, worker int) error {
 	return b.oneWith(ctx, "SELECT fencedstore.enter($1)", b.fence.String(), worker)
 }
@@ -54,7 +57,7 @@ func (b *bank) oneWith(ctx context.Context, first, arg string, worker int) error
 	return b.pool.SendBatch(ctx, &batch).Close()
 }
 
-// changes is a guarded UPDATE of that many rows of a table.
+// changes returns an operation that updates the given number of rows of table under the fence.
 func (b *bank) changes(table string, rows int) func(context.Context, int) error {
 	text := "UPDATE " + table + " SET balance = balance + 1 WHERE id BETWEEN $1 AND $2"
 	return func(ctx context.Context, worker int) error {
@@ -64,8 +67,8 @@ func (b *bank) changes(table string, rows int) func(context.Context, int) error 
 	}
 }
 
-// triggers compares guarded statements on tables with and without protection. No
-// commit waits for the disk, which would hide what a trigger costs.
+// triggers measures the overhead of the fencing triggers. It turns off synchronous_commit, because
+// disk waits would hide that overhead.
 func triggers(ctx context.Context, p *rounds.Program, server *testenv.Postgres) error {
 	b, err := connect(ctx, server.DirectURL("postgres")+"&synchronous_commit=off", 1, false)
 	if err != nil {
@@ -93,7 +96,7 @@ func triggers(ctx context.Context, p *rounds.Program, server *testenv.Postgres) 
 	return nil
 }
 
-// protected are the ways to write to a protected table.
+// protected returns the variants that write to a table with fencing triggers.
 func (b *bank) protected() []rounds.Variant {
 	return []rounds.Variant{
 		{Name: "trigger", Do: b.guarded},

@@ -14,8 +14,8 @@ import (
 )
 
 const (
-	most       = 32  // connections
-	rowsEach   = 256 // rows of a worker; enough that no page is hot
+	most       = 32  // maximum number of connections
+	rowsEach   = 256 // rows per worker; enough to avoid contention on a page
 	updateText = "UPDATE account SET balance = balance + 1 WHERE id = $1"
 )
 
@@ -23,19 +23,19 @@ const accounts = `CREATE TABLE account (id int PRIMARY KEY, balance bigint NOT N
 	WITH (fillfactor = 50);
 	INSERT INTO account SELECT n, 0, 0 FROM generate_series(0, %d) n;`
 
-// bank is the variants over one pool.
+// bank holds the pools and the fences that the variants share.
 type bank struct {
 	pool   *pgxpool.Pool
-	clerks *pgxpool.Pool // who are subject to a policy
+	clerks *pgxpool.Pool // connects as a role to which row-level security applies
 	store  *postgres.Store
 	fence  fencedstore.Fence
-	spread bool                    // every row is a resource of its own
-	row    [most]int               // the next row of a worker
-	claims [most]fencedstore.Fence // the last claim of a worker
+	spread bool                    // each row has its own fence
+	row    [most]int               // the row that each worker updated last
+	claims [most]fencedstore.Fence // the fence that each worker claimed last
 }
 
-// newBank claims the fence that all guarded work is under, or with spread one of
-// the same number for each row, all at once.
+// newBank creates a bank and records its fence in the database. With spread, it records one fence
+// per row, all with the same ID.
 func newBank(ctx context.Context, pool *pgxpool.Pool, spread bool) (*bank, error) {
 	store, err := postgres.New(pool, nil)
 	if err != nil {
@@ -53,7 +53,7 @@ func newBank(ctx context.Context, pool *pgxpool.Pool, spread bool) (*bank, error
 	return b, err
 }
 
-// fenceFor is the one that the worker's next write is under.
+// fenceFor returns the fence for the worker's next write.
 func (b *bank) fenceFor(worker int) fencedstore.Fence {
 	f := b.fence
 	if b.spread {
@@ -62,12 +62,13 @@ func (b *bank) fenceFor(worker int) fencedstore.Fence {
 	return f
 }
 
-// fence is newer than every one that was made before.
+// fence returns a new fence for resource. Its ID is the current time, so it supersedes earlier
+// fences.
 func fence(resource string) fencedstore.Fence {
 	return fencedstore.Fence{Resource: resource, ID: time.Now().UnixMicro(), Holder: fencedstore.NewHolder()}
 }
 
-// id is the row that a worker updates next.
+// id advances the worker to its next row, and returns that row's ID.
 func (b *bank) id(worker int) int {
 	b.row[worker] = (b.row[worker] + 1) % rowsEach
 	return worker*rowsEach + b.row[worker]
@@ -109,7 +110,7 @@ func (b *bank) claim(ctx context.Context, worker int) error {
 	return b.store.Claim(ctx, b.claims[worker])
 }
 
-// ping is one round trip that does nothing.
+// ping measures an empty round trip, as a baseline.
 func (b *bank) ping(ctx context.Context, _ int) error {
 	_, err := b.pool.Exec(ctx, "SELECT 1")
 	return err

@@ -13,22 +13,22 @@ import (
 	"github.com/fenced-go/fenced/fencedlock"
 )
 
-// ttl is the lease of every variant, long enough that nobody renews.
+// ttl is the lock TTL of every variant. It is long enough that no lock needs renewal.
 const ttl = 10 * time.Second
 
-// impatient is go-redis with short timeouts.
+// impatient configures go-redis with short timeouts and no retries.
 var impatient = redis.Options{
 	DialTimeout: 50 * time.Millisecond, ReadTimeout: 50 * time.Millisecond, WriteTimeout: 50 * time.Millisecond,
 	PoolTimeout: 50 * time.Millisecond, MaxRetries: -1, DialerRetries: 1,
 }
 
 type (
-	// acquire takes a free name.
+	// acquire acquires the named lock, which must be free.
 	acquire func(ctx context.Context, name string) (release, error)
 	release func(ctx context.Context) error
 )
 
-// fenced is ours; its Locker is closed by the function that it returns.
+// fenced returns the fencedlock variant, and a function that closes its Locker.
 func fenced(clients []redis.UniversalClient) (acquire, func() error, error) {
 	l, err := fencedlock.NewQuorum(clients, &fencedlock.Options{TTL: ttl})
 	if err != nil {
@@ -44,7 +44,7 @@ func fenced(clients []redis.UniversalClient) (acquire, func() error, error) {
 	return take, l.Close, nil
 }
 
-// voting waits until servers vote, which they do not right after their start.
+// voting retries until take succeeds. A quorum grants no locks for a while after its servers start.
 func voting(ctx context.Context, take acquire) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()

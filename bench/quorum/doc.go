@@ -1,15 +1,14 @@
-// Command quorum compares fencedlock on a quorum with redsync, on five real
-// redis-servers of which none, one or two are frozen: they accept connections and
-// say nothing, as a machine that swaps or a process that was stopped.
+// Command quorum compares fencedlock's quorum lock with redsync on five real Redis servers. Zero,
+// one or two of the servers are frozen: they accept connections, but never reply.
 //
-// Acquire and release of a free name are timed apart. The variants are
+// It times the acquire and the release of an uncontended lock separately. The variants are:
 //
-//	fenced            fencedlock.NewQuorum, go-redis as it comes
-//	redsync           github.com/go-redsync/redsync, as it comes
-//	redsync-failfast  with WithFailFast
-//	redsync-50ms      go-redis with timeouts of 50 ms and no retries
+//	fenced            fencedlock.NewQuorum, with go-redis' default options
+//	redsync           github.com/go-redsync/redsync, with default options
+//	redsync-failfast  redsync with WithFailFast
+//	redsync-50ms      redsync with go-redis timeouts of 50 ms and no retries
 //
-// each with the number of frozen servers behind it. Those of redsync issue no
-// fence. redsync as it comes takes seconds for one operation when a server is
-// frozen, so that it is timed once and not in rounds.
+// In the output, each name is followed by the number of frozen servers. redsync issues no fences.
+// With default options and a frozen server, it takes seconds per operation, so that case is timed
+// only once.
 package main

@@ -16,11 +16,11 @@ import (
 
 func main() { rounds.Main(run) }
 
-// nodes is how many servers a quorum has, of which up to most are frozen.
+// nodes is the number of servers in the quorum, and most is the maximum number that are frozen.
 const nodes, most = 5, 2
 
 func run(ctx context.Context, p *rounds.Program) (err error) {
-	logging.Disable() // frozen servers are no news here
+	logging.Disable() // go-redis would log errors about the frozen servers
 	s := &scene{}
 	defer func() { err = errors.Join(err, s.close()) }()
 	for frozen := range most + 1 {
@@ -59,9 +59,9 @@ func report(p *rounds.Program, r *rounds.Result, what string) {
 	p.Report.AtMost("quorum_"+what+"_two_frozen_vs_none_p50", r.Ratio(rounds.P50, "fenced 2", "fenced 0"), 2)
 }
 
-// scene is all contestants, each with clients of its own, and the servers.
+// scene holds the lock variants to compare, and closes their clients and servers.
 type scene struct {
-	quick   []contestant // of which many operations can be timed
+	quick   []contestant // fast enough to be timed repeatedly
 	slow    []contestant
 	closers []func() error
 }
@@ -71,7 +71,8 @@ type contestant struct {
 	acquire acquire
 }
 
-// build starts servers, freezes some, and puts the contestants before them.
+// build starts a quorum of servers, freezes the given number of them, and connects each lock
+// variant to that quorum.
 func (s *scene) build(frozen int) error {
 	var addrs []string
 	for i := range nodes {
@@ -106,7 +107,7 @@ func (s *scene) build(frozen int) error {
 	return nil
 }
 
-// clients are one go-redis client for each server.
+// clients returns one go-redis client for each address.
 func (s *scene) clients(addrs []string, opts redis.Options) []redis.UniversalClient {
 	var list []redis.UniversalClient
 	for _, addr := range addrs {
@@ -144,7 +145,7 @@ func (s *scene) releases() []rounds.Variant {
 	return list
 }
 
-// timeSlow times one operation of each of the first n slow contestants.
+// timeSlow times a single acquire and release for each of the first n variants in s.slow.
 func (s *scene) timeSlow(ctx context.Context, n int) error {
 	_, _ = fmt.Fprintln(os.Stdout, "\nonce:")
 	for _, c := range s.slow[:n] {
@@ -164,6 +165,6 @@ func (s *scene) timeSlow(ctx context.Context, n int) error {
 	return nil
 }
 
-// close closes in reverse, so that a Locker goes before its clients, and those
-// before the servers.
+// close runs the closers in reverse: Lockers before their clients, and clients before their
+// servers.
 func (s *scene) close() error { return rounds.CloseAll(s.closers) }

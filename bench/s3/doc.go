@@ -1,25 +1,27 @@
-// Command s3 measures what fencing objects costs, on a real S3 server on this
-// machine: versitygw, with signatures, on files.
+// Command s3 measures the cost of fencing S3 objects. It runs against a local versitygw server,
+// which checks signatures and stores objects in files.
 //
-// The variants are, for values of 100 bytes,
+// For values of 100 bytes, the variants are:
 //
-//	get       GetObject                     fenced_get    Store.Get
-//	put       PutObject                     fenced_put    Store.Put
-//	cas       PutObject with If-Match, of   claim         Store.Claim with a
-//	          as many bytes as a register                 new fence
+//	get         GetObject
+//	put         PutObject
+//	cas         PutObject with If-Match, as large as the store's metadata object
+//	fenced_get  Store.Get
+//	fenced_put  Store.Put
+//	claim       Store.Claim with a new fence
 //
-// and for 1 MiB and 32 MiB
+// For 1 MiB and 32 MiB, they are:
 //
-//	put       PutObject in one request      fenced_put    Store.Put: one request
-//	multipart an upload in parts of 8 MiB                 for 1 MiB, else in parts
+//	put         PutObject in one request; the baseline for 1 MiB
+//	multipart   an upload in parts of 8 MiB; the baseline for 32 MiB
+//	fenced_put  Store.Put, which uploads 1 MiB at once and 32 MiB in parts
 //
-// of which the one in as many requests is what to compare with.
-// The requests of each operation are counted, on the way to the server.
+// The command also counts the HTTP requests of each fenced operation.
 //
-// Store.Publish is compared with a bare PutObject of 4 KiB and of 32 MiB. ONLY=publish
-// measures only that.
+// Store.Publish is compared with a plain PutObject of 4 KiB and of 32 MiB. ONLY=publish runs only
+// that comparison.
 //
-// With values of 10 KiB under random keys, it counts the bytes of a call in resources of 100 to
-// 100,000 keys. With 20 ms added to each round trip, it compares 32 writers of one resource with
-// bare PUTs, and times claims against a holder that writes in a loop.
+// Another benchmark counts the bytes transferred per call, for values of 10 KiB in resources of 100
+// to 100,000 keys. The last two add 20 ms to each round trip. One compares 32 writers of one
+// resource with plain PUTs, and the other times claims against a holder that writes in a loop.
 package main

@@ -15,7 +15,7 @@ import (
 
 var tenKiB = bytes.Repeat([]byte("v"), 10<<10)
 
-// filled is a resource with a number of values of 10 KiB.
+// filled is a fenced resource that is prefilled with values of 10 KiB.
 type filled struct {
 	store *s3compat.Store
 	fence fencedstore.Fence
@@ -24,7 +24,8 @@ type filled struct {
 
 func fileKey(i int) string { return fmt.Sprintf("file/%06d", i) }
 
-// fill makes the keys copies of one value, whose entries are as large as those of distinct ones.
+// fill creates a resource with the given number of keys. It uploads one value and copies it, which
+// gives an index as large as distinct values would.
 func fill(ctx context.Context, store *s3compat.Store, name string, keys int) (filled, error) {
 	r := filled{store, fence(name), keys}
 	if err := store.Claim(ctx, r.fence); err != nil {
@@ -39,7 +40,7 @@ func fill(ctx context.Context, store *s3compat.Store, name string, keys int) (fi
 	})
 }
 
-// put replaces a random key.
+// put overwrites the value of a random key.
 func (r filled) put(ctx context.Context, _ int) error {
 	return r.store.Put(ctx, r.fence, fileKey(rand.IntN(r.keys)), bytes.NewReader(tenKiB), nil)
 }
@@ -52,9 +53,9 @@ func (r filled) get(ctx context.Context, reader *s3compat.Store) error {
 	return drain(o.Body)
 }
 
-// traffic returns the mean bytes of a Put, and of a Get by a reader that caches nothing.
+// traffic returns the mean number of bytes transferred by a Put, and by an uncached Get.
 func (r filled) traffic(ctx context.Context, w *wire, reader *s3compat.Store) (put, get float64, err error) {
-	const calls = 110 // about one flush of the register
+	const calls = 110 // about as many Puts as the store buffers before it rewrites index pages
 	for range calls {
 		before := w.bytes.Load()
 		err := r.put(ctx, 0)

@@ -18,7 +18,7 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// latency is the round trip to a store in the same region.
+// latency is the simulated round-trip time to an S3 service in the same region.
 const latency = 20 * time.Millisecond
 
 func concurrent(ctx context.Context, p *rounds.Program, server *testenv.S3) error {
@@ -44,7 +44,8 @@ func concurrent(ctx context.Context, p *rounds.Program, server *testenv.S3) erro
 	return nil
 }
 
-// takeover reports the slowest of some claims against a holder that writes in a loop.
+// takeover reports the longest time that a new holder needs to claim a resource while the old
+// holder writes in a loop.
 func takeover(ctx context.Context, p *rounds.Program, server *testenv.S3) error {
 	api, _ := connect(server, latency)
 	older, err := s3compat.Open(ctx, api, server.Bucket, nil)

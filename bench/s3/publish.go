@@ -26,7 +26,7 @@ func publish(ctx context.Context, p *rounds.Program, server *testenv.S3) error {
 	for _, c := range []struct {
 		name           string
 		size           int
-		goal, requests float64 // a goal of 0 means none
+		goal, requests float64 // goal is the maximum slowdown, or 0 for no limit
 	}{
 		{"4KiB", 4 << 10, 0, 8},
 		{"32MiB", 32 << 20, 1.3, 7 + 32<<20/s3compat.DefaultPartSize},

@@ -19,11 +19,11 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// registerSize is about what a register with one small value and a full history
-// has.
+// registerSize is the approximate size in bytes of the store's metadata object for a resource with
+// one small value and a full write history.
 const registerSize = 2700
 
-// bucket is the variants on one server.
+// bucket holds the clients and the state that the variants share.
 type bucket struct {
 	name  string
 	api   *s3.Client
@@ -43,7 +43,8 @@ func newBucket(ctx context.Context, server *testenv.S3) (*bucket, error) {
 	}
 	b.api, b.wire = connect(server, 0)
 	var err error
-	// Data that is no longer referred to would fill the disk: collect it at once.
+	// Without a grace period, GC deletes overwritten data at once. Otherwise it would fill the
+	// disk.
 	if b.store, err = s3compat.Open(ctx, b.api, b.name, &s3compat.Options{Grace: -1}); err != nil {
 		return nil, err
 	}
@@ -53,7 +54,8 @@ func newBucket(ctx context.Context, server *testenv.S3) (*bucket, error) {
 	return b, errors.Join(b.put(ctx, 0), b.fencedPut(ctx, 0), b.create(ctx))
 }
 
-// fence is newer than every one that was made before.
+// fence returns a new fence for resource. Its ID is the current time, so it supersedes earlier
+// fences.
 func fence(resource string) fencedstore.Fence {
 	return fencedstore.Fence{Resource: resource, ID: time.Now().UnixMicro(), Holder: fencedstore.NewHolder()}
 }
@@ -138,7 +140,7 @@ func (b *bucket) large(size int) []rounds.Variant {
 	}
 }
 
-// multipart is an upload in parts as the SDK's calls make it.
+// multipart uploads value with the SDK's plain multipart calls, as a baseline.
 func (b *bucket) multipart(ctx context.Context, value []byte) error {
 	key := aws.String("multipart")
 	begun, err := b.api.CreateMultipartUpload(ctx, &s3.CreateMultipartUploadInput{Bucket: &b.name, Key: key})
@@ -162,8 +164,8 @@ func (b *bucket) multipart(ctx context.Context, value []byte) error {
 	return err
 }
 
-// count reports how many requests an operation takes, and collects what large
-// ones have left.
+// count reports the HTTP requests per operation for each variant that has a goal. It then runs GC
+// to free the disk space of overwritten values.
 func (b *bucket) count(ctx context.Context, p *rounds.Program, suffix string, goals map[string]float64, variants []rounds.Variant) error {
 	for _, v := range variants {
 		goal, ok := goals[v.Name]

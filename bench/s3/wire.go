@@ -13,16 +13,16 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// wire is a transport that counts, and may add latency.
+// wire is an HTTP transport that counts requests and bytes, and can add latency.
 type wire struct {
 	latency         time.Duration
 	next            http.RoundTripper
-	requests, bytes atomic.Int64 // bytes of bodies, both ways
+	requests, bytes atomic.Int64 // bytes is the total size of request and response bodies
 }
 
-// RoundTrip implements [http.RoundTripper].
 func (w *wire) RoundTrip(req *http.Request) (*http.Response, error) {
-	if !strings.HasSuffix(req.URL.Path, "/claim") && !strings.HasSuffix(req.URL.Path, "/write") { // a busy writer looks there by the clock, and no call waits for it
+	// Do not count a writer's background polls for competing writers: no call waits for them.
+	if !strings.HasSuffix(req.URL.Path, "/claim") && !strings.HasSuffix(req.URL.Path, "/write") {
 		w.requests.Add(1)
 	}
 	w.travel()
@@ -40,7 +40,7 @@ func (w *wire) travel() {
 	}
 }
 
-// connect returns a client whose round trips take latency more.
+// connect returns an S3 client that adds latency to each round trip, and the client's transport.
 func connect(server *testenv.S3, latency time.Duration) (*s3.Client, *wire) {
 	w := &wire{latency: latency, next: &http.Transport{MaxIdleConnsPerHost: 64}}
 	return s3.New(s3.Options{

@@ -11,7 +11,8 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/httpfence"
 )
 
-// compareHTTP uses a handler that does nothing, which is the worst case for a wrapper.
+// compareHTTP measures the overhead of httpfence. The handler does nothing, which is the worst
+// case.
 func compareHTTP(ctx context.Context, p *rounds.Program) error {
 	const callers = 16
 	empty := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusNoContent) })

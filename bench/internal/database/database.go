@@ -1,4 +1,4 @@
-// Package database starts the Postgres of a benchmark.
+// Package database starts a Postgres server for a benchmark.
 package database
 
 import (
@@ -12,8 +12,8 @@ import (
 	"github.com/fenced-go/fenced/migrations/migrate"
 )
 
-// Start starts a server with the default settings of Postgres, not those of the tests, and then
-// settings, each as name=value. Its database postgres is migrated, and has run script.
+// Start starts Postgres with its stock configuration, instead of the faster one that tests use.
+// Each of settings is a name=value override. Start then calls [Prepare] on the database "postgres".
 func Start(ctx context.Context, script string, settings ...string) (*testenv.Postgres, error) {
 	var args []string
 	for _, setting := range append([]string{
@@ -32,7 +32,7 @@ func Start(ctx context.Context, script string, settings ...string) (*testenv.Pos
 	return server, nil
 }
 
-// Prepare migrates a database and runs script.
+// Prepare installs fenced's schema in the database at url, and then runs script.
 func Prepare(ctx context.Context, url, script string) (err error) {
 	db, err := sql.Open("pgx", url)
 	if err != nil {

@@ -1,4 +1,4 @@
-// Package distant gives connections to a local server the latency of a network.
+// Package distant simulates network latency on connections to a local server.
 package distant
 
 import (
@@ -9,12 +9,12 @@ import (
 	"time"
 )
 
-// RoundTrip is what a connection adds to each request.
+// RoundTrip is the delay that a connection adds to each request.
 const RoundTrip = time.Millisecond
 
-// Dial returns a connection that adds [RoundTrip] before each request. Writes with no read
-// between them are one request. The wait spins, because timers take longer, so use it for one
-// caller at a time.
+// Dial returns a connection that waits for [RoundTrip] before each request. Consecutive writes
+// count as one request. The wait is a busy loop, because timers overshoot, so avoid concurrent
+// callers.
 func Dial(ctx context.Context, network, addr string) (net.Conn, error) {
 	c, err := new(net.Dialer).DialContext(ctx, network, addr)
 	if err != nil {
@@ -25,7 +25,7 @@ func Dial(ctx context.Context, network, addr string) (net.Conn, error) {
 
 type conn struct {
 	net.Conn
-	sending atomic.Bool // pgx reads in the background during a slow write
+	sending atomic.Bool // atomic because pgx reads concurrently during a slow write
 }
 
 func (c *conn) Write(b []byte) (int, error) {

@@ -1,20 +1,16 @@
-// Package rounds compares several ways of doing one thing, on a machine that is
-// not quiet.
+// Package rounds benchmarks several variants of one operation against each other on a noisy
+// machine.
 //
-// All variants run in one process, in rounds: each round gives every variant
-// one slice of time, in an order drawn anew.
+// All variants run in one process, in rounds. Each round gives every variant one time slice, in
+// random order.
 //
 //	round 1   | bare | peer | ours |
 //	round 2   | ours | bare | peer |      a ratio per round, ours ÷ bare,
 //	round 3   | peer | ours | bare |      and the median of them
 //	…
 //
-// What disturbs the machine for longer than a round disturbs all variants
-// alike, so a ratio says more than the figures that it is made of. What
-// disturbs one slice spoils one round, which the median leaves out.
+// Noise that lasts longer than a round slows all variants alike, so ratios are more reliable than
+// absolute figures. Shorter noise spoils only one round, which the median ignores.
 //
-// # What it does not do
-//
-// It does not make a figure comparable with one of another run, another machine
-// or another order of magnitude of load.
+// Figures from different runs, machines or levels of load are still not comparable.
 package rounds

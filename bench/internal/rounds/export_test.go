@@ -1,4 +1,4 @@
 package rounds
 
-// Start is Main without os.Exit.
+// Start lets tests run the body of Main without exiting the process.
 var Start = start

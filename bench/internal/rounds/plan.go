@@ -9,20 +9,20 @@ import (
 	"time"
 )
 
-// Variant is one way of doing the thing.
+// Variant is one implementation of the benchmarked operation.
 type Variant struct {
-	// Name tells it apart in tables, ratios and profiles.
+	// Name identifies the variant in tables, ratios and profiles.
 	Name string
-	// Do is one operation by one of Plan.Workers, counted from 0. Its context
-	// has neither a deadline nor an end, which some variants would pay for. An
-	// error ends the comparison.
+	// Do runs the operation once. worker is the calling goroutine's index, from 0. ctx has no
+	// cancellation or deadline, because watching for them would slow some variants down. An error
+	// aborts the comparison.
 	Do func(ctx context.Context, worker int) error
-	// Before and After come before and after each operation and are not part of
-	// it; they may be nil.
+	// Before and After, if not nil, run around each call of Do. They do not count towards its
+	// latency.
 	Before, After func(ctx context.Context, worker int) error
 }
 
-// once runs an operation and returns how long it took, and when it ended.
+// once runs the operation one time, and returns its duration and end time.
 func (v Variant) once(ctx context.Context, worker int) (took time.Duration, end time.Time, err error) {
 	if v.Before != nil {
 		err = v.Before(ctx, worker)
@@ -38,25 +38,24 @@ func (v Variant) once(ctx context.Context, worker int) (took time.Duration, end 
 	return end.Sub(began), end, err
 }
 
-// Plan is how variants are compared.
+// Plan configures a comparison of variants.
 type Plan struct {
 	// Name is the heading of the table.
 	Name string
-	// Rounds is how often every variant gets a slice.
+	// Rounds is the number of time slices that each variant gets.
 	Rounds int
-	// Slice is how long one lasts; the operation under way is finished.
+	// Slice is the length of a time slice. An operation that is running at its end still completes.
 	Slice time.Duration
 	// Workers is how many goroutines repeat the operation at once.
 	Workers int
-	// Rand draws the order.
+	// Rand shuffles the variants in each round.
 	Rand *rand.Rand
 }
 
-// Run runs all rounds, after one that warms up and is not counted. It ends
-// between two slices when ctx does.
+// Run runs a warm-up round and then the measured rounds. If ctx is done, it stops after the current
+// time slice.
 //
-// CPU profiles taken meanwhile carry the variant's name as the label
-// "variant".
+// CPU profiles taken meanwhile carry the variant's name as the label "variant".
 func (p Plan) Run(ctx context.Context, variants ...Variant) (*Result, error) {
 	r := newResult(p, variants)
 	w := newWorkers(p.Workers)
@@ -84,8 +83,8 @@ func (w *workers) labelled(ctx context.Context, length time.Duration, v Variant)
 	return s, err
 }
 
-// slice measures one slice of a variant. It begins with a collection, so that
-// nobody pays for another's garbage.
+// slice measures v for one time slice. It runs the GC first, so that v does not pay for the
+// previous variant's garbage.
 func (w *workers) slice(ctx context.Context, length time.Duration, v Variant) (Sample, error) {
 	var before, after runtime.MemStats
 	runtime.GC()

@@ -15,9 +15,9 @@ import (
 	"time"
 )
 
-// Program is one comparison as a program.
+// Program holds the options and the output of a benchmark command.
 type Program struct {
-	// Report takes the figures with a goal; they are printed last.
+	// Report collects the results that have a target value. They are printed last.
 	Report Report
 	// Quick asks for a run of less than a minute.
 	Quick bool
@@ -27,7 +27,7 @@ type Program struct {
 	rand *rand.Rand
 }
 
-// Pick returns the value for a full run, or the one for a quick run.
+// Pick returns quick in a quick run (QUICK=1), and full otherwise.
 func Pick[T any](p *Program, full, quick T) T {
 	if p.Quick {
 		return quick
@@ -35,8 +35,8 @@ func Pick[T any](p *Program, full, quick T) T {
 	return full
 }
 
-// InQuick returns the variants, or for a quick run only those with the given names: the
-// ones that a ratio needs then get more of the time.
+// InQuick returns all variants in a full run. In a quick run it returns only the named variants, to
+// save time.
 func (p *Program) InQuick(variants []Variant, names ...string) []Variant {
 	if !p.Quick {
 		return variants
@@ -57,26 +57,27 @@ func (p *Program) Compare(ctx context.Context, plan Plan, variants ...Variant) (
 	return r, r.WriteTable(p.out)
 }
 
-// Perm draws an order of n variants.
+// Perm returns a random order in which to run n variants.
 func (p *Program) Perm(n int) []int { return p.rand.Perm(n) }
 
-// Write implements [io.Writer]: it is where the tables go.
+// Write implements [io.Writer], so that benchmarks can print their own tables to p.
 func (p *Program) Write(b []byte) (int, error) { return p.out.Write(b) }
 
-// Printf writes beside the tables.
+// Printf prints to the program's output.
 func (p *Program) Printf(format string, args ...any) { _, _ = fmt.Fprintf(p.out, format, args...) }
 
-// timeout bounds a whole comparison: a lock that hangs ends it.
+// timeout limits the whole benchmark, in case a lock hangs.
 const timeout = 15 * time.Minute
 
-// errMissed ends a program whose goals are checked.
+// errMissed is returned if CHECK=1 is set and a result misses its goal.
 var errMissed = errors.New("goals missed")
 
-// Main runs a comparison and exits. Of the environment it reads
+// Main runs a benchmark command, and exits with status 1 on failure. It reads these environment
+// variables:
 //
-//	QUICK=1   less than a minute, and noisier
-//	ONCE=1    one round each: it shows that everything runs, and measures nothing
-//	CHECK=1   a missed goal is exit status 1; without it noise fails nothing
+//	QUICK=1   run for less than a minute, with noisier results
+//	ONCE=1    run one round of each comparison, as a smoke test
+//	CHECK=1   fail if a result misses its goal
 func Main(run func(ctx context.Context, p *Program) error) {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
 	ctx, cancel := context.WithTimeout(ctx, timeout)
@@ -113,7 +114,7 @@ func start(ctx context.Context, out io.Writer, args []string, run func(context.C
 
 func set(name string) bool { return os.Getenv(name) != "" && os.Getenv(name) != "0" }
 
-// load is how busy the machine is already; "?" where it does not say.
+// load returns the system's one-minute load average, or "?" if it is unavailable.
 func load() string {
 	b, err := os.ReadFile("/proc/loadavg")
 	if err != nil || len(b) < 4 {
@@ -122,7 +123,8 @@ func load() string {
 	return string(b[:4])
 }
 
-// profiled runs f under the profiles that were asked for.
+// profiled runs f. If the paths cpu and mem are not empty, it writes a CPU and an allocation
+// profile to them.
 func profiled(cpu, mem string, f func() error) (err error) {
 	if cpu != "" {
 		file, err := os.Create(cpu)

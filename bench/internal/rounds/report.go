@@ -7,7 +7,7 @@ import (
 	"text/tabwriter"
 )
 
-// Report collects the figures that have a goal.
+// Report collects benchmark results, each with the goal that it should meet.
 type Report struct{ lines []line }
 
 type line struct {
@@ -27,7 +27,7 @@ func (r *Report) AtLeast(name string, value Spread, goal float64) {
 	r.lines = append(r.lines, line{name, value, ">=", goal})
 }
 
-// Missed counts the figures that are, as printed, on the wrong side.
+// Missed returns how many results miss their goal. It compares the rounded values that are printed.
 func (r *Report) Missed() int {
 	n := 0
 	for _, l := range r.lines {
@@ -45,8 +45,8 @@ func (l line) missed() bool {
 
 func (l line) text() string { return strconv.FormatFloat(l.value.Mid, 'f', 2, 64) }
 
-// Write writes the middle half of every figure over the rounds, and then, for
-// people and programs, one line for each:
+// Write prints the interquartile range of each result, and then one machine-readable line per
+// result:
 //
 //	ratio: NAME VALUE goal <= GOAL
 func (r *Report) Write(w io.Writer) error {

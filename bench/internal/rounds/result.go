@@ -8,21 +8,20 @@ import (
 	"time"
 )
 
-// Sample is what one slice measured.
+// Sample holds the measurements of one variant in one round.
 type Sample struct {
 	// P50 and P99 are percentiles of the duration of an operation.
 	P50, P99 time.Duration
-	// PerSecond counts the operations of all workers together.
+	// PerSecond is the throughput of all workers together, in operations per second.
 	PerSecond float64
-	// Allocs is the number of objects allocated for an operation, by whatever
-	// goroutine.
+	// Allocs is the number of heap allocations per operation, counted over all goroutines.
 	Allocs float64
 }
 
-// Metric picks one figure of a sample.
+// Metric extracts one value from a Sample.
 type Metric func(Sample) float64
 
-// The metrics.
+// These metrics each select the Sample field of the same name.
 var (
 	P50       Metric = func(s Sample) float64 { return float64(s.P50) }
 	P99       Metric = func(s Sample) float64 { return float64(s.P99) }
@@ -30,7 +29,7 @@ var (
 	Allocs    Metric = func(s Sample) float64 { return s.Allocs }
 )
 
-// Result holds the samples of a finished plan.
+// Result holds the measurements of all variants and rounds of a Plan.
 type Result struct {
 	plan    Plan
 	names   []string
@@ -45,7 +44,7 @@ func newResult(p Plan, variants []Variant) *Result {
 	return r
 }
 
-// of are the figures of a variant, one for each round.
+// of returns the named variant's value of m in each round.
 func (r *Result) of(m Metric, name string) []float64 {
 	i := slices.Index(r.names, name)
 	if i < 0 {
@@ -58,10 +57,11 @@ func (r *Result) of(m Metric, name string) []float64 {
 	return list
 }
 
-// Median is the middle figure of a variant.
+// Median returns the median and quartiles of m over the named variant's rounds.
 func (r *Result) Median(m Metric, name string) Spread { return spread(r.of(m, name)) }
 
-// Ratio compares two variants round by round.
+// Ratio compares two variants by the metric m. It computes name ÷ base in each round, and returns
+// the median and quartiles.
 func (r *Result) Ratio(m Metric, name, base string) Spread {
 	list, under := r.of(m, name), r.of(m, base)
 	for i := range list {
@@ -70,10 +70,10 @@ func (r *Result) Ratio(m Metric, name, base string) Spread {
 	return spread(list)
 }
 
-// Spread is the middle of a list of figures, and the quarters beside it.
+// Spread holds the lower quartile, median and upper quartile of a list of values.
 type Spread struct{ Low, Mid, High float64 }
 
-// SpreadOf is the spread of figures that a program has measured by itself.
+// SpreadOf returns the median and quartiles of list.
 func SpreadOf(list []float64) Spread { return spread(list) }
 
 func spread(list []float64) Spread {
@@ -82,7 +82,7 @@ func spread(list []float64) Spread {
 	return Spread{Low: quantile(list, 0.25), Mid: quantile(list, 0.5), High: quantile(list, 0.75)}
 }
 
-// quantile lies between two figures where no figure is in the place.
+// quantile returns the q-quantile of sorted, using linear interpolation.
 func quantile(sorted []float64, q float64) float64 {
 	at := q * float64(len(sorted)-1)
 	i := int(at)
@@ -92,10 +92,9 @@ func quantile(sorted []float64, q float64) float64 {
 	return sorted[i] + (at-float64(i))*(sorted[i+1]-sorted[i])
 }
 
-// Quiet compares two variants by their p50 in the least disturbed rounds, the
-// tenth percentile over the rounds. On a machine with nothing else to do a
-// request ends with waking a sleeping CPU, most of the time, and a median hides
-// much of what the request itself costs.
+// Quiet returns the ratio of two variants' p50 latencies in their fastest rounds (the 10th
+// percentile). On an idle machine, most requests also wait for a sleeping CPU to wake up, so the
+// median round hides much of the difference between variants.
 func (r *Result) Quiet(name, base string) float64 { return r.quiet(name) / r.quiet(base) }
 
 func (r *Result) quiet(name string) float64 {
@@ -104,8 +103,8 @@ func (r *Result) quiet(name string) float64 {
 	return quantile(list, 0.1)
 }
 
-// WriteTable writes the medians of every variant, and the ratios of its p50 to
-// that of the first one: round by round, and quiet.
+// WriteTable prints each variant's medians. It also compares each variant's p50 with that of the
+// first variant, using [Result.Ratio] and [Result.Quiet].
 func (r *Result) WriteTable(w io.Writer) error {
 	p := r.plan
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', tabwriter.AlignRight)

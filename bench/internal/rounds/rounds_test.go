@@ -14,7 +14,7 @@ import (
 	"github.com/fenced-go/fenced/bench/internal/rounds"
 )
 
-// pausing is an operation that takes d of synthetic time.
+// pausing returns an operation that sleeps for d.
 func pausing(d time.Duration) func(context.Context, int) error {
 	return func(context.Context, int) error {
 		<-time.After(d)
@@ -82,7 +82,7 @@ func TestMedianLeavesOutASpoiledRound(t *testing.T) {
 		slices := 0
 		r, err := plan(5, 1).Run(t.Context(), rounds.Variant{Name: "v", Do: func(context.Context, int) error {
 			slices++
-			d := 100 * time.Millisecond // one operation a slice
+			d := 100 * time.Millisecond // as long as a time slice, so each round makes one call
 			if slices == 4 {
 				d *= 50
 			}
@@ -166,7 +166,7 @@ func TestErrorEndsTheComparison(t *testing.T) {
 func TestReportEndsWithOneLineForEachGoal(t *testing.T) {
 	var r rounds.Report
 	at := func(v float64) rounds.Spread { return rounds.Spread{Low: v / 2, Mid: v, High: v * 2} }
-	r.AtMost("good", at(1.0549), 1.05) // as printed
+	r.AtMost("good", at(1.0549), 1.05) // rounds to 1.05, which meets the goal
 	r.AtMost("bad", at(1.0551), 1.05)
 	r.AtLeast("enough", at(0.845), 0.85)
 	r.AtLeast("little", at(1.99), 2)

@@ -8,10 +8,10 @@ import (
 	"time"
 )
 
-// workers repeat an operation and note how long each took. Their room is kept
-// from slice to slice, so that measuring allocates little itself.
+// workers runs an operation in a loop and records its latencies. It reuses its buffers, so that
+// measuring adds few allocations.
 type workers struct {
-	lat [][]time.Duration // by worker
+	lat [][]time.Duration // latencies, indexed by worker
 	all []time.Duration
 }
 
@@ -52,7 +52,7 @@ func (w *workers) repeat(ctx context.Context, worker int, deadline time.Time, v 
 	}
 }
 
-// latencies are those of the last slice, sorted.
+// latencies returns all workers' latencies from the last run, sorted.
 func (w *workers) latencies() []time.Duration {
 	w.all = w.all[:0]
 	for _, lat := range w.lat {
