@@ -11,7 +11,7 @@ import (
 	"github.com/fenced-go/fenced/test/containers"
 )
 
-// The reference service, built and run as a user would.
+// The test builds examples/billing, and runs it with and without fencing.
 func TestContainerBillingIsRightOnlyWithAFence(t *testing.T) {
 	t.Parallel()
 	redis, postgres := containers.NewRedis(t), containers.NewPostgres(t)
@@ -35,7 +35,7 @@ func TestContainerBillingIsRightOnlyWithAFence(t *testing.T) {
 			cmd := exec.CommandContext(ctx, bin, args...)
 			var out bytes.Buffer
 			cmd.Stdout, cmd.Stderr = &out, &out
-			_ = cmd.Run() // the exit code tells
+			_ = cmd.Run() // the exit code is checked below
 			if got := cmd.ProcessState.ExitCode(); got != c.code || !strings.HasSuffix(out.String(), c.says+"\n") {
 				t.Errorf("exit code %d, want %d and %q\n%s", got, c.code, c.says, &out)
 			}

@@ -69,11 +69,11 @@ func TestPostgresContainerKeepsWhatItCommitted(t *testing.T) {
 	if rows := p.Do(t, "", "SELECT n FROM t"); len(rows) != 1 {
 		t.Errorf("after the restart: got rows %v, want one", rows)
 	}
-	p.Pause(t) // and ends although it is paused
+	p.Pause(t) // the test's cleanup must be able to remove a paused container
 }
 
 func TestContainerModeServesWhateverIsAsked(t *testing.T) {
-	containers.NewRedis(t) // or there are no containers
+	containers.NewRedis(t) // skips the test if containers are unavailable
 	t.Setenv("FENCED_TEST_MODE", "docker")
 	r := testenv.NewRedis(t)
 	if got := r.Do(t, "PING"); got != "PONG" {
@@ -87,7 +87,7 @@ func TestContainerModeServesWhateverIsAsked(t *testing.T) {
 	}
 }
 
-// A machine without an engine or an image sees these as skips.
+// Without a Docker engine or an image, a container test must skip and say how to fix that.
 func TestMissingContainersSayWhatHelps(t *testing.T) {
 	const test = "TestRedisContainerPausesDiesAndComesBack"
 	for _, c := range []struct {

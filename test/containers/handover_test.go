@@ -15,7 +15,7 @@ import (
 
 const root = "../.."
 
-// withoutLocalServers runs a program in dir as on a machine without Redis and Postgres.
+// withoutLocalServers runs a program in dir, with the local Redis and Postgres hidden from it.
 func withoutLocalServers(t *testing.T, dir string, env []string, args ...string) (output string, _ error) {
 	t.Helper()
 	cmd := exec.CommandContext(t.Context(), args[0], args[1:]...)
@@ -28,7 +28,7 @@ func withoutLocalServers(t *testing.T, dir string, env []string, args ...string)
 	return string(out), err
 }
 
-// goTest returns the command go test, with the race detector if this binary has it.
+// goTest returns a "go test" command line, with -race if this binary was built with it.
 func goTest(args ...string) []string {
 	if testenv.Race() {
 		args = append(args, "-race")
@@ -36,7 +36,7 @@ func goTest(args ...string) []string {
 	return append([]string{"go", "test"}, args...)
 }
 
-// passedTests returns the top-level tests that have passed, by the output of go test -json.
+// passedTests returns the top-level tests that passed, given the output of "go test -json".
 func passedTests(events string) (names []string) {
 	for line := range strings.Lines(events) {
 		var event struct{ Action, Test string }
@@ -49,7 +49,7 @@ func passedTests(events string) (names []string) {
 }
 
 func TestPlainGoTestRunsTheIntegrationTestOnContainers(t *testing.T) {
-	containers.NewRedis(t) // or the test ends as missing "docker"
+	containers.NewRedis(t) // skips the test if containers are unavailable
 	list, err := withoutLocalServers(t, root, []string{"FENCED_TEST_MODE=local"}, goTest("-list", ".", ".")...)
 	all, _, _ := strings.Cut(list, "\nok ")
 	want := slices.Sorted(strings.FieldsSeq(all))
@@ -70,7 +70,7 @@ func TestPlainGoTestRunsTheIntegrationTestOnContainers(t *testing.T) {
 }
 
 func TestIntegrationTestSaysWhyItHasNoContainer(t *testing.T) {
-	containers.NewRedis(t) // or the test ends as missing "docker"
+	containers.NewRedis(t) // skips the test if containers are unavailable
 	binary := filepath.Join(t.TempDir(), "fenced.test")
 	if output, err := withoutLocalServers(t, root, nil, goTest("-c", "-o", binary, ".")...); err != nil {
 		t.Fatalf("%v: %s", err, output)
@@ -99,7 +99,7 @@ func TestIntegrationTestSaysWhyItHasNoContainer(t *testing.T) {
 	}
 }
 
-// The next run may find an engine.
+// If "go test" cached the skip, the tests would stay skipped after the user starts Docker.
 func TestSkipForWantOfAContainerIsNotCached(t *testing.T) {
 	for range 2 {
 		output, err := withoutLocalServers(t, root, []string{"DOCKER_HOST=unix:///nowhere/docker.sock"}, goTest(".")...)

@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// forTestsOnly are the packages, beside internal/testenv, that no program links.
+// forTestsOnly lists the test-only packages outside internal/testenv.
 var forTestsOnly = []string{"backendtest", "pgtest", "s3test", "unsafedesigns"}
 
 func isProduct(dir string) bool {
@@ -20,7 +20,8 @@ func isProduct(dir string) bool {
 	return !slices.Contains(forTestsOnly, path.Base(dir))
 }
 
-// mappedPackages returns the folders that the section Packages of ARCHITECTURE.md links, in order.
+// mappedPackages returns the directories linked in the "Packages" section of ARCHITECTURE.md, in
+// order.
 func mappedPackages(t *testing.T) (dirs []string) {
 	t.Helper()
 	_, section, _ := strings.Cut(text(t, "ARCHITECTURE.md"), "\n## Packages\n")

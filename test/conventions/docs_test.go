@@ -58,7 +58,8 @@ var (
 	program   = regexp.MustCompile(`(?m)^package \w+$`)
 )
 
-// A sample is a whole file, which is vetted here, or an excerpt of a file that the suites compile.
+// Each Go block in the Markdown files must be either a whole file that passes "go vet", or an
+// excerpt of a Go file in the repository.
 func TestGoSamplesCompile(t *testing.T) {
 	t.Parallel()
 	sources, samples := goSources(t), 0
@@ -78,7 +79,8 @@ func TestGoSamplesCompile(t *testing.T) {
 	}
 }
 
-// The example needs Postgres and does not run, so test/rollout runs a copy.
+// The handler in docs/locks.md is an Example that needs Postgres and is never run. test/rollout
+// tests a copy, so all three must match.
 func TestRequestHandlerIsTheSameInItsExampleAndItsTest(t *testing.T) {
 	t.Parallel()
 	_, section, _ := strings.Cut(text(t, "docs/locks.md"), "## Locks in request handlers")
@@ -99,7 +101,8 @@ func goSources(t *testing.T) (sources []string) {
 	return sources
 }
 
-// A sample in the overview is an excerpt too. A line of "..." stands for omitted code.
+// Each code block in the package comment must be an excerpt of a Go file. A line of "..." stands
+// for omitted code.
 func TestSamplesOfThePostgresOverviewCompile(t *testing.T) {
 	t.Parallel()
 	const name = "fencedstore/postgres/doc.go"
@@ -123,7 +126,7 @@ func TestSamplesOfThePostgresOverviewCompile(t *testing.T) {
 	}
 }
 
-// hasInOrder reports whether source, a result of tokens, has each excerpt after the previous one.
+// hasInOrder reports whether the tokenized source contains all excerpts, in order.
 func hasInOrder(source string, excerpts []string) bool {
 	for _, excerpt := range excerpts {
 		_, rest, found := strings.Cut(source, tokens(excerpt))
@@ -135,7 +138,7 @@ func hasInOrder(source string, excerpts []string) bool {
 	return true
 }
 
-// vet checks source with the dependencies of the root module.
+// vet runs "go vet" on source, with the dependencies of the root module.
 func vet(t *testing.T, page, source string) {
 	t.Helper()
 	file := filepath.Join(t.TempDir(), "main.go")
@@ -152,7 +155,8 @@ func prose(t *testing.T, page string) string {
 	return codeBlock.ReplaceAllString(text(t, page), "")
 }
 
-// anchors returns those that GitHub gives the headings of page, and those of its moved sections.
+// anchors returns the link targets in a Markdown page: GitHub's heading anchors and explicit <a id>
+// tags.
 func anchors(t *testing.T, page string) (all []string) {
 	t.Helper()
 	punctuation := regexp.MustCompile(`[^\pL\pN _-]`)
@@ -198,7 +202,7 @@ func TestCodeNamesPagesThatExist(t *testing.T) {
 	}
 }
 
-// pkg.go.dev shows a page's bare name as text.
+// On pkg.go.dev, a path into docs/ is not clickable unless the comment defines a link for it.
 func TestPublicCommentsLinkThePagesThatTheyName(t *testing.T) {
 	t.Parallel()
 	public := regexp.MustCompile(`^(fencedlock|fencedstore|migrations|contrib)/`)
@@ -246,7 +250,8 @@ func TestIndexListsEveryPage(t *testing.T) {
 	}
 }
 
-// Their help, findings and alerts send people to these pages for these topics.
+// The help texts and alerts of released versions refer users to these pages, so each page must keep
+// covering its topics.
 func TestPagesThatReleasedProgramsNameStillLeadOn(t *testing.T) {
 	t.Parallel()
 	for page, topics := range map[string][]string{

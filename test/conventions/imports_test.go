@@ -19,7 +19,7 @@ const (
 	root   = "../.."
 )
 
-// Modules that cost their importers something.
+// Third-party modules that the import rules restrict.
 const (
 	goRedis        = "github.com/redis/go-redis"
 	miniredis      = "github.com/alicebob/miniredis"
@@ -30,25 +30,26 @@ const (
 	testcontainers = "github.com/testcontainers"
 )
 
-// layer is one package and what may be below it.
+// layer is the import rule for one package. It also covers transitive imports.
 type layer struct {
-	pkg string // below the module's path
-	// only: these and the standard library, nothing else; nil means no limit.
+	pkg string // import path, relative to the module
+	// only, if not nil, lists the packages that are allowed besides the standard library.
 	only []string
-	// ours: like only, but other modules are not limited.
+	// ours, if not nil, lists the allowed packages of this module. Other modules are unrestricted.
 	ours []string
-	// clients: the only other modules that our code in and below the package imports; nil means no limit.
+	// clients, if not nil, lists the third-party modules that our own code may import directly.
 	clients []string
-	// deny: none of these, directly or through others.
+	// deny lists forbidden import path prefixes.
 	deny []string
-	// testing: the package is made for tests and may import "testing".
+	// testing marks a test helper package, which may import "testing".
 	testing bool
 	why     string
 }
 
 const lockParts = "fencedlock/internal/"
 
-// parts returns the named internal packages of fencedlock, and the leaves that all may use.
+// parts returns the import paths of the named internal packages of fencedlock, plus the basic
+// packages that all of them may import.
 func parts(names ...string) []string {
 	paths := []string{module + "/fencedstore", module + "/internal/lockerr"}
 	for _, name := range append(names, "clock", "deadline", "retry", "task") {
@@ -57,7 +58,8 @@ func parts(names ...string) []string {
 	return paths
 }
 
-// overContract returns fencedstore, the code that its adapters share, and the named ones.
+// overContract returns the import paths of fencedstore, its internal/storekit, and the named
+// subpackages.
 func overContract(names ...string) []string {
 	paths := []string{module + "/fencedstore"}
 	for _, name := range append(names, "internal/storekit") {
@@ -68,7 +70,8 @@ func overContract(names ...string) []string {
 
 const pgParts = "fencedstore/postgres/internal/"
 
-// sqlParts returns what all SQL stores share, and the named internal packages of postgres.
+// sqlParts returns the import paths that all SQL stores share, plus the named internal packages of
+// postgres.
 func sqlParts(names ...string) []string {
 	paths := overContract("internal/claimpool", "internal/group", "internal/sqldriver", "internal/sqltext", "internal/sqlwrap", "internal/takeover", "internal/txguard")
 	paths = append(paths, module+"/internal/unguarded", module+"/internal/pgwarn")
@@ -78,7 +81,8 @@ func sqlParts(names ...string) []string {
 	return paths
 }
 
-// layers are all packages of the root module and the helpers in test/: a new one states its rule here.
+// layers holds the import rules of the root module and of the helpers in test/. Every new package
+// needs an entry.
 var layers = []layer{
 	{pkg: "fencedstore", only: []string{}, why: "a service that only checks fences links neither Redis nor a database"},
 	{pkg: "fencedstore/memstore", only: overContract(), why: "it is the contract, executable"},
@@ -239,8 +243,8 @@ var layers = []layer{
 	},
 }
 
-// pkg is what go list says about a package, or about a test binary: those end
-// in ".test", and packages compiled for one carry its name in brackets.
+// pkg is one entry in the output of "go list -json". The import path of a test binary ends in
+// ".test". A package compiled for a test binary has the suffix " [binary.test]".
 type pkg struct {
 	ImportPath string
 	Doc        string
@@ -250,12 +254,13 @@ type pkg struct {
 	Imports    []string
 }
 
-// list asks for the packages in layers, the tests of the root module, and all below them.
+// list runs "go list" once, and returns our packages, their tests and all dependencies by import
+// path.
 var list = sync.OnceValues(func() (map[string]pkg, error) {
 	g := make(map[string]pkg)
 	return g, errors.Join(
 		listInto(g, "..", "./containers", "./faults", "./model"),
-		listInto(g, root, "-test", "./..."), // last, so that its view of shared packages counts
+		listInto(g, root, "-test", "./..."), // last, so that its entries win for packages listed twice
 	)
 })
 
@@ -287,7 +292,7 @@ func graph(t *testing.T) map[string]pkg {
 	return g
 }
 
-// below returns all that a package imports, directly or through others.
+// below returns the direct and transitive imports of root.
 func below(g map[string]pkg, root string) []string {
 	seen := map[string]bool{root: true}
 	paths := []string{root}
@@ -302,9 +307,9 @@ func below(g map[string]pkg, root string) []string {
 	return paths[1:]
 }
 
-// within says whether an import path is prefix or below it.
+// within reports whether the import path is prefix or one of its subpackages.
 func within(path, prefix string) bool {
-	path, _, _ = strings.Cut(path, " ") // "path [binary.test]"
+	path, _, _ = strings.Cut(path, " ") // drop the suffix " [binary.test]"
 	return path == prefix || strings.HasPrefix(path, prefix+"/")
 }
 
@@ -332,14 +337,17 @@ func TestEveryPackageHasARule(t *testing.T) {
 		}
 	}
 	for _, path := range found {
-		owner, _, _ := strings.Cut(path[len(module):], "/internal/") // only the owner can import it
+		// The internal packages of the owners below need no rule, because only their owner can
+		// import them.
+		owner, _, _ := strings.Cut(path[len(module):], "/internal/")
 		if !slices.Contains(known, path) && !slices.Contains([]string{"/fencedstore/s3compat", "/cmd/fenced", "/examples/billing"}, owner) {
 			t.Errorf("package %s has no rule: what may it import?", path)
 		}
 	}
 }
 
-// inContract is what the lock and the stores share beside fencedstore. Any package may import it.
+// inContract lists the helper packages that the lock and the stores share. Any package may import
+// them.
 var inContract = []string{
 	module + "/internal/bridge", module + "/internal/onetx", module + "/internal/panics", module + "/internal/phrase",
 	module + "/internal/redisscript", module + "/internal/refusals", module + "/internal/remedy", module + "/internal/embedded",
@@ -369,7 +377,8 @@ func TestImportsPointDownwards(t *testing.T) {
 	}
 }
 
-// clientsOf returns the packages of other modules that our code in and below root imports directly.
+// clientsOf returns the third-party packages that are imported directly by root, or by its
+// dependencies in this module.
 func clientsOf(g map[string]pkg, root string) (clients []string) {
 	for _, path := range append(below(g, root), root) {
 		if !within(path, module) {
@@ -389,7 +398,7 @@ func TestProductionCodeDoesNotLinkTesting(t *testing.T) {
 	g := graph(t)
 	for _, l := range layers {
 		path := module + "/" + l.pkg
-		if l.testing || l.pkg == "examples/billing" { // which runs on the fake Redis of locktest
+		if l.testing || l.pkg == "examples/billing" { // the billing demo uses locktest's fake Redis
 			continue
 		}
 		if slices.Contains(below(g, path), "testing") {
@@ -398,7 +407,7 @@ func TestProductionCodeDoesNotLinkTesting(t *testing.T) {
 	}
 }
 
-// Whatever the root module or its tests import is in its go.mod, and raises the versions of users.
+// Even a test's dependency appears in go.mod, where it can force users to upgrade their own copy.
 func TestRootModuleRequiresNothingHeavy(t *testing.T) {
 	t.Parallel()
 	requirements := text(t, "go.mod")

@@ -6,14 +6,17 @@ import (
 	"testing"
 )
 
-// Without -X, psql reads .psqlrc. If that file turns AUTOCOMMIT off, psql commits nothing and exits with 0.
+// Without -X, psql reads .psqlrc. If that file turns AUTOCOMMIT off, psql commits nothing and exits
+// with 0.
 func TestPrintedPsqlCommandsIgnorePsqlrc(t *testing.T) {
 	t.Parallel()
-	// A command has an argument that is no word of prose, or follows a pipe or fenced's "--".
+	// To tell a command from prose, match "psql" only after a pipe or "--", or before an option, a
+	// quote, a variable, a redirection or a URL.
 	command := regexp.MustCompile(`(?:(?:\S \||\S --) psql\b|\bpsql (?:\w+ )?(?:-+\w|["'$<]|postgres\w*://))[^|&;\n` + "`]*")
 	ignoresPsqlrc := regexp.MustCompile(` -[a-zA-Z]*X`)
 	continuation := regexp.MustCompile(`\s*\\\n\s*`)
-	goProse := regexp.MustCompile(`(?m)^\s*// .*`) // a comment's code begins with a tab
+	// Match the prose of Go comments, but not their code blocks, which begin with a tab.
+	goProse := regexp.MustCompile(`(?m)^\s*// .*`)
 	commands := 0
 	for _, name := range filesWith(t, ".md", ".go", ".sh", ".yaml") {
 		if name == "CHANGELOG.md" || strings.HasPrefix(name, "test/") || strings.HasSuffix(name, "_test.go") {

@@ -26,7 +26,7 @@ func runbookRows(t *testing.T) []string {
 	return regexp.MustCompile(`(?m)^\| .*`).FindAllString(opening, -1)
 }
 
-// quotedMessages returns the quoted texts in the first column of that table.
+// quotedMessages returns the quoted messages in the first column of the runbook's first table.
 func quotedMessages(t *testing.T) (messages []string) {
 	t.Helper()
 	quoted := regexp.MustCompile(`"([^"]+)"`)
@@ -63,7 +63,8 @@ func TestRunbookHasEveryWarning(t *testing.T) {
 	warnings := readProduct(t).warnings
 	for _, warning := range warnings {
 		isQuoted := slices.ContainsFunc(messages, func(message string) bool { return strings.Contains(warning, message) })
-		isFinding := warning == "…: …" // it has an advice of its own
+		// A finding of a store's Check needs no runbook row, because it is logged with advice.
+		isFinding := warning == "…: …"
 		if !isQuoted && !isFinding {
 			t.Errorf("%s has no row for the warning %q", runbook, warning)
 		}
@@ -91,10 +92,10 @@ func TestEveryAlertNamesTheSectionOfItsRow(t *testing.T) {
 	}
 }
 
-// productTexts are the texts in the product's code. An ellipsis stands for a part that varies.
+// productTexts holds the strings found in non-test code. "…" replaces a part that is not constant.
 type productTexts struct {
 	literals []string
-	warnings []string // of the library
+	warnings []string // messages logged at the level Warn or Error
 }
 
 func readProduct(t *testing.T) (texts productTexts) {
@@ -124,7 +125,7 @@ func readProduct(t *testing.T) (texts productTexts) {
 	return texts
 }
 
-// fileValues has the first value of each constant and variable in a file.
+// fileValues maps each constant and variable in a file to the first expression assigned to it.
 type fileValues map[string]ast.Expr
 
 func firstValues(file *ast.File) fileValues {

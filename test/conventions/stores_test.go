@@ -12,9 +12,9 @@ import (
 	"testing"
 )
 
-// sharedRules are the optional fields of storetest.Harness, with the cases that they turn on.
+// sharedRules maps each optional field of storetest.Harness to the test case that it enables.
 var sharedRules = map[string]string{
-	"Reports":    "", // no case, so it cannot be skipped
+	"Reports":    "", // has no case of its own, so a store cannot skip it
 	"NilContext": "nil-context-is-invalid",
 	"ReadOnly":   "rejected-write-is-a-plain-failure",
 	"Interrupt":  "applied-write-is-not-refused",
@@ -67,7 +67,8 @@ func TestMissingRulesAreFound(t *testing.T) {
 	}
 }
 
-// missingRules returns, for each declaration with a Harness, the fields that it neither sets nor skips.
+// missingRules returns, for each declaration with a Harness in source, the fields of sharedRules
+// that are neither set nor listed in Skip.
 func missingRules(t *testing.T, source string) (all [][]string) {
 	t.Helper()
 	file, err := parser.ParseFile(token.NewFileSet(), "", source, 0)

@@ -14,8 +14,9 @@ import (
 
 const billAccount = "UPDATE account SET balance = balance + 1"
 
-// batch is one transaction. Each item has a savepoint and a lock of its own, and every second item
-// is rolled back. With usesRawConn, the wrapper must expect SQL that it does not see.
+// batch is a transaction over many items. Each item has its own savepoint and lock, and every
+// second item is rolled back. With usesRawConn, the batch also accesses the raw connection, which
+// fenced cannot monitor.
 type batch struct {
 	client      *client
 	items       int
@@ -29,7 +30,8 @@ func (b batch) lockItem(t *testing.T, item int, run job) {
 	must(t, err)
 }
 
-// onPgx ends each nested transaction after the release of its lock, or else under the lock.
+// onPgx runs the batch on a pgx pool. endsUnderLock selects whether each item's nested transaction
+// ends before or after its lock is released.
 func (b batch) onPgx(t *testing.T, endsUnderLock bool) {
 	t.Helper()
 	repo := b.client.pgxStore.RepoWith(&postgres.RepoOptions{AllowUnfenced: true})
@@ -89,7 +91,8 @@ func (b batch) onSQL(t *testing.T) {
 	must(t, tx.Commit())
 }
 
-// The test counts bytes, because one round trip can carry any number of guards.
+// The test counts bytes, not round trips, because one round trip can carry any number of fence
+// checks.
 func TestBatchGrowsNoFasterThanItsItems(t *testing.T) {
 	t.Parallel()
 	pg, my := newPostgres(t), newMySQL(t)

@@ -22,28 +22,29 @@ const (
 	insertRow   = "INSERT INTO account VALUES (1, 0)"
 )
 
-// site is a Redis and a database with one account. Its clients take turns.
+// site is a Redis server and a database with one account. Its clients share counters, so they must
+// not run concurrently.
 type site struct {
 	redis   *testenv.Redis
-	address string // of the database
+	address string // the database's URL or DSN
 	dialer  countingDialer
 	commits func(*testing.T) int64
 }
 
 type job func(ctx context.Context) error
 
-// jobs read the balance and write the next, without and with a transaction.
+// jobs holds two ways to increment the balance: with separate statements, and in a transaction.
 type jobs struct{ statements, transaction job }
 
-// client is a Locker with one store, and the jobs of that store's driver.
+// client is a Locker with one store, and the jobs to measure on that store's database driver.
 type client struct {
 	site        *site
 	redisDialer countingDialer
 	locker      *fencedlock.Locker
 	pgxStore    *postgres.Store // nil on database/sql
-	db          *sql.DB         // wrapped; nil on a pgx pool
+	db          *sql.DB         // fenced's wrapper; nil on a pgx pool
 
-	bare    jobs // on a handle that is not wrapped, as under SET NX
+	bare    jobs // the baseline, which bypasses fenced's wrapper
 	guarded jobs
 	doTx    func(names ...string) job // nil on MySQL
 }
@@ -56,7 +57,7 @@ func (s *site) newClient(t *testing.T, store fencedstore.Claimer) *client {
 	var err error
 	c.locker, err = fencedlock.New(rdb, &fencedlock.Options{
 		Stores: []fencedstore.Claimer{store},
-		TTL:    time.Hour, // no renewal
+		TTL:    time.Hour, // long enough that no renewal adds round trips
 		Logger: slog.New(slog.DiscardHandler),
 	})
 	must(t, err)

@@ -28,7 +28,7 @@ func readPage(t *testing.T) string {
 	return string(page)
 }
 
-// wantSentence checks that the page has a text, wherever its lines break.
+// wantSentence checks that docs/costs.md contains the formatted text, ignoring line breaks.
 func wantSentence(t *testing.T, format string, args ...any) {
 	t.Helper()
 	want := fmt.Sprintf(format, args...)
@@ -41,7 +41,7 @@ const tableHeader = "| client | a claim | no transaction: SET NX | no transactio
 	"| transaction: SET NX | transaction: `Do` | transaction: `DoTx` |\n" +
 	"|---|--:|--:|--:|--:|--:|--:|\n"
 
-// row measures the client's row of the table.
+// row measures c's costs, and formats them as a row of the table in docs/costs.md.
 func (c *client) row(t *testing.T, name string) string {
 	t.Helper()
 	doTx := "not available"

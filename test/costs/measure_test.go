@@ -10,18 +10,18 @@ import (
 	"time"
 )
 
-// cost is what one job takes.
+// cost counts the round trips and commits of one job.
 type cost struct {
-	trips      int64 // to the database
-	commits    int64 // that wait for the disk
+	trips      int64 // round trips to the database
+	commits    int64 // only commits that wait for the disk
 	redisTrips int64
 }
 
 func (c cost) String() string { return fmt.Sprintf("%d / %d", c.trips, c.commits) }
 
-// measure returns the lowest counts of several runs. The clients neither ping nor renew, but a run
-// can still include other work: connecting, preparing, the store's periodic check of its rights, or
-// MySQL's check of a connection after a stall. All of these only add to the counts.
+// measure returns the lowest counts of several runs. A single run can include unrelated round
+// trips, such as connecting, preparing statements, or periodic checks of privileges and
+// connections.
 func (c *client) measure(t *testing.T, run job) cost {
 	t.Helper()
 	const runs = 8
@@ -38,13 +38,12 @@ func (c *client) measure(t *testing.T, run job) cost {
 	return lowest
 }
 
-// measureClaim measures a lock without any work.
+// measureClaim measures an empty job, whose only database work is to record the lock's fence.
 func (c *client) measureClaim(t *testing.T) cost {
 	t.Helper()
 	return c.measure(t, c.locked(func(context.Context) error { return nil }))
 }
 
-// total returns the counts so far.
 func (c *client) total(t *testing.T) cost {
 	t.Helper()
 	return cost{trips: c.site.dialer.trips.Load(), commits: c.site.commits(t), redisTrips: c.redisDialer.trips.Load()}

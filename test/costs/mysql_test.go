@@ -17,7 +17,7 @@ var mysqlQueries = queries{
 	write: "UPDATE account SET balance = ? WHERE id = ?",
 }
 
-// newMySQL starts a server, whose binary log has an Xid event for each commit that changes a row.
+// newMySQL starts MySQL and Redis. It counts commits by the Xid events in MySQL's binary log.
 func newMySQL(t *testing.T) *site {
 	t.Helper()
 	server := testenv.NewMySQL(t, "--log-bin", "--server-id=1")
@@ -31,7 +31,7 @@ func newMySQL(t *testing.T) *site {
 	newestLog := logs[len(logs)-1][0]
 	s.commits = func(t *testing.T) (n int64) {
 		t.Helper()
-		const eventType = 2 // a column
+		const eventType = 2 // index of the Event_type column
 		for _, event := range server.Do(t, database, "SHOW BINLOG EVENTS IN '"+newestLog+"'") {
 			if event[eventType] == "Xid" {
 				n++

@@ -23,9 +23,9 @@ var postgresQueries = queries{
 	write: "UPDATE account SET balance = $1 WHERE id = $2",
 }
 
-// recordCommits records each transaction that changes a row and waits for the disk. A deferred
-// trigger sees the setting with which its transaction commits. The server's statistics would come
-// late, and include the flushes of its own processes.
+// recordCommits installs triggers that log each writing transaction that commits synchronously.
+// They are deferred, so that they see the final value of synchronous_commit. Postgres' own
+// statistics would lag, and include background flushes.
 const recordCommits = `
 CREATE TABLE flushed (xid bigint PRIMARY KEY);
 CREATE FUNCTION record_commit() RETURNS trigger LANGUAGE plpgsql AS $$
@@ -49,7 +49,7 @@ func newPostgres(t *testing.T) *site {
 	return newPostgresOn(t, testenv.SharedPostgres(t))
 }
 
-// newSynchronousPostgres has a server with a synchronous standby.
+// newSynchronousPostgres returns a site whose Postgres has a synchronous standby.
 func newSynchronousPostgres(t *testing.T) *site {
 	t.Helper()
 	primary := testenv.NewPrimary(t, "-c", "synchronous_standby_names=standby")
@@ -100,7 +100,7 @@ func (s *site) openPool(t *testing.T, url string) *client {
 	return c
 }
 
-// pgxHandle is a pool or a Repo.
+// pgxHandle is a *pgxpool.Pool, or fenced's wrapper around one.
 type pgxHandle interface {
 	postgres.DBTX
 	Begin(ctx context.Context) (pgx.Tx, error)
@@ -174,7 +174,7 @@ func (s *site) pgdriver() driver.Connector {
 	return connector
 }
 
-// tracer hides the type of pgx's connections, as otelsql does.
+// tracer wraps pgx's connections and so hides their concrete type, as otelsql does.
 type tracer struct{ driver.Connector }
 
 func (c tracer) Connect(ctx context.Context) (driver.Conn, error) {

@@ -1,4 +1,5 @@
-// Package goredis_test uses the features of go-redis that the root module's version lacks.
+// Package goredis_test tests fenced with go-redis features that are newer than the version in the
+// root go.mod.
 package goredis_test
 
 import (
@@ -15,7 +16,7 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// patience bounds waits for what must happen.
+// patience is the timeout for events that a test expects.
 const patience = 20 * time.Second
 
 func must(t *testing.T, err error) {
@@ -45,7 +46,7 @@ func TestAutoPipelinerOnAClusterWritesButFailsCheck(t *testing.T) {
 	must(t, err)
 
 	ctx := t.Context()
-	for range 10 { // the client chooses the node that answers
+	for range 10 { // repeat, because each call may reach a different node
 		err := store.Check(ctx)
 		if !errors.Is(err, fencedstore.ErrInvalidArgument) && !errors.Is(err, redisstore.ErrEviction) {
 			t.Fatalf("got %v, want a refusal of the client or of the node", err)
@@ -101,7 +102,7 @@ func TestRenewalBesideAFullPoolLogsInWithAnEmptyPassword(t *testing.T) {
 
 	conn := rdb.Conn()
 	defer func() { _ = conn.Close() }()
-	must(t, conn.Ping(t.Context()).Err()) // takes the pool's one connection
+	must(t, conn.Ping(t.Context()).Err()) // occupies the pool's only connection
 	must(t, held.Renew(t.Context()))
 }
 

@@ -1,4 +1,4 @@
-// Package mocks_test runs the recipe of docs/testing.md for tests that mock their SQL.
+// Package mocks_test checks the example in docs/testing.md that uses fenced with sqlmock.
 package mocks_test
 
 import (

@@ -76,7 +76,8 @@ func TestRefusalNamesTheStaleFenceAmongSeveral(t *testing.T) {
 	}
 }
 
-// The SQLSTATE alone could also mean another shortage, which ended the session after a commit.
+// The SQLSTATE out_of_memory alone leaves open whether the claim committed. The store must also
+// read the hint from pgx v4's error, to recognize a full lock table as a definite failure.
 func TestFullLockTableIsACertainFailure(t *testing.T) {
 	t.Parallel()
 	db, store := open(t)

@@ -88,7 +88,7 @@ func (p listedPackage) parse(t *testing.T, files *token.FileSet) (parsed []*ast.
 // importer finds a package's imports among the checked packages.
 type importer struct {
 	checked map[string]*types.Package
-	// variants has the imports that are vendored, or compiled anew for a test.
+	// variants maps an import path to its vendored or test-specific variant.
 	variants map[string]string
 }
 

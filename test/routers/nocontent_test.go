@@ -17,7 +17,8 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/httpfence"
 )
 
-// newCommittingEcho has middleware that commits unless the handler fails.
+// newCommittingEcho returns an echo router whose middleware simulates a commit after handler
+// succeeds.
 func newCommittingEcho(handler echo.HandlerFunc, commits *atomic.Int32) http.Handler {
 	router := echo.New()
 	router.Logger.SetOutput(io.Discard)

@@ -15,7 +15,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/memstore"
 )
 
-// mount is the recipe of docs/stores.md for a router of gin or echo.
+// mount puts httpfence in front of a gin or echo router, as docs/stores.md shows.
 func mount(router, claims http.Handler) http.Handler {
 	month := func(r *http.Request) string { return "billing/" + r.PathValue("month") }
 	mux := http.NewServeMux()
@@ -25,7 +25,7 @@ func mount(router, claims http.Handler) http.Handler {
 	return mux
 }
 
-// closeMonth is the write behind a router's POST routes.
+// closeMonth is the fenced write that the POST handlers call.
 type closeMonth func(ctx context.Context, month string) error
 
 func ginLedger(write closeMonth) http.Handler {

@@ -14,7 +14,7 @@ import (
 
 var seriesName = regexp.MustCompile(`fenced_(lock|store|last|unknown)_\w+`)
 
-// alertWithin is above the longest delay of a rule that is awaited.
+// alertWithin is the timeout for slow alerts. It exceeds the longest delay of the rules under test.
 const alertWithin = 5 * time.Minute
 
 func database(t *testing.T) string {
@@ -30,7 +30,7 @@ func requireIncidents(t *testing.T) {
 	}
 }
 
-// stage is what the services of all incidents share.
+// stage holds the Prometheus and the database that all simulated incidents share.
 type stage struct {
 	monitor *monitor
 	db      string
@@ -41,13 +41,14 @@ func (s stage) deploy(t *testing.T, job string, b behavior, resource string, r *
 	return s.monitor.deploy(t, service{Job: job, Behavior: b, Resource: resource, Redis: r.DirectAddr(), Postgres: s.db})
 }
 
-// runOnce starts a job that pushes its metrics.
+// runOnce starts a one-off job that pushes its metrics to the Pushgateway.
 func (s stage) runOnce(t *testing.T, job string, b behavior, r *testenv.Redis) *testenv.Child {
 	t.Helper()
 	return serviceRole.Start(t, service{Job: job, Behavior: b, Resource: job, Redis: r.DirectAddr(), Postgres: s.db, Pushgateway: s.monitor.pushgateway})
 }
 
-// The rules take real minutes, so all incidents begin at once, each under its own label job.
+// The alert rules take minutes to fire, so all incidents run concurrently, each with its own "job"
+// label.
 func TestIncidents(t *testing.T) {
 	requireIncidents(t)
 	m, db, healthy := newMonitor(t), database(t), testenv.NewRedis(t)
@@ -143,7 +144,7 @@ func (s stage) beginRestarts(t *testing.T) (check func(*testing.T)) {
 	}
 }
 
-// restartRedis keeps r down until the job "restarts" has noticed.
+// restartRedis kills r, and starts it again once the job "restarts" has reported a failed request.
 func restartRedis(t *testing.T, m *monitor, r *testenv.Redis) {
 	t.Helper()
 	r.Kill(t)
@@ -151,13 +152,15 @@ func restartRedis(t *testing.T, m *monitor, r *testenv.Redis) {
 	r.Start(t)
 }
 
-// checkFirstScrape runs s as a new pod, and as a CronJob that is never scraped itself.
+// checkFirstScrape checks that a write refused before the first scrape still fires an alert. It
+// runs s both as a new pod and as a CronJob that pushes its metrics.
 func checkFirstScrape(t *testing.T, m *monitor, s service) {
 	t.Helper()
 	s.Job = "new pod"
 	m.deploy(t, s)
 	s.Job, s.Pushgateway = "cron", m.pushgateway
-	for _, s.Behavior = range []behavior{writeStale, tryOnce} { // the second run must not replace the first
+	// The second run's push must not overwrite the metrics of the first.
+	for _, s.Behavior = range []behavior{writeStale, tryOnce} {
 		must(t, serviceRole.Start(t, s).Wait(t, within))
 	}
 	m.await(t, within, `count(push_time_seconds{job="cron"}) == 2`, true)

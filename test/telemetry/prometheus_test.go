@@ -16,10 +16,10 @@ import (
 
 const shipped = "../../contrib/otelfence/"
 
-// monitor is a Prometheus with the shipped rules as they are, and a Pushgateway.
+// monitor is a Prometheus server with otelfence's unmodified alert rules, and a Pushgateway.
 type monitor struct {
 	url, pushgateway string
-	targets          string // a folder with a file for each
+	targets          string // directory with one file per scrape target
 	started          time.Time
 }
 
@@ -39,7 +39,7 @@ scrape_configs:
 	return m
 }
 
-// deploy starts s, and has it scraped.
+// deploy starts s, and registers it as a scrape target.
 func (m *monitor) deploy(t *testing.T, s service) *testenv.Child {
 	t.Helper()
 	p := serviceRole.Start(t, s)
@@ -48,7 +48,7 @@ func (m *monitor) deploy(t *testing.T, s service) *testenv.Child {
 	return p
 }
 
-// get decodes the answer's data into data, unless that is nil.
+// get calls the HTTP API at path. If data is not nil, it receives the response's "data" field.
 func (m *monitor) get(t *testing.T, path string, data any) error {
 	t.Helper()
 	req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, m.url+path, nil)
@@ -73,7 +73,7 @@ func (m *monitor) get(t *testing.T, path string, data any) error {
 
 type series struct {
 	Metric map[string]string
-	Values [][2]any // time and value, of a range query
+	Values [][2]any // [time, value] pairs, set by range queries
 }
 
 func (m *monitor) query(t *testing.T, expr string) []series {
@@ -83,7 +83,7 @@ func (m *monitor) query(t *testing.T, expr string) []series {
 	return data.Result
 }
 
-// history evaluates expr over the whole run, as a panel does.
+// history evaluates expr as a range query over the whole test, as a dashboard panel would.
 func (m *monitor) history(t *testing.T, expr string) []series {
 	t.Helper()
 	args := url.Values{"query": {expr}, "start": {m.started.Format(time.RFC3339)}, "end": {time.Now().Format(time.RFC3339)}, "step": {"2s"}}
@@ -92,8 +92,8 @@ func (m *monitor) history(t *testing.T, expr string) []series {
 	return data.Result
 }
 
-// await polls until expr has a result, or has none. It is slower than testenv.Eventually, which
-// would keep Prometheus busy for minutes.
+// await polls until expr has a result or, if present is false, until it has none. It polls less
+// often than testenv.Eventually, which would keep Prometheus busy for minutes.
 func (m *monitor) await(t *testing.T, limit time.Duration, expr string, present bool) {
 	t.Helper()
 	deadline := time.After(limit)

@@ -1,4 +1,5 @@
-// Package telemetry_test plays incidents on real services, and asks Prometheus what it makes of them.
+// Package telemetry_test simulates incidents on real services, and checks the resulting metrics and
+// alerts in Prometheus.
 package telemetry_test
 
 import (
@@ -29,7 +30,7 @@ import (
 const (
 	within    = time.Minute
 	group     = "billing/"
-	ungrouped = "ungrouped" // the job whose services set no groups
+	ungrouped = "ungrouped" // name of the job that leaves otelfence.Options.Groups unset
 )
 
 func TestMain(m *testing.M) {
@@ -43,9 +44,9 @@ const (
 	work       behavior = "work"        // runs jobs with Do
 	try        behavior = "try"         // runs jobs with TryDo
 	hang       behavior = "hang"        // never returns from its job
-	lead       behavior = "lead"        // leads, or stands by
-	writeStale behavior = "write stale" // has one write refused, before it exports anything
-	exitStale  behavior = "exit stale"  // has one write refused after a scrape, and exits
+	lead       behavior = "lead"        // runs for leader with Elect
+	writeStale behavior = "write stale" // makes one stale write before it serves metrics
+	exitStale  behavior = "exit stale"  // makes one stale write after the first scrape, and exits
 	tryOnce    behavior = "try once"    // calls TryDo, and exits
 )
 
@@ -62,7 +63,7 @@ var serviceRole = testenv.Role[service]{Name: "service", Run: func(t *testing.T,
 	s.run(t.Context())
 }}
 
-// awaitOutput returns the submatches of pattern in what p prints.
+// awaitOutput waits until p's output matches pattern, and returns the submatches.
 func awaitOutput(t *testing.T, p *testenv.Child, pattern string) (match []string) {
 	t.Helper()
 	re := regexp.MustCompile(pattern)
@@ -125,7 +126,8 @@ func (s service) run(ctx context.Context) {
 	case exitStale:
 		<-scraped
 		s.work(ctx, locker, store)
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 25*time.Second) // above the scrape interval
+		// The timeout must exceed the scrape interval.
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 25*time.Second)
 		defer cancel()
 		if err := telemetry.WaitForScrape(ctx); err != nil {
 			log.Println("the last events were not scraped:", err)

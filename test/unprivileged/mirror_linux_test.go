@@ -10,7 +10,7 @@ import (
 	"testing"
 )
 
-// mirror serves small stand-ins for the packages of the servers.
+// mirror is a fake apt repository with small stubs of the server packages.
 type mirror struct {
 	*httptest.Server
 	requests   atomic.Int64
@@ -19,7 +19,7 @@ type mirror struct {
 	hasStalled atomic.Bool
 }
 
-// newMirror starts a mirror, and makes it the only source of the user's apt. env is for make-mirror.sh.
+// newMirror starts a mirror, and makes it u's only apt source. env is passed to make-mirror.sh.
 func newMirror(t *testing.T, u *user, env ...string) *mirror {
 	t.Helper()
 	dir := t.TempDir()

@@ -13,8 +13,8 @@ import (
 
 var allPackages = []string{"mariadb-client", "mariadb-server-core", "pgbouncer", "postgresql", "redis-server"}
 
-// wantUnpacked runs install.sh, and checks that it offers exactly the given packages. It returns
-// the script's messages.
+// wantUnpacked runs install.sh, and checks that it provides exactly the given packages. It returns
+// the script's stderr.
 func wantUnpacked(t *testing.T, u *user, want ...string) string {
 	t.Helper()
 	folders, messages := u.install(t)
@@ -33,7 +33,7 @@ func allPackagesBut(name string) []string {
 	return slices.DeleteFunc(slices.Clone(allPackages), func(other string) bool { return other == name })
 }
 
-// cached returns a path among the user's unpacked packages.
+// cached resolves path within the user's cache of unpacked packages.
 func (u *user) cached(path string) string {
 	return filepath.Join(u.home, ".cache/fenced-testenv/packages", path)
 }
@@ -154,7 +154,8 @@ func TestPackageThatHasStoppedWorkingIsUnpackedAgain(t *testing.T) {
 	}
 }
 
-// apt silently passes over an installed package that is newer than the version of its sources.
+// The installed Postgres client is newer than the mirror's, so apt silently skips its download.
+// install.sh must notice that the client is missing.
 func TestPackageWithAMissingPartIsNotUnpacked(t *testing.T) {
 	t.Parallel()
 	u := newUser(t)
@@ -165,7 +166,8 @@ func TestPackageWithAMissingPartIsNotUnpacked(t *testing.T) {
 	}
 }
 
-// A stub of mv lets another run publish each folder just before this run does.
+// Two runs of install.sh race. A stub of mv simulates the winner by creating each destination
+// directory just before the real move.
 func TestRunUsesTheFolderOfAQuickerRun(t *testing.T) {
 	t.Parallel()
 	u := newUser(t)
@@ -180,7 +182,7 @@ func TestRunUsesTheFolderOfAQuickerRun(t *testing.T) {
 	wantInCache(t, u, allPackages...)
 }
 
-// The tests would fail on such a server, although Docker may have a newer one.
+// The tests would fail on an outdated Redis from apt. Without it, they can fall back to Docker.
 func TestServerThatIsTooOldIsNotUnpacked(t *testing.T) {
 	t.Parallel()
 	u := newUser(t)

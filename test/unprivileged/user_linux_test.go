@@ -19,7 +19,7 @@ const (
 	patience   = 2 * time.Minute
 )
 
-// user is the user nobody, with a home folder and a copy of the scripts.
+// user is the Unix user "nobody", with a temporary home directory and a copy of the scripts.
 type user struct {
 	home  string
 	clone string
@@ -51,7 +51,8 @@ func (u *user) command(t *testing.T, args ...string) *exec.Cmd {
 	return cmd
 }
 
-// install runs install.sh, and returns the folders that it names for the PATH, and its messages.
+// install runs install.sh. It returns the directories that the script prints for PATH, and its
+// stderr.
 func (u *user) install(t *testing.T) (folders []string, messages string) {
 	t.Helper()
 	var stderr strings.Builder
@@ -64,7 +65,8 @@ func (u *user) install(t *testing.T) (folders []string, messages string) {
 	return strings.FieldsFunc(string(stdout), func(r rune) bool { return r == '\n' }), stderr.String()
 }
 
-// runTestenv runs the short tests of internal/testenv, which must not fail, and returns their output.
+// runTestenv runs the short tests of internal/testenv as the user, requires them to pass, and
+// returns their output.
 func (u *user) runTestenv(t *testing.T, timeout time.Duration) string {
 	t.Helper()
 	binary := filepath.Join(u.clone, "testenv.test")
