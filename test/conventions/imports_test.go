@@ -260,7 +260,7 @@ var list = sync.OnceValues(func() (map[string]pkg, error) {
 	g := make(map[string]pkg)
 	return g, errors.Join(
 		listInto(g, "..", "./containers", "./faults", "./model"),
-		listInto(g, root, "-test", "./..."), // last, so that its entries win for packages listed twice
+		listInto(g, root, "-test", "./..."), // last, so that it wins for packages listed twice
 	)
 })
 
