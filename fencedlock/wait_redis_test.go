@@ -259,9 +259,16 @@ func TestGrantToAWaiterIsAFirstLease(t *testing.T) {
 			srv := testenv.NewRedis(t)
 			k := acquire(t, locker(t, client(t, srv.Addr()), nil), "r")
 			srv.Do(t, "RPUSH", queueKey, "dead::"+asked+":label")
+			start := time.Now()
 			release(t, k)
-			if left, ok := srv.Do(t, "PTTL", lockKey).(int64); !ok || left > most {
-				t.Errorf("the lock lasts for %v ms, want at most %d", left, most)
+			left, ok := srv.Do(t, "PTTL", lockKey).(int64)
+			if !ok || left == -1 {
+				t.Fatal("the lock has no expiry")
+			}
+			left = max(left, 0) // PTTL is -2 if the lease has already expired
+			least := most - time.Since(start).Milliseconds() - 1
+			if left < least || left > most {
+				t.Errorf("the lock lasts for %d ms, want %d to %d", left, least, most)
 			}
 		})
 	}
