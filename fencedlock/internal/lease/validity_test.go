@@ -21,6 +21,9 @@ func TestLeaseEndsEarlierHereThanInARedisWhoseClockIsFast(t *testing.T) {
 			func(d time.Duration) clock.Instant { return clock.Instant{Mono: d} },
 			func(d time.Duration) clock.Instant { return clock.Instant{Wall: d} },
 		} {
+			if left := e.Remaining(at(c.ends - time.Nanosecond)); left != time.Nanosecond {
+				t.Errorf("a lease of %v has %v left just before %v, want 1ns", c.ttl, left, c.ends)
+			}
 			if left := e.Remaining(at(c.ends)); left != 0 {
 				t.Errorf("a lease of %v has %v left after %v, want 0", c.ttl, left, c.ends)
 			}
