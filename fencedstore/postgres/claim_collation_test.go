@@ -45,4 +45,11 @@ func TestNamesMayComeFromColumnsOfAnyCollation(t *testing.T) {
 			t.Error(err)
 		}
 	}
+	// The column's collation treats "b" and "B" as equal, but only "B" has been claimed.
+	pgtest.MustScript(t, pool, "update folded set name = 'b'")
+	pgtest.Try(t, pool, []pgtest.Attempt{
+		{"guard of b", "select fencedstore.guard(name, 5, 'x') from folded", "ZF003"},
+		{"guard of many with b", "select fencedstore.guard_many(array_agg(name), '{5}', '{x}') from folded", "ZF003"},
+		{"claim of b below the fence of B", "select fencedstore.claim(name, 4, 'x', 1000) from folded", ""},
+	})
 }
