@@ -143,13 +143,14 @@ func TestShownFenceEndsWithItsTransaction(t *testing.T) {
 	store, f := pgtest.NewStore(t, one, nil), s.fences["inv"]
 	unfenced := func(after string) {
 		t.Helper()
-		var shown *string
+		var shown string
 		_, err := one.Exec(t.Context(), "update inv set v = 9")
 		if got := pgtest.SQLState(t, err); got != "ZF004" {
 			t.Errorf("after %s: got %v, want no fence", after, err)
 		}
-		if err := one.QueryRow(t.Context(), "select nullif(current_setting('fencedstore.shown', true), '')").Scan(&shown); err != nil || shown != nil {
-			t.Errorf("after %s: %q is still shown (%v)", after, *shown, err)
+		err = one.QueryRow(t.Context(), "select coalesce(current_setting('fencedstore.shown', true), '')").Scan(&shown)
+		if err != nil || shown != "" {
+			t.Errorf("after %s: got the setting %q (%v), want it empty", after, shown, err)
 		}
 	}
 	update := func(tx pgx.Tx) error { _, err := tx.Exec(t.Context(), "update inv set v = 9"); return err }
