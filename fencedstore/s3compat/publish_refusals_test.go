@@ -322,8 +322,10 @@ func TestCephSaysThatACompletionIsInProgress(t *testing.T) {
 	if !ok {
 		t.Fatalf("got %v, want an error of the store", err)
 	}
-	if answer.ErrorCode() == inProgress.code && answer.ErrorMessage() != inProgress.message {
-		t.Errorf("got the message %q, want %q", answer.ErrorMessage(), inProgress.message)
+	if answer.ErrorCode() == "NoSuchUpload" {
+		t.Skipf("the server does not answer as Ceph does: %v", answer)
 	}
-	t.Log(answer)
+	if answer.ErrorCode() != inProgress.code || answer.ErrorMessage() != inProgress.message {
+		t.Errorf("got %v, want %s: %s", answer, inProgress.code, inProgress.message)
+	}
 }
