@@ -2,8 +2,9 @@ package main
 
 import (
 	"context"
-	"errors"
 	"math/rand/v2"
+	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 )
@@ -61,13 +62,20 @@ func TestGuardIsWhatProtects(t *testing.T) {
 	t.Error("without the guard nothing went wrong either")
 }
 
+// One worker fails while the others hang. The experiment must stop the others and report the error.
 func TestWorkerThatFailsEndsTheExperiment(t *testing.T) {
 	t.Parallel()
-	x := &experiment{world: world{Contender: "nobody's"}, said: map[string]int{}, pauses: pauses{
+	w := world{Contender: oneFails + filepath.Join(t.TempDir(), "first")}
+	x := &experiment{world: w, said: map[string]int{}, pauses: pauses{
 		rand: rand.New(rand.NewPCG(1, 0)), wanted: 1, deadline: time.Now().Add(time.Minute),
 	}}
-	err := x.run(t.Context(), time.Minute)
-	if err == nil || errors.Is(err, context.DeadlineExceeded) {
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	err := x.run(ctx, time.Hour)
+	if ctx.Err() != nil {
+		t.Error("the other workers ran until the test's deadline")
+	}
+	if err == nil || !strings.Contains(err.Error(), "no contender") {
 		t.Fatalf("got %v, want what the worker complained about", err)
 	}
 }

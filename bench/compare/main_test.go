@@ -1,7 +1,10 @@
 package main
 
 import (
+	"encoding/json"
+	"io"
 	"os"
+	"strings"
 	"testing"
 	"time"
 
@@ -11,9 +14,28 @@ import (
 // TestMain runs the worker's main function if the experiment started this test binary as a worker.
 func TestMain(m *testing.M) {
 	if os.Getenv(workerEnv) != "" {
+		hangUnlessFirst()
 		main()
 	}
 	testenv.Main(m)
+}
+
+// oneFails, followed by a path, names an unknown contender. The worker that first creates a
+// directory at that path fails on the unknown name, and the other workers hang.
+const oneFails = "one fails:"
+
+// hangUnlessFirst blocks all workers of a oneFails contender but the first, until stdin is closed.
+func hangUnlessFirst() {
+	var w world
+	_ = json.Unmarshal([]byte(os.Getenv(workerEnv)), &w) // main reports invalid JSON
+	path, ok := strings.CutPrefix(w.Contender, oneFails)
+	if !ok {
+		return
+	}
+	err := os.Mkdir(path, 0o700)
+	if err != nil {
+		_, _ = io.Copy(io.Discard, os.Stdin)
+	}
 }
 
 // short returns a plan that normally takes seconds. Its time limit allows for a busy machine.
