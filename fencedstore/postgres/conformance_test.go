@@ -294,14 +294,21 @@ func writeTxMany(ctx context.Context, k *kv, f fencedstore.Fence, query string, 
 	})
 }
 
+// writeGuard commits a transaction of its own. A COMMIT that times out may still take effect, so
+// its error goes through CommitOutcome, as the godoc of Guard demands.
 func writeGuard(ctx context.Context, k *kv, f fencedstore.Fence, query string, args []any) error {
-	return pgx.BeginFunc(ctx, k.pool, func(tx pgx.Tx) error {
-		if err := postgres.Guard(ctx, tx, f); err != nil {
-			return err
-		}
-		_, err := tx.Exec(ctx, query, args...)
+	tx, err := k.pool.Begin(ctx)
+	if err != nil {
 		return err
-	})
+	}
+	defer func() { _ = tx.Rollback(ctx) }()
+	if err := postgres.Guard(ctx, tx, f); err != nil {
+		return err
+	}
+	if _, err := tx.Exec(ctx, query, args...); err != nil {
+		return err
+	}
+	return postgres.CommitOutcome(tx.Commit(ctx))
 }
 
 func writeGuardSQL(ctx context.Context, k *kv, f fencedstore.Fence, query string, args []any) error {
@@ -319,7 +326,7 @@ func writeGuardSQL(ctx context.Context, k *kv, f fencedstore.Fence, query string
 	if _, err := tx.ExecContext(ctx, query, args...); err != nil {
 		return err
 	}
-	return tx.Commit()
+	return postgres.CommitOutcome(tx.Commit())
 }
 
 // databases is a pool of empty, migrated databases. Creating a database takes longer
