@@ -10,7 +10,7 @@ import (
 )
 
 // The database checks the fence of every query that gets the function's context.
-func ExampleLocker_Do_sql() {
+func ExampleLocker_Do() {
 	var (
 		db     *sql.DB            // from postgres.OpenSQL
 		locker *fencedlock.Locker // with the result of postgres.NewSQL in Options.Stores

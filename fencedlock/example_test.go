@@ -102,8 +102,8 @@ func ExampleLock_Context() {
 	// lost: true
 }
 
-// A stale holder is refused by the store even if it does not look at anything.
-func ExampleLocker_Do() {
+// The store refuses the write of a stale holder, even if that holder never checks its context.
+func ExampleLocker_Do_staleHolder() {
 	rdb, disconnect := connect()
 	defer disconnect()
 	store := memstore.New()
@@ -116,7 +116,7 @@ func ExampleLocker_Do() {
 	ctx := context.Background()
 
 	err = locker.Do(ctx, "account", nil, func(_ context.Context, old fencedstore.Fence) error {
-		// Redis loses its data while we are paused, and another takes over.
+		// Redis loses the lock while this holder is paused, and a successor writes 70.
 		rdb.FlushAll(ctx)
 		err := locker.Do(ctx, "account", nil, func(ctx context.Context, f fencedstore.Fence) error {
 			return store.Write(ctx, f, "balance", []byte("70"))
@@ -126,7 +126,16 @@ func ExampleLocker_Do() {
 		}
 		return store.Write(ctx, old, "balance", []byte("90"))
 	})
+	if errors.Is(err, fencedstore.ErrStale) {
+		fmt.Println("the store has refused the write of 90")
+	}
+	if errors.Is(err, fencedlock.ErrLost) {
+		fmt.Println("the release has found the lock lost")
+	}
 	balance, _ := store.Read(ctx, "balance")
-	fmt.Println(string(balance), errors.Is(err, fencedstore.ErrStale), errors.Is(err, fencedlock.ErrLost))
-	// Output: 70 true true
+	fmt.Println("the balance is", string(balance))
+	// Output:
+	// the store has refused the write of 90
+	// the release has found the lock lost
+	// the balance is 70
 }
