@@ -56,6 +56,8 @@ func TestBarePoolLetsAnExpiredHolderOverwrite(t *testing.T) {
 	s.wantBalance(t, 90)
 }
 
+// An empty Redis numbers fences by its clock again. Here the store's mark is ahead of that clock, so
+// the Locker must learn the mark from the refused claim, and take a higher fence.
 func TestFencesRiseEvenAfterRedisLosesItsData(t *testing.T) {
 	t.Parallel()
 	s := setUp(t)
@@ -69,6 +71,8 @@ func TestFencesRiseEvenAfterRedisLosesItsData(t *testing.T) {
 	}
 
 	first := lockAndWrite(90)
+	_, err := s.store.Raise(t.Context(), first+time.Hour.Microseconds())
+	check(t, err)
 	second := lockAndWrite(80)
 	check(t, s.redis.FlushAll(t.Context()).Err())
 	third := lockAndWrite(70)
