@@ -5,8 +5,8 @@ const (
 	httpPkg  = "./fencedstore/httpfence"
 )
 
-// channels are the hidden channels of ARCHITECTURE.md that protections lacks. The hooks for silent
-// servers are left out, because they need a newer go-redis than that of the root module.
+// channels are mutations of the indirect links between packages, ARCHITECTURE.md's "hidden
+// channels". The hooks for unresponsive servers are left out: they need a newer go-redis.
 var channels = []sabotage{
 	{
 		name:   "a store recognizes the lease of DoTx",

@@ -11,7 +11,7 @@ import (
 	"testing"
 )
 
-// testedBy returns, for each file, the folders that make check tests after a change of that file.
+// testedBy returns, for each file, the folders that "make check" tests if that file changes.
 func testedBy(t *testing.T, files ...string) map[string][]string {
 	t.Helper()
 	cmd := exec.CommandContext(t.Context(), "../tested-by.sh")
@@ -109,7 +109,7 @@ func TestMakeCheckRunsTheNestingTableForTheCodeThatItTests(t *testing.T) {
 	}
 }
 
-// The fault suite is too slow for make check, so rows that only it catches are left out.
+// Mutations that only test/faults detects are exempt, because "make check" skips that slow suite.
 func TestMakeCheckRunsAPackageThatCatchesEachSabotage(t *testing.T) {
 	t.Parallel()
 	files := make([]string, len(sabotages))

@@ -1,6 +1,6 @@
 package sabotage_test
 
-// promises show that each check of the generated programs can fail.
+// promises are mutations that show that each invariant of test/programs can fail.
 var promises = []sabotage{
 	{
 		name:   "promise 1: a dropped guard becomes pending",

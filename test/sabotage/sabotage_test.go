@@ -1,4 +1,4 @@
-// Package sabotage_test removes each piece of the protection in turn, and expects a test to fail.
+// Package sabotage_test does mutation testing: it disables each safeguard, and expects a test to fail.
 package sabotage_test
 
 import (
@@ -17,12 +17,11 @@ import (
 // root is the repository; the paths in the table are relative to it.
 const root = "../.."
 
-// sabotageEnv has the sabotaged builds made and tested, which takes minutes; make
-// sabotage sets it.
+// sabotageEnv enables the mutation tests, which take minutes. "make sabotage" sets it.
 const sabotageEnv = "FENCED_TEST_SABOTAGE"
 
-// damaged returns copies of the files with the piece removed, by name. A text that
-// is not there any more is an error: the table is out of date.
+// damaged returns the mutated contents of the matching files, by path. It returns an error if no
+// file contains s.text, because the mutation is then outdated.
 func (s sabotage) damaged() (map[string]string, error) {
 	names, err := filepath.Glob(filepath.Join(root, s.file))
 	if err != nil {
@@ -44,8 +43,8 @@ func (s sabotage) damaged() (map[string]string, error) {
 	return files, nil
 }
 
-// overlay has the go command read damaged files in place of those in the tree,
-// which stays as it is.
+// overlay writes the mutated files to a temporary folder, and returns the path to pass to
+// "go test -overlay".
 func (s sabotage) overlay(t *testing.T) string {
 	t.Helper()
 	files, err := s.damaged()
@@ -75,18 +74,18 @@ func (s sabotage) overlay(t *testing.T) string {
 	return overlay
 }
 
-// goTest runs one test in a build of its own and says whether the test failed.
-// That it could not be built, or was not run, ends our test.
+// goTest runs c's test with "go test", and reports whether it failed. A build error or a missing
+// test fails t, and a skipped test skips t.
 func goTest(t *testing.T, c catch, args ...string) bool {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
 	defer cancel()
-	// without inlining a package is built in two thirds of the time
+	// -gcflags=-l disables inlining, which shortens each build by a third.
 	args = append([]string{"test", "-count=1", "-vet=off", "-gcflags=-l", "-timeout=4m", "-v", "-run", "^" + c.test + "$"}, args...)
 	cmd := exec.CommandContext(ctx, "go", args...)
 	cmd.Dir = filepath.Join(root, c.pkg)
 	cmd.Env = slices.DeleteFunc(cmd.Environ(), func(v string) bool { return strings.HasPrefix(v, sabotageEnv+"=") })
-	// the fault suite is to have the time and the luck to see something
+	// Give the randomized tests of test/faults 20 s and a fixed seed to detect the mutation.
 	cmd.Env = append(cmd.Env, "FENCED_TEST_MODE=local", "FENCED_TEST_FAULTS=20s", "FENCED_TEST_SEED=1")
 	out, err := cmd.CombinedOutput()
 	switch text := string(out); {
@@ -112,7 +111,7 @@ func TestSabotageIsCaught(t *testing.T) {
 			for _, c := range s.caught {
 				tries := 1
 				if c.pkg == faultsPkg {
-					tries = 4 // the fault suite sees by luck
+					tries = 4 // a randomized test can miss the mutation
 				}
 				for tries > 0 && !goTest(t, c, "-overlay", overlay) {
 					tries--
@@ -125,7 +124,7 @@ func TestSabotageIsCaught(t *testing.T) {
 	}
 }
 
-// A test that fails anyway shows nothing.
+// A test's failure proves nothing about a mutation if the test also fails on the original code.
 func TestWhatCatchesSabotagePassesWithoutIt(t *testing.T) {
 	if os.Getenv(sabotageEnv) == "" {
 		t.Skip("this takes minutes: set " + sabotageEnv + ", or run make sabotage")

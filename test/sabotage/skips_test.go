@@ -1,6 +1,6 @@
 package sabotage_test
 
-// skips are the pieces that keep a store from skipping a fence without proof.
+// skips are mutations that let a store wrongly skip the check of a lock's fence.
 var skips = []sabotage{
 	{
 		name:   "a store of an unknown type may lead here",

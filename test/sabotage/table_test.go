@@ -2,15 +2,14 @@ package sabotage_test
 
 import "slices"
 
-// sabotage removes one piece that protects: in copies of a file, or of all that a
-// pattern matches, a text is replaced wherever it is.
+// sabotage is a mutation that disables one safeguard. In each file that matches the glob pattern,
+// every occurrence of the field text is replaced with the field by.
 type sabotage struct {
-	name string // of the piece
+	name string // names the safeguard
 	file string
 	text string
 	by   string
-	// caught lists what must fail then: a test in a package. One is enough to
-	// protect the piece; each is shown to.
+	// caught lists the tests that must each fail under the mutation.
 	caught []catch
 }
 
@@ -34,7 +33,7 @@ const (
 
 var sabotages = slices.Concat(protections, channels, skips, promises)
 
-// protections are the pieces that the promise stands on.
+// protections are mutations of the code that enforces fenced's core guarantees.
 var protections = []sabotage{
 	{
 		name:   "the fence of DoTx is a secret of its transaction",
