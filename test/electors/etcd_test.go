@@ -34,7 +34,7 @@ func leadWithEtcd(ctx context.Context, client *clientv3.Client, name string, fen
 	defer cancel()
 	context.AfterFunc(session.Ctx(), cancel)
 
-	election := concurrency.NewElection(session, "/"+url.PathEscape(name)) // or "a/b" would count as a candidate for "a"
+	election := concurrency.NewElection(session, "/"+url.PathEscape(name)) // unescaped, candidates for "a/b" would also run for "a"
 	if err := election.Campaign(ctx, ""); err != nil {
 		return err
 	}
@@ -52,7 +52,7 @@ func confirmEtcd(client *clientv3.Client, election *concurrency.Election) leader
 }
 
 func runScheduler(ctx context.Context, client *clientv3.Client, store fencedstore.Claimer, work workFunc) error {
-	opts := &leader.Options{ClaimTimeout: 2 * ttl} // then a leader that cannot claim resigns, and campaign logs why
+	opts := &leader.Options{ClaimTimeout: 2 * ttl} // a leader that cannot claim the store in this time resigns
 	fencer, err := leader.New("scheduler", []fencedstore.Claimer{store}, opts)
 	if err != nil {
 		return err

@@ -42,7 +42,7 @@ func wrapPool(pool *pgxpool.Pool, rdb *redis.Client) (*fencedpg.Repo, *fencedpg.
 	if err != nil {
 		return nil, nil, nil, err
 	}
-	repo := store.RepoWith(&fencedpg.RepoOptions{AllowUnfenced: true}) // with nil, every query needs a lock
+	repo := store.RepoWith(&fencedpg.RepoOptions{AllowUnfenced: true}) // by default, a query outside a lock fails
 	locker, err := fencedlock.New(rdb, &fencedlock.Options{Stores: []fencedstore.Claimer{store}, Logger: slog.Default()})
 	return repo, store, locker, err
 }
@@ -73,9 +73,9 @@ func transfer(ctx context.Context, locker *fencedlock.Locker, db *sql.DB) error 
 func lead(ctx context.Context, locker *fencedlock.Locker, task func(context.Context) error) error {
 	return locker.Elect(ctx, "scheduler", nil, func(ctx context.Context, _ fencedstore.Fence) error {
 		for ctx.Err() == nil { // until the lock is lost, or the program stops
-			work, cancel := context.WithTimeout(ctx, time.Minute) // carries the fence; choose more than your longest task
+			work, cancel := context.WithTimeout(ctx, time.Minute) // keeps the fence; the timeout must exceed your longest task
 			if err := task(work); err != nil {
-				slog.ErrorContext(ctx, "the task has failed", "err", err) // a return would end Elect too
+				slog.ErrorContext(ctx, "the task has failed", "err", err) // only log: returning the error would end Elect
 			}
 			cancel()
 			select {
@@ -91,12 +91,12 @@ func exportInSlot(ctx context.Context, locker *fencedlock.Locker, export func(co
 	slots := []string{"export/1", "export/2", "export/3"} // the same names in all processes
 	return locker.DoAny(ctx, slots, nil, func(ctx context.Context, f fencedstore.Fence) error {
 		slog.InfoContext(ctx, "exporting", "slot", f.Resource)
-		return export(ctx) // three at once
+		return export(ctx) // at most three exports run at once
 	})
 }
 
 func billHourly(ctx context.Context, locker *fencedlock.Locker, bill func(context.Context, fencedstore.Fence) error) error {
-	opts := &fencedlock.AcquireOptions{KeepFor: 30 * time.Minute} // for an hourly job
+	opts := &fencedlock.AcquireOptions{KeepFor: 30 * time.Minute} // stay locked for half of the job's hourly interval
 	began := false
 	err := locker.TryDo(ctx, "billing", opts, func(ctx context.Context, f fencedstore.Fence) error {
 		began = true
@@ -112,12 +112,12 @@ func runAndClose(ctx context.Context, locker *fencedlock.Locker, rdb *redis.Clie
 	ctx, stop := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	err := locker.Do(ctx, "account/7", nil, func(ctx context.Context, _ fencedstore.Fence) error {
-		work, cancel := context.WithCancel(context.WithoutCancel(ctx)) // keeps the fence
+		work, cancel := context.WithCancel(context.WithoutCancel(ctx)) // has ctx's fence, but is not cancelled with ctx
 		defer cancel()
 		context.AfterFunc(ctx, func() { time.AfterFunc(10*time.Second, cancel) })
 		return save(work)
 	})
-	return errors.Join(err, locker.Close(), rdb.Close(), db.Close()) // in this order
+	return errors.Join(err, locker.Close(), rdb.Close(), db.Close()) // close the Locker first: it needs Redis to release locks
 }
 
 func chargeFee(ctx context.Context, pool *pgxpool.Pool, month string) (ran bool, err error) {
@@ -128,7 +128,7 @@ func chargeFee(ctx context.Context, pool *pgxpool.Pool, month string) (ran bool,
 }
 
 func workOffFees(ctx context.Context, pool *pgxpool.Pool) error {
-	opts := &fencedpg.QueueOptions{MaxAttempts: 5} // then a job stays in the table, without done_at
+	opts := &fencedpg.QueueOptions{MaxAttempts: 5} // after 5 attempts, a job stays in the table unfinished
 	queue, err := fencedpg.NewQueue(pool, pgx.Identifier{"jobs"}, opts)
 	if err != nil {
 		return err

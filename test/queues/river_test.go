@@ -139,7 +139,7 @@ func (p *process) Work(ctx context.Context, job *river.Job[stage]) (err error) {
 		}
 		return p.run(ctx, fences, job)
 	})
-	if !began && errors.Is(err, fencedlock.ErrHeld) { // a busy lock inside run is a failed attempt
+	if !began && errors.Is(err, fencedlock.ErrHeld) { // snooze only if the ticket's lock is busy, not a lock that run takes
 		return river.JobSnooze(rand.N(5 * time.Second))
 	}
 	return err

@@ -81,9 +81,9 @@ func openWallet(rdb *redis.Client, dsn string) (wallet, error) {
 	}
 	opts := &fencedlock.Options{
 		Stores:    []fencedstore.Claimer{store},
-		TTL:       8 * time.Second, // the old expiry: how long a crash blocks others
-		MaxWait:   5 * time.Second, // redsync's 32 tries
-		MaxOutage: 5 * time.Second, // the limit while Redis is down
+		TTL:       8 * time.Second, // the old lock's expiry: how long a crashed holder blocks others
+		MaxWait:   5 * time.Second, // about as long as redsync's default of 32 tries
+		MaxOutage: 5 * time.Second, // how long to retry while Redis is down
 		Logger:    slog.Default(),  // reports outages and lost locks
 	}
 	locker, err := fencedlock.New(rdb, opts)
@@ -91,17 +91,17 @@ func openWallet(rdb *redis.Client, dsn string) (wallet, error) {
 }
 
 func (w wallet) Withdraw(ctx context.Context, id string, amount int64) error {
-	opts := &fencedlock.AcquireOptions{MaxHold: 8 * time.Second} // the old expiry
+	opts := &fencedlock.AcquireOptions{MaxHold: 8 * time.Second} // limits the hold time, as redsync's expiry did
 	names := []string{"account/" + id}
 	return fencedlock.DoTx(ctx, w.locker, w.store, names, opts, func(ctx context.Context, tx *sql.Tx) error {
-		return readAndDebit(ctx, tx, id, amount) // tx in place of w.db; DoTx commits
+		return readAndDebit(ctx, tx, id, amount) // use tx instead of w.db; DoTx commits it
 	})
 }
 
 // withdrawWithFlag is Withdraw as older manuals show it. Users have copied it, so it must keep
 // working.
 func (w wallet) withdrawWithFlag(ctx context.Context, id string, amount int64) error {
-	opts := &fencedlock.AcquireOptions{MaxHold: 8 * time.Second} // the old expiry
+	opts := &fencedlock.AcquireOptions{MaxHold: 8 * time.Second} // limits the hold time, as redsync's expiry did
 	finished := false
 	err := w.locker.Do(ctx, "account/"+id, opts, func(ctx context.Context, _ fencedstore.Fence) error {
 		err := readAndDebit(ctx, w.db, id, amount) // this ctx carries the fence
@@ -117,10 +117,10 @@ func (w wallet) withdrawWithFlag(ctx context.Context, id string, amount int64) e
 
 func sendCode(ctx context.Context, locker *fencedlock.Locker, user string, send func(context.Context, fencedstore.Fence) error) error {
 	opts := &fencedlock.AcquireOptions{
-		KeepFor: time.Minute,             // the old expiry, up to a day
-		TTL:     time.Minute,             // the same after a crash
-		MaxHold: time.Minute,             // and if send hangs
-		Stores:  []fencedstore.Claimer{}, // only if send runs no SQL
+		KeepFor: time.Minute,             // the cooldown (the old lock's expiry), at most a day
+		TTL:     time.Minute,             // keeps the cooldown if the process crashes
+		MaxHold: time.Minute,             // ends the cooldown on time if send hangs
+		Stores:  []fencedstore.Claimer{}, // claims no store; omit this line if send runs SQL
 	}
 	began := false
 	err := locker.TryDo(ctx, "code/"+user, opts, func(ctx context.Context, f fencedstore.Fence) error {

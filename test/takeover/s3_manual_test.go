@@ -42,8 +42,8 @@ func addChart(ctx context.Context, locker *fencedlock.Locker, store *s3compat.St
 		if err != nil {
 			return err
 		}
-		if strings.Contains("\n"+string(index), "\n"+line) { // line ends with a line break
-			return nil // an earlier attempt has added it
+		if strings.Contains("\n"+string(index), "\n"+line) { // matches a whole line, because line ends in "\n"
+			return nil // an earlier attempt has added the line
 		}
 		index = append(index, line...)
 		return store.Publish(ctx, f, "index.yaml", bytes.NewReader(index), &s3compat.PublishOptions{ContentType: "application/yaml"})

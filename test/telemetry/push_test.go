@@ -15,13 +15,13 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// startPushing is the recipe for a job that may end between two scrapes. It pushes to a Pushgateway
-// every 15 s, and once more in stop. gateway is a URL such as http://pushgateway:9091. Have
-// Prometheus scrape the gateway with honor_labels: true.
+// startPushing pushes the metrics of a short job to a Pushgateway every 15 s, and once more when
+// stop is called. gateway is a URL such as http://pushgateway:9091. Have Prometheus scrape the
+// gateway with honor_labels: true.
 //
-// Each run has its own instance, or its push would replace that of another run. The gateway forgets
-// nothing, so each run also deletes old runs. Use no space in job: it arrives as "+", and old runs
-// are then not found.
+// Each run gets a random instance label, so that runs do not overwrite each other's metrics. The
+// gateway never expires metrics, so stop also deletes old runs. The job name must not contain a
+// space: the gateway would store it as "+", and stop would not find the old runs.
 func startPushing(gateway, job string, registry *prometheus.Registry) (stop func() error) {
 	client := &http.Client{Timeout: 10 * time.Second}
 	pusher := push.New(gateway, job).Client(client).Gatherer(registry).Grouping("instance", rand.Text())
@@ -44,7 +44,8 @@ func startPushing(gateway, job string, registry *prometheus.Registry) (stop func
 	}
 }
 
-// deleteOldRuns deletes the job's runs, killed ones too, whose last push was before limit.
+// deleteOldRuns deletes from the gateway the metrics of each run of job that last pushed before
+// limit, even if the run was killed.
 func deleteOldRuns(client *http.Client, gateway, job string, limit time.Time) error {
 	resp, err := client.Get(gateway + "/api/v1/metrics") //nolint:noctx // the client has a timeout
 	if err != nil {
