@@ -21,17 +21,17 @@
 -- The tag lock tells eviction which resource a transaction guards if two 32-bit hashes collide.
 --
 -- A guard also writes its fence into the setting fencedstore.shown, for the triggers of protected
--- tables. Setting it by hand gains nothing: the triggers compare it with the mark again.
+-- tables. A forged entry gains nothing, because the triggers compare it with the mark again.
 --
 --   SQLSTATE  cause                                               DETAIL
 --   ZF001     The fence is stale.                                 the mark, or the floor
 --   ZF002     Another holder has claimed the same ID.             the mark
 --   ZF003     The fence was never claimed here.                   the mark, or 0
---   ZF004     A write to a protected table has no fence.          the resource
+--   ZF004     A write has no fence.                               the resource, if known
 --   ZF005     The function needs READ COMMITTED.
---   ZF006     A mark's ID is not a plausible time; see forget and raise.
+--   ZF006     A mark's ID is out of the range that forget or raise can handle.
 --
--- Other roles need no right on the tables, because SECURITY DEFINER functions access them as the
+-- Applications need no right on the tables, because SECURITY DEFINER functions access them as the
 -- schema's owner. Each such function pins search_path, so that a caller cannot substitute code.
 -- Names are compared with COLLATE "C", because an argument can bring a collation of its own.
 --
@@ -49,7 +49,8 @@
 -- Never delete a row by hand, because a paused old holder could then claim the resource again.
 -- The function forget deletes rows safely.
 CREATE TABLE fencedstore.fence (
-  -- The lock's name. A backslash is stored doubled, and a NUL or an invalid byte as \xNN.
+  -- The lock's name. Callers must double each backslash, and write a NUL or a byte that is not
+  -- valid UTF-8 as \xNN. The Go client does that for them.
   resource   text COLLATE "C" PRIMARY KEY CHECK (octet_length(resource) BETWEEN 1 AND 2048),
   fence_id   bigint      NOT NULL CHECK (fence_id > 0),
   -- The SHA-256 of the holder's secret, so that a reader of this table cannot forge the fence.
@@ -72,7 +73,7 @@ CREATE TABLE fencedstore.forget_cursor (
 );
 
 -- once has one row for each finished job, by its idempotency key. The row commits in the same
--- transaction as the job's work.
+-- transaction as the job's work. The Go client escapes keys as it escapes resource names.
 CREATE TABLE fencedstore.once (
   key     text COLLATE "C" PRIMARY KEY CHECK (octet_length(key) BETWEEN 1 AND 2048),
   done_at timestamptz NOT NULL
@@ -80,7 +81,7 @@ CREATE TABLE fencedstore.once (
 
 CREATE INDEX once_done_at ON fencedstore.once (done_at); -- for forget_once
 
--- warned counts the writes that a table in warn-only mode has accepted without a valid fence.
+-- warned counts the transactions that wrote to a table in warn-only mode without a valid fence.
 -- One counter may be split over several rows, so that concurrent writers never wait for a row lock.
 CREATE TABLE fencedstore.warned (
   id               bigint      GENERATED ALWAYS AS IDENTITY PRIMARY KEY,
@@ -113,13 +114,15 @@ CREATE VIEW fencedstore.warnings AS
 
 -- claim makes a fence the mark of its resource, and returns the ID of the previous mark, or 0.
 -- Run it in a transaction of its own, before the holder's first read. Once it has committed,
--- every transaction of an older holder has ended. Repeating the newest claim succeeds at once.
+-- no transaction that an older fence guards is still open. Repeating the newest claim succeeds
+-- without waiting for any transaction.
 --
 -- It raises:
 --   ZF001  if the fence is stale
 --   ZF002  if another holder has claimed the same ID
 --   ZF005  if the isolation level is not READ COMMITTED
---   55P03  if an older holder's transaction is still open after p_wait_ms
+--   55P03  if such a transaction is still open after p_wait_ms, or after a shorter timeout of the
+--          session; p_wait_ms must not be NULL
 CREATE FUNCTION fencedstore.claim(
   p_resource text, p_fence bigint, p_holder bytea, p_wait_ms bigint
 ) RETURNS bigint
@@ -197,8 +200,8 @@ END $$;
 -- It raises:
 --   ZF001  if the fence is stale
 --   ZF002  if another holder has claimed the same ID
---   ZF003  if the fence was never claimed here
---   25006  on a standby
+--   ZF003  if the transaction sees no claim of the fence
+--   25006  on a standby, or in a read-only transaction above READ COMMITTED
 --   40001  above READ COMMITTED, if a claim has replaced the mark since the transaction's snapshot
 CREATE FUNCTION fencedstore.guard(
   p_resource text, p_fence bigint, p_holder bytea, p_left_ms bigint DEFAULT NULL
@@ -258,8 +261,8 @@ END $$;
 
 -- guard_many guards a transaction with several fences, given as three parallel arrays.
 --
--- It raises the errors of guard for the first fence that is refused, and puts that fence's
--- resource into the error's CONSTRAINT field. It raises 22023 if there is no fence.
+-- It raises the errors of guard. For ZF001 to ZF003, the error's CONSTRAINT field names the
+-- resource of the first refused fence. It raises 22023 if there is no fence.
 CREATE FUNCTION fencedstore.guard_many(
   p_resources text[], p_fences bigint[], p_holders bytea[], p_left_ms bigint DEFAULT NULL
 ) RETURNS void
@@ -329,7 +332,7 @@ BEGIN
 END $$;
 
 -- enter parses a fence from its text form, and calls guard with it. It is meant for psql scripts.
--- The form is ID:holder:resource, with special bytes percent-encoded; other text raises 22023.
+-- The form is ID:holder:resource, with special bytes percent-encoded. Another form raises 22023.
 -- For a resource whose name is not UTF-8, call guard directly.
 CREATE FUNCTION fencedstore.enter(p_fence text, p_left_ms bigint DEFAULT NULL) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
@@ -473,9 +476,9 @@ END $$;
 --
 -- It returns:
 --   claimed  whether the claim has succeeded; if not, call claim to get the error
---   older    the ID of the old holder's fence
---   evicted  the process IDs of the terminated sessions
---   denied   the process IDs of the sessions that it had no right to terminate
+--   older    the ID of the old holder's fence, or NULL if no session was to be terminated
+--   evicted  the process IDs of the terminated sessions, or NULL
+--   denied   the process IDs of the sessions that it had no right to terminate, or NULL
 --
 -- It raises ZF005 if the isolation level is not READ COMMITTED.
 CREATE FUNCTION fencedstore.take_over(
@@ -538,11 +541,12 @@ BEGIN
   END LOOP;
 END $$;
 
--- evict is for operators. It terminates the sessions that block a claim of the resource, whatever
--- their fence, and returns their process IDs. Their transactions roll back.
+-- evict lets an operator terminate the sessions that hold the resource's advisory lock, whatever
+-- their fence. It returns their process IDs. It does not end prepared transactions. A session that
+-- commits at the same moment may lose its next transaction instead.
 --
--- It acts as the schema's owner. If that role may not terminate all of the sessions, evict
--- terminates none, and raises 42501. DETAIL names the role if it only lacks pg_signal_backend.
+-- It acts as the schema's owner. If the owner may not terminate all of the sessions, evict
+-- terminates none, and raises 42501. DETAIL names the owner if pg_signal_backend would suffice.
 CREATE FUNCTION fencedstore.evict(p_resource text) RETURNS int[]
 LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -624,7 +628,7 @@ LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET
                                   AND resource <> p_resource COLLATE "C") END
 $$;
 
--- holders lists, for diagnostics, every transaction that blocks a claim of the resource. That
+-- holders lists, for diagnostics, the other transactions that block a claim of the resource. That
 -- includes the transactions of other resources with the same 32-bit hash.
 --
 -- A prepared transaction has a NULL pid; pass its name, in the column prepared, to ROLLBACK
@@ -668,21 +672,23 @@ END $$;
 -- Protected tables
 -- ================================================================================================
 
--- A protected table has triggers that refuse every write without a valid fence, from any client.
+-- A protected table has triggers that refuse writes without a valid fence, from any client.
 -- The functions of this section come in three groups:
 --
 --   for a table's owner  protect, protect_by, protect_by_except_inserts, unprotect
 --   their helpers        install, take, guards, by_column
 --   run by the triggers  enforce, enforce_values, shown, admits, refuse, warn
 
--- protect makes a table refuse every write unless a valid fence of p_resource guards the
--- transaction. That covers COPY, MERGE, TRUNCATE and the actions of foreign keys. Call it again to
--- change the options, or to give partitions that were added since then the cheaper triggers.
+-- protect makes a table refuse writes unless a valid fence of p_resource guards the transaction.
+-- That covers COPY, MERGE, TRUNCATE and the actions of foreign keys.
 --
---   p_warn     accept such writes, and only count them in fencedstore.warned
---   p_always   also check writes under session_replication_role = replica; do not set it on a
---              table that receives logical replication
---   p_wait_ms  how long to wait for the table's lock
+-- Call it again to change the options, and after adding a partition or a child table. Until then,
+-- a TRUNCATE of that partition, and any write that names that child table, is not checked.
+--
+--   p_warn     accept unfenced writes, and only count them in fencedstore.warned
+--   p_always   fire the statement triggers even under session_replication_role = replica; do not
+--              set it on a table that receives logical replication
+--   p_wait_ms  how long to wait for the lock of each table or partition
 --
 -- It raises 22023 for an empty or overlong resource name, and the errors of install.
 CREATE FUNCTION fencedstore.protect(
@@ -705,8 +711,8 @@ END $$;
 
 -- protect_by is like protect, but each row has its own resource: p_prefix followed by the row's
 -- value in p_column, such as "tenant/42". NULL counts as the empty string. An UPDATE needs the
--- fences for both the old and the new value. A statement that changes no row needs no fence, but
--- TRUNCATE is always refused.
+-- fences for both the old and the new value. A statement that changes no row needs no fence. A
+-- TRUNCATE is refused under any fence.
 --
 -- It raises the errors of install, and:
 --   42703  if the column does not exist
@@ -760,6 +766,8 @@ BEGIN
                                       AND trigger_name = 'zz_fence_move') THEN
     PERFORM fencedstore.unprotect(p_table, p_wait_ms);
   END IF;
+  -- Unlike those of protect, these triggers fire after the statement, because only then are its
+  -- rows known.
   PERFORM fencedstore.install(p_table,
     ARRAY['a_fence_insert AFTER INSERT ON %s REFERENCING NEW TABLE AS new_rows',
           'a_fence_update AFTER UPDATE ON %s REFERENCING OLD TABLE AS old_rows NEW TABLE AS new_rows',
@@ -795,7 +803,7 @@ BEGIN
                         WHERE attrelid = k.partrelid AND attnum = n.attnum
                           AND n.attnum > 0) a ON true;
   -- Triggers fire in the order of their names. The prefix "zz" puts this trigger after the user's
-  -- BEFORE triggers, which may still change the row.
+  -- BEFORE triggers, which may still change the row. p_always does not apply to this trigger.
   IF v_moves IS NOT NULL THEN
     EXECUTE format(
       'CREATE OR REPLACE TRIGGER zz_fence_move BEFORE UPDATE ON %s FOR EACH ROW WHEN (%s) EXECUTE FUNCTION %s',
@@ -847,8 +855,8 @@ BEGIN
 END $$;
 
 -- unprotect drops the triggers that protect or protect_by has created, from a table and from its
--- partitions and child tables. It raises 55P03 if it cannot lock them within p_wait_ms, and the
--- other errors of fencedstore.take.
+-- partitions and child tables. It raises 55P03 if the wait for one of their locks exceeds
+-- p_wait_ms, and the other errors of fencedstore.take.
 CREATE FUNCTION fencedstore.unprotect(p_table regclass, p_wait_ms bigint DEFAULT 5000) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -944,7 +952,7 @@ END $$;
 -- change their triggers while no partition is being added.
 --
 -- It raises:
---   55P03  if it has waited for p_wait_ms, or for a shorter lock_timeout
+--   55P03  if the wait for one table exceeds p_wait_ms, or a shorter lock_timeout
 --   ZF005  above READ COMMITTED, where the snapshot would miss changes made during the wait
 --   55000  for a partition of a protected table
 --   42809  for anything but an ordinary or partitioned table outside this schema
@@ -1013,7 +1021,7 @@ BEGIN
   --   - It accepts only built-in types, because anybody can define the operators of other types.
   --   - It uses concat instead of a cast. An old snapshot may show an outdated column type, and a
   --     cast from the real type may be user-defined.
-  --   - Its queries do not write new_rows.<column>. If the column were missing, Postgres would call
+  --   - Its queries avoid the form new_rows.<column>. If the column is missing, Postgres calls
   --     a function of that name instead, and some of those functions cast.
   --   - It qualifies catalog tables, because a transition table can have the same name.
   EXECUTE format(
@@ -1222,7 +1230,7 @@ END $$;
 --   fence_id       the ID of that fence, or 0 for none, as in all existing rows
 --   fence_holder   the SHA-256 of its holder's secret
 --   fence_deleted  a soft-delete flag, because a DELETE would lose the row's fence
--- It scans no rows, and may be called again.
+-- It scans no rows. Call it again after adding a partition, to refuse a TRUNCATE of it too.
 --
 -- It raises the errors of fencedstore.take, and:
 --   55000  if the table has child tables by inheritance, whose rows its triggers would not cover
@@ -1276,7 +1284,8 @@ BEGIN
 END $$;
 
 -- fence_row is the trigger function that keeps a row's fence_id from falling, or from being lost
--- with the row. The UPDATE trigger's WHEN clause calls it only for an update that must be refused.
+-- with the row. It runs with the writer's rights. The UPDATE trigger's WHEN clause calls it only
+-- for an update that must be refused.
 --
 -- It raises:
 --   ZF001  for an UPDATE that lowers fence_id
@@ -1334,12 +1343,15 @@ END $$;
 -- ================================================================================================
 
 -- once records an idempotency key in the caller's transaction. It returns true if the key is new,
--- and false if another transaction has already committed it. A rollback, even to a savepoint,
--- removes the key again, together with the work that followed the call.
+-- and false if it is already recorded. Call it before the work: a rollback to a savepoint removes
+-- the key, but keeps any work from before that savepoint.
 --
--- If an open transaction has the key, once waits for its outcome, and raises 55P03 after p_wait_ms.
--- p_left_ms limits how long the caller's transaction may be idle while it blocks others. For
--- either argument, NULL adds no limit to the session's timeouts.
+-- If an open transaction has the key, once waits for its outcome. p_left_ms limits how long the
+-- caller's transaction may be idle while it blocks others. NULL sets no limit.
+--
+-- It raises:
+--   55P03  if the wait exceeds p_wait_ms, or a timeout of the session
+--   40001  above READ COMMITTED, if the key was committed after the transaction's snapshot
 CREATE FUNCTION fencedstore.once(
   p_key text, p_wait_ms bigint DEFAULT NULL, p_left_ms bigint DEFAULT NULL
 ) RETURNS boolean
@@ -1391,14 +1403,17 @@ BEGIN
 END $$;
 
 -- forget keeps the table fence small. It deletes up to p_max marks that were claimed before
--- p_before, and returns how many it has deleted. It raises the floor to the highest deleted ID, so
--- the holders of those marks are stale, and must acquire their locks again.
+-- p_before, and returns how many it has deleted. It skips resources with an open guarded
+-- transaction. It lifts the floor to the highest deleted ID, so the holders of those marks are
+-- stale, and must acquire their locks again. Test locks of "fenced rehearse" do not lift the floor.
 --
 -- It raises:
 --   22023  if p_before is less than an hour ago, or p_max is not between 1 and 1,000
 --   ZF005  if the isolation level is not READ COMMITTED
---   ZF006  if an ID is not a past time in Unix microseconds; set p_one_counter to allow such IDs
---          if a single counter numbers all resources
+--   ZF006  if an ID is 2^62 - 1 or more, or is not a past time in Unix microseconds
+--
+-- Set p_one_counter to skip the check of the time, if a single counter numbers all resources. Do
+-- not pass NULL, which skips it too.
 CREATE FUNCTION fencedstore.forget(
   p_before timestamptz, p_max int DEFAULT 1000, p_one_counter boolean DEFAULT false
 ) RETURNS bigint
@@ -1504,8 +1519,8 @@ END $$;
 -- It raises:
 --   22023  if p_fence is not between 1 and 2^62 - 1
 --   ZF005  if the isolation level is not READ COMMITTED
---   ZF006  if p_fence is NULL, and a stored ID is not a plausible time in Unix microseconds
---   55P03  if a guarded transaction is still open after 60 s
+--   ZF006  if p_fence is NULL, and a stored ID is too low to be a timestamp, or close to 2^62
+--   55P03  if a transaction still uses the table fence after 60 s, or a shorter lock_timeout
 CREATE FUNCTION fencedstore.raise(p_fence bigint DEFAULT NULL) RETURNS bigint
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -1569,9 +1584,10 @@ CREATE FUNCTION fencedstore.version() RETURNS int
 LANGUAGE sql IMMUTABLE PARALLEL SAFE AS 'SELECT 9';
 
 -- seal revokes other roles' rights on the tables and functions that the current transaction has
--- created or replaced. Migrations call it to undo ALTER DEFAULT PRIVILEGES: a role with rights on
--- our tables could lower a stored fence, or add a trigger that runs as the schema's owner.
+-- created or replaced. That undoes ALTER DEFAULT PRIVILEGES: a role with rights on our tables
+-- could lower a stored fence, or add a trigger that runs as the schema's owner.
 --
+-- Migrations 1 to 5 call it, before their own grants. Grants on older objects stay as they are.
 -- The first migration passes p_first, to also cover the schema itself and goose's version table.
 CREATE FUNCTION fencedstore.seal(p_first boolean DEFAULT false) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
