@@ -42,9 +42,10 @@ func open(t *testing.T, url string) (*postgres.Store, *leader.Fencer) {
 	return store, fencer
 }
 
-// stoppedLeaderIsRefused pauses a leader's process until a successor is elected. The old leader
-// must then neither write nor get a new fence, and the successor must not be disturbed. The context
-// that lead passes to Fencer.Do outlives the term, so only the ConfirmFunc can stop the old leader.
+// stoppedLeaderIsRefused pauses a leader's process until a successor is elected. When it resumes,
+// the old leader must neither write nor get a new fence.
+//
+// lead must not cancel its context when the term ends, so that the test depends on the ConfirmFunc.
 func stoppedLeaderIsRefused(t *testing.T, start func(testing.TB) string, lead func(context.Context, string, *leader.Fencer, workFunc) error) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)

@@ -76,7 +76,8 @@ func TestZooKeeper(t *testing.T) {
 		term := rand.Text()
 		must(t, zk.NewLock(conn, "/scheduler", zk.WorldACL(zk.PermAll)).LockWithData([]byte(term)))
 		return fencer.Do(ctx, confirmZooKeeper(conn, "/scheduler", term), func(ctx context.Context, f fencedstore.Fence) error {
-			// Wait for the reconnect: the confirmation must fail even on a working new session.
+			// After work, wait until the client has reconnected. Do's next leadership check must
+			// then fail because the lock is gone, and not because of a connection error.
 			defer connected()
 			return work(ctx, f)
 		})
