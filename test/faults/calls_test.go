@@ -51,7 +51,7 @@ func (w *faultWorker) doMany(ctx context.Context, hold holdFunc) error {
 // doNested takes two locks in the order of DoMany, so that workers do not deadlock.
 func (w *faultWorker) doNested(ctx context.Context, hold holdFunc) error {
 	return w.do(ctx, slices.Min(w.Resources), func(ctx context.Context, outer []fencedstore.Fence) {
-		// w.do has already recorded the error in the history.
+		// Ignore the inner call's error: w.do records it in the history.
 		_ = w.do(ctx, slices.Max(w.Resources), func(ctx context.Context, inner []fencedstore.Fence) {
 			hold(ctx, slices.Concat(outer, inner))
 		})
@@ -83,9 +83,9 @@ func (w *faultWorker) recordLocks(resources []string, hold holdFunc, call func(h
 	return err
 }
 
-// doTx reads and writes once inside fencedlock.DoTx. Until the commit, a crash may undo DoTx's
-// claim. So the acquisition is recorded with the commit's result, and the value that was read is
-// recorded only as part of the write.
+// doTx reads and writes once inside fencedlock.DoTx. A crash before the commit undoes DoTx's claim,
+// so the history counts the lock as acquired only if the commit succeeds. For the same reason, the
+// read is not recorded as an operation of its own.
 func (w *faultWorker) doTx(ctx context.Context, r *rand.Rand) error {
 	store, ok := w.store.(txRegister)
 	if !ok {

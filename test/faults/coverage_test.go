@@ -10,7 +10,8 @@ import (
 
 // calls returns the ways in which a worker takes its locks.
 func (s faultSetup) calls() []faults.Call {
-	// With a separate database handle for claims, DoTx and nested locks have restrictions.
+	// A separate database handle for claims does not support DoTx, and limits nested locks (see
+	// postgres.NewSQL). So use only single locks.
 	if s.ClaimHandle {
 		return []faults.Call{faults.CallAcquire, faults.CallDo}
 	}

@@ -9,9 +9,10 @@ import (
 	"github.com/fenced-go/fenced/test/faults"
 )
 
-// failOver makes the run end with a Redis failover, unless one has already happened. It picks one
-// fault from ways, which must all hit the primary group[0]. The fault lasts until a new primary is
-// elected and all workers write again. primary() returns the current primary's address, or "".
+// failOver makes the run end with a Redis failover, unless one has already happened. To force it,
+// one of the faults in ways disables the primary, group[0], until the workers write again.
+//
+// The primary function returns the current primary's address, or "" if that is unknown.
 func (r *faultRun) failOver(group []*testenv.Redis, primary func() string, ways ...faults.Fault) {
 	first := group[0]
 	way := ways[r.seed%uint64(len(ways))]

@@ -12,7 +12,6 @@ import (
 	"github.com/fenced-go/fenced/test/faults"
 )
 
-// harmed is a server that a test can pause or kill.
 type harmed interface {
 	Pause(tb testing.TB)
 	Resume(tb testing.TB)
@@ -38,7 +37,6 @@ func processFaults(t *testing.T, lane string, s harmed) []faults.Fault {
 	}
 }
 
-// containerFaults returns a fault that disconnects a container from its network.
 func containerFaults(t *testing.T, lane string, s contained) []faults.Fault {
 	t.Helper()
 	return []faults.Fault{{
@@ -47,7 +45,6 @@ func containerFaults(t *testing.T, lane string, s contained) []faults.Fault {
 	}}
 }
 
-// contained is a server in a container, which a test can disconnect.
 type contained interface {
 	Disconnect(tb testing.TB)
 	Connect(tb testing.TB)
@@ -125,8 +122,8 @@ func memoryFaults(t *testing.T, lane string, r *testenv.Redis, clock *testenv.Cl
 // clockStep is how far Redis' clock jumps. A jump back delays a lock's expiry by that much.
 const clockStep = 3 * time.Second
 
-// anHourAhead raises the fence counters, as a client with a clock one hour ahead would. If Redis
-// then loses the counters, new fences come from correct clocks, and are too low for the stores.
+// anHourAhead raises the fence counters, as a client whose clock is an hour ahead would. If Redis
+// then loses the counters, the stores refuse new fences as too low, and the Lockers must recover.
 func anHourAhead(t *testing.T, r *testenv.Redis, resources []string) {
 	t.Helper()
 	ahead := strconv.FormatInt(time.Now().Add(time.Hour).UnixMicro(), 10)

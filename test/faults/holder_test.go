@@ -63,8 +63,8 @@ func workContext(held context.Context, r *rand.Rand, f fencedstore.Fence) contex
 	}
 }
 
-// writeWithoutLock tries a write that a protected table must refuse. The write claims to replace a
-// value that never existed, so it is reported as a lost update if the table accepts it.
+// writeWithoutLock tries a write that a protected table must refuse. It records "unread", which is
+// never stored, as the previous value. So the history check fails if the table accepts the write.
 func (w *faultWorker) writeWithoutLock(ctx context.Context, r *rand.Rand) error {
 	none := fencedstore.Fence{Resource: pick(r, w.Resources)}
 	o := w.beginWrite(w.nextPath(r, faults.NoLock), none, "unread")
@@ -109,8 +109,8 @@ func (w *faultWorker) write(ctx context.Context, f fencedstore.Fence, o *faults.
 		}
 		unknown = true
 		hopeless := result == faults.Refused || time.Now().After(giveUp)
-		// A leader must not give up. It keeps its fence, so this write could arrive late and
-		// overwrite the leader's next write.
+		// A leader must not give up. Its next write has the same fence, so the store could not stop
+		// this write from arriving late and overwriting that one.
 		mayGiveUp := o.Path.Call != faults.CallElect
 		if (hopeless && mayGiveUp) || !testenv.Backoff(ctx) {
 			return &fencedstore.UnknownOutcomeError{Op: "write", Fence: f, Err: err}

@@ -40,7 +40,6 @@ func (r *faultRun) tables(server sqlServer, db, schema string) {
 	}
 }
 
-// writeArgs returns the arguments of the statement that writes o.
 func writeArgs(o *faults.Op) []any { return []any{o.Resource, o.Value, o.Saw, o.Fence, o.Holder} }
 
 // linger sleeps briefly before and after write. That keeps the caller's transaction open, so that

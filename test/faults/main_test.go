@@ -19,7 +19,6 @@ func TestMain(m *testing.M) {
 
 type withBuildDir struct{ tests *testing.M }
 
-// Run makes buildDir, runs the tests, and removes the folder.
 func (w withBuildDir) Run() int {
 	dir, err := os.MkdirTemp("", "fenced-faults-")
 	if err != nil {

@@ -11,7 +11,8 @@ import (
 	mysqlmigrations "github.com/fenced-go/fenced/migrations/mysql"
 )
 
-// mysqlTables has a trigger, so that one statement writes both the value and the journal.
+// mysqlTables creates a table of current values ("register") and a log of writes ("journal"). A
+// trigger lets a single INSERT change both atomically.
 const mysqlTables = `CREATE TABLE register (resource VARCHAR(20) PRIMARY KEY, value TEXT NOT NULL, version BIGINT NOT NULL);
 CREATE TABLE journal (resource VARCHAR(20), version BIGINT, value VARCHAR(40) PRIMARY KEY, saw TEXT, fence_id BIGINT, holder TEXT);
 CREATE TRIGGER apply BEFORE INSERT ON journal FOR EACH ROW BEGIN
@@ -64,7 +65,6 @@ func (r *faultRun) protectMySQL() {
 	r.setup.Protected = true
 }
 
-// mysqlAtAddr returns dsn with another address.
 func mysqlAtAddr(t *testing.T, dsn, addr string) string {
 	t.Helper()
 	config, err := mysqldriver.ParseDSN(dsn)

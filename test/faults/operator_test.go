@@ -56,8 +56,9 @@ func (r *faultRun) startAction(a action, resource string) {
 	})
 }
 
-// wantLifeAfterEachAction applies each action to the leader's lock, and checks that writes resume.
-// It runs after the faults, because a fault could depose a leader that an action has left stuck.
+// wantLifeAfterEachAction runs each runbook command on the leader's lock, and checks that writes
+// resume. No faults run meanwhile: a fault could cause a new election, and so hide that a command
+// has left the leader stuck.
 func (r *faultRun) wantLifeAfterEachAction() {
 	r.Helper()
 	start := time.Now()
@@ -101,8 +102,8 @@ func (o *operator) forget(ctx context.Context, resource string) error {
 	if err := o.backdateMark(ctx, resource); err != nil {
 		return err
 	}
-	// After "fenced raise", the fence ID is a time in the future. "fenced forget" refuses such a
-	// mark without --one-counter.
+	// If "fenced raise" ran earlier, the fence IDs are ahead of the clock. "fenced forget" then
+	// fails, unless --one-counter tells it that the IDs need not be times.
 	out, err := o.fenced.run(ctx, "forget", "--older-than", "30d", "--one-counter", "--yes")
 	if strings.Contains(out, "Marks deleted: 0") {
 		return fmt.Errorf("the mark of %s was in use", resource)

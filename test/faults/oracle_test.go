@@ -268,8 +268,8 @@ func TestUnansweredDoTxIsJudgedAfterAStoreForgot(t *testing.T) {
 	}
 }
 
-// Fence 9 was claimed on the old primary, and the promoted standby never saw it. So a later fence 2
-// is a violation only if the new primary has accepted a write of fence 9.
+// Fence 9 is acquired during a failover, so the new primary may not know of it. Issuing the lower
+// fence 2 afterwards is a violation only if the new primary has accepted a write with fence 9.
 func TestAcquisitionDuringAFailoverCountsOnceTheNewStoreAcceptsIt(t *testing.T) {
 	t.Parallel()
 	var s story

@@ -99,10 +99,12 @@ func TestPlanHasEveryKindThatThereIsTimeFor(t *testing.T) {
 	t.Parallel()
 	const long = 1200 * time.Millisecond
 	all := slices.Concat(
-		// A lane usually has time for four faults, so these lanes must share the eight kinds.
+		// A lane (a target of faults) usually gets four faults. So the plan must spread these eight
+		// kinds over the three lanes.
 		alike(8, long, "way 1", "way 2", "way 3"),
 		alike(2, long, "worker 1", "worker 2", "worker 3"),
-		// No other lane has these kinds, so this lane must get more faults than usual.
+		// The "redis" lane alone has these ten kinds, so the plan must give it more than four
+		// faults.
 		alike(10, long, "redis"),
 	)
 	for seed := range uint64(200) {

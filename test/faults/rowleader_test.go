@@ -23,8 +23,8 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv/testdb"
 )
 
-// A leader that claims its row before each write never sends a stale write: its claim is refused
-// first. That refusal must also log a warning.
+// The runbook's UPDATE raises the fence in a row, so the leader's next claim of that row is
+// refused. The Locker must log a warning, as it does when a write is refused.
 func TestLeaderInRowModeIsWarnedAfterTheRunbook(t *testing.T) {
 	t.Parallel()
 	d := &deployment{T: t, postgres: testenv.SharedPostgres(t)}

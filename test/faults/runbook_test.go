@@ -183,7 +183,6 @@ func (d *deployment) startBilling() {
 // slowLedger pauses between invoices.
 type slowLedger struct{ service.Ledger }
 
-// Account implements service.Ledger.
 func (l slowLedger) Account(ctx context.Context, id int64) (service.Account, error) {
 	rest(ctx, writeEvery)
 	return l.Ledger.Account(ctx, id)

@@ -22,8 +22,6 @@ type registerQueries struct {
 	write string // its arguments come from writeArgs
 }
 
-// handleForClaims returns the handle to use for claims: a new one if ClaimHandle is set, or else
-// db.
 func (s faultSetup) handleForClaims(db *sql.DB, driver, address string) (*sql.DB, error) {
 	if !s.ClaimHandle {
 		return db, nil

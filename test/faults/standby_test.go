@@ -72,7 +72,7 @@ func (p *pair) rejoin() {
 	}
 }
 
-// failOver promotes the standby on its second call, and otherwise does nothing.
+// failOver promotes the standby only on its second call, which leaves time for other faults first.
 func (p *pair) failOver() {
 	p.calls++
 	if p.calls == 2 {
@@ -89,9 +89,9 @@ func (p *pair) takeOver() {
 		p.standby.Link.Cut()
 		rest(p.Context(), faultTTL/2)
 	} else if !p.down {
-		// If a client cancels a commit's wait for the standby, the commit is visible but not
-		// replicated. A retry under the same lock would count it as done. So let the standby catch
-		// up first. TestFaultsOnAStalledStandby fails over without this help.
+		// Let the standby catch up first. A cancelled commit can be visible on the primary before
+		// it is replicated. A worker's retry would report that write as done, and the failover
+		// would lose it. TestFaultsOnAStalledStandby covers a failover without catching up.
 		p.standby.Link.Heal()
 		p.standby.CatchUp(p)
 	}

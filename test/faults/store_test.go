@@ -9,10 +9,9 @@ import (
 	"github.com/fenced-go/fenced/test/faults"
 )
 
-// register stores one value per resource, in a store that checks fences. The ctx of read and write
-// also carries f, except in a deliberate write without a lock.
+// register is the data that workers read and write: one value per resource, in a store that checks
+// fences. Callers pass the fence both as f and in ctx, unless they test a write without a lock.
 type register interface {
-	// claimer returns the store for the Locker.
 	claimer() fencedstore.Claimer
 	read(ctx context.Context, f fencedstore.Fence) (string, error)
 	// write makes one attempt to store o.Value, using o.Path.Method.

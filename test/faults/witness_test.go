@@ -71,7 +71,8 @@ func (w *witness) confirm() {
 	w.confirmed = time.Now()
 }
 
-// hold fails the run if the lock is lost although it could have been renewed.
+// hold keeps the lock until ctx ends. It fails the run if the lock was lost although Redis was
+// reachable for long enough to renew it.
 func (w *witness) hold(ctx context.Context, _ fencedstore.Fence) error {
 	w.confirm()
 	<-ctx.Done()

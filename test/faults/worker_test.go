@@ -26,7 +26,6 @@ var faultWorkerRole = testenv.Role[faultSetup]{Name: "worker", Run: runFaultWork
 // faultTTL is the TTL of the workers' locks. It is short, so that locks expire during faults.
 const faultTTL = 400 * time.Millisecond
 
-// Timeouts of a worker's operations.
 const (
 	acquireWithin = 3 * time.Second
 	writeWithin   = 2 * time.Second // one attempt of a write
@@ -202,12 +201,10 @@ func (w *faultWorker) endAt(at time.Time, o *faults.Op, err error) {
 	}
 }
 
-// opUnder returns an Op with the resource, ID and holder of f.
 func opUnder(kind faults.Kind, f fencedstore.Fence) faults.Op {
 	return faults.Op{Kind: kind, Resource: f.Resource, Fence: f.ID, Holder: digest(f.Holder)}
 }
 
-// resultOf classifies an error from a store or the Locker.
 func resultOf(err error) faults.Result {
 	switch {
 	case err == nil:
