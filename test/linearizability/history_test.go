@@ -41,7 +41,6 @@ type input struct {
 	value int64
 }
 
-// output is the result of a call. For a read, value is the value that was read.
 type output struct {
 	answer answer
 	value  int64
@@ -75,7 +74,6 @@ func answerOf(err error) answer {
 
 func (h *history) now() int64 { return h.moments.Add(1) }
 
-// record runs do(), and adds it to the history as one call.
 func (h *history) record(client int, in input, do func() (int64, error)) error {
 	began := h.now()
 	value, err := do()
@@ -135,7 +133,6 @@ func resourceStep(s resourceState, in input, out output) []any {
 	return nil
 }
 
-// replace changes the answer only if it equals old, and reports whether it did.
 func (o *output) replace(old, by answer) bool {
 	if o.answer != old {
 		return false
@@ -187,7 +184,6 @@ func (h *history) checkTenures(t *testing.T) {
 	}
 }
 
-// check checks the lock's fences, and that the history is linearizable.
 func (h *history) check(t *testing.T) {
 	t.Helper()
 	h.checkTenures(t)
@@ -198,7 +194,6 @@ func (h *history) check(t *testing.T) {
 	t.Logf("%d calls checked in %v: %v", len(h.calls), time.Since(began).Round(time.Millisecond), h.count())
 }
 
-// count counts the calls by operation and result, for log messages.
 func (h *history) count() map[string]int {
 	n := map[string]int{}
 	for _, c := range h.calls {

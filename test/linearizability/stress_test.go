@@ -142,7 +142,7 @@ func episodes(t *testing.T, f func(resource string)) {
 // rounds is how many times faults are injected in one episode.
 const rounds = 5
 
-// The lock has no store here, so no claim can correct a duplicate or low fence.
+// The lock has no store here. A store would refuse a duplicate or low fence, and so hide the bug.
 func TestFencesOfAQuorumAreUniqueAndRiseWhileAMinorityFails(t *testing.T) {
 	t.Parallel()
 	s := newServers(t, 5)
