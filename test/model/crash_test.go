@@ -36,8 +36,8 @@ func TestAsyncClaimsLoseUpdates(t *testing.T) {
 	}
 }
 
-// Unflushed claims lose no update under the three conditions in the test's name. But a store cannot
-// enforce them: any process that has the fence can violate them.
+// Claims that are not flushed to disk lose no update if each fence is claimed once, no write uses
+// the fence of an enclosing lock, and all writes are flushed. But a store cannot enforce that.
 func TestAsyncClaimsLoseNoUpdateWithOneClaimInnerFencesAndDurableWrites(t *testing.T) {
 	t.Parallel()
 	m := model.Store{Tenures: 3, Arbitrary: true, Highest: 3, Claims: true, Holders: true, Crashes: 2, AsyncClaims: true}

@@ -11,7 +11,6 @@ import (
 // limit is the maximum number of states to explore. Every model here stays well below it.
 const limit = 3_000_000
 
-// explore explores the states of m, and fails the test if there are more than limit.
 func explore[S comparable](t *testing.T, m model.Model[S], until model.Rule) *model.Result {
 	t.Helper()
 	r, err := m.Explore(limit, until)

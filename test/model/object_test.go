@@ -40,9 +40,9 @@ func TestRejectedWaysToFenceAnObject(t *testing.T) {
 	}
 }
 
-// A claim cannot tell whether its predecessor's upload has died or is slow to complete. If the
-// claim stops waiting too early, the object can change once more. If S3 honours If-Match, no
-// acknowledged write is lost even then.
+// A new holder waits only a limited time for the previous holder's upload, so a slow upload can
+// still change the object afterwards. That must lose no acknowledged write if S3 honours If-Match,
+// and writers remove their upload's record before they report success.
 func TestCompletionThatOutlastsTheWait(t *testing.T) {
 	t.Parallel()
 	stalls := model.Object{Tenures: 3, Loses: true, Stalls: true}

@@ -10,7 +10,8 @@ import (
 func TestProposedFencesAreUniqueAndRise(t *testing.T) {
 	t.Parallel()
 	for name, q := range map[string]model.Quorum{
-		// Cases without Locks are the most general: locks only restrict the order of requests.
+		// A case without Locks is the stronger test, because its nodes accept requests in any
+		// order.
 		"3 nodes, 4 attempts, any proposals":    {Nodes: 3, Majority: 2, Attempts: 4, Highest: 4, Repeats: true},
 		"3 nodes, locks that go at any time":    {Nodes: 3, Majority: 2, Attempts: 3, Highest: 3, Locks: true, Expiry: true},
 		"3 nodes, the same, requests repeated":  {Nodes: 3, Majority: 2, Attempts: 3, Highest: 3, Locks: true, Expiry: true, Repeats: true},
@@ -53,9 +54,8 @@ func TestThreeAttemptsBearTheLosses(t *testing.T) {
 	keeps(t, q.Model())
 }
 
-// Each model changes one detail of the correct protocol, and must then issue a duplicate fence.
-// That needs no data loss or repeated request, and only "unconditional writes" needs an expired
-// lock.
+// Each model in the map "wrong" changes one detail of the protocol, and must issue a duplicate
+// fence. With that detail corrected, the same model must keep every rule.
 func TestWrongWaysBreakTheRules(t *testing.T) {
 	t.Parallel()
 	for name, q := range wrong {

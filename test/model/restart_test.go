@@ -7,9 +7,9 @@ import (
 	"github.com/fenced-go/fenced/test/model"
 )
 
-// A node that restarts empty must not vote until its forgotten votes can no longer be counted, and
-// every clock has passed the fences that it accepted. That takes an attempt's deadline plus twice
-// the clock error.
+// A node that restarts without its data must wait before it votes. The wait must be longer than an
+// attempt's deadline plus twice the clock error (off). By then the node's earlier votes have
+// expired, and every clock is past the fences that it forgot.
 func TestEmptyNodeHasToWaitForVotesAndClocks(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct{ off, deadline int }{{0, 1}, {0, 3}, {1, 1}, {1, 2}} {
@@ -31,8 +31,8 @@ func TestEmptyNodeHasToWaitForVotesAndClocks(t *testing.T) {
 	}
 }
 
-// Nodes may lose their data together or one by one. The test has three losses with exact clocks,
-// and two with skewed clocks.
+// A majority of the nodes restart without their data, together or one by one. If each waits long
+// enough before it votes again, fences must stay unique and increasing.
 func TestMajorityMayComeBackEmptyAfterTheWait(t *testing.T) {
 	t.Parallel()
 	for off, losses := range []int{3, 2} {
