@@ -17,7 +17,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/redisstore"
 )
 
-// style says how a call gets its fences.
+// style says how a write API gets its fences, such as from the context or as an argument.
 type style int
 
 const (

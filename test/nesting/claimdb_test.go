@@ -22,8 +22,9 @@ func (s *site) useClaimDB(t *testing.T, db, claimDB postgres.DB) {
 	s.transactions = pgxTransactions(s.locker, s.pgx)
 }
 
-// wantLookups takes locks inside repeatable-read transactions, whose snapshots hide the claims. The
-// store must look each claim up, accept another database's lock, and refuse this database's.
+// wantLookups takes locks inside repeatable-read transactions, which cannot see the new claims. The
+// store must look for them on a second connection. It must allow a write under a lock that was
+// claimed in another database, and refuse one under a lock that was claimed in this database.
 func (s *site) wantLookups(t *testing.T) {
 	t.Helper()
 	s.inEachTx(t, sql.LevelRepeatableRead, nil, s.writeUnder(s.otherDatabase))

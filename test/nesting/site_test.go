@@ -190,7 +190,6 @@ func (s *site) want(t *testing.T, what string, want error, write func(id int64) 
 	}
 }
 
-// newService returns the client of a service that claims at the site's database.
 func (s *site) newService(t *testing.T) fencedstore.Claimer {
 	t.Helper()
 	return serveClaims(t, s.otherPool)

@@ -34,7 +34,6 @@ var sources = []source{
 	{name: "another lock library", hold: (*site).lockElsewhere, hasLease: true},
 }
 
-// listing returns lock options that list store, or nil if store is nil.
 func listing(store fencedstore.Claimer) *fencedlock.AcquireOptions {
 	if store == nil {
 		return nil

@@ -73,8 +73,8 @@ type cell struct {
 
 func (c cell) inTx() bool { return c.place == afterRead || c.place == afterPrepare }
 
-// isRequired reports whether the write must fail if the database has no mark for the lock under
-// test.
+// isRequired reports whether the lock under test must be claimed in this database. If it need not
+// be, a write skips the lock when the database has no claim for it.
 func (c cell) isRequired() bool {
 	if c.route == direct && c.source.listsStore {
 		return c.style != withoutStore
@@ -235,8 +235,8 @@ func (c cell) runInTransaction(ctx context.Context, t *testing.T, tr transaction
 			return lockAndWrite(ctx, tx, id)
 		})
 	})
-	// The next case needs a transaction without a snapshot, but these styles begin with a guard
-	// query, which takes one.
+	// The next case needs a transaction that has no snapshot yet. InTx and DoTx take one at once,
+	// when they check their fence.
 	if tr.style != fromContext {
 		return
 	}

@@ -15,8 +15,9 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/postgres"
 )
 
-// These tests undo a transaction's guard with SQL that the wrapper notices late or never, such as a
-// ROLLBACK TO on the raw connection.
+// A guard is the query that checks a fence and blocks newer claims until the transaction ends.
+// These tests undo it with SQL that the driver wrapper cannot see, such as a ROLLBACK TO on the raw
+// connection.
 
 func TestFenceIsRefusedAfterACommitWhoseRowsAreOpen(t *testing.T) {
 	forEach(t, []string{"pgx", "postgres", "pg", "mysql"}, func(t *testing.T, s *site) {
@@ -52,8 +53,9 @@ func TestFenceIsRefusedAfterABeginWhoseRowsAreOpen(t *testing.T) {
 	})
 }
 
-// writeAfterUnseenRollback returns a body that undoes a lock's guard with a hidden ROLLBACK TO,
-// writes again, and lets a successor claim. The commit must then fail.
+// writeAfterUnseenRollback returns a transaction body that writes under a lock, and sends a
+// ROLLBACK TO through unseen, which bypasses the wrapper. The body then writes again, and lets a
+// newer holder claim. The commit must fail, because the second write is stale.
 func (s *site) writeAfterUnseenRollback(t *testing.T, id int64, unseen func(query string) error) body {
 	t.Helper()
 	return func(ctx context.Context, tx openTx) error {
@@ -123,8 +125,8 @@ func TestReleasedLockStillGuardsAHandleAfterUnseenSQL(t *testing.T) {
 	})
 }
 
-// After tx.Conn, the wrapper may have missed SQL. But the nested transaction's rollback undoes all
-// writes under the lock regardless, so a successor's claim must not fail the commit.
+// A nested transaction writes under a lock and is rolled back, so a newer claim on that lock must
+// not fail the outer commit. That holds even after tx.Conn, which lets SQL bypass the wrapper.
 func TestLockOfARolledBackNestedTransactionIsLetGoAfterUnseenSQL(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, "pgxpool")
@@ -161,9 +163,9 @@ func TestLockThatOutlastsItsNestedTransactionStillGuardsUnseenSQL(t *testing.T) 
 	})
 }
 
-// dropResentGuard writes under a lock and releases it. It then rolls back to a later savepoint
-// twice: the guard is resent after the first rollback, but not after the second. The write stays in
-// tx. The returned context has the lock, but is not cancelled.
+// dropResentGuard leaves tx with a write whose lock is released, and whose guard (the query that
+// blocks newer claims) is rolled back. The wrapper resends the guard only after the first "ROLLBACK
+// TO b", so the second drops it. The returned context still carries the lock.
 func (s *site) dropResentGuard(ctx context.Context, t *testing.T, tx pgx.Tx, id int64) (locked context.Context, fence fencedstore.Fence) {
 	t.Helper()
 	must(tx.Exec(ctx, "SAVEPOINT a"))(t)
@@ -218,8 +220,9 @@ func TestGuardThatIsNoLongerResentIsStillChecked(t *testing.T) {
 	})
 }
 
-// Each item is undone with a plain ROLLBACK TO, so the commit still checks the item's lock. A
-// successor's claim would fail the whole batch, so the resent guard must keep blocking that claim.
+// A transaction writes under three locks in turn, and undoes each write with ROLLBACK TO. After
+// tx.Conn, the wrapper cannot be sure that the writes are gone, so the commit checks all three
+// locks. A newer claim on the first lock would thus fail the commit, and must stay blocked.
 func TestResentGuardOutlastsTheRollbacksOfLaterItems(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, "pgxpool")
