@@ -237,8 +237,8 @@ func TestTicketOutlastsALastAttemptThatRiverDoesNotCount(t *testing.T) {
 	}
 }
 
-// Without a SoftStopTimeout, River counts an attempt that the client's context cancels. No retry
-// follows, so the lock must be released.
+// The context of the River client is cancelled during a job's only attempt. With default settings,
+// River then discards the job instead of retrying it, so the worker must release the lock.
 func TestNameIsFreeIfTheClientsContextEndsTheLastAttempt(t *testing.T) {
 	t.Parallel()
 	p := connect(t, startServers(t))

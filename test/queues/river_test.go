@@ -64,7 +64,6 @@ type stage struct {
 	Ticket     fencedlock.Ticket
 }
 
-// Kind implements river.JobArgs.
 func (stage) Kind() string { return "stage" }
 
 // process simulates a service that both enqueues and runs jobs.
@@ -108,7 +107,6 @@ func (p *process) startWorking(t *testing.T) {
 	t.Cleanup(func() { _ = p.queue.StopAndCancel(ctx) })
 }
 
-// NextRetry implements river.Worker.
 func (*process) NextRetry(*river.Job[stage]) time.Time { return time.Now().Add(100 * time.Millisecond) }
 
 // Work implements river.Worker as docs/handover.md advises.
