@@ -16,7 +16,6 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv/testdb"
 )
 
-// slow marks a test as parallel, and skips it with -short.
 func slow(t *testing.T) {
 	t.Helper()
 	testenv.SkipIfShort(t)

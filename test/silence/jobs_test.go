@@ -51,7 +51,6 @@ func (c *client) pgxStore() *postgres.Store {
 	return store
 }
 
-// work is what a job does under its lock.
 type work func(ctx context.Context, c *client, name string) error
 
 func underDo(w work) func(context.Context, *client, string) error {

@@ -47,7 +47,6 @@ func await(t *testing.T, result <-chan error) error {
 	}
 }
 
-// withPatience returns a context with a generous timeout, for steps that should not block.
 func withPatience(t *testing.T) context.Context {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), patience)

@@ -86,8 +86,8 @@ type route struct{ redis, database string }
 
 func (s site) direct() route { return route{s.redis.DirectAddr(), s.address} }
 
-// proxy starts a proxy in front of the server that goes silent for k. It also returns the addresses
-// that lead through the proxy.
+// proxy starts a proxy in front of the database, or in front of Redis if k.aboutRedis is set. It
+// also returns the addresses that lead through the proxy.
 func (s site) proxy(t *testing.T, k kind) (*testenv.Proxy, route) {
 	t.Helper()
 	upstream := s.addr

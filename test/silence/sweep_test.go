@@ -175,7 +175,8 @@ func (s site) try(t *testing.T, p point) {
 	cancelSoonAfter(ctx, began, cancel)
 	err := await(t, result)
 
-	// A lock cannot be released on a silent Redis, so only expect it to be free after its TTL.
+	// The lock must be released even while the database is silent. That is impossible if Redis is
+	// the silent server, so in that case end the silence first.
 	if p.kind.aboutRedis {
 		heal()
 	}
@@ -234,8 +235,8 @@ func cancelSoonAfter(ctx context.Context, began <-chan struct{}, cancel func()) 
 	cancel()
 }
 
-// wantFree checks that another client can lock name. After that client's claim, no late write of
-// the former holder can succeed.
+// wantFree checks that another client can lock name. That also fences off any delayed write of the
+// former holder, so the caller can then check the table without a race.
 func (s site) wantFree(t *testing.T, name string) {
 	t.Helper()
 	rival := s.rival.connect(t, s.direct())

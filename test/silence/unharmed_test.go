@@ -53,8 +53,9 @@ func TestFinishedCallsLeaveTheirConnectionAlone(t *testing.T) {
 				must(t, err)
 			}
 		}
-		// Keep each pooled connection busy beyond the grace period. If a leftover timer closes a
-		// connection, its transaction fails.
+		// The library closes a connection if a cancelled call is still running after grace. The
+		// calls above have finished, so keep every connection busy for longer, and check that none
+		// is closed.
 		var sleepers []<-chan error
 		for range c.db.Stats().Idle {
 			tx, err := c.db.BeginTx(t.Context(), nil)
