@@ -88,8 +88,8 @@ func TestStoppedCallerBehindNginx(t *testing.T) {
 	}, func(url string) (fencedstore.Claimer, writeFunc) { return connectAPI(t, url) })
 }
 
-// One replica stalls in its handler, after the fence middleware. The successor's claim goes to the
-// other replica, and must succeed.
+// A request stalls in one replica of a service, before or inside its transaction. The next holder
+// must be able to claim and write through the other replica, and the stalled write must fail.
 func TestStalledReplicaNeitherWritesNorBlocks(t *testing.T) {
 	t.Parallel()
 	for stallAt, want := range map[string]error{"before": fencedstore.ErrStale, "inside": fencedstore.ErrUnknownOutcome} {

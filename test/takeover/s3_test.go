@@ -94,7 +94,6 @@ func (s *stallingTransport) stallAt(request int) {
 	s.left = request
 }
 
-// RoundTrip implements [http.RoundTripper].
 func (s *stallingTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	s.mu.Lock()
 	counts := r.Method != http.MethodHead && !strings.Contains(r.URL.Path, "~probe")
@@ -156,9 +155,9 @@ func runIndexer(t *testing.T, x index, parent *testenv.Parent) {
 
 const entriesEach = 50
 
-// addEntries makes an indexer process add entries, and retries each until it is acknowledged.
-// During every eighth write, the process is killed or paused past its TTL, each time at a different
-// request.
+// addEntries makes an indexer process add entries, and retries each until it is acknowledged. In
+// every eighth write, the process stalls at one of its S3 requests. It is then killed, or paused
+// until its lock has expired.
 func addEntries(t *testing.T, x index, process int) {
 	t.Helper()
 	child, bystander := indexerRole.Start(t, x), x.locker(t)

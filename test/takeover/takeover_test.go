@@ -162,8 +162,8 @@ func TestDoManyClaimsInAFewCommits(t *testing.T) {
 		names = append(names, fmt.Sprint(i))
 	}
 	addr := testenv.NewRedis(t).Addr()
-	// A single connection cannot batch claims, but must still work. Only the pool's commits are
-	// counted, because its claims come last.
+	// Claims on a single connection cannot be batched, but must still work. The pool runs last and
+	// rewrites every row, so the query below counts only the pool's commits.
 	for _, s := range []*postgres.Store{single, pooled} {
 		must(t, newLocker(t, addr, s, fencedlock.Options{}).DoMany(t.Context(), names, nil, func(ctx context.Context, fs []fencedstore.Fence) error {
 			return s.InTxMany(ctx, fs, func(pgx.Tx) error { return nil })
