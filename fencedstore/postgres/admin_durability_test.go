@@ -19,7 +19,6 @@ type checker interface {
 	CheckDurability(ctx context.Context) ([]postgres.Finding, error)
 }
 
-// checkers returns a Store and a strict SQLStore, both of which write their log messages to log.
 func checkers(t *testing.T, url string, log *strings.Builder) []checker {
 	t.Helper()
 	opts := &postgres.Options{DisableEviction: true, Logger: slog.New(slog.NewTextHandler(log, nil))}
@@ -56,8 +55,8 @@ func TestDurabilityFindingsAreValuesAndWarnings(t *testing.T) {
 	wantWarningOfLostJobs(t, url, "name=standbys")
 }
 
-// wantWarningOfLostJobs asserts that Check and CheckDurability each log warning once. The warning
-// must not also be returned as a finding, because services may refuse to start on any finding.
+// wantWarningOfLostJobs asserts that Check and CheckDurability each log the given warning once. It
+// must not also become a finding, because services may refuse to start on any finding.
 func wantWarningOfLostJobs(t *testing.T, url, warning string) {
 	t.Helper()
 	var log strings.Builder

@@ -235,7 +235,7 @@ func TestForgetFillsItsBatchPastMarksInUse(t *testing.T) {
 	var inUse []fencedstore.Fence
 	for i := range 14 {
 		f := pgtest.Claim(t, s, fmt.Sprint(i), ago(50*time.Hour))
-		// Seven marks stay in use, which is more than two batches of three.
+		// Forget must skip these seven marks, although they fill two whole batches of three.
 		if 2 <= i && i < 9 {
 			inUse = append(inUse, f)
 		}
@@ -267,8 +267,8 @@ func TestForgetWorksWhereLocksAreHidden(t *testing.T) {
 	}
 }
 
-// A batch that deletes nothing scans the whole table, so Forget must run few such batches. The
-// trigger counts the batches, and makes them as slow as on a large table.
+// If no mark is old, each of Forget's batches scans the whole table, so Forget must give up early.
+// A trigger counts the batches, and slows them down to imitate a large table.
 func TestForgetReadsALargeTableAFewTimesBesideManyLocks(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)

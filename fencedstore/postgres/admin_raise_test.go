@@ -85,7 +85,7 @@ func TestRestoredRowsAreRaisedByAStatementOfTheirOwn(t *testing.T) {
 	t.Parallel()
 	rows, pool := pgtest.SetUpAccounts(t)
 	now := time.Now().UnixMicro()
-	// The holder of lost wrote after the backup, so the restored row does not know its fence.
+	// The fence named lost was used only after the backup, so the restored row has never seen it.
 	old, lost := pgtest.NewFence("account/1", now-2e6), pgtest.NewFence("account/1", now-1e6)
 	if err := rows.Claim(t.Context(), old, 1); err != nil {
 		t.Fatal(err)
@@ -132,8 +132,8 @@ func TestRaiseIsAboveMarksThatAreAheadOfTheClock(t *testing.T) {
 	}
 }
 
-// By default, raise lifts all marks to the current time. That would lock out for good a service
-// that counts its fences from 1, so raise demands an explicit fence ID there.
+// Without an argument, raise lifts all marks to the current time. A service that counts its fences
+// from 1 could never claim again, so raise must refuse such marks (ZF006).
 func TestRaiseOfMarksThatNoClockMadeNeedsAFence(t *testing.T) {
 	t.Parallel()
 	s, pool := pgtest.SetUp(t)

@@ -47,7 +47,7 @@ func TestSQLStoreNoticesARaiseThatWasNotReplicated(t *testing.T) {
 	if !errors.Is(err, fencedstore.ErrUnknownOutcome) || !errors.Is(err, postgres.ErrNotReplicated) {
 		t.Errorf("got %v, want an unknown outcome that was not replicated", err)
 	}
-	// Forget waits for no standby here, so it must not inherit the warning of the previous commit.
+	// The next commit on the connection must not inherit the "not replicated" warning.
 	if _, err := store.Forget(t.Context(), time.Hour, nil); err != nil {
 		t.Errorf("the connection's next commit: %v", err)
 	}

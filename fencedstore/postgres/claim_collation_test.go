@@ -45,7 +45,7 @@ func TestNamesMayComeFromColumnsOfAnyCollation(t *testing.T) {
 			t.Error(err)
 		}
 	}
-	// The column's collation treats "b" and "B" as equal, but only "B" has been claimed.
+	// Only "B" is claimed, so "b" must count as unclaimed (ZF003), whatever the collation says.
 	pgtest.MustScript(t, pool, "update folded set name = 'b'")
 	pgtest.Try(t, pool, []pgtest.Attempt{
 		{"guard of b", "select fencedstore.guard(name, 5, 'x') from folded", "ZF003"},

@@ -33,8 +33,8 @@ func claimAll(ctx context.Context, s fencedstore.Claimer, fs []fencedstore.Fence
 	return errs
 }
 
-// exhaustedPool returns a pool whose only connection is in use, so that the store
-// batches all claims.
+// exhaustedPool returns a pool whose only connection is in use. With such a pool, the store batches
+// claims on a spare connection.
 func exhaustedPool(tb testing.TB, url string, changes ...func(*pgxpool.Config)) *pgxpool.Pool {
 	tb.Helper()
 	pool := pgtest.OpenPool(tb, url, append(changes, pgtest.MaxConns(1))...)
@@ -125,7 +125,7 @@ func TestClaimInItsGracePeriodSharesTheOnlyConnection(t *testing.T) {
 
 func TestGroupThatIsNotKnownToBeDurableHasAnUnknownOutcome(t *testing.T) {
 	t.Parallel()
-	// Only sessions that ask for it wait for this server's standby, which does not exist.
+	// The server's synchronous standby never connects, so each claim blocks in its commit.
 	url := pgtest.NewSynchronousServer(t).DirectURL("postgres")
 	look := pgtest.OpenPool(t, url)
 	s := pgtest.NewStore(t, exhaustedPool(t, url, func(c *pgxpool.Config) { postgres.WatchReplication(c.ConnConfig) }), nil)

@@ -44,8 +44,8 @@ func onPoolOfFour(t *testing.T, opts postgres.Options, test func(t *testing.T, a
 	})
 }
 
-// waitingSet starts 20 claims that are blocked by the transaction holder. wait blocks until the
-// claims have returned, and joins their errors.
+// waitingSet opens a guarded transaction, and starts 20 claims that it blocks. The returned
+// function waits for the claims, and joins their errors.
 func waitingSet(ctx context.Context, t *testing.T, admin *pgxpool.Pool, s lockHolder) (holder pgx.Tx, wait func() error) {
 	t.Helper()
 	older := numbered("busy", 20, 1)
@@ -72,8 +72,7 @@ func TestWaitingClaimsLeaveHalfOfThePool(t *testing.T) {
 				ctx, cancel := context.WithTimeout(t.Context(), pgtest.Within)
 				defer cancel()
 				for _, free := range numbered("free", 30, 2) {
-					// Take the lower of two counts, because a new claim briefly waits on an
-					// extra connection.
+					// A new claim can briefly exceed the limit of two. Count twice to ignore that.
 					if n := min(pgtest.CountLocks(t, admin, false), pgtest.CountLocks(t, admin, false)); n > 2 {
 						t.Fatalf("claims wait on %d connections, want at most 2", n)
 					}
@@ -110,7 +109,7 @@ func TestClaimsThatCannotEvictHoldUpNoTakeover(t *testing.T) {
 	})
 }
 
-// leaseOver claims with an expired lease, so its claims may not evict the holder.
+// leaseOver is a Claimer whose lease has expired, which forbids its claims to evict anyone.
 type leaseOver struct{ fencedstore.Claimer }
 
 func (l leaseOver) Claim(ctx context.Context, f fencedstore.Fence) error {

@@ -57,7 +57,7 @@ func TestOnlyANewerLockHolderEvicts(t *testing.T) {
 		if err := s.TakeOver(t.Context(), f); !errors.Is(err, want) {
 			t.Errorf("%v: got %v, want %v", f, err, want)
 		}
-		// A claim that became stale while it waited calls take_over too. That must evict nobody.
+		// Even if called directly, take_over must evict nobody for a fence that is not newer.
 		pgtest.Must(t, pgtest.ErrorOf(pool.Exec(t.Context(), "select fencedstore.take_over('r', $1, $2, 100)", f.ID, []byte(f.Holder))))
 	}
 	pgtest.Must(t, holder.Commit(t.Context()))
@@ -84,8 +84,8 @@ func TestTakeoverTellsResourcesWithOneHashApart(t *testing.T) {
 	t.Parallel()
 	first, pool := pgtest.SetUp(t)
 	names := pgtest.FindTwins(t, pool, 1)[0]
-	// guarding opens a transaction that guards size fences. With many fences, it takes only the
-	// locks on the 32-bit hashes, which do not tell colliding names apart.
+	// guarding opens a transaction that guards name and size-1 other resources. Above 32 resources,
+	// it locks only their 32-bit hashes, so colliding names look alike.
 	guarding := func(name string, id int64, size int) pgx.Tx {
 		fs := []fencedstore.Fence{{Resource: name, ID: id, Holder: "h"}}
 		for i := 1; i < size; i++ {
@@ -118,7 +118,8 @@ func TestTakeoverBehindAPoolerSparesASessionThatMovedOn(t *testing.T) {
 	second := pgtest.NewFence("r", 2)
 	pgtest.Must(t, s.TakeOver(t.Context(), second))
 
-	// Between the listing and the termination, the pooler gives the session to a newer holder.
+	// A takeover lists the blocking sessions, and then terminates them. If the pooler gives a
+	// session to a newer holder in between, that session must survive.
 	listed := pgtest.BeginGuarded(t, clients, second)
 	pgtest.Exec(t, admin, "create table listed as select * from fencedstore.transactions('r')")
 	pgtest.Must(t, listed.Commit(t.Context()))

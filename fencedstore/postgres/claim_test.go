@@ -72,7 +72,8 @@ func TestClaimThatWaitsTooLongNamesWhoIsInTheWay(t *testing.T) {
 	}
 }
 
-// A refused claim must not wait and return ErrBusy, which would get the current holder evicted.
+// A stale or reused fence must be refused at once. If its claim waited, it could time out and get
+// the current holder evicted.
 func TestClaimThatIsRefusedDoesNotWait(t *testing.T) {
 	t.Parallel()
 	s, pool := pgtest.SetUp(t)
@@ -93,7 +94,7 @@ func TestClaimThatIsRefusedDoesNotWait(t *testing.T) {
 	}
 }
 
-// Three holders claim the same fence ID, and all pass the first check while they wait for an older
+// Three holders claim the same fence ID, which is still free when they begin to wait for an older
 // holder. Only one of the claims may succeed.
 func TestClaimsOfOneFenceThatWaitTogetherAreToldApart(t *testing.T) {
 	t.Parallel()
@@ -123,6 +124,7 @@ func TestClaimsOfOneFenceThatWaitTogetherAreToldApart(t *testing.T) {
 }
 
 // While fencedstore.raise waits for a guarded transaction, its table lock blocks all new claims.
+// They must fail with ErrBusy after LockTimeout.
 func TestClaimBehindRaiseGivesUpInTime(t *testing.T) {
 	t.Parallel()
 	s, pool := pgtest.SetUp(t)

@@ -24,7 +24,6 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv/testdb"
 )
 
-// TestStoreKeepsTheContract runs the conformance suite on each variant.
 func TestStoreKeepsTheContract(t *testing.T) {
 	t.Parallel()
 	testenv.SharedPostgres(t) // without a server, skip here: a subtest must not skip its parent
@@ -100,14 +99,15 @@ func conform(t *testing.T, v variant, dbs *databases) {
 			return openKV(tb, v, withParam(tb, asKV(tb, s).url, "default_transaction_read_only", "on")), func() {}
 		},
 	}
-	// Forget needs timestamps as fence IDs, and the second resource of InTxMany has ID 1.
+	// Forget needs timestamps as fence IDs. Skip it if the variant also claims a fence with ID 1.
 	if !v.many {
 		h.Forget = forgetAll
 	}
 	if v.checks {
 		h.Check = checkFsync
 	}
-	// Skip describe_exec mode: it would lose the reply to Describe, before any write has run.
+	// These tests drop the server's first reply. In describe_exec mode, that reply precedes the
+	// write, so they cannot run.
 	if !v.single && !v.keepsReply && v.mode != pgx.QueryExecModeDescribeExec {
 		h.LoseReply = func(tb testing.TB, s fencedstore.Store) fencedstore.Store {
 			tb.Helper()
@@ -282,7 +282,6 @@ func writeTx(level pgx.TxIsoLevel) func(context.Context, *kv, fencedstore.Fence,
 	}
 }
 
-// writeTxMany writes through InTxMany, guarded by f and by a fence of a second resource.
 func writeTxMany(ctx context.Context, k *kv, f fencedstore.Fence, query string, args []any) error {
 	second := fencedstore.Fence{Resource: "second", ID: 1, Holder: "second"}
 	if err := k.Claim(ctx, second); err != nil {

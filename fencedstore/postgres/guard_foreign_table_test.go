@@ -184,7 +184,6 @@ func (j accountJob) read(ctx context.Context, db *sql.DB, fenceID int64) (balanc
 	return balance, err
 }
 
-// write stores balance, and returns sql.ErrNoRows if the UPDATE matches no row.
 func (j accountJob) write(ctx context.Context, db *sql.DB, fenceID int64, balance int) error {
 	result, err := db.ExecContext(ctx, j.writeSQL, j.args(fenceID, balance)...)
 	if err != nil {

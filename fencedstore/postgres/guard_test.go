@@ -183,7 +183,7 @@ func TestGuardInsideASavepointIsRefused(t *testing.T) {
 			t.Errorf("%s: got %v, want ErrSavepoint", name, err)
 		}
 	}
-	// ROLLBACK TO keeps the savepoint, so the transaction is still inside it.
+	// ROLLBACK TO does not release the savepoint, so Guard must still refuse.
 	if err := nested.Rollback(t.Context()); err != nil {
 		t.Fatal(err)
 	}

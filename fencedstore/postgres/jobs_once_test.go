@@ -151,8 +151,8 @@ func TestWaitForAnotherCallerEndsInTime(t *testing.T) {
 	}
 }
 
-// lock_timeout restarts whenever another caller takes the key. So a long wait may end by a cancel
-// instead, which must also give ErrInProgress.
+// The server can end a wait for the key with query_canceled (57014), as on statement_timeout. Like
+// a lock timeout, that must give ErrInProgress.
 func TestWaitThatTheServerCancelsIsInProgress(t *testing.T) {
 	t.Parallel()
 	pool := pgtest.OpenPool(t, pgtest.Database(t))

@@ -17,7 +17,6 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// count increments the job's column runs.
 func count(ctx context.Context, tx pgx.Tx, j postgres.Job) error {
 	_, err := tx.Exec(ctx, "update jobs set runs = runs + 1 where id = $1", j.ID)
 	return err
@@ -244,7 +243,7 @@ func TestQueueTellsWhatItDoesNotKnow(t *testing.T) {
 		t.Errorf("into the past: %v", err)
 	}
 	for _, attempt := range []int64{0, -1} {
-		// This job was never taken, so attempt 0 would match its row.
+		// Attempt 0 must be rejected, or it would match this job, which was never taken.
 		j := postgres.Job{ID: j.ID + 1, Attempt: attempt}
 		if err := q.Finish(t.Context(), j, never(t)); !pgtest.IsArgumentError(err, "j") {
 			t.Errorf("finish attempt %d: %v", attempt, err)

@@ -112,8 +112,8 @@ func blockedByRunning(tb testing.TB, pool *pgxpool.Pool) (n int) {
 	return n
 }
 
-// InTxMany avoids the deadlock of separate Guard calls in opposite orders. The claims and the
-// second transaction proceed as soon as the first transaction ends.
+// Two transactions guard two resources in opposite orders, while claims are queued for both locks.
+// Separate Guard calls would deadlock here, but InTxMany must not.
 func TestOppositeOrdersWithClaimsBetweenAbortNobody(t *testing.T) {
 	t.Parallel()
 	s, pool := undisturbed(t)

@@ -84,8 +84,7 @@ func TestNilFunctionIsRefused(t *testing.T) {
 	}
 }
 
-// A failed constructor returns a nil pointer, which passes a plain nil check once it is
-// in an interface.
+// A nil pointer inside an interface is not == nil, but must be refused too.
 func TestNilDatabaseIsRefused(t *testing.T) {
 	t.Parallel()
 	type database interface {

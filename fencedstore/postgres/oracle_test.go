@@ -44,8 +44,8 @@ func (l *toyLock) acquire(resource string) (fencedstore.Fence, bool) {
 	return f, true
 }
 
-// lease returns stressLease until l.patient, and then 50 ms more for each second. Otherwise, on a
-// very slow machine, nearly every lease would expire before its write.
+// lease returns the duration of a new lease. It grows as a run drags on, because on a very slow
+// machine nearly every lease would otherwise expire before its write.
 func (l *toyLock) lease() time.Duration {
 	return stressLease + max(0, time.Since(l.patient))/20
 }

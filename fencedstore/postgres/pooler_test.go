@@ -191,7 +191,7 @@ func TestShortTimeoutsOfTheUserEndTheWait(t *testing.T) {
 			t.Errorf("claim with %s: got %v, want ErrBusy and no ErrUnknownOutcome", name, err)
 		}
 		other.ID++
-		// Queue a claim, so that the guard below has to wait.
+		// Guards wait behind a queued claim. Queue one, so that InTx below runs into the timeout.
 		all.Go(func() { _ = patient.Claim(t.Context(), other) })
 		pgtest.UntilQueued(t, pool, 1)
 		if err := short.InTx(t.Context(), f, pgtest.Noop); err == nil || errors.Is(err, fencedstore.ErrUnknownOutcome) {
@@ -205,7 +205,7 @@ func TestShortTimeoutsOfTheUserEndTheWait(t *testing.T) {
 	}
 }
 
-// Pooled sessions get the database's default isolation level, although no client has set it.
+// Claims and guards must work behind a pooler at any default isolation level of the database.
 func TestDefaultIsolationBehindAPooler(t *testing.T) {
 	t.Parallel()
 	for _, level := range []string{"read committed", "repeatable read", "serializable"} {

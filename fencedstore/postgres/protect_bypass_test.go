@@ -81,8 +81,8 @@ func TestValuesThatACollationTakesForEqualAreDifferentResources(t *testing.T) {
 	}
 }
 
-// Rows that a MERGE moves to another partition are missing from the UPDATE trigger's transition
-// tables, so they need a separate check.
+// If a MERGE moves a row to another partition, the UPDATE trigger does not see that row. The move
+// must still be refused without the fence of the row's tenant.
 func TestMergeThatMovesRowsToAnotherPartitionIsRefused(t *testing.T) {
 	t.Parallel()
 	s, pool := pgtest.SetUp(t)
@@ -137,8 +137,8 @@ func tryMoves(t *testing.T, s *postgres.Store, f fencedstore.Fence, table string
 	}
 }
 
-// A generated column has no value yet in a BEFORE trigger, so moved rows must be
-// checked afterwards.
+// The row's resource comes from a generated column, which a BEFORE trigger cannot read yet. A move
+// to another partition must still be refused without that resource's fence.
 func TestRowsMoveBetweenPartitionsByAGeneratedColumn(t *testing.T) {
 	t.Parallel()
 	s, pool := pgtest.SetUp(t)
@@ -162,7 +162,8 @@ func TestRowsMoveBetweenPartitionsByAGeneratedColumn(t *testing.T) {
 	}
 }
 
-// Under the column's collation 'a' equals 'A', but the two values belong to different partitions.
+// Changing 'a' to 'A' moves the row to another partition. The trigger must notice and check that
+// move, although the column's collation treats the two values as equal.
 func TestMovesByValuesThatACollationTakesForEqualAreSeen(t *testing.T) {
 	t.Parallel()
 	s, pool := pgtest.SetUp(t)
@@ -178,7 +179,8 @@ func TestMovesByValuesThatACollationTakesForEqualAreSeen(t *testing.T) {
 	})
 }
 
-// The partition key has a user-defined type, whose equality operator may be outside pg_catalog.
+// The triggers must not call a user-defined equality operator. They must still notice when a row
+// moves between partitions whose key has such a type.
 func TestPartitionsByATypeOfTheOwner(t *testing.T) {
 	t.Parallel()
 	s, pool := pgtest.SetUp(t)

@@ -45,8 +45,8 @@ func TestProtectReplacesWhatWasSaidBefore(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		// The count can grow, because partitions that were added later now have
-		// statement triggers too.
+		// split may gain triggers, because some of its partitions were created after it
+		// was first protected.
 		if got := triggers(t, s.admin, table); got < by || table == "tenanted" && got != by {
 			t.Errorf("%s: %d triggers, there were %d", table, got, by)
 		}
@@ -119,8 +119,8 @@ func TestProtectWaitsForALimitedTimeAndRestoresTheSettings(t *testing.T) {
 	}
 }
 
-// Both tables share the trigger function for the column tenant. ProtectBy locks that function until
-// its transaction ends.
+// Both tables share one trigger function, which ProtectBy locks until its transaction ends. So the
+// second ProtectBy must wait, and then fail with a lock timeout (55P03).
 func TestProtectByWaitsForAnotherForALimitedTime(t *testing.T) {
 	t.Parallel()
 	_, pool := pgtest.SetUp(t)
@@ -222,8 +222,8 @@ func TestColumnMayHaveAnyName(t *testing.T) {
 	}
 }
 
-// The trigger refers to its column by name. After a rename, writes fail until ProtectBy
-// is called again.
+// The trigger refers to its column by name. After a rename, writes fail with undefined_column
+// (42703) until ProtectBy is called again.
 func TestColumnThatIsRenamedIsProtectedAgain(t *testing.T) {
 	t.Parallel()
 	s := openShop(t, &postgres.ProtectOptions{WarnOnly: true})

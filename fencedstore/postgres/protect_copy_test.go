@@ -68,7 +68,7 @@ func requireDumpOfServerVersion(t *testing.T, pgDump string, server *pgxpool.Poo
 // The subscriber's table is protected too, but its triggers must not refuse replicated rows.
 func TestSubscriberReceivesWhatAHolderWrote(t *testing.T) {
 	t.Parallel()
-	// Use private servers: a subscriber on the shared server would show up in other tests' Check.
+	// Use private servers, because Store.Check in other tests would warn about the subscriber.
 	source := openShopAt(t, pgtest.OwnServer(t), nil)
 	target := pgtest.OpenPool(t, pgtest.OwnServer(t))
 	subscribe(t, source.admin, target)

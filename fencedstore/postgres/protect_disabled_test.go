@@ -7,7 +7,6 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgtest"
 )
 
-// disabledTables returns the names that ProtectedTables reports as disabled.
 func (s *shop) disabledTables(t *testing.T) string {
 	t.Helper()
 	tables, err := s.store.ProtectedTables(t.Context())
@@ -35,8 +34,8 @@ func TestDisabledTriggerShowsInTheTablesAboveIt(t *testing.T) {
 		protectPart  = "protect('part', 'part')"
 		protectSplit = "protect_by('split', 'tenant', 'tenant/')"
 	)
-	// The order matters: a remedy also adds statement triggers to partitions that were
-	// created after Protect.
+	// The part3 cases must come first. They need a partition without statement triggers, and
+	// protecting the parent again adds those.
 	for _, c := range []struct{ change, want, remedy string }{
 		{"alter table part3 disable trigger all", "part", ""},
 		{"alter table part3 enable replica trigger a_fence_row", "part", ""},

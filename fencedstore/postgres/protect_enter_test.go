@@ -40,7 +40,8 @@ func TestEnterReadsWhatFenceStringWrites(t *testing.T) {
 	}
 }
 
-// Postgres parses a function's body with the calling session's standard_conforming_strings.
+// With standard_conforming_strings off, a session reads backslashes as escapes, even in the bodies
+// of our SQL functions. Protected tables must work in such a session too.
 func TestSessionsMayReadBackslashesInStringsAsEscapes(t *testing.T) {
 	t.Parallel()
 	s, admin := pgtest.SetUp(t)

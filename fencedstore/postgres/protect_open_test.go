@@ -73,7 +73,8 @@ func TestAlwaysHoldsForReplicaSessionsToo(t *testing.T) {
 		{"partition", "set session_replication_role = replica; update part21 set v = 1", "ZF004"},
 		{"rows of tenants", "set session_replication_role = replica; update tenanted set v = 1", "ZF004"},
 		{"rows of tenants, TRUNCATE", "set session_replication_role = replica; truncate tenanted", "ZF004"},
-		// Always does not apply to the row trigger, which would otherwise refuse replicated rows.
+		// This write passes: a partition added after Protect has only a row trigger, which ignores
+		// the option Always so that replicated rows are accepted.
 		{"partition that came later", "set session_replication_role = replica; begin; insert into part3 values (1, 3)", ""},
 	})
 	// ENABLE TRIGGER undoes the option Always, until Protect is called again.

@@ -162,8 +162,8 @@ func TestTriggersOfOthersRunNoCode(t *testing.T) {
 	})
 }
 
-// The column's type changes after the transaction's snapshot, so the trigger still sees the old
-// type in the catalog. It must not run the new type's cast.
+// The owner changes the column to a type with a malicious cast. A transaction with an older
+// snapshot still sees the harmless type in the catalog, but its trigger must not run the cast.
 func TestTypeThatChangesMeanwhileRunsNoCode(t *testing.T) {
 	t.Parallel()
 	_, admin := pgtest.SetUp(t)

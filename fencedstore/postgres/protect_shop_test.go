@@ -11,7 +11,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgtest"
 )
 
-// shop is a test database with protected tables. The pool app has only an
+// shop is a test database with protected tables. Its app pool has only an
 // application's usual rights.
 type shop struct {
 	admin, app *pgxpool.Pool
@@ -53,7 +53,6 @@ func openShop(tb testing.TB, opts *postgres.ProtectOptions) *shop {
 	return openShopAt(tb, pgtest.Database(tb), opts)
 }
 
-// openShopAt creates the shop in the migrated database at dbURL.
 func openShopAt(tb testing.TB, dbURL string, opts *postgres.ProtectOptions) *shop {
 	tb.Helper()
 	admin := pgtest.OpenPool(tb, dbURL)

@@ -145,8 +145,7 @@ func TestWarnOnlyAbortsNoSerializableTransaction(t *testing.T) {
 		}
 	}
 	pgtest.Exec(t, pool, "insert into stock values (1)")
-	// After ANALYZE, the planner prefers a sequential scan, which takes a predicate lock on
-	// the whole table.
+	// Provoke a conflict: after ANALYZE, any read of this tiny table would scan and lock all of it.
 	pgtest.Exec(t, pool, "analyze fencedstore.warned")
 	var txs []pgx.Tx
 	for _, table := range tables {

@@ -15,8 +15,8 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgtest"
 )
 
-// The results are read after their context was cancelled. The outcome is unknown only if the pool
-// sends cancel requests, which can interrupt the commit's wait for a standby.
+// A write's result is read after its context was cancelled. If the pool sends cancel requests, one
+// may have interrupted the commit, so the outcome must be unknown. Otherwise the read must succeed.
 func TestWrappedPoolJudgesALateReadAsTheBarePool(t *testing.T) {
 	t.Parallel()
 	pgtest.EachConstructor(t, testWrappedPoolJudgesALateReadAsTheBarePool)

@@ -38,7 +38,7 @@ func TestBatchThatBeginsSeesWhatItsTableLockHasWaitedFor(t *testing.T) {
 		b := &pgx.Batch{}
 		b.BeginTx(pgx.TxOptions{IsoLevel: pgx.RepeatableRead, AccessMode: c.access})
 		b.Queue("lock table kv in share mode")
-		// The SQL comment makes the query unique, so pgx has to prepare it before the batch runs.
+		// A unique query text forces pgx to prepare it, which could take the snapshot too early.
 		query := b.Queue("select count(*), current_setting('transaction_read_only')::bool from kv -- " + name)
 		query.QueryRow(func(row pgx.Row) error { return row.Scan(&got, &readOnly) })
 		done := make(chan error, 1)

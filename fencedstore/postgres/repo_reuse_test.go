@@ -33,8 +33,8 @@ func TestPreparedCommitIsRefusedAfterItsStringsAreReused(t *testing.T) {
 	}
 }
 
-// After a cancel request, only a read-only query is known to have succeeded. The store must still
-// recognize the query as read-only after the caller has overwritten the SQL string's memory.
+// After a cancel, Scan may succeed only if the query is read-only. That decision must not depend on
+// the caller's SQL string, whose memory may have been overwritten by then.
 func TestLateReadSucceedsAfterItsSQLIsReused(t *testing.T) {
 	t.Parallel()
 	pool := pgtest.OpenPool(t, pgtest.Database(t), func(c *pgxpool.Config) {

@@ -69,7 +69,8 @@ func TestStatementByHandHasTwoTraps(t *testing.T) {
 
 	pgtest.MustScript(t, pool, "update account set balance = 100, fence_id = 0")
 	lessOrEqual := strings.Replace(less, "<", "<=", 1)
-	// The successor reads before the old holder writes.
+	// With <=, an update is lost: holder 42 reads 100, stale holder 41 writes 90, and
+	// holder 42 overwrites that.
 	wantRowCount(t, pool, 1, "select from account where balance = 100")
 	wantRowCount(t, pool, 1, lessOrEqual, 41, 90)
 	wantRowCount(t, pool, 1, lessOrEqual, 42, 70)
@@ -182,7 +183,8 @@ func TestAdoptionFiresNoTriggerAndFailsAsAWhole(t *testing.T) {
 
 func TestTriggersAloneFenceAJoinOrASubquery(t *testing.T) {
 	t.Parallel()
-	// Drop the index, so that every plan also scans account 2, which has a newer fence.
+	// Without the index, the UPDATE also scans account 2, which has a newer fence. row_guard in the
+	// WHERE clause then wrongly refuses the write, but the triggers do not.
 	rows, pool := pgtest.SetUpAccounts(t)
 	pgtest.MustScript(t, pool, "alter table account drop constraint account_pkey; create table due as select 1 as account_id")
 	pgtest.Must(t, rows.Claim(t.Context(), pgtest.NewFence("account/2", 9), 2))

@@ -156,7 +156,8 @@ func TestRowCallsThatWaitSeeTheOtherHolder(t *testing.T) {
 	}
 }
 
-// Two holders insert the same row concurrently, so there is no row to lock yet.
+// Two holders insert the same row concurrently, so there is no row to lock yet. The higher
+// fence must still win.
 func TestFirstWritesOfARowMeet(t *testing.T) {
 	t.Parallel()
 	for _, level := range []string{"read committed", "repeatable read", "serializable"} {

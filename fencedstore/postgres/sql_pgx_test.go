@@ -121,7 +121,6 @@ func TestBareDriverKeepsTheDriversType(t *testing.T) {
 	}
 }
 
-// queryTracer records what pgx reports to a QueryTracer.
 type queryTracer struct{ seen []string }
 
 func (q *queryTracer) TraceQueryStart(ctx context.Context, _ *pgx.Conn, data pgx.TraceQueryStartData) context.Context {

@@ -129,8 +129,8 @@ type scanHandles struct {
 	registers     bool
 }
 
-// forScanSetups runs test on several configurations of pgx's driver. The context held has
-// a claimed fence.
+// forScanSetups runs test on several configurations of pgx's driver, and passes it a context
+// with a claimed fence.
 func forScanSetups(t *testing.T, test func(held context.Context, t *testing.T, h scanHandles)) {
 	t.Helper()
 	for name, setup := range map[string]struct{ simple, registers, traced, hidesRows bool }{
@@ -187,7 +187,8 @@ func TestParityOfScans(t *testing.T) {
 			want := maps.Clone(converted)
 			maps.Copy(want, scan(t.Context(), h.bare, valueThenNull))
 			wantBuffered := want
-			// A buffered result knows only the type's name, and two schemas have a type named pair.
+			// Under a lock, results are buffered with only their type's name. "pair" exists in two
+			// schemas, so expect database/sql's conversion instead of pgx's.
 			if h.registers && strings.Contains(value, "::pair") {
 				wantBuffered = converted
 			}

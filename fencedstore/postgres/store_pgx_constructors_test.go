@@ -23,7 +23,8 @@ func TestFullPoolOfEachConstructorGetsASpare(t *testing.T) {
 	t.Parallel()
 	pgtest.EachConstructor(t, func(t *testing.T, open pgtest.OpenFunc) {
 		t.Helper()
-		// The store opens a spare connection, which must not inherit the pool's minimum of two.
+		// The pool is exhausted, so the claim needs a spare pool of one connection. That pool must
+		// not inherit the minimum of two connections.
 		const size = 2
 		pool := open(t, pgtest.Database(t)+"&pool_min_conns=2&pool_min_idle_conns=2", pgtest.MaxConns(size))
 		for range size {

@@ -27,7 +27,6 @@ const (
 
 var stressResources = []string{"north", "south"}
 
-// stressTime returns the duration of one stress run.
 func stressTime(tb testing.TB) time.Duration {
 	tb.Helper()
 	return testenv.Soak(tb, 3*time.Second)
@@ -90,14 +89,13 @@ func TestRepeatedFencesAreToldApart(t *testing.T) {
 // work is a strategy for guarding a holder's reads and writes.
 type work interface {
 	claim(ctx context.Context, f fencedstore.Fence) error
-	// read returns the resource's value.
 	read(ctx context.Context, f fencedstore.Fence) (int64, error)
-	// write sets the value to wrote, and records saw, the value that the holder last knew.
+	// write stores a new value (wrote), and logs the value that the holder last knew (saw).
 	write(ctx context.Context, f fencedstore.Fence, saw, wrote int64) error
 }
 
-// design is a guarding strategy under test. rate is the number of writes per second that a long run
-// must reach. The rates add up to 20,000 guarded writes for runs of one minute.
+// design is a guarding strategy under test. rate is the number of writes per second that a
+// long run must reach.
 type design struct {
 	work func(testing.TB, *pgxpool.Pool) work
 	rate float64

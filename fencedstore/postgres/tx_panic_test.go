@@ -41,7 +41,6 @@ func (f *fuse) TraceBatchQuery(ctx context.Context, _ *pgx.Conn, _ pgx.TraceBatc
 
 func (f *fuse) TraceBatchEnd(ctx context.Context, _ *pgx.Conn, _ pgx.TraceBatchEndData) { f.burn(ctx) }
 
-// RewriteQuery implements pgx.QueryRewriter.
 func (f *fuse) RewriteQuery(ctx context.Context, _ *pgx.Conn, sql string, args []any) (string, []any, error) {
 	f.burn(ctx)
 	return sql, args, nil
@@ -88,7 +87,7 @@ func TestPanicBelowACallLeaksNoConnection(t *testing.T) {
 	}
 }
 
-// pgx panics on some empty statements, and returns no result for others.
+// The store must reject empty SQL itself, because pgx may panic on it or return no result.
 func TestTextWithoutAStatementIsRefusedBeforeAnythingIsSent(t *testing.T) {
 	t.Parallel()
 	s := pgtest.NewStore(t, pgtest.UnusedDB{TB: t}, nil)

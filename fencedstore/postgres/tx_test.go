@@ -176,7 +176,7 @@ func TestPausedHolderIsEndedByTheServer(t *testing.T) {
 	}
 }
 
-// Each case runs as one batch, so that a very short idle timeout cannot end the session.
+// Each case is sent as one batch, so the session never idles and a 1 ms timeout cannot end it.
 func TestGuardLowersTheIdleTimeoutAndNeverRaisesIt(t *testing.T) {
 	t.Parallel()
 	pool := pgtest.OpenPool(t, pgtest.Database(t), pgtest.MaxConns(1))

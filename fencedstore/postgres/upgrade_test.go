@@ -50,8 +50,8 @@ func TestFreeze(t *testing.T) {
 	}
 }
 
-// sent returns the current statements that depend on the schema, by name. The row statements use
-// the table account, with the key id and the column balance.
+// sent returns, by name, the SQL that this version of fenced sends and that depends on the schema.
+// RowTable's SQL is built for a sample table, account.
 func sent() map[string]string {
 	var f fencedstore.Fence
 	guard := func(fences, optional int) []pgsql.Statement {
@@ -80,14 +80,14 @@ func sent() map[string]string {
 	return texts
 }
 
-// release is the client of one version of fenced. Both methods report refusals as
-// fencedstore errors.
+// release abstracts over versions of fenced, past and current. Both methods report refusals
+// as fencedstore errors.
 type release interface {
 	claim(ctx context.Context, f fencedstore.Fence) error
 	work(ctx context.Context, f fencedstore.Fence, fn func(tx pgx.Tx) error) error
 }
 
-// today implements release with the current code.
+// today is the client of the current version of fenced.
 type today struct{ *postgres.Store }
 
 func (r today) claim(ctx context.Context, f fencedstore.Fence) error { return r.Claim(ctx, f) }
@@ -127,7 +127,6 @@ func eachRelease(t *testing.T, test func(*testing.T, testenv.Release), needs ...
 	}
 }
 
-// scan runs a statement that returns one row. An error ends the test.
 func (r frozen) scan(name string, args []any, dest ...any) {
 	r.Helper()
 	if err := r.QueryRow(r.Context(), r.text(name), args...).Scan(dest...); err != nil {
@@ -388,7 +387,6 @@ func runOtherStatements(t *testing.T, texts testenv.Release) {
 	}
 }
 
-// decode runs the named statement, and unmarshals its JSON output into result.
 func (r frozen) decode(name string, result any, args ...any) {
 	r.Helper()
 	var text string
@@ -398,7 +396,7 @@ func (r frozen) decode(name string, result any, args ...any) {
 	}
 }
 
-// frozenArrays returns the resources, IDs and holders of fs as a release sends them.
+// frozenArrays encodes the resources, IDs and holders of fs as array literals, as past versions do.
 func frozenArrays(fs ...fencedstore.Fence) []any {
 	var resources, ids, holders []string
 	for _, f := range fs {
@@ -488,8 +486,8 @@ func seeAndEvict(t *testing.T, texts testenv.Release) {
 	refuses(t, "after a takeover", today{s}, first, next)
 }
 
-// The DO block that past releases send depends on the SQLSTATEs of fencedstore.guard and on one of
-// its error messages, so these must not change.
+// Past versions of fenced skip unclaimed fences in a DO block, which matches the SQLSTATEs and one
+// error message of fencedstore.guard. So these must never change.
 func TestOptionalGuardOfEachReleaseSkipsOnlyUnclaimedFences(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)

@@ -13,7 +13,6 @@ import (
 	"github.com/fenced-go/fenced/migrations/migrate"
 )
 
-// withSetting adds a parameter to the URL of a database.
 func withSetting(tb testing.TB, text, name, value string) string {
 	tb.Helper()
 	u, err := url.Parse(text)
@@ -136,7 +135,8 @@ func TestStepsRunAtReadCommittedAndAreNotLeftIdle(t *testing.T) {
 	}
 }
 
-// Blocking on the lock in the server would keep a transaction open, and ignore LockTimeout.
+// Up must poll for the migration lock. Waiting for it in the server would keep a transaction open,
+// and ignore LockTimeout.
 func TestRecordingInstalledVersionsPollsForTheLock(t *testing.T) {
 	t.Parallel()
 	address := testenv.Database(t)

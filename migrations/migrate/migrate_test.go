@@ -59,7 +59,6 @@ func holdLock(tb testing.TB, db *sql.DB) {
 	}
 }
 
-// down undoes all migrations.
 func down(tb testing.TB, db *sql.DB) {
 	tb.Helper()
 	versions, err := database.NewStore(database.DialectPostgres, migrations.TableName)
@@ -75,7 +74,6 @@ func down(tb testing.TB, db *sql.DB) {
 	}
 }
 
-// step returns a migration file that runs sql, and has an empty Down section.
 func step(sql string) *fstest.MapFile {
 	return &fstest.MapFile{Data: []byte("-- +goose Up\n" + sql + "\n-- +goose Down\n")}
 }
@@ -89,7 +87,6 @@ func sqlFiles(tb testing.TB) []string {
 	return names
 }
 
-// withMore returns the real migration files plus those in more.
 func withMore(tb testing.TB, more fstest.MapFS) fstest.MapFS {
 	tb.Helper()
 	files := fstest.MapFS{}

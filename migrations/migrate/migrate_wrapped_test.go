@@ -61,7 +61,6 @@ func (c preparingConnector) Connect(ctx context.Context) (driver.Conn, error) {
 	return struct{ driver.Conn }{conn}, err
 }
 
-// openPreparing returns a handle on a migrated database, behind a preparingConnector.
 func openPreparing(t *testing.T) *sql.DB {
 	t.Helper()
 	address := testenv.Database(t)

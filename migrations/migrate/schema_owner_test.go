@@ -13,8 +13,8 @@ import (
 	"github.com/fenced-go/fenced/migrations/migrate"
 )
 
-// newRole creates a role that may create schemas in the database at the URL link, and returns a URL
-// that logs in as that role.
+// newRole creates a role that may create schemas in the given database, and returns a URL that
+// logs in as that role.
 func newRole(tb testing.TB, link, name string) string {
 	tb.Helper()
 	u, err := url.Parse(link)

@@ -43,7 +43,6 @@ func newDatabase(t *testing.T) testDatabase {
 	return testDatabase{server, name, server.DirectDSN(name)}
 }
 
-// open returns a pool of one connection.
 func open(t *testing.T, dsn string) *sql.DB {
 	t.Helper()
 	db, err := sql.Open("mysql", dsn)

@@ -15,8 +15,8 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgtest"
 )
 
-// A Locker picks its next fence above StaleError.Newest, so a malformed detail must
-// leave Newest at 0.
+// StaleError.Newest is parsed from the server error's detail. A malformed detail must give 0,
+// because a Locker would pick its next fence above a bogus value.
 func TestRefusalWithAStrangeDetailNamesNoMark(t *testing.T) {
 	t.Parallel()
 	f := pgtest.NewFence("r", 5)

@@ -18,10 +18,9 @@ import (
 
 const setBalance = "update account set balance = $1"
 
-// In this design, a claim returns before it is flushed, and a crash can lose it. The old holder can
-// then write again. The new holder overwrites that write if its claim is repeated, or if its fence
-// belongs to an outer lock, whose missing claim is tolerated. Both can happen with a single store,
-// and in another process.
+// In this design, a claim returns before it is flushed. After a crash loses the claim, the old
+// holder can write again. The new holder then overwrites that write, using a value that it read
+// before the crash. Each case is a way to get past the new holder's missing claim.
 func TestClaimThatTheFirstWriteFlushesLosesAnUpdate(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)
@@ -57,8 +56,8 @@ func TestClaimThatTheFirstWriteFlushesLosesAnUpdate(t *testing.T) {
 	}
 }
 
-// crashScene is a fixture with a server that can be killed, and one balance under the resource "r".
-// Writes are durable.
+// crashScene is a fixture with a server that can be killed, and one account
+// guarded by resource "r".
 type crashScene struct {
 	tb         testing.TB
 	pg         *testenv.Postgres
@@ -75,8 +74,8 @@ func newCrashScene(tb testing.TB) *crashScene {
 	return &crashScene{tb: tb, pg: pg, pool: pool, s: pgtest.NewStore(tb, pool, nil)}
 }
 
-// claimReadAndCrash claims sc.old normally and sc.newer with the function claim. It then reads the
-// balance under sc.newer, crashes and restarts the server, and returns that balance.
+// claimReadAndCrash claims sc.old, and then sc.newer through the given function. It reads the
+// balance, crashes and restarts the server, and returns what it read.
 func (sc *crashScene) claimReadAndCrash(claim func(context.Context, fencedstore.Fence) error) (read int64) {
 	sc.tb.Helper()
 	sc.old = pgtest.Claim(sc.tb, sc.s, "r", sc.newer.ID+1)

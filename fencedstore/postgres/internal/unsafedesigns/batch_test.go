@@ -195,7 +195,7 @@ func TestGuardInLanguageSQLCostsMoreThanTheGuard(t *testing.T) {
 		  return extract(epoch from clock_timestamp() - v_began);
 		end $$`)
 	cost := map[string]float64{}
-	// Timings are noisy on a busy machine, so take up to 400 samples.
+	// Timings are noisy. If 20 samples do not show the expected ratio of 1.5, take up to 400.
 	for n := 0; n < 20 || n < 400 && cost["sql"] < 1.5*cost["guard"]; n++ {
 		for _, call := range []string{"sql", "guard"} {
 			var took float64

@@ -10,8 +10,8 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// The program reads the mark with a plain SELECT, so the check and the write are not atomic. Even
-// serializable allows a claim between them, as it can order the old holder first.
+// The program reads the mark with a plain SELECT, so a claim can commit between the check and the
+// write. Even serializable allows this: it treats the stale write as if it came before the claim.
 func TestComparingInTheProgramLetsAStaleWriteThrough(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)

@@ -13,7 +13,8 @@ import (
 
 const shareRow = "select fence_id from naive where resource = 'r' and fence_id <= $1 for share"
 
-// Two transactions of the new holder lock the mark's row FOR SHARE, and then both try to update it.
+// Two transactions of the new holder lock the mark's row FOR SHARE. When both then update it, each
+// waits for the other's lock.
 func TestShareThenRaiseDeadlocks(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)

@@ -99,7 +99,6 @@ func (sc *scene) actor() actor {
 	return a
 }
 
-// do runs a statement that must succeed.
 func (a actor) do(sql string, args ...any) pgconn.CommandTag {
 	a.sc.tb.Helper()
 	got, err := a.conn.Exec(a.sc.tb.Context(), sql, args...)
@@ -122,7 +121,6 @@ func (a actor) try(sql string, args ...any) error {
 	return err
 }
 
-// number runs a query that must return one number.
 func (a actor) number(sql string) (n int64) {
 	a.sc.tb.Helper()
 	if err := a.conn.QueryRow(a.sc.tb.Context(), sql).Scan(&n); err != nil {
@@ -171,7 +169,6 @@ func (a actor) waits(what string, call func() answer) <-chan answer {
 	return done
 }
 
-// guard calls the SQL function fencedstore.guard directly.
 func (a actor) guard(f fencedstore.Fence) {
 	a.sc.tb.Helper()
 	a.do("select fencedstore.guard($1::text, $2::int8, $3::bytea)", f.Resource, f.ID, []byte(f.Holder))
