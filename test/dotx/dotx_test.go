@@ -43,7 +43,6 @@ func outcome(call func() error) (text string) {
 	return text
 }
 
-// afterDeposit returns a job that makes a deposit, and then calls the function then.
 func afterDeposit(then work) work {
 	return func(ctx context.Context, tx handle) error {
 		if err := tx.exec(ctx, deposit); err != nil {
@@ -406,8 +405,8 @@ func readThenDeposit(ctx context.Context, tx handle) error {
 // commit, or that holder reads an old balance.
 func TestLockTakenInsideGuardsTheTransaction(t *testing.T) {
 	forEach(t, allWays, func(t *testing.T, w way) {
-		// Use a unique name. While a transaction has an inner lock, no other test in the process
-		// can evict a holder of that name.
+		// Use a unique lock name. Inner locks are tracked by name across the process, so this one
+		// could block evictions in parallel tests.
 		s, wallet := newSite(t), "wallet/"+string(w)
 		var wg sync.WaitGroup
 		for i := range 4 {

@@ -134,7 +134,8 @@ type client struct {
 	sqlDB    *sql.DB
 }
 
-// open returns a warmed-up client, because a store's first claim never takes the quick path.
+// open returns a client that has run one DoTx, because a store sends its claim together with BEGIN
+// only from the second call on.
 func (s site) open(t *testing.T, w way, c config) *client {
 	t.Helper()
 	if c.url == "" {
@@ -265,7 +266,6 @@ func (c *client) do(ctx context.Context, names []string, fn work) error {
 func (w work) onPgx(ctx context.Context, tx pgx.Tx) error  { return w(ctx, pgxHandle{tx, tx}) }
 func (w work) onSQL(ctx context.Context, tx *sql.Tx) error { return w(ctx, sqlHandle{tx, tx}) }
 
-// statements returns a job that executes queries in order.
 func statements(queries ...string) work {
 	return func(ctx context.Context, tx handle) error {
 		for _, query := range queries {

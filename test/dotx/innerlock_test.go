@@ -118,7 +118,8 @@ func TestOvertakenLockInsideInTxRollsItBack(t *testing.T) {
 	s.wantBalance(t, "100")
 }
 
-// Each context has a fence that is stale or unclaimed, so the write fails if InTx checks it.
+// In each case, the statement's context has a stale or unclaimed fence that InTx must ignore. If
+// InTx checked that fence, the write would fail.
 func TestInTxIgnoresOtherLocksOfAStatementsContext(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
@@ -156,8 +157,8 @@ func TestInTxIgnoresOtherLocksOfAStatementsContext(t *testing.T) {
 	s.wantBalance(t, "106")
 }
 
-// The inner lock only limits calls to an API, and protects no row. One transaction must be able to
-// take it repeatedly.
+// A transaction may take the same inner lock twice, such as a slot that limits API calls. With
+// WithoutFences, the first lock leaves no guard that would block the second.
 func TestWithoutFencesKeepsAnInnerLockOutOfInTx(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
@@ -222,8 +223,8 @@ func TestInTxGoesOnAfterAStatementThatALostLockKeptFromTheServer(t *testing.T) {
 	s.wantBalance(t, "101")
 }
 
-// onRepo returns RunOnce and Queue.Finish on a Repo, which they need for inner locks to guard their
-// transaction. Call each function at most once per id.
+// onRepo returns functions that call RunOnce and Queue.Finish through a Repo. Without a Repo, inner
+// locks would not guard their transactions. Use each id only once per function.
 func onRepo(t *testing.T, s site, c *client) map[string]func(id int64, fn func(pgx.Tx) error) error {
 	t.Helper()
 	s.query(t, `CREATE TABLE jobs (id bigint PRIMARY KEY, attempt bigint DEFAULT 1, due timestamptz DEFAULT now(), done_at timestamptz);

@@ -115,7 +115,8 @@ func TestStalledStandby(t *testing.T) {
 		t.Run("a repeated job waits", func(t *testing.T) { p.repeatedJobWaits(t, w) })
 		t.Run("a cancelled commit is unknown", func(t *testing.T) { p.cancelledCommitIsUnknown(t, w) })
 		t.Run("a cancelled claim fails", func(t *testing.T) { p.cancelledClaimFails(t, w) })
-		// The subtest expects one blocked claim, but the ordinary path may send several at once.
+		// This subtest expects exactly one blocked claim. Only the quick ways ensure that, because
+		// they send all claims in one batch.
 		if slices.Contains(quickWays, w) {
 			t.Run("a claim that an operator cancels is repeated", func(t *testing.T) { p.claimIsRepeatedAfterAnOperator(t, w) })
 		}

@@ -236,7 +236,7 @@ func TestQueryOfAnOuterConnectorDoesNotChangeTheWarning(t *testing.T) {
 	for want, fn := range []work{statements(deposit), bypass} {
 		log := c.newLog(t, s)
 		must(t, c.doTx(t.Context(), one, fn))
-		// Run again, because a store's first claim never takes the quick path.
+		// Run again: only from its second claim on does a store send the claim with BEGIN.
 		must(t, c.doTx(t.Context(), one, fn))
 		wantWarnings(t, "below a connector that sets the tenant", log, want, 0)
 	}

@@ -102,7 +102,6 @@ func onEachDatabase(t *testing.T, test func(t *testing.T, s *service)) {
 	}
 }
 
-// do runs job while holding the named lock.
 func (s *service) do(ctx context.Context, name string, job func(context.Context) error) error {
 	return s.locker.Do(ctx, name, nil, func(ctx context.Context, _ fencedstore.Fence) error { return job(ctx) })
 }
@@ -129,20 +128,17 @@ func (s *service) wantNoWarning(t *testing.T) {
 	}
 }
 
-// logText is a log buffer that is safe for concurrent use.
 type logText struct {
 	mu   sync.Mutex
 	text strings.Builder
 }
 
-// Write implements io.Writer.
 func (l *logText) Write(p []byte) (int, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.text.Write(p)
 }
 
-// warnings returns the log lines that say "the lock guarded no write".
 func (l *logText) warnings() (lines []string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -18,7 +18,8 @@ import (
 	"github.com/fenced-go/fenced/migrations/migrate"
 )
 
-// docs/testing.md quotes these helpers, and TestStaleHolderIsRefused without its first line.
+// docs/testing.md quotes the next two helpers and TestStaleHolderIsRefused, except for its t.Setenv
+// line. Keep them in sync.
 
 // testDatabaseURL creates an empty database, and drops it after the test.
 func testDatabaseURL(t *testing.T) string {
@@ -84,7 +85,8 @@ func saveInvoice(ctx context.Context, db *sql.DB) error {
 	return err
 }
 
-// On Windows, the clock stands still between ticks. synctest's fake clock imitates that.
+// lockContext takes fence IDs from the clock. They must rise even if the clock stands still between
+// ticks, as on Windows. synctest's fake clock imitates that.
 func TestLockContextsRiseOnACoarseClock(t *testing.T) {
 	t.Parallel()
 	const microsecondsPerTick = 15_625

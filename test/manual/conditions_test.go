@@ -107,7 +107,7 @@ func TestJobThatCrashesItsWorkerSparesTheOthers(t *testing.T) {
 			}
 		})
 		worker.Wait()
-		// Make the leases of unfinished jobs expire.
+		// Expire the crashed worker's leases, so that the next worker retries its jobs.
 		_, err := b.pool.Exec(ctx, "UPDATE jobs SET due = due - interval '1 minute'")
 		must(t, err)
 	}

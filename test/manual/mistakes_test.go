@@ -45,11 +45,12 @@ func TestClaimThroughARepoAsksForThePool(t *testing.T) {
 
 	f := fencedstore.Fence{Resource: "by hand", ID: 1, Holder: fencedstore.NewHolder()}
 	wantAdvice("by hand", newStore(strict, nil).Claim(ctx, f), fencedstore.ErrNoFence)
-	// A direct claim through a Repo with AllowUnfenced works, so New cannot reject all Repos.
+	// This direct claim works, which is why New cannot simply reject a Repo passed as its pool.
 	must(t, newStore(lenient, nil).Claim(ctx, f))
 }
 
-// cancelingDB cancels the context during a claim, as an errgroup does when another goroutine fails.
+// cancelingDB cancels the context during a claim. The cause is ErrNoFence, as if another goroutine
+// of an errgroup had failed with that error.
 type cancelingDB struct {
 	fencedpg.DB
 

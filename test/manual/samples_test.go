@@ -47,7 +47,6 @@ func wrapPool(pool *pgxpool.Pool, rdb *redis.Client) (*fencedpg.Repo, *fencedpg.
 	return repo, store, locker, err
 }
 
-// Account is a model of GORM.
 type Account struct{ ID, Balance int64 }
 
 func (Account) TableName() string { return "account" }

@@ -30,20 +30,21 @@ func (r *run) isIncomparable(w, b *event) bool {
 	case (b.busy || w.busy) && r.isRepo() && isCall:
 	// After a canceled context, the driver may close a pinned connection.
 	case w.life == endedBefore && w.tx.depth == 0 && !r.isRepo():
-	// A failed batch has left pgx's statement cache out of sync with the server.
+	// After a failed batch, pgx may prepare a statement that the server already has (42P05).
 	case class(w.err) == "42P05" || class(b.err) == "42P05":
-	// Whether SET TRANSACTION works in a batch depends on pgx's statement cache.
+	// pgx's statement cache decides whether SET TRANSACTION in a batch comes too late (25001).
 	case w.variant == inBatch && w.tx.depth > 0 && w.has(setsMode) && len(w.sql) > 1 && (class(b.err) == "25001" || w.fences == ""):
-	// In an aborted transaction, pgx's statement cache decides whether Query or its rows fail.
+	// In an aborted transaction, pgx's cache decides whether Query or Rows.Err reports the error.
 	case isAborted && w.variant == leftOpen:
-	// pgx's statement cache also decides whether such a batch reaches its ROLLBACK TO.
+	// In an aborted transaction, pgx's cache decides whether a batch reaches its ROLLBACK TO.
 	case isAborted && w.variant == inBatch && len(w.sql) > 1 && w.has(undoes):
-	// pgdriver closes its connection if an unread row causes an error.
+	// pgdriver closes its connection if a row that QueryRow skips divides by zero (22012).
 	case isLone && r.name == "pgdriver" && w.variant == asQueryRow && class(b.err) == "22012":
-	// The wrapper runs leading statements before the driver rejects the multi-statement string.
+	// The driver rejects the whole string (42601), but the wrapper may have run its first part.
 	case w.fences != "" && len(w.sql) > 1 && w.err != nil && class(b.err) == "42601":
 	case isLone && r.isRepo() && w.variant == leftOpen && w.has(commitsLate):
-	// The wrapper runs the whole string in one transaction, so an error undoes all its statements.
+	// If one statement of the string fails, the wrapper undoes the earlier ones. The driver does
+	// not.
 	case isLone && r.isMySQL() && len(w.sql) > 1 && w.err != nil:
 	default:
 		return false
@@ -67,9 +68,10 @@ func (r *run) isDocumented(w, b *event) bool {
 	switch {
 	// A protected table refuses a write without its fence.
 	case noFence && w.has(protected) && !strings.Contains(w.fences, "A"):
-	// RESET ALL or an unseen ROLLBACK TO has cleared the setting that holds the fence.
+	// RESET ALL, or a ROLLBACK TO that bypassed the wrapper, has cleared the fence setting.
 	case noFence && w.has(protected) && (w.has(resets) || hidesGuardsEnd):
-	// MySQL's wrapper delays the guard of an outer lock from another store, so the table refuses.
+	// On MySQL, an outer lock (A) from another store is checked late. Until then, the protected
+	// table refuses writes.
 	case noFence && r.isMySQL() && w.tx.depth > 0 && r.kinds[0] != sameHandle && len(r.held) > 1:
 	// The wrapper's Rollback succeeds on a lost connection, because the server has rolled back.
 	case w.op == rollback && w.err == nil && (r.isRepo() || w.tx.touched):
@@ -87,30 +89,33 @@ func (r *run) isDocumented(w, b *event) bool {
 	case savepoint && len(w.sql) > 1 && w.has(undoes):
 	// The savepoint was set on the raw connection, so the wrapper does not know it.
 	case savepoint && w.tx.hidden&saves != 0:
-	// The innermost lock must be claimed in this database, and B is not.
+	// The wrapper refuses a call if its innermost lock (B) was not claimed in this database.
 	case (invalid || notClaimed) && slices.ContainsFunc(r.events, r.hasUnrelatedInnerLock):
-	// The transaction's snapshot predates the lock, so it may miss the previous holder's writes.
+	// A lock taken after the transaction's snapshot is refused, because reads could miss the
+	// previous holder's writes.
 	case (invalid || notClaimed || got == "40001") && w.tx.takenInside != "" && r.keepsSnapshot(w):
 	// The guard's query took the snapshot earlier than in the bare run, so reads may differ.
 	case w.err == nil && b.err == nil && w.tx.takenInside != "" && r.keepsSnapshot(w):
-	// A guard that is added after BEGIN cannot lock its row in a read-only transaction.
+	// A fence cannot join a read-only transaction after BEGIN, except at read committed.
 	case invalid && isReadOnly && !r.isMySQL() && (r.keepsSnapshot(w) || level == sql.LevelReadUncommitted):
-	// SET TRANSACTION after the guard needs a restart of the transaction, which is impossible here.
+	// SET TRANSACTION fails as too late (25001) if the wrapper cannot restart the transaction.
 	case got == "25001" && w.has(setsMode) && (w.variant == onConn || w.tx.failed || w.tx.hasHidden || w.tx.sent&saves != 0):
-	// Leading SET statements run twice: before the guard, and again after it.
+	// With SET TRANSACTION in a multi-statement string, the wrapper runs the leading SETs twice.
+	// That can change the result, or fail as too late (25001).
 	case (w.err == nil || got == "25001") && setsModeLater:
-	// The wrapper restarts the transaction, which discards the snapshot that a Prepare took.
+	// On the bare driver, SET TRANSACTION after a Prepare is too late (25001). The wrapper restarts
+	// the transaction, so it can succeed.
 	case w.has(setsMode) && class(b.err) == "25001":
-	// READ ONLY was set on the raw connection, so the wrapper does not know of it.
+	// READ ONLY was set behind the wrapper's back, so a later guard cannot lock its row (25006).
 	case got == "25006" && w.tx.hidden&readOnly != 0:
-	// InTxOptions cannot guard a read-only transaction above read committed.
+	// Above read committed, the guard locks a row, which a read-only transaction refuses (25006).
 	case got == "25006" && w.variant == inTx && w.opts.ReadOnly:
 
-	// Both commits of a failed transaction fail, but with different errors.
+	// Committing a failed transaction fails in both runs, but the errors may differ.
 	case w.op == commit && w.err != nil && w.tx.failed && b.err != nil:
 	// pgdriver closes the connection if the wrapper's own statement hits an aborted transaction.
 	case w.err != nil && w.tx.failed && r.name == "pgdriver":
-	// After RESET ALL or an unseen ROLLBACK TO, the wrapper cannot rule out an unseen COMMIT.
+	// To the wrapper, RESET ALL or a ROLLBACK TO that bypassed it can look like a COMMIT.
 	case errors.Is(w.err, fencedstore.ErrUnknownOutcome) && hidesGuardsEnd && (w.tx.hasHidden || r.hasReleased()):
 	// Both calls fail on a canceled context, but the wrapper wraps the error.
 	case w.life == endedBefore && w.err != nil && b.err != nil && !invalid:

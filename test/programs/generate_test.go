@@ -76,9 +76,9 @@ func (g *generator) program() program {
 	return p
 }
 
-// withTakeover inserts a step in which a successor claims one of the locks. Often that step follows
-// the holder's first call, so the claim blocks, and succeeds as soon as a later step drops the
-// guard.
+// withTakeover inserts a step in which a successor claims one of the locks. It often goes right
+// after the holder's first call: the claim then blocks, and exposes any step that drops the guard
+// too early.
 func (g *generator) withTakeover(steps []step) []step {
 	victim := pick(g, "A", "A", "B")
 	at := slices.IndexFunc(steps, func(s step) bool { return (s.op == send || s.op == begin) && strings.Contains(s.locks, victim) })

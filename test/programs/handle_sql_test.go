@@ -12,7 +12,6 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv/parity"
 )
 
-// sqlHandle implements handle for database/sql.
 type sqlHandle struct {
 	client   client
 	db       *sql.DB
@@ -32,11 +31,12 @@ func (h *sqlHandle) supports(s step) bool {
 	case afterSet:
 		return h.client.isMySQL() && h.conn != nil
 	case leftOpen:
-		// Avoid two problems with open rows that occur even without fenced. database/sql hangs if a
-		// sql.Conn with open rows or a transaction finds its connection broken, which also rules
-		// out onConn. pgdriver mistakes open rows for the next statement's result.
+		// Leave rows open only where that is safe without fenced. On a sql.Conn, database/sql hangs
+		// if the connection breaks. In a transaction, pgdriver mistakes the rows for the next
+		// statement's result.
 		return (h.tx != nil && h.client.name != "pgdriver") || (h.tx == nil && h.conn == nil)
 	default:
+		// onConn is left out: database/sql hangs if a sql.Conn breaks during a transaction.
 		return s.variant != inBatch && s.variant != inTx && s.variant != onConn
 	}
 }

@@ -27,7 +27,7 @@ type handle interface {
 	send(context.Context, call) reply
 
 	inUse() int
-	// askIdle sends query twice on each idle connection.
+	// askIdle sends query twice on each idle connection, to reveal a transaction left open.
 	askIdle(query string) []reply
 	reconnect()
 }
@@ -83,8 +83,8 @@ type callback[T any] struct {
 
 var errRollback = errors.New("the program rolls back")
 
-// suspend runs call until it enters its callback. If call fails before that, the result field has
-// its error.
+// suspend runs call, and pauses it inside its callback. If call fails before that, its error is in
+// callback.result.
 func suspend[T any](call func(fn func(context.Context, T) error) error) *callback[T] {
 	c := &callback[T]{}
 	next, stop := iter.Pull2(func(yield func(context.Context, T) bool) {

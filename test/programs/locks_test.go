@@ -48,7 +48,7 @@ func (r *run) newLock(name rune) *heldLock {
 	r.held[name] = l
 	offset := idsPerRun - int64(name)
 	if _, err := r.admin.ExecContext(background, "insert into entry values ("+r.placeholder+")", r.base+offset); err == nil {
-		// On MySQL, the program's gap locks can make the insert fail.
+		// On MySQL, gap locks can make the insert fail. Reads then need not see the row.
 		l.previousRow = rowName(offset)
 	}
 	return l
@@ -144,7 +144,8 @@ func (r *run) startTakeover(st step) {
 	r.successor = s
 	f := fencedstore.Fence{Resource: victim.Fence.Resource, ID: victim.Fence.ID + 1, Holder: fencedstore.NewHolder()}
 	ctx, cancel := context.WithTimeout(background, patience)
-	// Do not wait for the eviction of a released lock: a claim in the same process never evicts it.
+	// A claim never evicts the transaction of a lock that this process has released, so waiting for
+	// that eviction would hang.
 	evicts := st.variant != plain && !victim.Released()
 	if evicts {
 		victim.over.Store(st.variant == evictingLate)

@@ -40,7 +40,6 @@ func (n *network) DialContext(ctx context.Context, _, addr string) (net.Conn, er
 	return nil, err
 }
 
-// Dial implements pq.Dialer.
 func (n *network) Dial(kind, addr string) (net.Conn, error) {
 	return n.DialContext(background, kind, addr)
 }

@@ -76,7 +76,7 @@ const (
 type variant string
 
 const (
-	// plain is Exec without arguments, Query for a read, BeginTx, or a claim that does not evict.
+	// plain is each op's simplest form, such as Exec without arguments, or BeginTx.
 	plain variant = ""
 
 	withArgs      variant = "args"
@@ -129,8 +129,7 @@ func (p program) String() string {
 	return fmt.Sprintf("locks %q, new names %t, %q", p.kinds, p.newNames, p.steps)
 }
 
-// simpler returns candidates for shrinking p. Each has one simplification, and the largest come
-// first.
+// simpler returns copies of p with one simplification each, the biggest simplifications first.
 func (p program) simpler() (all []program) {
 	add := func(edit func(q *program)) {
 		q := p

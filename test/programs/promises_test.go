@@ -91,8 +91,8 @@ func (r *run) dirtySession() string {
 	return ""
 }
 
-// difference compares r with the run on the bare driver. The comparison ends at the first step that
-// may differ, because the runs are in different states from then on.
+// difference describes how r differs from the run on the bare driver, or returns "". It stops at
+// the first allowed difference, because later steps start from different states.
 func (r *run) difference(bare *run) string {
 	for name, l := range r.held {
 		if other := bare.held[name]; other != nil && other.previousRow != l.previousRow {
@@ -101,8 +101,8 @@ func (r *run) difference(bare *run) string {
 	}
 	for i, w := range r.events {
 		b := bare.events[i]
-		// A later step closed these open rows, so their errors may differ. That step is compared
-		// instead.
+		// If a later step closed this step's open rows, their error may differ between the runs.
+		// Ignore it: the later step is compared anyway.
 		cutOff := w.tx.depth > 0 && w.hadRows && b.hadRows && (class(w.err) == clientError || class(b.err) == clientError)
 		switch {
 		case r.isIncomparable(w, b):

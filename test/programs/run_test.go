@@ -15,7 +15,7 @@ import (
 const (
 	// patience is the timeout after which a program counts as hung. Most take milliseconds.
 	patience = time.Minute
-	// idsPerRun is the size of each run's range of row IDs. The tables are never emptied.
+	// idsPerRun is how many row IDs each run gets to itself, because all runs share the tables.
 	idsPerRun = 1000
 )
 
@@ -65,7 +65,7 @@ type event struct {
 	busy    bool    // the transaction had open rows
 }
 
-// row returns the offset of the row that the step's statement i writes.
+// row returns the ID of the row that statement i writes, relative to the run's first ID.
 func (e *event) row(i int) int64 { return int64(e.index*10 + i) }
 
 func rowName(offset int64) string { return fmt.Sprint("#", offset) }
@@ -140,8 +140,8 @@ func (r *run) applies(s step) bool {
 func (r *run) canVary(s step) bool {
 	switch s.variant {
 	case onConn:
-		// The wrapper cannot intercept a COMMIT on tx.Conn(). After an error, it may also have
-		// returned that connection to the pool.
+		// tx.Conn() bypasses the wrapper, so do not end the transaction there. After an error,
+		// avoid it altogether: the connection may be back in the pool.
 		return !s.has(endsTx) && r.tx != nil && !r.tx.failed
 	case leftOpen: // pgx keeps the error of open rows only until its next call
 		return s.life != endedBefore
@@ -183,7 +183,8 @@ func (r *run) runStep(index int, s step) {
 	case lock:
 	case release:
 		r.take(rune(s.locks[0])).released.Store(true)
-		// ROLLBACK TO may drop the guard of a released lock, so stop expecting that guard.
+		// The wrapper need not restore a released lock's guard after ROLLBACK TO, so later steps no
+		// longer expect that guard.
 		if r.tx != nil {
 			r.tx.joined = strings.ReplaceAll(r.tx.joined, s.locks, "")
 		}
@@ -291,7 +292,8 @@ func (r *run) noteInTx(e *event) {
 			tx.hasHidden = true
 		}
 	}
-	// A statement that failed, left rows open or was a ROLLBACK TO need not have added a guard.
+	// Later steps expect the statement's fences to guard the transaction, unless the statement
+	// failed, left rows open or was a ROLLBACK TO.
 	if e.err != nil || e.close != nil || e.has(undoes) {
 		return
 	}

@@ -34,8 +34,8 @@ func TestPrograms(t *testing.T) {
 	}
 }
 
-// failure describes a broken promise. The zero value means success. Shrinking must preserve the
-// symptom.
+// failure describes a broken promise. The zero value means success. Two failures with the same
+// symptom count as the same bug.
 type failure struct {
 	symptom, trace string
 	isFatal        bool // no further program can run

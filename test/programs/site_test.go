@@ -65,8 +65,8 @@ type dialect struct {
 	waitingClaims string
 }
 
-// claimTimeout limits the wait of a blocked claim. Otherwise a program could deadlock, if its
-// second connection queues behind the claim.
+// claimTimeout makes a blocked claim give up and retry. Otherwise a program could deadlock: the
+// claim waits for its transaction, and its second connection waits behind the claim.
 const claimTimeout = 200 * time.Millisecond
 
 func newSite(t *testing.T, c client) *site {
@@ -114,8 +114,8 @@ func (s *site) openPostgres(t *testing.T) {
 	t.Helper()
 	s.dialect = dialect{
 		placeholder: "$1",
-		// The setting programs.open reveals a leaked transaction: it survives until the next query
-		// only if a transaction is open.
+		// This query sets programs.open for the current transaction only. If a second query still
+		// sees the setting, the connection has leaked a transaction.
 		session: `select concat(current_setting('programs.open', true), set_config('programs.open', 'open,', true), current_setting('fencedstore.shown', true),
 			current_setting('transaction_isolation'), current_setting('transaction_read_only'), current_setting('role'),
 			current_setting('idle_in_transaction_session_timeout'), current_setting('lock_timeout'), current_setting('work_mem'))`,

@@ -1,7 +1,7 @@
 package programs_test
 
-// statement is SQL that a program can send. In a write, "?" stands for the ID of its row. In a read,
-// it stands for the first ID of the run.
+// statement is SQL that a program can send. "?" stands for a row ID: the new row's in a write, and
+// the run's first in a read.
 type statement struct {
 	text      string
 	traits    trait
@@ -126,7 +126,7 @@ var mysqlTopics = []topic{
 	},
 }
 
-// The bare driver has no fence, so its runs use the table "unprotected" instead of "protected".
+// The table "protected" refuses writes without a fence, so the bare driver uses "unprotected".
 const (
 	commonSchema = `
 create table entry (id bigint primary key);

@@ -23,7 +23,6 @@ func isRaisedLimit(change string) bool {
 	return errFrom == nil && errTo == nil && to > from
 }
 
-// apidiff is the path of the apidiff executable.
 type apidiff string
 
 // export writes the API of the module in tree/sub to a file, and returns the file's path.

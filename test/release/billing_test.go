@@ -62,8 +62,8 @@ func (p *mailProvider) seen() []string {
 	return slices.Clone(p.requests)
 }
 
-// checkRequests checks that the provider got every email in the outbox, in any order, and a retry
-// of the last.
+// checkRequests expects four requests: a failed one, the two emails of the outbox in any order, and
+// a retry of the unanswered one.
 func (p *mailProvider) checkRequests(t *testing.T, pg *testenv.Postgres, db string) {
 	t.Helper()
 	var want []string
@@ -176,7 +176,6 @@ func terminateHolder(t *testing.T, p *testenv.Process, redis *testenv.Redis) {
 	}
 }
 
-// terminate sends SIGTERM, and wants exit code 0.
 func terminate(t *testing.T, p *testenv.Process) {
 	t.Helper()
 	process, err := os.FindProcess(p.Pid())

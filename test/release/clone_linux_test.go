@@ -14,7 +14,7 @@ import (
 	mysqlmigrations "github.com/fenced-go/fenced/migrations/mysql"
 )
 
-// Git for Windows sets core.autocrlf by default.
+// Git for Windows sets core.autocrlf by default, and bash cannot run scripts with CRLF.
 func TestCloneWithAutoCRLFKeepsItsLineEnds(t *testing.T) {
 	clone := t.TempDir()
 	run(t, root, "git", "clone", "--quiet", "--config=core.autocrlf=true", snapshot(t), clone)

@@ -36,8 +36,8 @@ var queries = []struct {
 	{line: `fenced runs daily --json --max-age 1h`, code: 1, since: 4},
 }
 
-// unshownFields are JSON fields that no command here prints, so the test only looks for them in the
-// source. The first is never printed, and the others need a takeover or an outage.
+// unshownFields are JSON fields that no command in this test prints, so it only checks that the
+// source still declares them.
 var unshownFields = []string{"kill_after_ms", "took_ms", "enough_ttl_ms"}
 
 // compareJSON checks that the current binary (today) prints all JSON fields that the binary of
@@ -47,7 +47,7 @@ func compareJSON(t *testing.T, r release, old, today string) {
 	s := newShell(t, testenv.NewPostgres(t, "-c", "max_prepared_transactions=1"))
 	s.run(t, old, `fenced run kept --keep-for 1h -- true`, 0)
 	s.run(t, old, `fenced run prepared -- bash -c 'sql "begin; select fencedstore.enter(\$\$$FENCED_FENCE\$\$); prepare transaction \$\$p\$\$"'`, 0)
-	// A prepared transaction would prevent dropping the database.
+	// Roll the prepared transaction back, or the cleanup could not drop the database.
 	defer s.run(t, old, `sql "rollback prepared 'p'"`, 0)
 	if r.number >= 4 {
 		s.run(t, old, `fenced run daily --once monday -- false`, 1)
@@ -110,8 +110,9 @@ func decodeLines(t *testing.T, text string) (objects []any) {
 // comparison compares JSON values, and records the field names that it has seen.
 type comparison struct{ seen map[string]bool }
 
-// keeps reports whether got is compatible with the release's output, sampled before and after got.
-// Objects and lists may gain entries, prose may change, and durations must lie between the samples.
+// keeps reports whether got is compatible with the old version's output. That version ran twice,
+// giving before and after, and durations must lie between the two. Objects and lists may gain
+// entries, and prose may change.
 func (c comparison) keeps(field string, got, before, after any) bool {
 	c.seen[field] = true
 	switch before := before.(type) {

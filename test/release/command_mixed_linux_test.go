@@ -169,7 +169,7 @@ var nestedSteps = []shellStep{
 	{`$OTHER run job --no-pgoptions -- fenced run inner -- bash -c 'sql "insert into t values (1) returning v"'`, 0, `1`},
 }
 
-// runNestedSteps runs the current binary as a job of the old one, and the reverse.
+// runNestedSteps nests the current "fenced run" inside the old version's, and the reverse.
 func runNestedSteps(t *testing.T, old, today string) {
 	t.Helper()
 	s := newShell(t, testenv.SharedPostgres(t))

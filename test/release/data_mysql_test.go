@@ -35,7 +35,7 @@ func checkMySQL(t *testing.T, w writer) {
 		t.Errorf("got %d, %v, want the release's 7 and two accepted increments", n, err)
 	}
 
-	// The release writes to a table that today's code has protected.
+	// The old version must be able to write to a table that the current code has protected.
 	check(t, mysql.Protect(ctx, db, "stock", "protected"))
 	w.write(t, "write-protected-mysql", dsn)
 	if err := db.QueryRowContext(ctx, "SELECT n FROM stock").Scan(&n); err != nil || n != 10 {

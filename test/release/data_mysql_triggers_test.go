@@ -14,7 +14,7 @@ import (
 	"github.com/fenced-go/fenced/migrations/mysql/migrate"
 )
 
-// tableWrites fire every trigger of both tables. A row with id 7 always remains for the next round.
+// tableWrites fire every trigger of both tables. Each table keeps one row, so they can be repeated.
 var tableWrites = []string{
 	"UPDATE stock SET n = n + 1", "INSERT INTO stock VALUES (7, 0)", "DELETE FROM stock LIMIT 1",
 	"UPDATE orders SET n = n + 1", "INSERT INTO orders VALUES (7, 0)", "DELETE FROM orders LIMIT 1",
@@ -103,8 +103,8 @@ func checkTriggers(t *testing.T, w writer) {
 	t.Run("the release after today", func(t *testing.T) { checkTriggersOf(t, db, today, old) })
 }
 
-// checkTriggersOf checks that user can write to, re-protect and unprotect tables that owner has
-// protected.
+// checkTriggersOf protects tables with one version (owner). The other version (user) must be able
+// to write to them, protect them anew, and unprotect them.
 func checkTriggersOf(t *testing.T, db *sql.DB, owner, user tableUser) {
 	t.Helper()
 	for _, table := range []string{"stock", "orders"} {
@@ -135,7 +135,7 @@ func checkTriggersOf(t *testing.T, db *sql.DB, owner, user tableUser) {
 		}
 	}
 	both := []triggers.Table{{Name: "orders"}, {Name: "stock"}}
-	// Triggers embed the prefix in hexadecimal, so special characters must work.
+	// Both versions must encode special characters in the prefix alike.
 	firstPrefix := t.Name() + `/{ü}: 100% \`
 	secondPrefix := t.Name() + "/"
 	first := claim(firstPrefix)

@@ -105,8 +105,8 @@ func checkProtection(t *testing.T, pool *pgxpool.Pool, store *postgres.Store, fe
 	})
 }
 
-// schemaSQL lists the definitions of all objects that the migrations create. It skips the rows_by_*
-// functions, which ProtectBy creates.
+// schemaSQL lists the definitions of all objects that the migrations create. The rows_by_*
+// functions come from ProtectBy instead, so it skips them.
 const schemaSQL = `
 SELECT concat(pg_get_functiondef(oid), proacl) FROM pg_proc
  WHERE pronamespace = 'fencedstore'::regnamespace AND proname NOT LIKE 'rows\_by\_%'

@@ -14,8 +14,8 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// checkQuorum checks that the current code understands the lock, waiter and member list that the
-// release leaves on three Redis nodes.
+// checkQuorum checks that the current code understands the lock, waiter and quorum member list that
+// an old version leaves on three Redis nodes.
 func checkQuorum(t *testing.T, w writer) {
 	t.Helper()
 	ctx := t.Context()
@@ -34,7 +34,7 @@ func checkQuorum(t *testing.T, w writer) {
 	waiter := w.start(t, "hold", list, "r")
 	awaitKey(t, members, "fenced:{r}:waiters")
 	awaitKey(t, members, "fenced:quorums")
-	// Check this before the current code registers the same members.
+	// Check the old version's member list now, before the current code writes the same list.
 	checkRegistration(t, nodes[1:], addrs[:3])
 
 	holder.Kill(t)
@@ -78,7 +78,8 @@ func checkUsedTicket(t *testing.T, w writer) {
 	wantRising(t, receiver.ID, lock.Fence().ID)
 }
 
-// checkRegistration checks that a quorum on nodes warns that it overlaps the quorum at addrs.
+// checkRegistration checks that a quorum of nodes warns about sharing servers with the existing
+// quorum at addrs.
 func checkRegistration(t *testing.T, nodes []redis.UniversalClient, addrs []string) {
 	t.Helper()
 	report, err := newQuorum(t, nodes).Check(t.Context())

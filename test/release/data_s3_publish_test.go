@@ -20,7 +20,6 @@ type dyingClient struct {
 	die context.CancelFunc
 }
 
-// CompleteMultipartUpload implements [s3compat.API].
 func (c dyingClient) CompleteMultipartUpload(ctx context.Context, in *s3.CompleteMultipartUploadInput, opts ...func(*s3.Options)) (*s3.CompleteMultipartUploadOutput, error) {
 	if *in.Key == "index" {
 		c.die()
@@ -28,9 +27,9 @@ func (c dyingClient) CompleteMultipartUpload(ctx context.Context, in *s3.Complet
 	return c.Client.CompleteMultipartUpload(ctx, in, opts...)
 }
 
-// checkUnfinishedPublish runs the release after a crashed writer has left a committed upload
-// unfinished. A release that knows register format 4 must finish the upload. An older one must fail
-// until the current code has finished it.
+// checkUnfinishedPublish crashes a Publish just before it completes its upload, and then runs an
+// old version. If that version knows storage format 4, it must complete the upload. Otherwise it
+// must fail until the current code has done so.
 func checkUnfinishedPublish(t *testing.T, w writer) {
 	t.Helper()
 	server := testenv.NewS3(t)

@@ -33,8 +33,8 @@ func checkS3(t *testing.T, w writer) {
 	client := newS3Client(server)
 	store, err := s3compat.Open(t.Context(), client, server.Bucket, nil)
 	check(t, err)
-	// Test register formats 1 to 3. checkReleasedPublish covers format 4, which exists only during
-	// a Publish.
+	// Test storage formats 1 to 3. checkReleasedPublish covers format 4, which exists only during a
+	// Publish.
 	for i, entries := range []int{3, 6500, 6500}[:min(w.register, 3)] {
 		version := strconv.Itoa(i + 1)
 		key := "fenced/tenant%2F%7B%C3%BC%7D%3A%20100%25%20%5C" + version + "/register"
@@ -54,8 +54,8 @@ func checkS3(t *testing.T, w writer) {
 	checkReleaseOnLaterFormat(t, w, server, client, fences["2"])
 }
 
-// checkLineage checks that the release's register fields "origin" and "takeovers" each stop GC from
-// deleting a value whose key was lost.
+// checkLineage lets an old version lose a value's key. Only the stored field "origin" or
+// "takeovers" reveals the loss. GC must refuse to run, and Repair must find the value.
 func checkLineage(t *testing.T, w writer) {
 	t.Helper()
 	server := testenv.NewS3(t)
@@ -72,8 +72,8 @@ func checkLineage(t *testing.T, w writer) {
 	}
 }
 
-// checkDoubt checks that the release's register field "doubt" survives a claim, and stops GC from
-// deleting a restored value.
+// checkDoubt checks that GC keeps an object whose key may have been lost in a restore. An old
+// version has recorded that risk in the field "doubt", which must survive a claim.
 func checkDoubt(t *testing.T, w writer) {
 	t.Helper()
 	ctx, server := t.Context(), testenv.NewS3(t)
@@ -90,8 +90,8 @@ func checkDoubt(t *testing.T, w writer) {
 	}
 }
 
-// checkLog checks that GC deletes 300 objects that the release has dropped. They do not all fit
-// into the register, so GC must read the release's log.
+// checkLog checks that GC deletes 300 objects that an old version has discarded. With that many,
+// the garbage list overflows into extra pages (the log), which GC must read too.
 func checkLog(t *testing.T, client *s3.Client, bucket string, f fencedstore.Fence) {
 	t.Helper()
 	store, err := s3compat.Open(t.Context(), client, bucket, &s3compat.Options{Grace: -1})
@@ -101,8 +101,8 @@ func checkLog(t *testing.T, client *s3.Client, bucket string, f fencedstore.Fenc
 	}
 }
 
-// checkReleaseOnLaterFormat converts a register to format 3, and back to 2. The release must work
-// on a format that it knows, and otherwise fail without changing anything.
+// checkReleaseOnLaterFormat rewrites a resource in storage format 3, and then 2. An old version
+// must work on a format that it knows, and otherwise fail without changing anything.
 func checkReleaseOnLaterFormat(t *testing.T, w writer, server *testenv.S3, client *s3.Client, written fencedstore.Fence) {
 	t.Helper()
 	f := fencedstore.Fence{Resource: written.Resource, ID: written.ID + 10, Holder: fencedstore.NewHolder()}

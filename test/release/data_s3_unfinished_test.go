@@ -18,14 +18,12 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// countingClient counts calls of CompleteMultipartUpload.
 type countingClient struct {
 	*s3.Client
 
 	completions atomic.Int64
 }
 
-// CompleteMultipartUpload implements [s3compat.API].
 func (c *countingClient) CompleteMultipartUpload(ctx context.Context, in *s3.CompleteMultipartUploadInput, opts ...func(*s3.Options)) (*s3.CompleteMultipartUploadOutput, error) {
 	c.completions.Add(1)
 	return c.Client.CompleteMultipartUpload(ctx, in, opts...)
@@ -46,20 +44,20 @@ func openUnfinishedWrites(t *testing.T, server *testenv.S3) unfinishedWrites {
 	return unfinishedWrites{store, client, server.Bucket}
 }
 
-// checkReleasedPublish checks that the current code can take over from a release that stopped at
-// each stage of a Publish.
+// checkReleasedPublish has an old version crash at each stage of a Publish. The current code must
+// be able to take over.
 func checkReleasedPublish(t *testing.T, w writer) {
 	t.Helper()
 	server := testenv.NewS3(t)
 	fences := w.write(t, "s3-publish", server.DirectURL(), server.Bucket, server.AccessKey, server.SecretKey)
 	u := openUnfinishedWrites(t, server)
 
-	// Only check the fields of the aborted upload's record, because claiming would block for
-	// minutes.
+	// Skip the takeover for "aborted": its claim would wait for minutes, in case S3 is still
+	// assembling the object.
 	u.checkRecordIsKept(t, fences["aborted"], []string{"conditional", "fence", "over", "parts", "size", "until", "upload", "write"})
 	u.checkTakeover(t, fences["announced"], "old", 0)
 	u.checkTakeover(t, fences["committed"], "new", 1)
-	// The object's "fenced-write" metadata shows the claim that this upload is already complete.
+	// The claim must not complete this upload again: the object's metadata proves that it is done.
 	u.checkTakeover(t, fences["completed"], "new", 0)
 }
 
@@ -82,8 +80,8 @@ func (u unfinishedWrites) checkRecordIsKept(t *testing.T, f fencedstore.Fence, f
 	}
 }
 
-// checkTakeover claims the next fence. The claim must complete or abort the pending upload, and
-// keep all entries.
+// checkTakeover claims the fence after f. The claim must complete or abort f's pending upload, and
+// keep the resource's other keys.
 func (u unfinishedWrites) checkTakeover(t *testing.T, f fencedstore.Fence, wantContent string, wantCompletions int64) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
@@ -120,7 +118,7 @@ func wantNoUploads(t *testing.T, client *s3.Client, bucket, key string) {
 	}
 }
 
-// readRecord returns the format version of a resource's register, and its pending-upload record.
+// readRecord returns the resource's storage format version, and the record of its pending upload.
 // name is both the resource and the object key.
 func readRecord(t *testing.T, client *s3.Client, bucket, name string) (version string, record map[string]any) {
 	t.Helper()

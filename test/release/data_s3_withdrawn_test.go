@@ -20,7 +20,6 @@ type refusedClient struct {
 	beforeAbort func()
 }
 
-// CompleteMultipartUpload implements [s3compat.API].
 func (c refusedClient) CompleteMultipartUpload(ctx context.Context, in *s3.CompleteMultipartUploadInput, opts ...func(*s3.Options)) (*s3.CompleteMultipartUploadOutput, error) {
 	if *in.Key == "index" {
 		missing := types.CompletedPart{PartNumber: new(int32(2)), ETag: new(`"missing"`)}
@@ -29,7 +28,6 @@ func (c refusedClient) CompleteMultipartUpload(ctx context.Context, in *s3.Compl
 	return c.Client.CompleteMultipartUpload(ctx, in, opts...)
 }
 
-// AbortMultipartUpload implements [s3compat.API].
 func (c refusedClient) AbortMultipartUpload(ctx context.Context, in *s3.AbortMultipartUploadInput, opts ...func(*s3.Options)) (*s3.AbortMultipartUploadOutput, error) {
 	if *in.Key == "index" {
 		c.beforeAbort()
@@ -37,9 +35,9 @@ func (c refusedClient) AbortMultipartUpload(ctx context.Context, in *s3.AbortMul
 	return c.Client.AbortMultipartUpload(ctx, in, opts...)
 }
 
-// checkWithdrawnPublish lets a release take over just before the current code aborts an upload.
-// This release ignores the "withdrawn" flag and completes the upload, so Publish must report an
-// unknown outcome.
+// checkWithdrawnPublish lets an old version take over just before the current code aborts an
+// upload. That version ignores the upload's "withdrawn" flag and completes it, so Publish must
+// report an unknown outcome.
 func checkWithdrawnPublish(t *testing.T, w writer) {
 	t.Helper()
 	server := testenv.NewS3(t)
@@ -73,8 +71,8 @@ func checkWithdrawnPublish(t *testing.T, w writer) {
 	}
 }
 
-// checkWithdrawnByRelease takes over from a release that crashed just before aborting its upload.
-// The claim must abort the upload, not complete it.
+// checkWithdrawnByRelease takes over from an old version that crashed just before aborting its
+// upload. The claim must abort the upload, not complete it.
 func checkWithdrawnByRelease(t *testing.T, w writer) {
 	t.Helper()
 	server := testenv.NewS3(t)
@@ -85,8 +83,8 @@ func checkWithdrawnByRelease(t *testing.T, w writer) {
 	u.checkTakeover(t, f, "unfenced", 0)
 }
 
-// checkWithdrawnByToday lets a release take over just before the current code aborts an upload.
-// This release knows the "withdrawn" flag, so it must not complete the upload.
+// checkWithdrawnByToday lets an old version take over just before the current code aborts an
+// upload. That version knows the upload's "withdrawn" flag, so it must not complete it.
 func checkWithdrawnByToday(t *testing.T, w writer) {
 	t.Helper()
 	server := testenv.NewS3(t)
@@ -111,8 +109,8 @@ func checkWithdrawnByToday(t *testing.T, w writer) {
 	}
 }
 
-// replaceIndex overwrites the object "index" without a fence. Otherwise a claim that aborts the
-// upload would wait minutes for that object to change.
+// replaceIndex overwrites the object "index" without a fence. Otherwise a claim would wait for
+// minutes, in case S3 is still assembling the aborted upload.
 func replaceIndex(t *testing.T, client *s3.Client, bucket string) {
 	t.Helper()
 	_, err := client.PutObject(t.Context(), &s3.PutObjectInput{Bucket: &bucket, Key: new("index"), Body: strings.NewReader("unfenced")})

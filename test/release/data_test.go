@@ -42,8 +42,7 @@ func (w writer) write(t *testing.T, args ...string) map[string]fencedstore.Fence
 	return fences
 }
 
-// useS3 makes the release call List, GC, Claim and Put with f. It returns each call's error as
-// text.
+// useS3 makes the old version call List, GC, Claim and Put with f, and returns each call's error.
 func (w writer) useS3(t *testing.T, server *testenv.S3, f fencedstore.Fence) map[string]string {
 	t.Helper()
 	text, err := f.MarshalText()
@@ -109,8 +108,8 @@ func checkMark(t *testing.T, store fencedstore.Claimer, stale, current fencedsto
 	wantError(t, "write after a successor's", write(current), fencedstore.ErrStale)
 }
 
-// checkFloor checks that the store refuses a fence whose mark the release has deleted with Forget,
-// but accepts the next ID.
+// checkFloor takes a fence whose claim an old version has deleted with Forget. The store must still
+// refuse that fence as stale, and accept the next ID.
 func checkFloor(t *testing.T, store fencedstore.Claimer, forgotten fencedstore.Fence) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)

@@ -73,7 +73,6 @@ func (r release) inheritedTexts(t *testing.T, pkg string) map[string]string {
 	return texts
 }
 
-// readRedisStoreScripts returns the Lua scripts of redisstore in dir, with prelude.lua prepended.
 func readRedisStoreScripts(t *testing.T, dir string) map[string]string {
 	t.Helper()
 	scripts := readTexts(t, filepath.Join(dir, "fencedstore/redisstore/*.lua"))
@@ -85,7 +84,6 @@ func readRedisStoreScripts(t *testing.T, dir string) map[string]string {
 	return scripts
 }
 
-// readTexts returns the files that match pattern, by their base names.
 func readTexts(t *testing.T, pattern string) map[string]string {
 	t.Helper()
 	paths, err := filepath.Glob(pattern)
@@ -99,9 +97,8 @@ func readTexts(t *testing.T, pattern string) map[string]string {
 	return texts
 }
 
-// Comparing with the newest release is enough, because it contains all earlier migrations.
-// TestDataOfEachReleaseOpens checks the schemas of older releases. The git pattern also matches
-// migrations/mysql.
+// Comparing with the newest version is enough, because it contains all earlier migrations. The
+// pattern migrations/*.sql covers migrations/mysql too.
 func TestReleasedMigrationsAreFrozen(t *testing.T) {
 	newest := releases[len(releases)-1]
 	changed := run(t, root, "git", "diff", "--name-only", "--no-renames", "--diff-filter=a", newest.commit, "--", "migrations/*.sql")
@@ -115,8 +112,8 @@ func TestReleasedMigrationsAreFrozen(t *testing.T) {
 	}
 }
 
-// ownerRefusal matches the first migration's error for a schema that another role owns. That
-// message may change: it is not stored in the database, and no later migration could correct it.
+// ownerRefusal matches one error message of the first migration, which may be reworded after
+// release. The migration only raises it, so databases do not store it.
 var ownerRefusal = regexp.MustCompile(`(?s)RAISE EXCEPTION 'the schema fencedstore must belong to .*?';\n`)
 
 func withoutOwnerRefusal(migration string) string {

@@ -112,8 +112,8 @@ func publish(t *testing.T) {
 	t.Setenv("GONOSUMDB", module)
 }
 
-// The go command builds from a module zip, as it does for a published module. The subtests share
-// one snapshot, because each new snapshot needs a full recompile.
+// Install fenced as users do, from a module zip. The subtests share one published copy, because
+// each new copy needs a full recompile.
 func TestInstallFromGit(t *testing.T) {
 	publish(t)
 	t.Run("billing", checkInstalledBilling)

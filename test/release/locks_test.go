@@ -35,8 +35,8 @@ func checkMixedLocks(t *testing.T, w writer) {
 	t.Run("slots", f.checkSlots)
 }
 
-// checkAcceptedTicket checks that the release's waiters stay queued during a hand-over, whether
-// they arrived before or during it.
+// checkAcceptedTicket hands a lock over to a new holder. Waiters that run an old version must stay
+// queued, whether they arrived before or during the hand-over.
 func (f mixedFleet) checkAcceptedTicket(t *testing.T) {
 	ctx := t.Context()
 	sender, err := f.TryAcquire(ctx, "accepted", nil)
@@ -104,7 +104,7 @@ func (f mixedFleet) checkSlots(t *testing.T) {
 		t.Errorf("got %s, want %s", got, slots[1])
 	}
 	wantRising(t, before, lock.Fence().ID)
-	// AcquireAny has left the queue of slot 0, and must not block the waiter behind it.
+	// AcquireAny got slot 1, so it must no longer block the waiter behind it in slot 0's queue.
 	wantRising(t, stays.finish(t), behind.finish(t))
 }
 

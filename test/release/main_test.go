@@ -22,7 +22,7 @@ const (
 // release is a version that users may still run.
 type release struct {
 	version string
-	// commit is the release's Git hash. A shallow clone lacks that commit.
+	// commit is the release's Git hash. The tests check it out, so they fail in a shallow clone.
 	commit string
 	// number is the N in the release's testdata/vN folders and in the writer's build tag vN.
 	number int
@@ -64,7 +64,6 @@ func run(t *testing.T, dir, program string, args ...string) string {
 	return strings.TrimSpace(string(out))
 }
 
-// files returns the release's files at or below path.
 func (r release) files(t *testing.T, path string) []string {
 	t.Helper()
 	return strings.Fields(run(t, root, "git", "ls-tree", "-r", "--name-only", r.commit, "--", path))
@@ -100,7 +99,6 @@ func (r release) skipIfInBetween(t *testing.T, all []release) {
 	}
 }
 
-// build builds a package or a file with the module in dir, and returns the path of the program.
 func build(t *testing.T, dir, name string, args ...string) string {
 	t.Helper()
 	program := filepath.Join(t.TempDir(), name)

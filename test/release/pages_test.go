@@ -112,7 +112,6 @@ func (n newcomer) follow(t *testing.T, pages string) {
 	follow(t, n.clone, n.env, n.addresses.Replace(pages))
 }
 
-// shellBlock wraps lines in a Markdown sh block.
 func shellBlock(lines ...string) string { return "```sh\n" + strings.Join(lines, "\n") + "\n```\n" }
 
 // lineOf returns the first line of file that begins with prefix, ignoring a leading "//\t".

@@ -17,7 +17,6 @@ var shared struct {
 // withSharedDir wraps testing.M to create shared.dir before the tests, and remove it afterwards.
 type withSharedDir struct{ *testing.M }
 
-// Run runs the tests and returns their exit code.
 func (m withSharedDir) Run() int {
 	dir, err := os.MkdirTemp("", "fenced-release")
 	if err != nil {

@@ -220,7 +220,7 @@ func TestHabitOfRetryingForLongerThanClientsWait(t *testing.T) {
 	var served [2]atomic.Int64
 	var clients sync.WaitGroup
 	for range 200 {
-		// Send requests five times as fast as one lock can serve them.
+		// Each request takes clientTimeout/10, so this is five times the rate that one lock serves.
 		<-time.After(clientTimeout / 50)
 		for i, serve := range []job{old, moved} {
 			clients.Go(func() {
@@ -242,7 +242,7 @@ func TestHabitOfRetryingForLongerThanClientsWait(t *testing.T) {
 func TestHabitOfFailingWhileRedisIsDown(t *testing.T) {
 	t.Parallel()
 	ctx, s := newScene(t)
-	// Connect first: a Locker that has never reached Redis gives up even without MaxOutage.
+	// Connect first, to test MaxOutage: a Locker that has never reached Redis gives up anyway.
 	must(t, s.Withdraw(ctx, "7", 1))
 	s.server.Proxy.Refuse()
 	s.server.Proxy.Reset()

@@ -355,7 +355,8 @@ func TestRestartBillsNoAccountForANightBeforeItWasOpened(t *testing.T) {
 	n.wantWritten(10, 10)
 }
 
-// A replica that still uses SETNX has no fence, so only the unique key can refuse its invoices.
+// A replica that still uses SETNX has no fence. After its lock expires, only the table's unique key
+// stops its duplicate invoices.
 func TestUniqueKeyStopsAnOldReplicaThatOutlastsItsExpiry(t *testing.T) {
 	t.Parallel()
 	ctx, n := newNightScene(t)

@@ -56,7 +56,6 @@ func viaRedislock(servers []redis.UniversalClient) tryLock {
 	}
 }
 
-// forEachLibrary runs test with redislock and with redsync, each on new Redis servers.
 func forEachLibrary(t *testing.T, test func(t *testing.T, servers []redis.UniversalClient, old tryLock)) {
 	t.Helper()
 	for _, c := range []struct {
@@ -167,7 +166,7 @@ func TestOldHolderStaysOutOfWorkThatOutlastsTheTTL(t *testing.T) {
 	})
 }
 
-// counter detects overlapping lock holders: concurrent increments are counted, and lose updates.
+// counter detects overlapping lock holders. Its increment is deliberately not atomic.
 type counter struct{ value, inside, overlaps atomic.Int64 }
 
 func (c *counter) increment(ctx context.Context) {
@@ -252,7 +251,8 @@ func TestQuorumOnTheServersOfRedsync(t *testing.T) {
 	compete(t, "old and bridging", oldWorker(viaRedsync(servers)), newWorker(locker))
 }
 
-// redsync polls, and gives up after 32 tries, so busy fenced workers could starve it.
+// redsync polls, and gives up after 32 tries. Busy fenced workers must not starve it more than busy
+// redsync workers do.
 func TestRedsyncIsServedBesideBusyWorkersAsBesideItsOwn(t *testing.T) {
 	t.Parallel()
 	var served [3]int
@@ -279,7 +279,6 @@ func TestRedsyncIsServedBesideBusyWorkersAsBesideItsOwn(t *testing.T) {
 
 const jobLength = 20 * time.Millisecond
 
-// job acquires a lock, does some work, and releases the lock.
 type job func(ctx context.Context) error
 
 func redsyncJob(rs *redsync.Redsync) job {

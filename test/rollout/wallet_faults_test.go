@@ -48,7 +48,6 @@ type teller struct {
 	legacy    *fencedlock.Legacy
 }
 
-// restartWithTTL replaces the scene's Locker with a new one that has the given TTL.
 func (s teller) restartWithTTL(ttl time.Duration) {
 	must(s.t, s.locker.Close())
 	s.locker = newLocker(s.t, s.rdb, &fencedlock.Options{

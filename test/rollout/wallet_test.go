@@ -22,7 +22,6 @@ var (
 	errTooSoon      = errors.New("too soon")
 )
 
-// querier is a *sql.DB or a *sql.Tx.
 type querier interface {
 	QueryRowContext(ctx context.Context, query string, args ...any) *sql.Row
 	ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error)

@@ -40,7 +40,6 @@ func must(t *testing.T, err error) {
 	}
 }
 
-// quotation matches a text in quotes or in backticks.
 var quotation = regexp.MustCompile("\"[^\"]+\"|`[^`]+`")
 
 // firstRow returns the first row of the runbook's table that quotes a part of message, or "".
@@ -60,8 +59,8 @@ func firstRow(t *testing.T, message string) string {
 	return ""
 }
 
-// wantSection checks that the first runbook row that matches message links to section, and runs d.
-// d is required if the reader is told to run "fenced check".
+// wantSection looks message up in the runbook's table, and checks that its row links to section. It
+// then runs the diagnosis d, which may be nil unless the user is sent to "fenced check".
 func wantSection(t *testing.T, message, section string, d diagnosis) {
 	t.Helper()
 	t.Log(message)
@@ -97,7 +96,6 @@ func newPostgres(t *testing.T) (string, *testenv.Proxy) {
 	return strings.Replace(server.DirectURL(db), server.DirectAddr(), proxy.Addr(), 1), proxy
 }
 
-// newMySQL is like newPostgres, but for MySQL.
 func newMySQL(t *testing.T) (string, *testenv.Proxy) {
 	t.Helper()
 	server := testenv.SharedMySQL(t)
