@@ -27,14 +27,12 @@ const patience = 2 * time.Minute
 // lease is a TTL that a test can wait out. It leaves a busy machine enough time for a write.
 const lease = 3 * time.Second
 
-// env holds the servers and the database of one test.
 type env struct {
 	redis    *testenv.Redis
 	postgres *testenv.Postgres
 	db       string
 }
 
-// newEnv starts a Redis, and creates a database on the shared Postgres.
 func newEnv(t *testing.T) env {
 	t.Helper()
 	return newEnvOn(t, testenv.NewRedis(t), testenv.SharedPostgres(t))
@@ -60,7 +58,6 @@ func (e env) startWorker(t *testing.T, name string, change func(*workerConfig)) 
 	return &worker{workerRole.Start(t, s), name}
 }
 
-// withShortLease gives a worker a lease that the test can wait out.
 func withShortLease(s *workerConfig) { s.TTL = lease }
 
 // withRedisProxy connects a worker to Redis through the proxy, which the test can cut.
@@ -83,7 +80,6 @@ func wantStale(t *testing.T, w *worker, r result) {
 	}
 }
 
-// wantHigherFence checks that a successor's fence is above its predecessor's.
 func wantHigherFence(t *testing.T, before, after result) {
 	t.Helper()
 	if after.Fence <= before.Fence {
@@ -253,8 +249,8 @@ func TestRedisThatLostItsDataGoesOn(t *testing.T) {
 	takeOverAfterDataLoss(t, newEnv(t))
 }
 
-// The successor's clock is a day behind the fences in use, so its first fence is below the mark.
-// The successor gets the lock only because it retries above the floor that the store reports.
+// Redis loses its counter, and the successor's clock is a day behind the fences in use. Postgres
+// refuses the successor's first fence, so the successor must retry with a higher one.
 func TestFloorHealsAfterDataLossWithAClockFarBehind(t *testing.T) {
 	t.Parallel()
 	e := newEnv(t)
@@ -365,7 +361,6 @@ func (e env) wantIncrements(t *testing.T, want int) {
 	}
 }
 
-// killDuringCommit kills Postgres before a commit completes, and restarts Postgres.
 func (e env) killDuringCommit(t *testing.T) {
 	t.Helper()
 	gate := e.blockNextCommit(t)
@@ -389,7 +384,6 @@ func (e env) killAfterCommit(t *testing.T) {
 	e.postgres.Start(t)
 }
 
-// countOutputLines returns how often the workers have printed line.
 func countOutputLines(workers []*worker, line string) (n int) {
 	for _, w := range workers {
 		n += strings.Count(w.Output(), line+"\n")

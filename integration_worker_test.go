@@ -27,14 +27,12 @@ var workerRole = testenv.Role[workerConfig]{Name: "worker", Run: runWorker}
 // resource is the name that the workers lock. Each test has its own Redis and database.
 const resource = "integration/counter"
 
-// workerConfig configures a worker process.
 type workerConfig struct {
 	Name            string
 	Redis, Postgres string // address, URL
 	TTL, RenewEvery time.Duration
 }
 
-// request asks a worker for one operation.
 type request struct {
 	Op operation
 	N  int
@@ -54,7 +52,6 @@ const (
 	opContinue       operation = "continue"          // does the write of opCheckThenWrite
 )
 
-// result is a worker's reply to a request.
 type result struct {
 	Fence   int64
 	N       int
@@ -106,14 +103,12 @@ func (w *worker) receive(tb testing.TB) (r result) {
 	return r
 }
 
-// call sends a request, and waits for its result.
 func (w *worker) call(tb testing.TB, req request) result {
 	tb.Helper()
 	w.send(tb, req)
 	return w.receive(tb)
 }
 
-// mustCall is like call, but ends the test if the operation fails.
 func (w *worker) mustCall(tb testing.TB, req request) result {
 	tb.Helper()
 	r := w.call(tb, req)
@@ -265,8 +260,8 @@ func (h *holder) write(n int) error {
 	})
 }
 
-// awaitLoss waits until the lock's context ends, and returns the cause. It sets r.EndedBeforeLease
-// by the timers of this process.
+// awaitLoss waits until the lock's context ends, and returns the cause. r.EndedBeforeLease records
+// whether that happened before the lease expired, by this process's clock.
 func (h *holder) awaitLoss(r *result) error {
 	for ended := false; !ended; {
 		end := h.knownLeaseEnd()

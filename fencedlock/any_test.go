@@ -409,8 +409,8 @@ func TestOutageWhileAllSlotsAreHeld(t *testing.T) {
 				slots, l := numbered(3), d.locker(t, opts)
 				holdSlots(t, d, slots)
 				time.AfterFunc(time.Second, func() { d.fault(allDown) })
-				// The deadline comes after MaxOutage has passed once, but before it could pass
-				// twice.
+				// In the "MaxOutage" case, all three callers must give up before this deadline.
+				// They would not if each waited out MaxOutage in turn.
 				ctx, cancel := context.WithTimeout(t.Context(), 8*time.Second)
 				defer cancel()
 				var wg sync.WaitGroup

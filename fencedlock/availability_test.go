@@ -87,9 +87,8 @@ func TestWorkAfterASlowClaimBeginsWithHalfTheTTL(t *testing.T) {
 	})
 }
 
-// Calls with a 2 s timeout pile up in one Locker, so each reaches the front of the local queue with
-// only 100 ms left. If the Locker lost its position in Redis' queue at each timeout, it would
-// starve.
+// Calls with a 2 s timeout pile up in one Locker, and only the oldest waits in Redis' queue. When
+// it times out, the next must inherit its position, or the Locker would starve.
 func TestProcessWhoseWaitersExpireKeepsItsPlace(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

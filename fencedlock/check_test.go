@@ -190,8 +190,7 @@ func TestCheckNoticesEveryMissingRight(t *testing.T) {
 		}
 		prefix := "no-" + command + ":"
 		l := locker(t, client(t, srv.Addr(), minimal(t, srv, prefix, prefix+"*", command)), &fencedlock.Options{Prefix: prefix})
-		// Retry, because Check can miss a command if the machine stalls between two of its
-		// requests.
+		// Retry: on a stalled machine, Check's self-test may never reach the denied command.
 		testenv.Eventually(t, patience, "Check finds that "+command+" is missing", func() bool {
 			return worst(t, l, "rights") == fencedlock.Critical
 		})
@@ -212,8 +211,8 @@ func TestCheckWarnsOfAPlainClientOnAClusterNode(t *testing.T) {
 func TestCheckWarnsOfAQuorumWithOtherNodes(t *testing.T) {
 	t.Parallel()
 	servers, clients := several(t, 5)
-	// The timeout is long, because a Locker that fails to record its node list retries only after
-	// minutes.
+	// Check compares the node lists that Lockers store in Redis. Use a long timeout, because a
+	// failed write of that list is retried only minutes later.
 	opts := &fencedlock.Options{NodesPersist: true, CommandTimeout: patience}
 	first := quorum(t, clients[:3], opts)
 	for name, l := range map[string]*fencedlock.Locker{

@@ -280,7 +280,7 @@ func TestFenceIsNotRenewedWhileItIsReplaced(t *testing.T) {
 		s.mark, s.owner = time.Now().Add(time.Hour).UnixMicro(), "older"
 		l := testLocker(t, m, newSkewed(), &Options{TTL: ttl, Stores: []fencedstore.Claimer{s}})
 		k := mustAcquire(t, l, "r")
-		// Acquire itself renews once before it returns.
+		// The delayed reply used up most of the lease, so Acquire must have renewed it once.
 		if left := k.Remaining(); left != ttl-lease.Margin(ttl) || m.Count(backendtest.Renew) != 1 {
 			t.Errorf("Remaining %v", left)
 		}

@@ -35,7 +35,7 @@ func (w *lateWire) draw() (takes, heard time.Duration) {
 	return takes, 1 + time.Duration(w.rand.Int64N(int64(100*time.Millisecond)))
 }
 
-// between routes all requests to m through w.
+// between makes some requests to m time out, and applies them later.
 func (w *lateWire) between(m *backendtest.Memory) {
 	m.Fault(func(_ context.Context, c *backendtest.Call) error {
 		takes, heard := w.draw()

@@ -14,7 +14,8 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// The clients' clocks are minutes apart, and jump while the clients compete for one lock.
+// The clients' clocks are minutes apart, and jump. The lock must stay exclusive, and fences must
+// rise.
 func TestClocksOfClientsNeverMatter(t *testing.T) {
 	t.Parallel()
 	const enough = 100

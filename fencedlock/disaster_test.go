@@ -153,8 +153,8 @@ func TestRestoredStoreIsRaisedByOneAcquisition(t *testing.T) {
 	if err := newer.Release(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	// Suppose that the store is restored from the backup. It now accepts the older holder, and
-	// refuses the newer one.
+	// A store restored from this backup wrongly accepts the older holder. One more acquisition must
+	// make it refuse both holders.
 	if err := backup.Write(t.Context(), older.Fence(), "k", nil); err != nil {
 		t.Errorf("the risk is gone, change the document: %v", err)
 	}
@@ -213,16 +213,15 @@ func TestConnectionToADemotedPrimaryIsDroppedWithinOneRetry(t *testing.T) {
 	}
 }
 
-// After a failover, go-redis drops only one pooled connection per READONLY error. With a large
-// pool, that must not use up the retries of a call, or outlast a lease.
+// After a failover, each pooled connection to the old primary fails once with READONLY. Many such
+// failures must not use up a call's retries, or let a lease expire.
 func TestManyConnectionsToADemotedPrimaryCostNoTries(t *testing.T) {
 	t.Parallel()
 	old, next := testenv.NewRedis(t), testenv.NewRedis(t)
 	target := make(chan string, 1)
 	target <- old.DirectAddr()
 	const many = 64
-	// Use one pool, because renewals are pipelined and could otherwise bypass the stale
-	// connections.
+	// With a separate pool for pipelines, renewals would never meet the stale connections.
 	rdb := client(t, old.DirectAddr(), switched(target), singlePool(many))
 	l := locker(t, rdb, &fencedlock.Options{TTL: 20 * time.Second, RenewEvery: time.Second})
 	held := acquire(t, l, "held")

@@ -351,8 +351,8 @@ func TestLoneWorkerYieldsToALaterTicket(t *testing.T) {
 		pass(time.Hour)
 		holder := holdAll(t, d.locker(t, Options{}), last)
 		later := make(chan Ticket, 1)
-		// DoTicket waits for this ordinary holder, and gives up only once the lock belongs to a
-		// ticket.
+		// DoTicket must keep waiting while holder has the lock. It must give up soon after holder
+		// hands the lock over to another job.
 		time.AfterFunc(time.Minute, func() {
 			ticket, _ := holder.HandOver(t.Context(), time.Hour)
 			later <- ticket
@@ -364,8 +364,8 @@ func TestLoneWorkerYieldsToALaterTicket(t *testing.T) {
 		if !ok || held.Resource != last || errors.Is(err, context.Canceled) || waited < maxBlockingTicketAge || waited > 2*maxBlockingTicketAge {
 			t.Fatalf("got %v after %v, want %q to be held", err, waited, last)
 		}
-		// A redelivered message must fail at once. If it waited again, the only worker might never
-		// get to the later ticket.
+		// A retry of the job must fail at once. If it waited, it would block the only worker, which
+		// must run the job that now has the lock.
 		began = time.Now()
 		if err := l.DoTicket(t.Context(), expired, nil, failJob); !errors.Is(err, ErrHeld) || time.Since(began) > time.Second {
 			t.Errorf("again: got %v after %v, want ErrHeld at once", err, time.Since(began))

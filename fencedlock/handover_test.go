@@ -33,7 +33,6 @@ func holdAll(t *testing.T, l *Locker, resources ...string) *LockSet {
 	return set
 }
 
-// ticketFor returns a ticket that is valid for an hour.
 func ticketFor(t *testing.T, l *Locker, resources ...string) Ticket {
 	t.Helper()
 	ticket, err := holdAll(t, l, resources...).HandOver(t.Context(), time.Hour)
@@ -47,8 +46,8 @@ func ticketFor(t *testing.T, l *Locker, resources ...string) Ticket {
 func (d deployment) wantLive(t *testing.T, want int) {
 	t.Helper()
 	synctest.Wait()
-	// On a minority of nodes, the hand-over request can arrive after the receiver's release. Wait
-	// for the repeated release, which frees those nodes.
+	// A slow quorum node may apply a hand-over after the release, and so keep the lock. The Locker
+	// repeats the release after RecheckAfter, so wait for that.
 	if behind := slices.DeleteFunc(slices.Clone(d), func(m *backendtest.Memory) bool { return m.Live() <= want }); len(behind) > 0 && 2*len(behind) < len(d) {
 		<-time.After(backend.RecheckAfter)
 		synctest.Wait()
@@ -460,7 +459,6 @@ func TestFailedHandOverLeavesNothingLocked(t *testing.T) {
 	}
 }
 
-// claimFunc adapts a function to fencedstore.Claimer.
 type claimFunc func(fencedstore.Fence) error
 
 func (f claimFunc) Claim(_ context.Context, fence fencedstore.Fence) error { return f(fence) }
@@ -568,8 +566,8 @@ func TestQuorumPassesWithoutANodeAndCleansItLater(t *testing.T) {
 		pass(10 * time.Second)
 		d.wantLive(t, 0)
 
-		// With one node wiped and another down, the ticket has lost its majority. It must then not
-		// block other callers.
+		// Only one node will still have this ticket's lock. Accepting the ticket must fail, and
+		// must free that node for other callers.
 		l := d.locker(t, Options{})
 		ticket = ticketFor(t, l, "r")
 		d[0].Wipe()

@@ -73,7 +73,6 @@ func TestHooksSeeTheLifeOfALock(t *testing.T) {
 	})
 }
 
-// gauge uses Hooks to count held and lost locks.
 type gauge struct{ held, lost atomic.Int32 }
 
 func (g *gauge) hooks() *Hooks {
@@ -359,8 +358,8 @@ func TestAcquireThatArrivesAfterItsReleaseIsFound(t *testing.T) {
 	})
 }
 
-// A timed-out acquire reaches Redis after a release with KeepFor. It extends the kept lock to a
-// full TTL, or takes the lock again. Either way, cleanup must free the lock soon after KeepFor.
+// An acquire request times out, and its retry gets the lock. The first request reaches Redis only
+// after the release. The lock must still be free soon after KeepFor, not after a full TTL.
 func TestAcquireThatArrivesAfterItsLockWasKeptIsFound(t *testing.T) {
 	t.Parallel()
 	const keep = 5 * time.Second

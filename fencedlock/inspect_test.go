@@ -17,7 +17,6 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// failing is a store whose claims always return err.
 type failing struct{ err error }
 
 func (f failing) Claim(context.Context, fencedstore.Fence) error { return f.err }

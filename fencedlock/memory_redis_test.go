@@ -108,8 +108,8 @@ func TestNoTimerReadsAPooledContextAfterTheCall(t *testing.T) {
 		ctx := &pooledContext{}
 		for range 2 {
 			err := l.DoAny(ctx, []string{"a", "b"}, nil, noWork)
-			// Flush the script cache. The next request then needs a second command, which makes its
-			// context start a deadline timer.
+			// Make the next request reload its script. Only a request with a second command starts
+			// the deadline timer that this test is about.
 			if err = errors.Join(err, server.Client(t).ScriptFlush(t.Context()).Err()); err != nil {
 				t.Fatal(err)
 			}

@@ -65,8 +65,8 @@ func TestLockerKeepsItsPrefixAndLabel(t *testing.T) {
 	wantHeldBy(t, testLocker(t, m, newSkewed(), &Options{Prefix: "tenant:"}), "r", "web-1")
 }
 
-// The first waiter creates the shared queue, times out, and overwrites the memory of its slot
-// names. The queue must still serve the other waiters.
+// Three AcquireAny calls share a queue. The first times out, and its caller overwrites the bytes of
+// the names that it passed. The queue must still serve the other two.
 func TestSlotQueueKeepsTheNamesOfAWaiterThatLeft(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -15,7 +15,6 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
-// recovers calls fn as net/http calls a handler, and reports whether it panicked.
 func recovers(fn func()) (panicked bool) {
 	defer func() { panicked = recover() != nil }()
 	fn()
@@ -70,7 +69,6 @@ func TestHookThatPanicsLeavesNoLock(t *testing.T) {
 	}
 }
 
-// boomer is a log handler that panics.
 type boomer struct{ slog.Handler }
 
 func (boomer) Enabled(context.Context, slog.Level) bool  { return true }

@@ -40,8 +40,9 @@ func TestCallersDeadlineBlamesNoHealthyNode(t *testing.T) {
 					return nil
 				})
 				for range 20 {
-					// Three calls time out, with idle minutes between them, and then one succeeds.
-					// Neither the idle time nor earlier rounds may count as a node's silence.
+					// Three calls time out only because their deadline is too short. The idle
+					// minutes between them must not trigger the warning that a node does not
+					// answer.
 					for range 3 {
 						call(expiringIn(t, 60*time.Millisecond), l)
 						pass(time.Minute)

@@ -46,7 +46,7 @@ func blackHole(t *testing.T) string {
 	return ""
 }
 
-// One of three nodes drops every packet, for the whole life of the Locker.
+// One of three nodes drops every packet. That must neither slow down calls nor leak goroutines.
 func TestABlackHoleCostsNothing(t *testing.T) { // not parallel: it counts goroutines
 	testenv.SkipIfShort(t)
 	_, clients := several(t, 2)

@@ -57,8 +57,7 @@ func TestTwoOfFiveNodesDoNotMatter(t *testing.T) {
 				last = next.Fence().ID
 				release(t, next)
 			}
-			// The TTL is generous, because all three remaining nodes must answer within a fifth of
-			// it.
+			// The TTL also limits how long a node may take to reply, so it must not be too short.
 			k, err := l.Acquire(t.Context(), "r", &fencedlock.AcquireOptions{TTL: 3 * time.Second})
 			if err != nil {
 				t.Fatal(err)
@@ -100,7 +99,6 @@ func outlive(t *testing.T, k *fencedlock.Lock) {
 	}
 }
 
-// ends waits until the lock has ended, and returns why.
 func ends(t *testing.T, k *fencedlock.Lock) error {
 	t.Helper()
 	select {
@@ -225,8 +223,8 @@ func TestRestartedNodesDoNotVoteAtOnce(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
 	began := time.Now()
-	// young reports whether the servers are certainly too new to vote. It leaves a margin, because
-	// Redis reports its uptime in whole seconds.
+	// young reports whether the servers are certainly too new to vote. They wait 6 s (TTL plus 2 s
+	// for clock skew), but Redis may overstate its uptime by 1 s.
 	young := func() bool { return time.Since(began) < 5*time.Second }
 	servers, clients := several(t, 5)
 	opts := &fencedlock.Options{TTL: 4 * time.Second}
@@ -485,7 +483,7 @@ func TestLateRequestsAreHarmless(t *testing.T) {
 	release(t, third)
 }
 
-// Six Lockers compete for one lock, while one or two of the five nodes are always frozen.
+// One or two of five nodes are always frozen. Each of six Lockers must get the lock, one at a time.
 func TestContendersTakeTurnsWhileNodesFail(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()

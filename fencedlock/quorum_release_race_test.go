@@ -12,8 +12,8 @@ import (
 	"github.com/fenced-go/fenced/fencedlock/internal/clock"
 )
 
-// holdWithAReplyOwed returns a lock that is held on three of five nodes. Node 0 withholds its reply
-// to an earlier attempt of that acquire until answer is closed.
+// holdWithAReplyOwed acquires a lock on three of five nodes, after a failed first attempt. Node 0
+// replies to that first attempt only when answer is closed.
 func holdWithAReplyOwed(t *testing.T, nodes []*backendtest.Memory, s *skewed, queued bool, answer <-chan struct{}) *Lock {
 	t.Helper()
 	var armed atomic.Bool
@@ -43,8 +43,8 @@ func holdWithAReplyOwed(t *testing.T, nodes []*backendtest.Memory, s *skewed, qu
 	return k
 }
 
-// A late reply to an old proposal makes the Locker withdraw that proposal. If the withdrawal
-// reached the node before a concurrent release, Release would report a lost lock.
+// A late reply to a failed acquire attempt triggers a cleanup on that node. During a Release, that
+// cleanup must not delete the lock first, or Release would report it as lost.
 func TestLateReplyDuringAReleaseIsNoLoss(t *testing.T) {
 	t.Parallel()
 	for name, queued := range map[string]bool{"held": false, "queued": true} {
@@ -57,8 +57,8 @@ func TestLateReplyDuringAReleaseIsNoLoss(t *testing.T) {
 	}
 }
 
-// releaseBesideALateReply delivers a late reply in the middle of Release. It uses Release's clock
-// readings as interleaving points, and reading selects one.
+// releaseBesideALateReply delivers a late reply while Release is reading the clock. The parameter
+// reading says at which of those reads, counted from 0.
 func releaseBesideALateReply(t *testing.T, queued bool, reading int64) {
 	t.Helper()
 	var countdown atomic.Int64

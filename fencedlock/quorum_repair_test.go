@@ -203,7 +203,7 @@ func TestKeptNameComesToNodesThatLackItOnly(t *testing.T) {
 	}
 }
 
-// The nodes restart one at a time, as docs/quorum.md advises, and come back empty.
+// The nodes restart empty, one at a time. Renewals must restore the lock on each.
 func TestRollingRestartLosesNoLock(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -12,9 +12,8 @@ import (
 	"github.com/fenced-go/fenced/fencedlock/internal/quorum"
 )
 
-// A waiter's proposal also reserves a few fence IDs, which raises a node's counter. Here the nodes'
-// counters differ by less than that reserve. The waiter must win in a few rounds, instead of
-// forever trailing its own reservations.
+// A waiter's proposal reserves extra fence IDs, which raises the counter of each node that accepts
+// it. Its next proposal must exceed those IDs too, or its own reservations could defeat it forever.
 func TestACallerIsNotOvertakenByWhatItReservedItself(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

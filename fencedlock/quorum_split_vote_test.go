@@ -13,7 +13,7 @@ import (
 	"github.com/fenced-go/fenced/fencedlock/internal/retry"
 )
 
-// Two callers propose at the same instant, and each wins two of four nodes.
+// Two callers each win two of four nodes. Exactly one must get the lock.
 func TestSplitVotesHaveAWinner(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -147,8 +147,7 @@ func TestManyWhoSplitVotesAllGetTheirTurn(t *testing.T) {
 	}
 }
 
-// Each of three callers is close to a different node, and far from the other two. So each wins one
-// vote at first.
+// Each of three callers wins the vote of its nearest node. Exactly one must get the lock.
 func TestSplitVotesOfDistantRegionsHaveAWinner(t *testing.T) {
 	t.Parallel()
 	for n := range 6 {

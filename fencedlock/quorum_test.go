@@ -16,7 +16,6 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// several starts n Redis servers, and returns them with one client each.
 func several(tb testing.TB, n int) (servers []*testenv.Redis, clients []redis.UniversalClient) {
 	tb.Helper()
 	for range n {
@@ -279,8 +278,8 @@ func TestQuorumInspectsAndForcesByMajority(t *testing.T) {
 func TestForceReleaseNamesWhatAMajorityHolds(t *testing.T) {
 	t.Parallel()
 	servers, clients := several(t, 5)
-	// The timeout is long, because after a timeout ForceRelease takes a free resource for a
-	// success.
+	// Avoid timeouts: after one, ForceRelease may assume that it has freed the lock itself, and
+	// reports no mismatch.
 	l := quorum(t, clients, &fencedlock.Options{NodesPersist: true, CommandTimeout: patience})
 	for i, srv := range servers[:2] {
 		srv.Do(t, "SET", lockKey, fmt.Sprintf("gone%d:%d:gone", i, 7), "PX", "600000")

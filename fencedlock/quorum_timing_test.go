@@ -242,8 +242,8 @@ func TestRenewalsBringBackTheSlowestNode(t *testing.T) {
 	})
 }
 
-// A job with KeepFor ends before the slowest node has replied. That node must keep the lock too, or
-// a restart of another node would let the job run again.
+// A job ends before the slowest node has replied. KeepFor must apply there too. Otherwise one
+// restart would leave the lock without a majority, and the job could run again.
 func TestASlowNodeKeepsTheNameToo(t *testing.T) {
 	t.Parallel()
 	for slow := 1; slow <= 100; slow *= 10 {
@@ -356,8 +356,8 @@ func TestCloseAsksANodeAgainThatDidNotAnswer(t *testing.T) {
 	}
 }
 
-// A dead node has many pending releases. The Locker must scan them once per retry of the node, not
-// once per batch. The test counts clock readings as a measure of that work.
+// Releases pile up for a dead node. Retrying them must cost little CPU time, which the test
+// estimates by counting clock readings.
 func TestWhatADeadNodeOwesCostsNothing(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -470,8 +470,8 @@ func TestAReleaseThatNobodyAnswersCanBeRepeated(t *testing.T) {
 	})
 }
 
-// A waiter whose clock is behind retries while the lock stays held. Each retry must propose new
-// fence IDs, or a late withdrawal of the previous proposal could remove the new vote.
+// Each retry of a waiter must propose new fence IDs, even if its clock is too far behind to supply
+// them. Otherwise a late withdrawal of the previous proposal could remove the new vote.
 func TestNoHolderProposesAFenceTwice(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -622,7 +622,7 @@ func TestRepeatedReleaseDoesNotTakeItsOwnWithdrawalForALoss(t *testing.T) {
 	}
 }
 
-// Five callers compete for one lock, while requests and replies are randomly delayed or lost.
+// Requests and replies are randomly delayed or lost. Afterwards, no node may still have a lock.
 func TestNothingIsLeftAfterRandomFaults(t *testing.T) {
 	testenv.SkipIfShort(t)
 	for seed := range uint64(100) {

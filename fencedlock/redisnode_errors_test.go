@@ -269,9 +269,9 @@ func TestTemporaryRefusalsAreUnavailable(t *testing.T) {
 	}
 }
 
-// Redis 6.2 wraps READONLY in a script error. One such error per pooled connection must not use up
-// the retries. The fake counts calls, not connections, because go-redis before 9.19 keeps the
-// connection.
+// Redis 6.2 wraps READONLY in a script error. After a failover, each pooled connection may fail
+// that way once, which must not use up a call's retries. The fake fails a fixed number of calls
+// instead, because go-redis before 9.19 would keep reusing a failed connection.
 func TestReadOnlyOfRedis62CostsNoTries(t *testing.T) {
 	t.Parallel()
 	const (
@@ -356,8 +356,8 @@ func TestMinimalRightsAreEnough(t *testing.T) {
 	}
 }
 
-// Redis does not roll back a failed script. So the script must write the fence counter first, and
-// the lock last.
+// Redis does not roll back a failed script. The script must therefore write the lock last, so that
+// a failure at the fence counter leaves no lock.
 func TestScriptThatFailsHalfWayLeavesNoLock(t *testing.T) {
 	t.Parallel()
 	srv := testenv.NewRedis(t)

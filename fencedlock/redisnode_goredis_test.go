@@ -20,7 +20,8 @@ import (
 
 // These tests cover what differs between the supported versions of go-redis.
 
-// A Ring has no redirects: a command at the wrong server would grant a held lock again.
+// Unlike a Cluster node, a Ring's server accepts any key. An acquire sent to the wrong server would
+// get a lock that is already held.
 func TestRingSendsEveryCommandToTheServerOfItsKey(t *testing.T) {
 	t.Parallel()
 	ring := redis.NewRing(&redis.RingOptions{Addrs: map[string]string{
@@ -76,7 +77,7 @@ func TestWaiterOnAClonedClientGetsTheLock(t *testing.T) {
 	}
 }
 
-// The pipeline gets no connection, because the server refuses the login.
+// Durability makes the acquire use a pipeline. A refused login must still give ErrConfig.
 func TestPipelineWithoutAConnectionReportsTheCause(t *testing.T) {
 	t.Parallel()
 	rdb := client(t, testenv.NewRedis(t).Addr(), func(o *redis.Options) { o.Username, o.Password = "unknown", "wrong" })

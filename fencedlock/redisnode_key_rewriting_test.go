@@ -145,8 +145,8 @@ func (d hookedDeployment) flush(t *testing.T) {
 	}
 }
 
-// hookedLocker returns a Locker on new clients with h. If late, h is added after the Locker
-// has sent single commands and a pipeline.
+// hookedLocker returns a Locker whose clients have the hook h. If late is true, it adds h only
+// after the Locker has been used.
 func (d hookedDeployment) hookedLocker(t *testing.T, h redis.Hook, late bool) (l *fencedlock.Locker, clients []redis.UniversalClient) {
 	t.Helper()
 	clients = d.connect(t)

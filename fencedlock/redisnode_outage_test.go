@@ -161,7 +161,7 @@ func TestOutageOfAPoolThatTheApplicationFillsLosesNoLock(t *testing.T) {
 	wantRenewed(t, locks...)
 }
 
-// A NAT or load balancer silently drops all existing connections, while new connections work.
+// A NAT silently drops all existing connections. Renewals must get through on new ones.
 func TestOutageOfAllIdleConnectionsLosesNoLock(t *testing.T) {
 	t.Parallel()
 	srv := testenv.NewRedis(t)
@@ -329,7 +329,8 @@ func TestClusterClientLeavesAnIsolatedPrimary(t *testing.T) {
 	}
 }
 
-// A reload of the slot map asks a random node. Among so many clients, some ask the frozen one.
+// A Cluster client asks a random node for the slot map, so some of these clients ask the frozen
+// primary. All must still find the new primary.
 func TestOutageOfAClusterPrimaryDoesNotStallSlotReloads(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()

@@ -800,7 +800,7 @@ func TestNameIsKeptInAFullRedis(t *testing.T) {
 }
 
 // At maxmemory, a release must still pass the lock to the next waiter, and ForceRelease must work.
-// Not parallel: a waiter that is too slow to confirm its grant could not queue again.
+// Not parallel: a slow waiter could miss its turn, and a full Redis would not queue it again.
 func TestFullRedisPassesLocksOn(t *testing.T) {
 	srv := testenv.NewRedis(t)
 	fresh := func() *fencedlock.Locker { return locker(t, client(t, srv.Addr()), nil) }

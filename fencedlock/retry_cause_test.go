@@ -10,7 +10,8 @@ import (
 	"github.com/fenced-go/fenced/fencedlock/internal/backendtest"
 )
 
-// Redis serves reads but no writes, until the caller's context ends.
+// Redis serves no writes until the caller's context ends. The error must report both the outage and
+// the deadline.
 func TestCallThatEndsInAnOutageReportsTheOutage(t *testing.T) {
 	t.Parallel()
 	misconf := errors.New("MISCONF")

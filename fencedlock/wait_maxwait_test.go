@@ -217,7 +217,8 @@ func TestNegativeMaxWaitIsRefused(t *testing.T) {
 	})
 }
 
-// Two replicas get 40 requests a second, for a name that can serve ten.
+// Calls arrive at 40 a second, but the lock can serve only ten. MaxWait must reject the excess, so
+// that ten a second still succeed.
 func TestMaxWaitKeepsAnOverloadedNameAtItsCapacity(t *testing.T) {
 	t.Parallel()
 	onEachBackend(t, func(t *testing.T, d deployment) { //nolint:thelper // it is the test

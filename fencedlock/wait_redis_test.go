@@ -17,7 +17,6 @@ import (
 
 const queueKey = "fenced:{r}:queue"
 
-// queued returns the number of waiters in Redis' queue.
 func queued(tb testing.TB, srv *testenv.Redis) int64 {
 	tb.Helper()
 	n, _ := srv.Do(tb, "LLEN", queueKey).(int64)

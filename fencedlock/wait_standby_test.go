@@ -157,8 +157,8 @@ func TestLockOfAVanishedProcessEndsAtMaxHold(t *testing.T) {
 	})
 }
 
-// The first holder's lease in Redis ends at its MaxHold, even right after a renewal. The next
-// waiter of the same Locker must not assume a longer lease.
+// Renewals never extend a lease past MaxHold, so little of it is left here. A waiter of the same
+// Locker that gets the lock next must not assume a full TTL.
 func TestTurnDoesNotInheritALeaseThatEndsAtMaxHold(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -493,8 +493,8 @@ func TestWaiterKeepsItsPlaceWhenItsChannelClosesAndOpens(t *testing.T) {
 	})
 }
 
-// The waiter must remove its queue entry. Otherwise Redis would grant it the lock, and block others
-// for half a second.
+// A waiter loses its subscription, and then gives up. It must still leave the queue, or Redis would
+// grant it the lock and block others.
 func TestWaiterThatGivesUpAfterItsChannelHasClosedLeavesNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := backendtest.NewMemory()
@@ -574,7 +574,8 @@ func TestWaiterThatCannotListenPollsNoFaster(t *testing.T) {
 				l := testLocker(t, b, newSkewed(), nil)
 				ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 				defer cancel()
-				// In 10 s, allow four polls a second, plus one poll per attempt to subscribe.
+				// Allow 8 requests a second for 10 s: four regular polls, and up to four polls
+				// after failed attempts to subscribe.
 				const most = 10 * 8
 				b.Fault(func(context.Context, *backendtest.Call) error {
 					if b.Count(backendtest.Acquire) > most {

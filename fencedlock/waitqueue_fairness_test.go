@@ -54,7 +54,6 @@ func (c traffic) run(t *testing.T, d deployment, job time.Duration, names ...str
 	return served, served / sent
 }
 
-// onLocalNetwork gives each server a short round trip.
 func (d deployment) onLocalNetwork() deployment {
 	d.each(func(m *backendtest.Memory) {
 		m.Delay(func(*backendtest.Call) time.Duration { return 300 * time.Microsecond })
@@ -96,8 +95,8 @@ func TestMaxWaitStarvesNoQuietReplica(t *testing.T) {
 	}
 }
 
-// In an overloaded Locker, each waiter has used up most of its MaxWait before it asks Redis. If
-// each then started at the back of Redis' queue, none would reach the front.
+// The waiters of an overloaded Locker take turns in Redis' queue, each with little MaxWait left. If
+// each started at the back of that queue, none would reach the front.
 func TestMaxWaitStarvesNoBusyReplica(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

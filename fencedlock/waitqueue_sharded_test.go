@@ -133,7 +133,8 @@ func TestWaiterInAClusterFollowsAPlannedFailover(t *testing.T) {
 	testenv.Eventually(t, patience, "it listens at the new primary", func() bool {
 		other := wait(t, next, fresh())
 		release(t, k)
-		// Redis skips the waiter w, unless w happens to poll at the right moment.
+		// The new primary sees no subscription of w, so it normally grants the lock to other. But w
+		// can win if it polls at the right moment.
 		select {
 		case a := <-other:
 			k = got(t, a)

@@ -191,8 +191,8 @@ func TestProcessHasAtMostEightTurnsInARow(t *testing.T) {
 			}
 		}
 		wg.Wait()
-		// The limit is 1+8, because the first acquire does not queue, and the same Locker may then
-		// get its eight turns.
+		// A Locker may hold the lock 8 times in a row for each place in Redis' queue. The very
+		// first acquire does not queue, which adds 1.
 		if most > 1+8 || len(turns) != 3 {
 			t.Errorf("%d turns in a row, %d Lockers were served", most, len(turns))
 		}
@@ -392,8 +392,8 @@ func TestProcessThatDiesInItsBlockCostsOneTTL(t *testing.T) {
 	})
 }
 
-// This test is for the race detector: a caller may be passed the lock while it is still joining the
-// Locker's local queue.
+// This test is for the race detector: one goroutine may pass the lock to another that is just
+// starting to wait.
 func TestCallersOfOneLockerMeetAtAnyMoment(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -9,9 +9,9 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// After a planned failover, a waiter is still subscribed on the old primary, now a replica. The new
-// primary does not count that subscriber and skips it, but the replica still forwards messages. The
-// waiter must not take those for a grant.
+// After a failover, a waiter is still subscribed on the old primary, now a replica. The new primary
+// sees no subscriber, and grants the lock to another waiter. The first waiter still gets messages
+// through the replica, and must not take them for a grant.
 func TestGrantHeardAtAReplicaOnlyIsNone(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
@@ -54,8 +54,8 @@ func TestGrantHeardAtAReplicaOnlyIsNone(t *testing.T) {
 	serve(t, third.lock, deaf)
 }
 
-// Redis skips a waiter that is subscribed on a replica, and must not publish a fence to it. The
-// library's first version would use that fence without confirming it.
+// The primary cannot see a subscriber on a replica, and skips that waiter. It must not publish a
+// fence to it: a waiter of this library's first version would start work without the lock.
 func TestListenerAtAReplicaHearsNoFence(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
@@ -79,8 +79,8 @@ func TestListenerAtAReplicaHearsNoFence(t *testing.T) {
 	}
 }
 
-// Older versions publish a grant without first checking that the waiter is subscribed. Such a grant
-// may be void, so the waiter must ask Redis before it uses the lock.
+// Older versions publish a grant first, and give the lock to another waiter if they count no
+// subscriber. A waiter that receives such a grant must confirm it with Redis.
 func TestGrantWithoutAQuestionIsAReasonToAsk(t *testing.T) {
 	t.Parallel()
 	srv := testenv.NewRedis(t)

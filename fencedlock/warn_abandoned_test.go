@@ -12,7 +12,8 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
-// collectAndRenew gives the Locker several chances to notice a dropped lock.
+// collectAndRenew runs the garbage collector, and waits for renewals. At a renewal, the Locker
+// notices a Lock that was collected without a Release.
 func collectAndRenew() {
 	synctest.Wait()
 	runtime.GC()
@@ -20,8 +21,8 @@ func collectAndRenew() {
 	synctest.Wait()
 }
 
-// dropLock uses a lock and forgets its release. It returns the work's context, which an idle
-// database connection may keep.
+// dropLock uses a lock and never releases it. It returns the lock's context, which must not keep
+// the Lock from being garbage collected.
 func dropLock(k releasable, err error) (context.Context, error) {
 	ctx, cancel := k.Context(context.Background())
 	cancel()

@@ -48,8 +48,8 @@ func (s *markStore) compare(f fencedstore.Fence) error {
 	return &fencedstore.StaleError{Fence: f, Newest: s.mark.ID}
 }
 
-// write checks f against the mark. It reports the result with a context that carries no fence, as
-// happens when the caller passes the fence explicitly.
+// write checks f against the newest claim. It reports a refusal without the lock's context, so
+// Elect must recognize its fence from the error alone.
 func (s *markStore) write(f fencedstore.Fence) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -175,8 +175,8 @@ func TestLeaderKeepsItsTermWhileItsStoresAcceptIt(t *testing.T) {
 	})
 }
 
-// A write under nested locks is refused, and the error names only the inner lock's fence. The
-// leader's term must end only if its own store refuses its fence too.
+// A leader takes an inner lock, and a write under that lock is refused. The leader's term must end
+// only once the leader's own fence is stale too.
 func TestRefusalUnderANestedLockEndsOnlyARefusedTerm(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -202,8 +202,8 @@ func TestRefusalUnderANestedLockEndsOnlyARefusedTerm(t *testing.T) {
 	})
 }
 
-// After a refused write, Elect checks its fence with a trial claim. This Claimer accepts every
-// claim for the leader's resource, which must not end the term.
+// After a refused write, Elect probes its store with a claim. This store ignores the leader's
+// resource, and returns nil for any fence. The leader must keep its term.
 func TestLeaderThatAClaimerIgnoresKeepsItsTerm(t *testing.T) {
 	t.Parallel()
 	onEachRefusal(t, func(t *testing.T, change markChange) { //nolint:thelper // it is the test
@@ -276,8 +276,8 @@ func TestLeadersOnTwoRedisServersAreToldWhyTheyDeposeEachOther(t *testing.T) {
 	})
 }
 
-// One Claimer fronts two stores, and reports only the higher of their marks. The leader's term must
-// end even if only one store refuses it.
+// One Claimer wraps two stores, and returns only the error with the higher fence ID. The leader's
+// term must end even if only one store refuses it.
 func TestLeaderIsReplacedIfOneStoreOfAServiceRefusesIt(t *testing.T) {
 	t.Parallel()
 	onEachRefusal(t, func(t *testing.T, change markChange) { //nolint:thelper // it is the test

@@ -34,7 +34,6 @@ func guardedQuery(ctx context.Context) error {
 
 func unguardedQuery(context.Context) error { return nil }
 
-// holder is a Lock or a LockSet.
 type holder interface {
 	Context(parent context.Context) (context.Context, context.CancelFunc)
 	Release(ctx context.Context) error

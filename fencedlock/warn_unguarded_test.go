@@ -32,15 +32,15 @@ type program struct {
 	lost chan struct{} // gets the calls of Hooks.Lost
 }
 
-// runProgram calls runProgramOn with a memstore, which does not tell the Locker about guarded
-// writes.
+// runProgram uses a memstore. Unlike with a SQL store, the Locker cannot see whether a write used
+// the fence.
 func runProgram(t *testing.T, run func(program)) []string {
 	t.Helper()
 	return runProgramOn(t, memstore.New(), run)
 }
 
-// runProgramOn calls run, and returns the logged warnings about unused locks. The Locker has hooks
-// like those of otelfence, which must not count as a use of the fence.
+// runProgramOn calls run, and returns the logged warnings about unused locks. It installs hooks,
+// because passing the fence to a hook must not count as using the lock.
 func runProgramOn(t *testing.T, store fencedstore.Claimer, run func(program)) []string {
 	t.Helper()
 	rdb, disconnect := connect()
@@ -264,7 +264,6 @@ func TestCorrectProgramsThatReleaseAreNotReported(t *testing.T) {
 	})
 }
 
-// failsAfter is a store whose claims fail slowly.
 type failsAfter struct {
 	delay time.Duration
 	err   error

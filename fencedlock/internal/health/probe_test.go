@@ -5,7 +5,8 @@ import (
 	"testing"
 )
 
-// Hosted servers deny CONFIG, and leave fields out of INFO.
+// Hosted servers deny CONFIG, and leave fields out of INFO. The eviction check must use the fields
+// that remain.
 func TestFindingsSayWhatAShortInfoTells(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {

@@ -135,8 +135,8 @@ func TestSchedulerEndsByItselfAndStartsAgain(t *testing.T) {
 	})
 }
 
-// Moving the scheduler's timer earlier wakes an OS thread, which costs more than passing a lock to
-// the next waiter. So briefly held locks must rarely move the timer.
+// Moving the renewal timer earlier is expensive, because it wakes an OS thread. Locks that are held
+// only briefly must rarely cause that.
 func TestShortTenuresDoNotHurryTheScheduler(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -29,8 +29,8 @@ func withdrawAtFirst(q *Quorum, c *backendtest.Call, upTo int64, recheck bool) {
 	q.nodes[0].withdrawer.start()
 }
 
-// One withdrawal of a vote is scheduled to be repeated in a second. That must not delay a second
-// withdrawal, because other callers may need this node's vote.
+// A vote must be withdrawn at once, because it blocks other callers. It must not wait behind
+// another withdrawal that is due in a second.
 func TestVoteIsTakenBackAtOnceWhateverElseIsToBe(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -128,8 +128,8 @@ func TestDeadlineOfOneDoesNotFailOthers(t *testing.T) {
 		})
 	}
 	awaitQueue(60 - maxInFlight)
-	// Send the command with the short deadline last. After a timeout, new commands bypass the
-	// batcher's queue.
+	// Send this command last. Once it has timed out, new commands bypass the queue, so awaitQueue
+	// would never see them.
 	impatient := acquireCall(100)
 	impatient.Send(deadline.Within(t.Context(), 50*time.Millisecond), &Voter{Node: b})
 	left <- impatient.Err
@@ -147,8 +147,8 @@ func TestDeadlineOfOneDoesNotFailOthers(t *testing.T) {
 	}
 }
 
-// A caller is chosen to send a batch just as its deadline expires. It must drain its ready channel,
-// or the next user of the pooled pendingCommand would mistake the signal for a reply.
+// A caller is signaled to send a batch just as its deadline expires. It must consume the signal.
+// Otherwise the next caller to reuse the pendingCommand would take it for a reply.
 func TestSenderWhoseTimeIsOverLeavesNoSignalBehind(t *testing.T) {
 	t.Parallel()
 	for range 100 { // select picks the signal or the timer at random
@@ -294,7 +294,8 @@ func TestRefusedCommandDoesNotFailItsPipeline(t *testing.T) {
 	}
 }
 
-// The runtime crashes if a channel or timer from one synctest bubble is used in another.
+// Nodes must not share a sync.Pool of channels: using a channel from one synctest bubble in another
+// crashes the runtime.
 func TestNodesInTwoBubblesShareNoChannel(t *testing.T) {
 	t.Parallel()
 	for range 2 {

@@ -119,16 +119,17 @@ func (w *walk) compareReply(n int, c *backendtest.Call) {
 	}
 }
 
-// BothRoles is a Voter that releases locks as a single Redis does.
+// BothRoles serves the requests of both a quorum node and a single Redis. Its Release is the single
+// Redis's, which grants the lock to the next waiter.
 type BothRoles struct{ *Voter }
 
 func (b BothRoles) Release(ctx context.Context, reqs []backend.ReleaseRequest) statusResults {
 	return b.Node.Release(ctx, reqs)
 }
 
-// pausingClient keeps real time from affecting the test. It runs each command in a transaction that
-// also saves the lock's TTL in left, stops the lock's expiry, and fixes how long the lock has been
-// on offer to a waiter.
+// pausingClient keeps real time from affecting the test. Before each command, it sets how long the
+// free lock has been reserved for the first waiter (offerAge). Afterwards, it saves the lock's TTL
+// in c.left, and removes the expiry.
 type pausingClient struct {
 	*redis.Client
 	keys     backend.Keys
@@ -253,7 +254,7 @@ func (w *walk) enqueue(c *backendtest.Call, changed bool) {
 }
 
 // wakers maps holders to their wake-up channels. Only "alive" has a subscriber. The prefix "!" or
-// "#" lets Redis skip a waiter that has no subscriber; see grant.lua.
+// "#" tells Redis to treat a waiter without a subscriber as dead.
 var wakers = map[string]string{"a": "!alive", "b": "!dead", "c": "dead", "d": "alive", "e": "#alive", "f": "!alive", "g": "#dead", "h": "!alive"}
 
 func (w *walk) compare(n int, key backend.Keys) {

@@ -52,8 +52,8 @@ func TestTopicBelievesAGrantAfterAQuestion(t *testing.T) {
 	})
 }
 
-// Two presence checks without a grant between them mean that the subscription is on a replica, so
-// the primary skips the waiter. The listener must resubscribe on the new primary.
+// Redis publishes a presence check before each grant. Two checks in a row mean that the primary saw
+// no subscriber, as after a failover. The listener must then resubscribe on the new primary.
 func TestTopicThatIsPassedOverTwiceIsOpenedElsewhere(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -106,8 +106,8 @@ func TestCallerWithoutTimeLeavesTheOthersTheirConnection(t *testing.T) {
 	})
 }
 
-// The listener suspects a failover, but the Cluster client still names the same server. After a
-// delay, the listener must resubscribe there.
+// The listener unsubscribes because it suspects a failover, but no new primary appears. After a
+// delay, it must resubscribe on the old server.
 func TestTopicIsOpenedAgainWhereItWasIfThatIsAllThatIsKnown(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
