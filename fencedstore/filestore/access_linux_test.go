@@ -15,7 +15,6 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
-// describe returns the owner, group, mode and ACL of path.
 func describe(t *testing.T, path string) string {
 	t.Helper()
 	var st syscall.Stat_t

@@ -48,7 +48,8 @@ func TestSuccessorTakesOverADiskThatAHungHolderFilled(t *testing.T) {
 				useUpInodes(t, disk.Path)
 			}
 			must(t, successor.do(func() error { return s.Claim(ctx, fence(2)) }))
-			// Free two inodes for the write, because the hung holder's open file still uses one.
+			// The write needs inodes. The takeover freed the space of the hung holder's open file,
+			// but not its inode.
 			if noInodes {
 				must(t, errors.Join(os.Remove(disk.Path+"/0"), os.Remove(disk.Path+"/1")))
 			}
@@ -60,7 +61,8 @@ func TestSuccessorTakesOverADiskThatAHungHolderFilled(t *testing.T) {
 }
 
 // A takeover truncates the old holder's unfinished file (B) to free space, but not a removed file
-// (A), which may still have readers. Release 0.2.0 names both kinds alike.
+// (A), which may still have readers. That must work even for fenced 0.2.0, whose file names do not
+// tell the two apart.
 func TestTakeoverFreesOnlyUnfinishedFilesOfTheLastRelease(t *testing.T) {
 	t.Parallel()
 	s := seeded(t, t.TempDir())

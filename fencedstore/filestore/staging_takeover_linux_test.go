@@ -117,7 +117,6 @@ func TestStaleStreamCreatesNoDirectory(t *testing.T) {
 	wantErr(t, err, fs.ErrNotExist)
 }
 
-// crash tells the child process which store to open, and at which step to exit.
 type crash struct{ Dir, Step string }
 
 // crasherRole is a child process that claims and writes, and exits with code 9 at the given step.

@@ -264,8 +264,8 @@ func TestDamagedMarkRefusesWritesAndClaims(t *testing.T) {
 	}
 }
 
-// The store has only a mark file in format 1, as after restoring a backup that omits empty
-// directories.
+// A format 1 store must still enforce fence 41, which is recorded only in a file name. Its empty
+// directories are missing, as after restoring some backups.
 func TestFormat1Opens(t *testing.T) {
 	t.Parallel()
 	s, ctx := open(t, t.TempDir()), t.Context()

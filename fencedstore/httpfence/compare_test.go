@@ -56,7 +56,8 @@ var plainHandlers = map[string]http.HandlerFunc{
 	"body-not-allowed": func(w http.ResponseWriter, r *http.Request) {
 		w.WriteHeader(http.StatusNoContent)
 		_, err := fmt.Fprint(w, "body")
-		// For a POST, Require drops the forbidden body instead of returning an error.
+		// A 204 allows no body, so the write must fail. Only for a POST does Require drop it
+		// silently.
 		if err == nil && r.Method != http.MethodPost {
 			panic("the write succeeded")
 		}

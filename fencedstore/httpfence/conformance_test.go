@@ -120,7 +120,8 @@ func (p *replica) Write(ctx context.Context, f fencedstore.Fence, key string, va
 	if value == nil {
 		method = http.MethodDelete
 	}
-	// net/http cannot build a request with a nil context, so test our own check directly.
+	// The conformance suite also passes a nil context, with which net/http cannot build a request.
+	// Call the function that validates it instead.
 	if ctx == nil {
 		_, err := remote.NewSplitCall(ctx, nil)
 		return err

@@ -133,7 +133,7 @@ func TestReadsAndLargeOrFlushedResponsesAreNotHeldBack(t *testing.T) {
 		{http.MethodPost, "at once", mebibyte + 1},
 		{http.MethodPost, "in pieces", mebibyte + 16_000},
 	} {
-		// A recorder has no SetWriteDeadline, which makes Require buffer as much as it ever does.
+		// A recorder is the worst case: without SetWriteDeadline, Require may buffer up to 1 MiB.
 		recorder := httptest.NewRecorder()
 		req := httptest.NewRequestWithContext(t.Context(), c.method, "/", nil)
 		req.Header.Set("Fence", fence.String())
@@ -174,8 +174,8 @@ func TestHeldResponsesAgreeWithBareOnes(t *testing.T) {
 				for _, status := range statuses {
 					w.WriteHeader(status)
 				}
-				// Use Write, because after WriteString, net/http's Hijack would drop the end of the
-				// page.
+				// Do not use WriteString: even without Require, a later Hijack would lose the end
+				// of the page.
 				_, _ = w.Write([]byte(page))
 				finish(w)
 			}

@@ -202,8 +202,8 @@ func TestRefusalByAnotherProcessReachesObserve(t *testing.T) {
 	}
 }
 
-// The Echo framework keeps Require's ResponseWriter, and writes a handler's error to it after
-// Require has returned.
+// The Echo framework writes a handler's error to Require's ResponseWriter after Require has
+// returned. The client must still see the failure.
 func TestWriterWorksAfterRequireHasReturned(t *testing.T) {
 	t.Parallel()
 	url := serve(t, func(w http.ResponseWriter, r *http.Request) {

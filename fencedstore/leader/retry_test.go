@@ -41,8 +41,8 @@ func (w *world) Claim(ctx context.Context, f fencedstore.Fence) error {
 
 func never(int) error { return nil }
 
-// The store loses its data after the first claim, so that the outage can also hit the requests with
-// which Do recovers.
+// The store also loses its data once, which makes Do claim again. So the outage can hit the first
+// claim or the second.
 func TestDoOutlastsAnOutageThatBeginsAtAnyRequest(t *testing.T) {
 	t.Parallel()
 	for _, failure := range []error{io.EOF, context.DeadlineExceeded, fencedstore.ErrUnknownOutcome} {
@@ -129,8 +129,8 @@ func TestFenceAfterALostClaimExceedsTheLostOne(t *testing.T) {
 		// Force the leader's first fence ID far above the IDs that it takes from the clock.
 		wantErr(t, w.store.Claim(t.Context(), other(1<<60)), nil)
 		var ids []int64
-		// witness sees every claim first. The store would simply refuse a fence that is too low,
-		// and the test would miss it.
+		// witness sees each claim before the stores do. It catches an attempt with too low a fence,
+		// which a refusal and a retry would hide.
 		witness := claimFunc(func(_ context.Context, f fencedstore.Fence) error {
 			if len(ids) > 0 && f.ID < ids[0] {
 				t.Errorf("fence %d is claimed after %d", f.ID, ids[0])

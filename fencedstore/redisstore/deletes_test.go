@@ -45,8 +45,8 @@ func TestListIsReplacedWholeOrNotAtAllWhileItsSlotMoves(t *testing.T) {
 }
 
 func TestOnlyBatchesThatMayUseADeletedKeyWaitForAMovingSlot(t *testing.T) {
-	// The test is not parallel, so that all calls reuse one idempotency key (lane). The Redis key
-	// for its saved replies then exists before the slot starts to move.
+	// The test is not parallel, so that all calls reuse one pooled idempotency ID. The Redis key
+	// for that ID then exists before the slot moves, and cannot cause a TRYAGAIN of its own.
 	nodes, ctx := testenv.NewRedisCluster(t, 2), t.Context()
 	s := open(t, redis.NewClient(&redis.Options{Addr: nodes[0].Addr(), MaxRetries: -1}), "")
 	f := fenceOn("b", 1)

@@ -18,7 +18,6 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// loseFirstReply returns a dialer that drops the reply to the first EVALSHA, and then calls lost.
 func loseFirstReply(lost func(request []byte)) func(context.Context, string, string) (net.Conn, error) {
 	return loseReplies(func(n int32) bool { return n == 1 }, lost)
 }
@@ -61,8 +60,8 @@ func (c *lossyConn) Read(p []byte) (int, error) {
 	return 0, io.EOF
 }
 
-// The test is not parallel, so that all calls take the same idempotency key (lane) from the global
-// pool.
+// The test is not parallel, because its count of saved replies assumes that all calls reuse one
+// idempotency ID from the global pool.
 func TestRetryAppliesOnce(t *testing.T) {
 	server, ctx := testenv.NewRedis(t), t.Context()
 	wantErr(t, incr(ctx, claimed(t, server), fence(1), "n"), nil)
@@ -79,8 +78,8 @@ func TestRetryAppliesOnce(t *testing.T) {
 	wantErr(t, errors.Join(err, late.Close()), nil)
 	wantValue(t, s, "n", "11")
 
-	// The hash holds the mark, its time, and the saved reply for retries. Claiming fence 1 again
-	// keeps the saved reply, and claiming fence 2 deletes it.
+	// The resource's hash has 3 fields: the fence, the claim time, and the saved reply for retries.
+	// Claiming fence 1 again keeps that reply, and claiming fence 2 deletes it.
 	for i, want := range []int64{3, 2} {
 		wantErr(t, s.Claim(ctx, fence(int64(i+1))), nil)
 		if got := s.client.HLen(ctx, s.markKey("r")).Val(); got != want {

@@ -157,7 +157,7 @@ func TestForgetSparesHoldersThatStillWrite(t *testing.T) {
 	all := fencedstore.NewContext(fencedstore.NewContext(fencedstore.NewContext(ctx, foreign), outer), leader)
 	clock.Set(t, 48*time.Hour)
 	wantErr(t, incr(all, s, leader, "n"), nil)
-	// A refused write does not count as activity, so Forget still removes "idle".
+	// This write is refused, so it must not keep Forget from removing the resource "idle".
 	wantErr(t, incr(ctx, s, fenceOn("idle", id-1), "n"), fencedstore.ErrStale)
 	wantForgotten(t, s, nil, 1)
 	wantErr(t, errors.Join(incr(ctx, s, leader, "n"), incr(ctx, s, outer, "n")), nil)

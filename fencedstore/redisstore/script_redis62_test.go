@@ -108,12 +108,11 @@ func TestCommandThatRedis62LacksChangesNothing(t *testing.T) {
 	}
 	wantValue(t, direct, "n", "")
 
-	// A server without acl_check_cmd may still know a newer command, and must then run it.
+	// A server with the Lua API of Redis 6.2 may still have EXPIRETIME (7.0), and must then run it.
 	direct.client.AddHook(redis62Hook{})
 	wantErr(t, direct.Pipelined(ctx, fence(1), func(p redis.Pipeliner) error { return p.ExpireTime(ctx, "n").Err() }), nil)
 }
 
-// isInRedis62 reports whether Redis 6.2 has the command, according to COMMAND DOCS.
 func isInRedis62(t *testing.T, c redis.UniversalClient, name string) bool {
 	t.Helper()
 	reply, err := c.Do(t.Context(), "COMMAND", "DOCS", name).Result()

@@ -197,7 +197,8 @@ func TestCommandSpecsAgreeWithRedis(t *testing.T) {
 		reply, err := s.client.Do(ctx, "COMMAND", "INFO", name).Slice()
 		wantErr(t, err, nil)
 		info, _ := reply[0].([]any)
-		// The hash field expiry commands need Redis 7.4 or 8, and their flags vary by version.
+		// Match HEXPIRE and its relatives. Older servers lack them, and their flags vary by
+		// version.
 		isFieldExpiry := name[0] == 'h' && spec.arity <= -5
 		if info == nil && (isFieldExpiry || newer[name]) {
 			continue

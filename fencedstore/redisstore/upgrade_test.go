@@ -31,8 +31,8 @@ func frozenMark(f fencedstore.Fence) string {
 
 const frozenFloorKey = "fencedstore:{3560}floor"
 
-// claim runs the release's claim script. The reply is the resulting mark or, if f was forgotten, a
-// list with the highest forgotten ID.
+// claim runs the old version's claim script. It returns the newest fence or, if Forget has removed
+// f, a list with the highest forgotten ID.
 func (r frozen) claim(t *testing.T, f fencedstore.Fence) any {
 	t.Helper()
 	if r.Number < 3 {
@@ -48,8 +48,8 @@ func (r frozen) wantClaim(t *testing.T, f, newest fencedstore.Fence) {
 	}
 }
 
-// wantIncr increments the key "n" with the release's script, using seq as the idempotency number.
-// want is the list of results or, for a refusal, the stored mark.
+// wantIncr increments the key "n" with the old version's script, using seq as the idempotency
+// number. want is the list of results or, for a refusal, the stored fence.
 func (r frozen) wantIncr(t *testing.T, f fencedstore.Fence, seq int, want string) {
 	t.Helper()
 	var reply any
@@ -117,7 +117,7 @@ func TestReleasesAfterForget(t *testing.T) {
 		old.wantIncr(t, forgotten, 2, "")
 		wantErr(t, s.Claim(ctx, forgotten), fencedstore.ErrStale)
 
-		// The limitation: the old release accepts the forgotten fence again.
+		// The documented limitation: version 0.2.0 accepts the forgotten fence again.
 		old.wantClaim(t, forgotten, forgotten)
 		old.wantIncr(t, forgotten, 3, "[2]")
 

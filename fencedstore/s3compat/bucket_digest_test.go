@@ -11,8 +11,8 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/s3test"
 )
 
-// Only the write's checksum can reveal the flipped bit. The fake checks no signatures, just as a
-// real store cannot verify an unsigned payload over TLS.
+// A bit of the body is flipped in transit. The request's checksum must reveal that, because a
+// signature need not cover the body.
 func TestWriteThatIsDamagedOnTheWayIsSentAgain(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {

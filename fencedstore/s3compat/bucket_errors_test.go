@@ -165,7 +165,6 @@ func TestFailureOfCredentialsIsNoAnswerOfTheStore(t *testing.T) {
 	}
 }
 
-// The reply to a write is lost, and the credentials expire before the retry.
 func TestWriteThatWasSentBeforeCredentialsFailedIsInDoubt(t *testing.T) {
 	t.Parallel()
 	srv := s3test.NewFake(t)

@@ -87,7 +87,8 @@ func TestOutageOfTwoSecondsIsWaitedOut(t *testing.T) {
 			s3test.Claim(t, s, f)
 			s3test.Put(t, s, f, "k", s3test.Pattern(20_000))
 			calls := everyCall(t.Context(), s, f)
-			// Open does not wait out connection resets from an endpoint that has never answered.
+			// Skip Open for connection resets (status 0): it gives up early on a server that has
+			// never answered.
 			if o.status != 0 {
 				calls["open"] = func() error { return s3test.Second(s3compat.Open(t.Context(), srv.Client(), srv.Bucket, nil)) }
 			}
@@ -228,7 +229,7 @@ func TestOpenDoesNotWaitForItself(t *testing.T) {
 	})
 	ctx, cancel := context.WithTimeout(t.Context(), 3*s3test.Within)
 	defer cancel()
-	// AttemptTimeout is an hour, so a single blocked request makes Open miss ctx's deadline.
+	// With this long AttemptTimeout, no retry can hide a deadlock: Open would miss ctx's deadline.
 	for range 5 {
 		s, err := s3compat.Open(ctx, srv.Client(), srv.Bucket, &s3compat.Options{AttemptTimeout: time.Hour})
 		if err != nil {

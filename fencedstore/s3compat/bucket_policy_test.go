@@ -98,7 +98,7 @@ func TestReadOnlyCredentials(t *testing.T) {
 	getOnly := s3test.Rejecting(t, srv, func(r *http.Request) (int, string) {
 		if r.Method != http.MethodGet {
 			writes.Add(1)
-			// Without s3:ListBucket, S3 answers 403 for a missing key, such as Open's "~probe" key.
+			// Also deny the GET of Open's missing "~probe" key, as S3 does without s3:ListBucket.
 		} else if !strings.Contains(r.URL.Path, "~probe") {
 			return 0, ""
 		}
@@ -177,8 +177,8 @@ func TestPolicyThatDemandsAConditionOnEveryWrite(t *testing.T) {
 		})
 		p := s3test.NewProxy(t, srv.URL)
 		s := writeEveryKind(t, srv.Via(p.URL), s3compat.Options{Presigner: s3.NewPresignClient(srv.Client())})
-		// Lose the reply to an index page's upload, so that the retry finds the object already
-		// there.
+		// Lose the reply to an upload. Its conditional retry then finds the object already there,
+		// which must not fail the write.
 		p.Next(s3test.IsData, s3test.DoReset)
 		s3test.Fill(t, s, s3test.By(s3test.Alice, 5))
 		s3test.Put(t, s, s3test.By(s3test.Alice, 5), "small", []byte("v"))

@@ -92,7 +92,7 @@ func losing(t *testing.T) (ctx context.Context, s, other *s3compat.Store) {
 	srv := s3test.NewFake(t)
 	s, h := s3test.OpenHooked(t, srv, nil)
 	other = s3test.Open(t, s3test.Rejecting(t, srv, func(r *http.Request) (int, string) {
-		// Hide the notice in which s asks other to pause, so that other keeps winning.
+		// s asks rivals to pause through the "write" object. Hide it, so that other keeps winning.
 		if strings.HasSuffix(r.URL.Path, "/write") {
 			return http.StatusNotFound, "NoSuchKey"
 		}

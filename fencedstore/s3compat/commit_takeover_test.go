@@ -36,8 +36,8 @@ func TestBusyHolderGivesWayToAClaim(t *testing.T) {
 	s3test.WantErr(t, "older put", <-stopped, fencedstore.ErrStale)
 }
 
-// lookCounter counts a Store's reads, and its polls for waiting claims. It wraps the client,
-// because a proxy might see a canceled read too late.
+// lookCounter counts a Store's reads, and its polls for waiting claims. It counts in the client,
+// because a canceled read could reach a proxy after the test has checked the count.
 type lookCounter struct {
 	*s3.Client
 	looks, reads atomic.Int64

@@ -246,9 +246,8 @@ func TestGCPassesOverALostLog(t *testing.T) {
 	}
 }
 
-// All values were uploaded at the register version that is then restored, so their object names do
-// not reveal the restore. GC must infer it from the register's Last-Modified, which is later than
-// the timestamp in its content.
+// The register, which lists the keys, is restored from a backup that lacks ten of them. GC must
+// keep their objects. Its only clue is a Last-Modified later than the timestamp in the register.
 func TestGCKeepsValuesAfterARestoreThatNamesDoNotShow(t *testing.T) {
 	t.Parallel()
 	for _, sameTenure := range []bool{false, true} {

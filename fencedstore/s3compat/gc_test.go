@@ -54,8 +54,8 @@ func TestGarbageIsCollectedAfterTheGracePeriod(t *testing.T) {
 		begin(t, srv, data+"00000000000000000005/000000000004-HALF")
 		begin(t, srv, data+"00000000000000000006/000000000004-HALF")
 
-		// Only the replaced value counts as garbage. Uncommitted uploads of the current fence do
-		// not.
+		// Only the first value of "replaced" is garbage (Waiting: 1). ORPHAN and HALF may still be
+		// committed while their fence is current.
 		collected(t, s, a, s3compat.Collected{Waiting: 1})
 		s3test.Claim(t, s, b)
 		collected(t, s, b, s3compat.Collected{Waiting: 3})
@@ -219,7 +219,7 @@ func TestGCThatWasInterruptedGoesOn(t *testing.T) {
 }
 
 // Without permission to list multipart uploads, GC returns an error. It must still delete unused
-// objects, and remove them from the register's Dropped list.
+// objects, and take them off its list of pending deletions.
 func TestGCWithoutTheRightToListUploadsRemovesObjects(t *testing.T) {
 	t.Parallel()
 	s, p, _ := s3test.Wired(t, &s3compat.Options{Grace: -1})
@@ -294,7 +294,7 @@ func TestEntriesBeyondTheBoundAreRefusedBeforeTheyAreSent(t *testing.T) {
 	wantLines(t, "put after it", p, "PUT invoices/register PutObject If-Match")
 }
 
-// overflow overwrites a key until the replaced objects no longer fit the register's Dropped list.
+// overflow overwrites a key until the list of replaced objects awaiting GC exceeds its limit.
 func overflow(t *testing.T, s *s3compat.Store, f fencedstore.Fence) {
 	t.Helper()
 	for n := range register.MaxDropped + 2 {
@@ -302,8 +302,8 @@ func overflow(t *testing.T, s *s3compat.Store, f fencedstore.Fence) {
 	}
 }
 
-// An object that has overflowed the register's Dropped list may still have readers, so GC must wait
-// for its grace period too.
+// A replaced object may still have readers, so GC must wait for its grace period. That holds even
+// if the list of objects awaiting GC has overflowed, and no longer names it.
 func TestDataThatFellOffTheListHasItsGrace(t *testing.T) {
 	t.Parallel()
 	srv := s3test.NewFake(t)
@@ -334,8 +334,8 @@ func TestDataThatFellOffTheListHasItsGrace(t *testing.T) {
 	s3test.WantValue(t, s, "kept", []byte("in use"))
 }
 
-// An object that has overflowed the Dropped list looks like an upload that the current holder is
-// about to commit. GC counts it as Waiting, and only the next holder's GC deletes it.
+// If the list of objects awaiting GC overflows, an unlisted object looks like an upload that its
+// holder has yet to commit. So that holder's GC must keep it, and the next holder's must delete it.
 func TestOwnDataThatFellOffTheListWaitsForTheNextTenure(t *testing.T) {
 	t.Parallel()
 	srv := s3test.NewFake(t)

@@ -68,7 +68,8 @@ func TestRangeOfAnObjectThatWasOverwrittenIsCorrupt(t *testing.T) {
 	s3test.WantErr(t, "range", s3test.Second(readRange(t, s, "k", 100, 10)), s3compat.ErrCorrupt)
 }
 
-// The register's ETag changes, but not its content, while a write is retried after a 500.
+// While a Put retries after a 500, the ETag for its If-Match changes, although nobody has written.
+// The Put must succeed with the new ETag.
 func TestRegisterWhoseETagChangedIsWritten(t *testing.T) {
 	t.Parallel()
 	s, p, srv := s3test.Wired(t, nil)

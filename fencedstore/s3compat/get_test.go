@@ -423,7 +423,8 @@ func TestRegisterThatIsGoneOrOlderIsNotMadeAnew(t *testing.T) {
 	s3test.WantErr(t, "claim over an older one", s.Claim(t.Context(), s3test.By(s3test.Bob, 6)), s3compat.ErrRegisterGone)
 }
 
-// For an If-Match write to a register that was just deleted, some servers answer 412, others 404.
+// For an If-Match write to a deleted object, some servers answer 412, others 404. Both must end in
+// ErrRegisterGone.
 func TestRegisterThatIsGoneHoweverTheStorePutsIt(t *testing.T) {
 	t.Parallel()
 	for code, status := range map[string]int{"PreconditionFailed": http.StatusPreconditionFailed, "NoSuchKey": http.StatusNotFound} {

@@ -13,7 +13,6 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// fusedClient decrements putsLeft after each PutObject, and panics when it reaches zero.
 type fusedClient struct {
 	*s3.Client
 

@@ -114,8 +114,8 @@ func TestChecksumOfAnUploadIsCheckedBeforeItIsCommitted(t *testing.T) {
 	}
 }
 
-// An upload is committed under a second key. Between that call's HEAD and its commit, the first key
-// is deleted and GC removes the object. The call must fail, not leave a dangling key.
+// While CommitUpload adds a second key for an upload, the first key is deleted and GC removes the
+// object. The call must fail, not leave a dangling key.
 func TestUploadThatIsCollectedMeanwhileIsNotCommitted(t *testing.T) {
 	t.Parallel()
 	for name, cached := range map[string]bool{"known to be committed": true, "committed by another process": false} {
@@ -169,14 +169,14 @@ func TestUploadIsCommittedOnTopOfOthers(t *testing.T) {
 	s3test.WantValue(t, s, "other", []byte("x"))
 }
 
-// GC is about to delete an upload whose key was deleted. CommitUpload must refuse that upload, even
-// if the register's Dropped list overflows meanwhile.
+// CommitUpload must refuse an upload that GC is about to delete, even if the list of objects
+// awaiting GC overflows meanwhile.
 func TestUploadThatFellOffTheListIsNotCommitted(t *testing.T) {
 	t.Parallel()
 	srv, f := s3test.NewFake(t), s3test.By(s3test.Alice, 5)
 	p := s3test.NewProxy(t, srv.URL)
 	s := s3test.Open(t, srv, &s3compat.Options{InlineLimit: -1, Presigner: s3.NewPresignClient(srv.Client())})
-	// The long timeout lets the proxy hold the collector's DELETE while overflow runs.
+	// The long timeout keeps GC's DELETE from being retried while the proxy holds it back.
 	collector := s3test.Open(t, srv.Via(p.URL), &s3compat.Options{AttemptTimeout: time.Hour})
 	s3compat.SetNow(collector, func() time.Time { return time.Now().Add(2 * time.Hour) })
 	s3test.Claim(t, s, f)
@@ -196,8 +196,8 @@ func TestUploadThatFellOffTheListIsNotCommitted(t *testing.T) {
 	s3test.WantErr(t, "get", s3test.Second(s.Get(t.Context(), s3test.Resource, "two", nil)), fencedstore.ErrNotFound)
 }
 
-// After the Dropped list has overflowed, an old upload may be garbage that GC is deleting, so
-// CommitUpload refuses it. An upload made after the overflow is safe to commit.
+// The list of objects awaiting GC has a fixed size. Once it has overflowed, any older upload may be
+// unlisted garbage. So CommitUpload must refuse older uploads, but still accept newer ones.
 func TestUploadIsCommittedWhenItIsYoungerThanWhatFellOffTheList(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)

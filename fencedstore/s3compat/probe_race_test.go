@@ -99,7 +99,8 @@ type slowWriter struct {
 	arrived chan struct{}
 }
 
-// otherSwaps is the number of If-Match writes that Open sends before the fast write.
+// otherSwaps is the number of If-Match writes that Open sends before it tries to overtake its own
+// stalled write.
 const otherSwaps = 12
 
 // is reports whether the request is the large write that Open stalls halfway.
@@ -107,7 +108,8 @@ func (*slowWriter) is(in *http.Request) bool {
 	return in.Method == http.MethodPut && in.ContentLength > 100_000
 }
 
-// beats reports whether the request is the fast write, and if so waits for the stalled one.
+// beats reports whether the request is the write with which Open tries to overtake its own stalled
+// write. If so, it first waits for the stalled write to arrive.
 func (s *slowWriter) beats(in *http.Request) bool {
 	if in.Method != http.MethodPut || in.Header.Get("If-Match") == "" || s.swaps.Add(1) <= otherSwaps {
 		return false

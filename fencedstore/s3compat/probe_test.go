@@ -165,7 +165,7 @@ func TestOpenNamesNoStepForAWrongSetting(t *testing.T) {
 	}
 }
 
-// Without s3:ListBucket, AWS answers 403 instead of 404 for a missing key.
+// Without s3:ListBucket, AWS answers 403 for a missing key. Open's error must name that permission.
 func TestOpenNamesTheRightToList(t *testing.T) {
 	t.Parallel()
 	_, _, err := openVia(t, func(p *s3test.Proxy) {
@@ -187,7 +187,7 @@ func TestOpenAsksAgainAfterAConflict(t *testing.T) {
 	s3test.WantErr(t, "open", err, nil)
 }
 
-// Some servers allow only one write per second to a key, and answer 429 to the rest.
+// Some servers allow only one write per second to a key, so Open must retry after a 429.
 func TestOpenIsPatientWithAStoreThatAsksForIt(t *testing.T) {
 	t.Parallel()
 	_, _, err := openVia(t, func(p *s3test.Proxy) { p.Next(s3test.Conditional, slices.Repeat([]s3test.Fault{s3test.Say429}, 10)...) })
@@ -310,7 +310,7 @@ func TestReportTellsWhichCallsAStoreCannotServe(t *testing.T) {
 	}
 }
 
-// Ceph 16 overwrites despite If-None-Match once versioning is on.
+// With versioning on, Ceph 16 ignores If-None-Match. Open's error must point to that cause.
 func TestOpenNamesVersioning(t *testing.T) {
 	t.Parallel()
 	_, _, err := openVia(t, func(p *s3test.Proxy) {

@@ -26,7 +26,8 @@ const (
 	completeStep = 5
 )
 
-// failAt injects fault into Alice's request at index step. All later requests get the fault "rest".
+// failAt injects the first fault into Alice's request number step, and the second into all later
+// requests.
 func (s *site) failAt(step int, fault, rest s3test.Fault) {
 	n := -1
 	s.proxy.Set(func(r *s3test.Request) s3test.Fault {
@@ -44,8 +45,8 @@ func (s *site) failAt(step int, fault, rest s3test.Fault) {
 	})
 }
 
-// crashAt runs call, and simulates a crash of Alice's process: the request at index step gets the
-// fault "last", and all later requests are denied.
+// crashAt runs call, and simulates a crash of Alice's process: request number step gets the given
+// fault, and all later requests are denied.
 func (s *site) crashAt(step int, last s3test.Fault, call func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(s.t.Context(), s3test.Within)
 	defer cancel()
@@ -73,8 +74,8 @@ func (s *site) claimWithin(store *s3compat.Store, f fencedstore.Fence, d time.Du
 	return store.Claim(ctx, f)
 }
 
-// The crashed holder's last request arrives at one of three times: at once, after the successor's
-// claim, or after the successor has published the old content again.
+// The next claim must complete a crashed Publish only if its upload was committed. A late arrival
+// of the crashed holder's last request must change nothing.
 func TestClaimFinishesAPublishThatCrashedAtAnyStep(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)
@@ -348,8 +349,8 @@ func TestConditionStopsACompletionThatOutlastsTheWait(t *testing.T) {
 	s.want("afterwards", "newer")
 }
 
-// The gateway is killed as soon as the upload is no longer listed. At that point it is usually
-// still assembling the parts.
+// The gateway is killed while it is (usually) still assembling an upload's parts. The next claim
+// must succeed, and find either the old or the whole new content.
 func TestClaimOutlivesAGatewayThatDiesInsideACompletion(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)

@@ -79,8 +79,8 @@ func TestSuccessorCompletesNoUploadThatItsWriterIsAborting(t *testing.T) {
 	}
 }
 
-// A CompleteMultipartUpload that got a 500 may still take effect. So claims must fail as long as
-// the upload cannot be aborted.
+// A CompleteMultipartUpload that got a 500 may still take effect, and overwrite a successor's
+// object. So claims must fail until the upload is aborted.
 func TestClaimFailsUntilAWithdrawnUploadIsAborted(t *testing.T) {
 	t.Parallel()
 	s := fakeSite(t)
@@ -195,8 +195,8 @@ func TestUploadThatAlwaysConflictsIsAborted(t *testing.T) {
 	s.wantTidy("after the claim")
 }
 
-// Cloudflare decompresses an object for a client that does not ask for gzip. The response then has
-// a weak ETag and no Content-Length.
+// Cloudflare may decompress an object, and then sends a weak ETag and no Content-Length. Publish
+// and Claim must still recognize the object.
 func TestPublishBehindAProxyThatDecompresses(t *testing.T) {
 	t.Parallel()
 	one, two := s3test.NewGateways(t)
@@ -263,8 +263,8 @@ func TestChangingUploadIDsDoNotAbortTheOwnUpload(t *testing.T) {
 	s.wantTidy("afterwards")
 }
 
-// The upload's ID is missing from the listing, but the upload is still open. If a claim assumed
-// that it was gone, the old holder could complete it at any later time.
+// The server lists an open upload under a different ID. A claim must not conclude that the upload
+// is gone, because the old holder could still complete it.
 func TestChangingUploadIDsDoNotHideAnOpenUpload(t *testing.T) {
 	t.Parallel()
 	s := fakeSite(t)
@@ -276,7 +276,7 @@ func TestChangingUploadIDsDoNotHideAnOpenUpload(t *testing.T) {
 		}
 		return 0, ""
 	})
-	// Advance the clock by four minutes with each CompleteMultipartUpload.
+	// Let four minutes pass per attempt, longer than a claim waits for an upload that seems gone.
 	s3compat.SetNow(store, func() time.Time {
 		return time.Now().Add(time.Duration(completions.Load()) * 4 * time.Minute)
 	})

@@ -111,7 +111,7 @@ func TestWriterWithdrawsAnUploadThatTheStoreRefusesWithAServerError(t *testing.T
 	}
 }
 
-// A disk can be full only briefly, such as while the server assembles another upload's parts.
+// Publish must retry, because the server may need the space only while it assembles another upload.
 func TestPublishOutlastsADiskThatIsFullForAMoment(t *testing.T) {
 	t.Parallel()
 	s := fakeSite(t)
@@ -174,8 +174,8 @@ func TestRefusalAfterAnInternalErrorIsAnUnknownOutcome(t *testing.T) {
 	s.want("afterwards", "old")
 }
 
-// A load balancer has sent CompleteMultipartUpload twice, and returns the error of one copy. While
-// the other copy assembles the parts, versitygw neither lists nor aborts the upload.
+// A load balancer may send CompleteMultipartUpload twice, and return the error of one copy. The
+// other may still succeed: versitygw does not list an upload while it assembles the parts.
 func TestRefusalOfAnUploadThatIsNotListedIsAnUnknownOutcome(t *testing.T) {
 	t.Parallel()
 	for _, refusal := range []failure{diskFull, accessDenied} {
@@ -195,8 +195,8 @@ func TestRefusalOfAnUploadThatIsNotListedIsAnUnknownOutcome(t *testing.T) {
 	}
 }
 
-// The abort gets NoSuchUpload, so a duplicate of the refused CompleteMultipartUpload may be
-// assembling the parts.
+// An abort that gets NoSuchUpload does not prove failure: a duplicate of the refused
+// CompleteMultipartUpload may be assembling the parts.
 func TestRefusalIsAnUnknownOutcomeIfTheAbortFindsNoUpload(t *testing.T) {
 	t.Parallel()
 	for _, refusal := range []failure{diskFull, accessDenied} {
@@ -229,7 +229,7 @@ func (s *site) refuseAbort(w http.ResponseWriter, r *http.Request, _ http.Handle
 }
 
 // publishUntil runs a Publish whose CompleteMultipartUpload requests all fail with f. After the
-// given number of them, it cancels the Publish at the next request with the HTTP method "later".
+// given number of them, it cancels the Publish at the next request with the given HTTP method.
 func (s *site) publishUntil(handled interceptor, completions int64, later string, f failure) {
 	s.t.Helper()
 	ctx, cancel := context.WithCancel(s.t.Context())

@@ -31,7 +31,8 @@ func asksToComplete(r *http.Request) bool {
 	return r.Method == http.MethodPost && r.URL.Query().Has("uploadId")
 }
 
-// versitygw answers 500 to every CompleteMultipartUpload if the key is a directory.
+// versitygw answers 500 to every CompleteMultipartUpload if the key is a directory. The next claim
+// must still succeed eventually.
 func TestCompletionThatAlwaysFailsBlocksNoClaimForGood(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)
@@ -56,7 +57,7 @@ func TestCompletionThatAlwaysFailsBlocksNoClaimForGood(t *testing.T) {
 	})
 }
 
-// On a versioned bucket, versitygw treats a delete marker as an object, so If-None-Match fails.
+// versitygw fails If-None-Match for a key with a delete marker, so Publish must retry without it.
 func TestPublishCreatesAKeyThatHasADeleteMarker(t *testing.T) {
 	t.Parallel()
 	s := fakeSite(t)

@@ -44,7 +44,7 @@ func TestLargeValueTakesOneRequestMoreThanItsData(t *testing.T) {
 	s3test.Claim(t, s, s3test.By(s3test.Alice, 5))
 	var looks atomic.Int64
 	p.Alter(func(r *s3test.Request, resp *s3test.Response) {
-		// Ceph 16 returns an empty ETag, so every Put needs a HEAD.
+		// Ceph 16 returns an empty ETag here. On that server, expect one extra HEAD per Put.
 		if completes(r) && bytes.Contains(resp.Body, []byte("<ETag></ETag>")) {
 			looks.Store(1)
 		}
@@ -293,7 +293,8 @@ func TestPartsOfOneValueAreSentInParallelWithinABound(t *testing.T) {
 				filled()
 			}
 		}
-		// The response is sent only when the handler returns, after running is decremented.
+		// net/http sends this small response only after running is decremented, so a finished part
+		// is never counted together with the next one.
 		next.ServeHTTP(w, r)
 	}), &s3compat.Options{PartSize: s3compat.MinPartSize})
 	s3test.Claim(t, s, s3test.By(s3test.Alice, 5))

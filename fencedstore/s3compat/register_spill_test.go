@@ -98,8 +98,8 @@ func TestRequestsWithEntriesThatDoNotFitTheRegister(t *testing.T) {
 	wantLines(t, "refused put", p, read)
 }
 
-// Each claim makes the register slightly larger. A full register must then move its entries to a
-// separate object, rather than fail the claim.
+// Each claim enlarges the register, the S3 object that holds the fence and the keys. At its size
+// limit, a claim must move the keys to a separate object rather than fail.
 func TestRegisterThatIsFullIsClaimed(t *testing.T) {
 	t.Parallel()
 	s, _, srv := s3test.Wired(t, &s3compat.Options{MaxVersion: 2})
@@ -138,8 +138,8 @@ func TestRegisterThatIsFullIsClaimed(t *testing.T) {
 	}
 }
 
-// The manifest that was uploaded for a commit is deleted if the commit has definitely failed, and
-// kept if the outcome is unknown.
+// A commit first uploads a new manifest (the list of keys). It must delete that object after a
+// definite failure, but keep it if the outcome is unknown.
 func TestEntriesOfACommitThatFailed(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)
@@ -206,8 +206,8 @@ func TestReaderFollowsEntriesThatWereReplaced(t *testing.T) {
 	s3test.WantValue(t, s, "k", []byte("new"))
 }
 
-// A manifest that fails with 500 must not be reported as lost. If it is replaced just before the
-// last retry, the call must start over and succeed.
+// Calls must not report the manifest (the list of keys) as lost when its GET fails with 500. If it
+// is replaced just before the last retry, they must start over and succeed.
 func TestEntriesThatCannotBeReadAreNotMissing(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)

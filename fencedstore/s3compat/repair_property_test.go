@@ -17,8 +17,7 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// world is the state of the property test: a resource, and a model of its content. Every Put writes
-// a unique value.
+// world is a resource under test, and a model of its content. Every Put writes a unique value.
 type world struct {
 	t   *testing.T
 	srv s3test.Server

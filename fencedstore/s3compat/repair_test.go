@@ -187,8 +187,8 @@ func TestRepairChangesNoKeyOfAnIntactResource(t *testing.T) {
 	})
 }
 
-// This restore of the register leaves no evidence, so the lost values look like uncommitted
-// uploads. An operator who runs Repair must still get them back.
+// A backup restore loses ten keys and leaves no sign of it, so their objects look like uploads that
+// were never committed. Repair must still recover them.
 func TestRepairFindsValuesThatLookUncommitted(t *testing.T) {
 	t.Parallel()
 	srv := s3test.NewFake(t)

@@ -42,8 +42,8 @@ func TestOversizedArgumentsAreRefusedWithoutACopy(t *testing.T) {
 	}
 }
 
-// Even List allocates memory for an oversized resource name, because its error contains the
-// register's key, which is computed from the whole name. So List is the baseline.
+// Rejecting an oversized resource name costs memory even in List, whose error has an S3 key
+// computed from the whole name. FS must allocate little more than that.
 func TestOversizedResourceCostsFSNoMoreThanList(t *testing.T) {
 	s := s3test.Open(t, s3test.NewFake(t), nil)
 	huge := testenv.Oversized()[:8<<20]

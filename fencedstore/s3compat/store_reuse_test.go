@@ -36,9 +36,7 @@ func wantListed(t *testing.T, s *s3compat.Store, want ...string) {
 	}
 }
 
-// The caller overwrites the key's memory after Put, so the Store must cache a copy. Claiming before
-// each Put reloads the register, which leaves only the cached index pages to test. The padding
-// makes the index large enough to have pages.
+// The caller overwrites the key's memory after Put, so the Store must cache a copy.
 func TestCallerMayReuseTheKeyOfAPut(t *testing.T) {
 	t.Parallel()
 	for name, lockEach := range map[string]bool{"a lock for each request": true, "one long lock": false} {
@@ -48,6 +46,7 @@ func TestCallerMayReuseTheKeyOfAPut(t *testing.T) {
 			s := s3test.Open(t, srv, nil)
 			f := s3test.By(s3test.Alice, 5)
 			s3test.Claim(t, s, f)
+			// The padding splits the key index into pages, which stay cached even across claims.
 			opts := &s3compat.PutOptions{Metadata: map[string]string{"padding": strings.Repeat("p", 2000)}}
 			keys := make([]string, 50)
 			for i := range keys {
@@ -113,7 +112,7 @@ func TestCallerMayReuseTheArgumentsOfCommitUpload(t *testing.T) {
 	})
 	s3test.WantErr(t, "CommitUpload", err, nil)
 	buf.Overwrite()
-	// Write the cached register out again, which would reveal strings that were not copied.
+	// This Put writes the Store's cached entries to S3, including any that still point into buf.
 	s3test.Put(t, s, f, "next", nil)
 	wantCSVByAlice(t, s3test.WantValue(t, s, "upload", value))
 }
@@ -145,8 +144,8 @@ func TestReusedResourceNameDoesNotHideALostRegister(t *testing.T) {
 	s3test.WantErr(t, "second List", s3test.Second(reader.List(t.Context(), s3test.Resource, "")), s3compat.ErrRegisterGone)
 }
 
-// A group commit uses the fence of its first caller. That caller cancels and overwrites the fence's
-// memory. The reply is then lost, so the commit needs the fence again.
+// Two Puts share a commit, which uses the first caller's fence. That caller cancels and overwrites
+// the fence's memory. The second Put must still succeed, even after a lost reply.
 func TestCallerMayReuseItsFenceAfterLeavingASharedCommit(t *testing.T) {
 	t.Parallel()
 	s, h := s3test.OpenHooked(t, s3test.NewFake(t), nil)

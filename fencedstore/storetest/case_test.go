@@ -120,8 +120,8 @@ func TestCasesHasNoneThatNeedsAHarness(t *testing.T) {
 	}
 }
 
-// The conformance case chooses its deadlines by timing some writes. It must catch the faulty store
-// even if the first writes are very slow, as on a busy machine.
+// The conformance case derives its deadlines from the duration of some writes. Even if the first
+// writes are very slow, it must catch a store that writes but returns the context's error.
 func TestSlowWritesDoNotHideAnEffectAfterTheContext(t *testing.T) {
 	t.Parallel()
 	for slow := range int64(6) {

@@ -26,21 +26,18 @@ type mutant struct {
 
 type fence = fencedstore.Fence
 
-// claimed returns a mutant with fn as its faulty Claim.
 func claimed(name string, fn func(st *state, f fence) error, fails ...string) mutant {
 	return mutant{name: name, fails: fails, wrong: func(s *toy) {
 		s.claim = s.claims(func(f fence) error { return fn(s.state, f) })
 	}}
 }
 
-// written returns a mutant with fn as its faulty Write.
 func written(name string, fn func(st *state, f fence, key string, value []byte) error, fails ...string) mutant {
 	return mutant{name: name, fails: fails, wrong: func(s *toy) {
 		s.write = s.writes(func(f fence, key string, value []byte) error { return fn(s.state, f, key, value) })
 	}}
 }
 
-// confused returns a mutant that alters every fence with change before using it.
 func confused(name string, change func(f fence) fence, fails ...string) mutant {
 	return mutant{name: name, fails: fails, wrong: func(s *toy) {
 		claim, write := s.claim, s.write
@@ -51,7 +48,6 @@ func confused(name string, change func(f fence) fence, fails ...string) mutant {
 	}}
 }
 
-// answers returns a mutant that claims and writes correctly, but alters the returned error.
 func answers(name string, change func(err error) error, fails ...string) mutant {
 	return mutant{name: name, fails: fails, wrong: func(s *toy) {
 		claim, write := s.claim, s.write

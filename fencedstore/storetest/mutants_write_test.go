@@ -9,7 +9,8 @@ import (
 )
 
 func writeMutants() []mutant {
-	// unless returns a write that ignores one kind of refusal, calls the hook, and writes anyway.
+	// unless returns a faulty write: if the fence check fails with the given error, it calls then()
+	// and writes anyway.
 	unless := func(overruled error, then func(st *state, f fence)) func(st *state, f fence, key string, value []byte) error {
 		return func(st *state, f fence, key string, value []byte) error {
 			if err := st.guard(f); errors.Is(err, overruled) {
@@ -75,7 +76,6 @@ func onceOnly() mutant {
 	}}
 }
 
-// stubborn returns a mutant that refuses a fence three times, and then accepts it.
 func stubborn() mutant {
 	return mutant{name: "lets the fourth attempt through", fails: []string{"any-sequence"}, wrong: func(s *toy) {
 		refusals := map[fence]int{}
@@ -91,7 +91,6 @@ func stubborn() mutant {
 }
 
 func valueMutants() []mutant {
-	// keeps returns a mutant that stores values incorrectly, through change.
 	keeps := func(name string, change func(st *state, key string, value []byte), fails ...string) mutant {
 		return written(name, func(st *state, f fence, key string, value []byte) error {
 			if err := st.guard(f); err != nil {

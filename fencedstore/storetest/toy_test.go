@@ -106,7 +106,6 @@ func (s *toy) Write(ctx context.Context, f fencedstore.Fence, key string, value 
 
 func (s *toy) Read(ctx context.Context, key string) ([]byte, error) { return s.read(ctx, key) }
 
-// correct returns a toy store without bugs.
 func correct(st *state) *toy {
 	return &toy{
 		state: st,
@@ -129,7 +128,6 @@ func correct(st *state) *toy {
 	}
 }
 
-// claims wraps fn in a claimFunc that checks the context and the fence, and holds st.mu.
 func (st *state) claims(fn func(f fencedstore.Fence) error) claimFunc {
 	return func(ctx context.Context, f fencedstore.Fence) error {
 		if err := ready(ctx, f); err != nil {

@@ -55,7 +55,7 @@ func TestBufferedRowsAreThoseOfTheDriver(t *testing.T) {
 	}
 }
 
-// The buffer's size limit counts 24 bytes for a row with one int64. Real memory use must be close.
+// The buffer's size limit counts 24 bytes for a row with one int64. Real use may be up to 40.
 func TestBufferOfIDsAllocatesAboutWhatTheLimitCounts(t *testing.T) {
 	for _, count := range []int{100_000, 1_000_000} {
 		allocated := testenv.Allocated(func() { readAhead(t, numberRows{width: 1, left: count}, 1<<30) })

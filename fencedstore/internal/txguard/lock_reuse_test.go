@@ -8,7 +8,8 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// The test is not parallel, because another test overflows the global claimsByHand set.
+// The test is not parallel, because another test overflows the global claimsByHand set, after which
+// mayHave can be true for any claim.
 func TestClaimByHandIsKnownAfterItsFenceIsReused(t *testing.T) {
 	var buf testenv.Buffer
 	NoteClaim(t.Context(), "postgres", fencedstore.Fence{Resource: buf.Lend("r"), ID: 1, Holder: buf.Lend("h")})

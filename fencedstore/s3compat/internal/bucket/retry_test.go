@@ -32,8 +32,8 @@ func TestMoreDataHasMoreTime(t *testing.T) {
 	}
 }
 
-// Stalled transfers share the link, so their timeout depends on their total size. Fast transfers
-// that run at the same time must not extend it.
+// Slow transfers may share one link, so each stalled transfer must time out according to the total
+// size of all of them. Fast transfers must not count toward that total.
 func TestSilentTransfersEndAfterTheirCommonTime(t *testing.T) {
 	t.Parallel()
 	for _, silent := range []int64{1, 16} {

@@ -25,7 +25,6 @@ type modelled struct {
 	late    []byte
 }
 
-// execute simulates a conditional PUT, which succeeds only if the register is still at version 0.
 func (m *modelled) execute(kind byte) (ok bool) {
 	if m.version != 0 {
 		return false
@@ -115,7 +114,7 @@ func play(t *testing.T, kind byte, first fate, schedule []round) settled {
 			continue
 		}
 		got.final = true
-		// The write was applied if this resend succeeded, or if the history shows it as version 1.
+		// The writer concludes success if its resend succeeded, or if its write ('w') came first.
 		got.verdict = ok && kind == 'w' || m.writes[0] == 'w'
 		break
 	}

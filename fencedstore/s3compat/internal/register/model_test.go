@@ -81,7 +81,6 @@ func (b *bucket) newData() *Entry {
 	return &Entry{Size: 1, Data: name}
 }
 
-// check compares the results of Range(prefix, from) and Get(from) with b.want.
 func (b *bucket) check(prefix, from string) {
 	b.t.Helper()
 	want := slices.DeleteFunc(slices.Sorted(maps.Keys(b.want)), func(key string) bool { return key < from || !strings.HasPrefix(key, prefix) })

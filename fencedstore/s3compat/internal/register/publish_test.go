@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// publishing adds two unfinished Publish calls to r: one announced, one committed.
+// publishing adds two unfinished Publish calls to r: one before its upload, and one after.
 func publishing(r *Register) *Register {
 	r.Publishing = map[string]*Record{
 		"announced": {Fence: 5, Write: "A"},
