@@ -97,7 +97,6 @@ func polled(
 	return opened{acquire: acquire, close: rdb.Close}
 }
 
-// wait sleeps for d, or until ctx is done.
 func wait(ctx context.Context, d time.Duration) error {
 	t := time.NewTimer(d)
 	defer t.Stop()

@@ -8,7 +8,6 @@ import (
 )
 
 const (
-	// ttl is the TTL of every lock in the comparison.
 	ttl = 200 * time.Millisecond
 	// retry is the delay between attempts for the locks that poll.
 	retry = 5 * time.Millisecond

@@ -22,13 +22,10 @@ type row struct {
 	verdict
 }
 
-// harm reports whether the lock allowed a lost update, a stale write or a duplicate invoice.
 func (r row) harm() bool { return r.Lost != 0 || r.Stale != 0 || r.Duplicates != 0 }
 
-// errOracle means that the database's count of commits contradicts the workers' reports.
 var errOracle = errors.New("the store and the workers do not agree")
 
-// consistent checks the number of committed writes against the outcomes that the workers reported.
 func (r row) consistent() error {
 	if r.Committed < r.Acknowledged || r.Committed > r.Acknowledged+r.Unknown {
 		return fmt.Errorf("%w: %d writes are committed, %d were acknowledged, %d are unknown",
@@ -47,17 +44,14 @@ type experiment struct {
 	said map[string]int
 }
 
-// plan configures an experiment.
 type plan struct {
 	// Pauses is the number of pauses after which the experiment ends.
 	Pauses int
 	// Within limits the experiment's duration, in case a lock hangs.
 	Within time.Duration
-	// Seed seeds the random choice of pauses.
-	Seed uint64
+	Seed   uint64
 }
 
-// measure resets the database, runs the experiment for c, and returns its results.
 func measure(ctx context.Context, c contender, w world, p plan) (row, error) {
 	if err := prepare(ctx, w.Postgres); err != nil {
 		return row{}, err
@@ -105,7 +99,6 @@ func (x *experiment) run(ctx context.Context, within time.Duration) error {
 	return errors.Join(errs...)
 }
 
-// drive responds to a worker's messages until the worker exits.
 func (x *experiment) drive(ctx context.Context, p *process) error {
 	defer func() { _ = p.in.Close() }()
 	for {

@@ -28,8 +28,8 @@ CREATE TABLE event (seq bigserial PRIMARY KEY, account int NOT NULL, tenure bigi
 CREATE INDEX ON event (tenure);
 INSERT INTO counter (account) SELECT generate_series(1, %d);`
 
-// readSQL reads a counter and logs the read. FOR UPDATE keeps the log in order. The row lock ends
-// with the statement, so it does not protect the later write.
+// readSQL reads a counter and logs the read. FOR UPDATE makes the log show reads and writes in
+// their true order. The row lock ends with the statement, so it does not protect the later write.
 const readSQL = `
 WITH c AS (SELECT value FROM counter WHERE account = $1 FOR UPDATE),
      e AS (INSERT INTO event (account, tenure, write) SELECT $1, $2, false FROM c)
@@ -45,13 +45,11 @@ type entry struct {
 	value   int64 // the counter's new value, also used as the invoice number
 }
 
-// read returns the account's counter, and logs the read in the event table.
 func (w *world) read(ctx context.Context, account int, tenure int64) (value int64, err error) {
 	err = w.pool.QueryRow(ctx, readSQL, account, tenure).Scan(&value)
 	return value, err
 }
 
-// record updates the counter, logs the write and inserts the invoice, all in tx.
 func record(ctx context.Context, tx pgx.Tx, e entry) error {
 	var b pgx.Batch
 	b.Queue("UPDATE counter SET value = $2 WHERE account = $1", e.account, e.value)
@@ -89,7 +87,6 @@ func writeGuarded(ctx context.Context, w *world, t *tenure, e entry) error {
 	return err
 }
 
-// prepare installs fenced's schema and recreates the workload's tables.
 func prepare(ctx context.Context, url string) error {
 	return database.Prepare(ctx, url, fmt.Sprintf(schema, accounts))
 }

@@ -11,7 +11,6 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// ledger creates a fresh database with the workload's tables, and connects to it.
 func ledger(t *testing.T) *world {
 	t.Helper()
 	w := &world{Postgres: testenv.Database(t)}
@@ -48,8 +47,8 @@ func wantVerdict(t *testing.T, w *world, want verdict) {
 	}
 }
 
-// Holder a reads the counter and stalls, while two later holders increment it. Then a writes its
-// outdated value, which overwrites both increments.
+// The first holder reads the counter and stalls, while two later holders increment it. Its late
+// write then overwrites both increments, which must count as two lost updates.
 func TestOracleCountsWhatWasLost(t *testing.T) {
 	t.Parallel()
 	w := ledger(t)

@@ -62,7 +62,6 @@ func compare(ctx context.Context, out io.Writer, args []string) error {
 	return r.check()
 }
 
-// all starts Redis and Postgres, and measures each lock implementation on them.
 func all(ctx context.Context, p plan) (r result, err error) {
 	servers, err := startServers()
 	if err != nil {
@@ -107,7 +106,6 @@ func (s *servers) world() world {
 	return world{Redis: s.redis.DirectAddr(), Postgres: s.postgres.DirectURL("postgres")}
 }
 
-// check returns errUnsafe if the results of fenced are missing or show a bad write.
 func (r result) check() error {
 	for i, c := range contenders() {
 		if c.ours && (i >= len(r.rows) || r.rows[i].harm()) {

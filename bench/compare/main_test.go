@@ -20,11 +20,13 @@ func TestMain(m *testing.M) {
 	testenv.Main(m)
 }
 
-// oneFails, followed by a path, names an unknown contender. The worker that first creates a
-// directory at that path fails on the unknown name, and the other workers hang.
+// oneFails is a prefix for a contender name that makes one worker fail and the others hang. The
+// rest of the name is a path for hangUnlessFirst.
 const oneFails = "one fails:"
 
-// hangUnlessFirst blocks all workers of a oneFails contender but the first, until stdin is closed.
+// hangUnlessFirst does nothing unless the contender's name is oneFails plus a path. Then the
+// workers race to create that directory. The winner returns, and fails on the unknown name. The
+// others block until stdin is closed.
 func hangUnlessFirst() {
 	var w world
 	_ = json.Unmarshal([]byte(os.Getenv(workerEnv)), &w) // main reports invalid JSON
@@ -41,7 +43,6 @@ func hangUnlessFirst() {
 // short returns a plan that normally takes seconds. Its time limit allows for a busy machine.
 func short(seed uint64) plan { return plan{Pauses: 12, Within: 2 * time.Minute, Seed: seed} }
 
-// tryOut runs a short experiment for c on a fresh Redis and database.
 func tryOut(t *testing.T, c contender, seed uint64) row {
 	t.Helper()
 	w := world{Redis: testenv.NewRedis(t).DirectAddr(), Postgres: testenv.Database(t)}

@@ -15,7 +15,6 @@ const (
 	beyondLeast, beyondMost = 10 * time.Millisecond, 100 * time.Millisecond
 )
 
-// pauses decides at random when to pause a worker, and for how long.
 type pauses struct {
 	mu       sync.Mutex
 	rand     *rand.Rand
@@ -43,7 +42,6 @@ func (p *pauses) next(said string) time.Duration {
 	return ttl + beyondLeast + time.Duration(p.rand.Int64N(int64(beyondMost-beyondLeast)))
 }
 
-// over reports whether the experiment has made all of its pauses or run out of time.
 func (p *pauses) over() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()

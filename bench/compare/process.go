@@ -62,7 +62,6 @@ func (p *process) answer(text string) error {
 	return err
 }
 
-// wait waits for the worker to exit. If the worker failed, the error includes its stderr.
 func (p *process) wait() error {
 	if err := p.cmd.Wait(); err != nil {
 		return fmt.Errorf("%w: %s", err, strings.TrimSpace(p.stderr.String()))

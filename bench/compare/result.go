@@ -15,7 +15,6 @@ import (
 	"github.com/redis/go-redis/v9"
 )
 
-// result holds the figures of a whole comparison, and the conditions under which it ran.
 type result struct {
 	plan     plan
 	when     time.Time
@@ -27,7 +26,6 @@ type result struct {
 // note is the footnote for the table row that imitates redislock's FenceKey instead of calling it.
 const note = "¹ newer than the version compared: the row runs the same commands, SET NX PX and INCR in one script."
 
-// markdown renders the results table, followed by the run's parameters, machine and versions.
 func (r result) markdown() string {
 	return fmt.Sprintf("%s%s\n%s\n\n`make compare`, seed %d: %d processes, %d accounts, a TTL of %v; pauses are SIGSTOPs of %v to %v.\n"+
 		"%s, on %s.\n%s.\n",
@@ -66,7 +64,6 @@ func (r result) save(page, svg string) error {
 	return os.WriteFile(page, []byte(before+begins+r.markdown()+ends+after), 0o644)
 }
 
-// machine describes this machine's CPUs, OS and architecture.
 func machine() string {
 	model := "an unknown CPU"
 	if f, err := os.Open("/proc/cpuinfo"); err == nil {
@@ -87,7 +84,6 @@ var compared = []string{
 	"github.com/redis/go-redis/v9", "github.com/jackc/pgx/v5",
 }
 
-// versions returns the versions of Redis, Postgres, Go and the compared libraries.
 func versions(ctx context.Context, s *servers) (text string, err error) {
 	rdb := redis.NewClient(&redis.Options{Addr: s.redis.DirectAddr()})
 	defer func() { err = errors.Join(err, rdb.Close()) }()

@@ -8,7 +8,6 @@ import (
 const head = "| lock | acknowledged writes | pauses (after the check) | noticed | refused by the store | stale writes accepted | duplicate invoices | **lost updates** |\n" +
 	"|---|--:|--:|--:|--:|--:|--:|--:|\n"
 
-// table renders rows as a Markdown table.
 func table(rows []row) string {
 	var b strings.Builder
 	_, _ = b.WriteString(head)
@@ -19,7 +18,6 @@ func table(rows []row) string {
 	return b.String()
 }
 
-// unknowns returns a line of text for each lock that had writes with an unknown outcome.
 func unknowns(rows []row) string {
 	var b strings.Builder
 	for _, r := range rows {

@@ -39,7 +39,6 @@ const (
 )
 
 const (
-	// acquireWithin is the timeout for acquiring the lock.
 	acquireWithin = 5 * time.Second
 	// workLeast and workMost bound the time between read and write.
 	workLeast, workMost = 10 * time.Millisecond, 30 * time.Millisecond
@@ -141,7 +140,6 @@ func (w *world) section(ctx context.Context, to *line, c contender, acquire acqu
 	return outcome(c.write(ctx, w, t, e))
 }
 
-// outcome converts the error of a write into the message for the parent process.
 func outcome(err error) (string, error) {
 	switch {
 	case err == nil:
@@ -161,7 +159,6 @@ type line struct {
 	out io.Writer
 }
 
-// errStop means that the parent process told the worker to stop.
 var errStop = errors.New("stopped")
 
 func (l *line) say(what string) error {
@@ -169,7 +166,6 @@ func (l *line) say(what string) error {
 	return err
 }
 
-// ask sends a message to the parent, and returns errStop unless the answer is "go".
 func (l *line) ask(what string) error {
 	if err := l.say(what); err != nil {
 		return err

@@ -62,7 +62,6 @@ func (j *jobs) variants() []rounds.Variant {
 	}
 }
 
-// verify checks that every job has updated its row once.
 func (j *jobs) verify(ctx context.Context) error {
 	var want int
 	for _, n := range j.done {
@@ -95,7 +94,6 @@ func (j *jobs) setnx(ctx context.Context, row int) error {
 	})
 }
 
-// withSetNX calls fn under a plain Redis lock.
 func withSetNX(ctx context.Context, rdb *redis.Client, name string, fn func() error) error {
 	token := rand.Text()
 	if ok, err := rdb.SetNX(ctx, name, token, fencedlock.DefaultTTL).Result(); !ok {

@@ -241,7 +241,7 @@ type arrivals struct {
 	seed      uint64
 }
 
-// send issues the requests, and returns the fraction that were served.
+// send returns the fraction of its requests that were served.
 func (a arrivals) send(ctx context.Context, request func(*replica) (served bool)) float64 {
 	random := rand.New(rand.NewPCG(a.seed, 0))
 	sent := 0

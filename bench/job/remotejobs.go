@@ -28,7 +28,6 @@ const (
 // work is the body of a job: it reads a row's balance and writes it back incremented.
 type work func(ctx context.Context, row int) error
 
-// remoteJobs holds the variants that run with simulated network latency.
 type remoteJobs struct {
 	rdb      *redis.Client
 	pool     *pgxpool.Pool

@@ -62,7 +62,6 @@ func serveBesideWorkers(ctx context.Context, handlers *replica, workers []*repli
 	return share, errors.Join(errs...)
 }
 
-// updateFor acquires the named lock and runs an UPDATE that lasts for length.
 func (r *replica) updateFor(ctx context.Context, name string, maxWait, length time.Duration) error {
 	const update = "UPDATE account SET balance = balance + 1 FROM pg_sleep($1) WHERE id = 0"
 	return r.locker.Do(ctx, name, &fencedlock.AcquireOptions{MaxWait: maxWait}, func(ctx context.Context, _ fencedstore.Fence) error {

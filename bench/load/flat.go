@@ -25,7 +25,6 @@ type gauge struct {
 
 const mega = 1 << 20
 
-// gauges returns the gauges for this process and for Redis.
 func gauges(rdb *redis.Client) []gauge {
 	return []gauge{
 		{"goroutines", 8, runtimeMetric("/sched/goroutines:goroutines", 1)},
@@ -58,10 +57,8 @@ func runtimeMetric(name string, unit float64) func(context.Context) (float64, er
 	}
 }
 
-// samples is the number of times that each gauge is read during a run.
 const samples = 24
 
-// watch samples the gauges at regular intervals for d, and returns one series per gauge.
 func watch(ctx context.Context, list []gauge, d time.Duration) ([][]float64, error) {
 	runtime.GC() // the live-heap metric is 0 until the first GC
 	series := make([][]float64, len(list))
@@ -84,7 +81,6 @@ func watch(ctx context.Context, list []gauge, d time.Duration) ([][]float64, err
 	return series, nil
 }
 
-// growth returns the medians of the first and the last third of series.
 func growth(series []float64) (early, late float64) {
 	third := len(series) / 3
 	return median(series[:third]), median(series[len(series)-third:])
@@ -96,11 +92,8 @@ func median(list []float64) float64 {
 	return list[len(list)/2]
 }
 
-// flat reports whether the growth from early to late is within the tolerance.
 func (g gauge) flat(early, late float64) bool { return late <= 1.25*early+g.slack }
 
-// writeGrowth prints each gauge's early and late values, and returns the names of the gauges that
-// grew too much.
 func writeGrowth(w io.Writer, list []gauge, series [][]float64) (grown []string, err error) {
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', tabwriter.AlignRight)
 	_, _ = fmt.Fprint(t, "early\tlate\tlate ÷ early\t \n")

@@ -54,7 +54,7 @@ func program(ctx context.Context, out io.Writer, args []string) (err error) {
 }
 
 const (
-	// The warm-up, which finds the maximum rate, lasts 1/warmUp of the run's duration.
+	// The run's duration divided by warmUp is the length of the warm-up, which finds the top rate.
 	warmUp = 10
 	// share is the fraction of the maximum rate at which the measured phase runs.
 	share = 0.6
@@ -66,7 +66,6 @@ var (
 	errGrown  = errors.New("grew under a steady load")
 )
 
-// run puts load on Redis and Postgres for d, and prints the results to out.
 func run(ctx context.Context, out io.Writer, redisAddr, url string, d time.Duration) (err error) {
 	// The timeout is generous, because operations that fall behind schedule still run.
 	ctx, cancel := context.WithTimeout(ctx, 5*d+time.Minute)
@@ -107,7 +106,6 @@ func run(ctx context.Context, out io.Writer, redisAddr, url string, d time.Durat
 	return errors.Join(err, verdict(kinds, tallies), l.settle(ctx))
 }
 
-// verdict returns an error if an operation failed, or if a workload ran no operation at all.
 func verdict(kinds []kind, tallies []tally) error {
 	var errs []error
 	for i := range tallies {

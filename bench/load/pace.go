@@ -13,7 +13,6 @@ type kind struct {
 	do      func(ctx context.Context, worker int) error
 }
 
-// tally holds the latencies and errors of one workload.
 type tally struct {
 	histogram
 	errors int

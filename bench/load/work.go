@@ -29,7 +29,6 @@ const (
 	heldLocks      = 1000
 )
 
-// load holds the clients and the state of all workloads.
 type load struct {
 	pool    *pgxpool.Pool
 	store   *postgres.Store

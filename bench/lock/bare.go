@@ -39,7 +39,6 @@ func incr(rdb *redis.Client) pair {
 	return scripted(rdb, incrAcquire, func() []any { return []any{rand.Text(), ttl.Milliseconds()} })
 }
 
-// bare returns a minimal lock whose fences come from the clock.
 func bare(rdb *redis.Client) pair {
 	return scripted(rdb, bareAcquire, func() []any {
 		return []any{rand.Text(), ttl.Milliseconds(), time.Now().UnixMicro()}

@@ -12,7 +12,6 @@ import (
 	"github.com/fenced-go/fenced/bench/internal/rounds"
 )
 
-// sizes lists the contention levels: the number of processes, and of waiters in each process.
 var sizes = []struct{ processes, waiters int }{{1, 8}, {8, 8}, {64, 1}}
 
 // contest benchmarks each lock implementation while many waiters compete for a single lock.
@@ -65,7 +64,6 @@ type match struct {
 	waiters          int
 }
 
-// outcome holds the measurements of one benchmark run.
 type outcome struct {
 	handOff  []time.Duration // times from a release call to the next acquisition, sorted
 	rtt      time.Duration   // round-trip time of a PING
@@ -229,7 +227,6 @@ func jain(o outcome) float64 {
 	return sum * sum / (float64(len(o.counts)) * squares)
 }
 
-// over returns the median and quartiles of figure across the outcomes in list.
 func over(list []outcome, figure func(outcome) float64) rounds.Spread {
 	var v []float64
 	for _, o := range list {

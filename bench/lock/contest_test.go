@@ -9,7 +9,6 @@ import (
 	"time"
 )
 
-// sink is a net.Conn that discards all writes.
 type sink struct{ net.Conn }
 
 func (sink) Write(b []byte) (int, error) { return len(b), nil }

@@ -21,7 +21,6 @@ type member struct {
 	reports *json.Decoder
 }
 
-// muster starts n worker processes.
 func muster(ctx context.Context, n int) (*crew, error) {
 	c := &crew{}
 	for range n {
@@ -56,7 +55,6 @@ func enlist(ctx context.Context) (*member, error) {
 	return &member{cmd: cmd, in: in, orders: json.NewEncoder(in), reports: json.NewDecoder(out)}, nil
 }
 
-// tell sends o to every worker.
 func (c *crew) tell(o order) error {
 	var errs []error
 	for _, m := range c.members {
@@ -65,7 +63,6 @@ func (c *crew) tell(o order) error {
 	return errors.Join(errs...)
 }
 
-// hear waits for one report from each worker.
 func (c *crew) hear() ([]report, error) {
 	reports, errs := make([]report, len(c.members)), make([]error, len(c.members))
 	var wg sync.WaitGroup

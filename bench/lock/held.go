@@ -17,7 +17,6 @@ import (
 	"github.com/fenced-go/fenced/fencedlock"
 )
 
-// heldLocks is how many locks one process holds.
 const heldLocks = 10_000
 
 // heldReport records what it cost a worker to keep its locks renewed.
@@ -81,8 +80,8 @@ func writeHeld(p *rounds.Program, ways []string, found map[string][]heldReport) 
 	return t.Flush()
 }
 
-// heldCPU returns the CPU seconds of the client and Redis per renewal command. Total CPU time would
-// be noisy, because renewals come in bursts.
+// heldCPU returns the CPU seconds of the client and Redis per renewal command. The total would be
+// noisy: renewals come in bursts, and the number of bursts in a measurement varies.
 func heldCPU(r heldReport) float64 { return (r.CPU + r.Server).Seconds() / float64(r.Commands) }
 
 func holdIn(ctx context.Context, addr, way string, length time.Duration) (h heldReport, err error) {
@@ -134,7 +133,6 @@ func holdMany(ctx context.Context, o order) (report, error) {
 	return report{Held: h}, nil
 }
 
-// takeAll acquires o.Waiters locks with take, 32 at a time.
 func takeAll(ctx context.Context, o order, take func(context.Context, string) error) error {
 	errs := make([]error, 32)
 	var next atomic.Int64

@@ -121,7 +121,6 @@ func (s *scene) build() error {
 	return nil
 }
 
-// client returns a new Redis client, which s.close will close.
 func (s *scene) client() *redis.Client {
 	rdb := redis.NewClient(&redis.Options{Addr: s.addr})
 	s.closers = append(s.closers, rdb.Close)

@@ -21,7 +21,6 @@ const ttl = 10 * time.Second
 // pair acquires and then releases the named lock, which must be free.
 type pair func(ctx context.Context, name string) error
 
-// fenced returns the fencedlock variant, and a function that closes its Locker.
 func fenced(rdb *redis.Client) (pair, func() error, error) {
 	l, err := fencedlock.New(rdb, &fencedlock.Options{TTL: ttl})
 	if err != nil {
@@ -65,9 +64,9 @@ func redsyncPair(rdb *redis.Client) pair {
 // errStuck means that rueidislock kept waiting for a free lock until its context ended.
 var errStuck = errors.New("rueidislock waits for a lock that is free")
 
-// rueidisPair sets up rueidislock in its fastest configuration. A slow reply from Redis can make
-// rueidislock wait forever for a free lock. The long TryNextAfter makes that unlikely, and such a
-// wait ends when the context (bound) is done.
+// rueidisPair sets up rueidislock in its fastest configuration. If a reply from Redis takes longer
+// than TryNextAfter, rueidislock can wait forever for a free lock. So TryNextAfter is generous, and
+// the context "bound" limits every wait.
 func rueidisPair(bound context.Context, addr string) (pair, func() error, error) {
 	l, err := rueidislock.NewLocker(rueidislock.LockerOption{
 		KeyMajority: 1, NoLoopTracking: true,

@@ -21,7 +21,6 @@ const (
 	slotWarmUp = time.Second
 )
 
-// slotSizes lists the setups to measure: the number of processes, and of callers in each process.
 var slotSizes = []struct{ processes, callers int }{{4, 16}, {8, 8}, {64, 1}}
 
 // slots benchmarks DoAny as a semaphore: 64 callers compete for 8 locks.
@@ -96,8 +95,8 @@ func judgeSlots(reports []report, job order) (outcome, error) {
 	return o, nil
 }
 
-// workInSlots runs in a worker process. Its callers run jobs under DoAny until the measured period
-// ends.
+// workInSlots runs in a worker process. It starts o.Waiters goroutines, which run jobs under DoAny
+// until the measured period ends.
 func workInSlots(ctx context.Context, o order) (r report, err error) {
 	w := &wire{}
 	rdb := counted(o.Addr, w)

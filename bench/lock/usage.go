@@ -11,7 +11,6 @@ import (
 	"github.com/redis/go-redis/v9"
 )
 
-// cpuTime returns the user and system CPU time that this process has used.
 func cpuTime() time.Duration {
 	var u syscall.Rusage
 	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &u); err != nil {
@@ -32,7 +31,6 @@ func serverCPU(ctx context.Context, rdb *redis.Client) time.Duration {
 	return time.Duration(sum * float64(time.Second))
 }
 
-// resident returns this process's resident memory in bytes, or 0 if it is unknown.
 func resident() int64 {
 	text, _ := os.ReadFile("/proc/self/statm")
 	if f := strings.Fields(string(text)); len(f) > 1 {

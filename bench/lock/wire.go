@@ -12,7 +12,6 @@ import (
 // so it works with any client library and with pipelining.
 type wire struct{ sent atomic.Int64 }
 
-// dial opens a connection whose commands are counted in w.
 func (w *wire) dial(ctx context.Context, network, addr string) (net.Conn, error) {
 	d := net.Dialer{Timeout: 5 * time.Second}
 	c, err := d.DialContext(ctx, network, addr)

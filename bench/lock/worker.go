@@ -26,8 +26,7 @@ type order struct {
 	Name string
 	// Waiters is the number of competing goroutines or, for "hold", the number of locks.
 	Waiters int
-	// For is how long the operation runs.
-	For time.Duration
+	For     time.Duration
 	// From is when the measured period of "slots" begins.
 	From time.Time
 }
@@ -52,12 +51,10 @@ type report struct {
 	Held     heldReport
 }
 
-// hold is how long a waiter keeps the lock: longer than a round trip, but shorter than a polling
-// interval.
+// hold is how long a waiter keeps the lock in the contention benchmark. It is much shorter than the
+// retry interval of the locks that poll, so the cost of polling shows.
 const hold = time.Millisecond
 
-// work is a worker's main loop. It executes the orders from in until EOF, and writes reports to
-// out.
 func work(in io.Reader, out io.Writer) error {
 	orders, reports := json.NewDecoder(in), json.NewEncoder(out)
 	w := &worker{reports: reports}
@@ -158,8 +155,8 @@ func (w *worker) tenure(ctx context.Context, name string) (tenure, error) {
 	return t, err
 }
 
-// ping measures the median round-trip time to Redis. It sleeps before each PING, because a waiter
-// is also idle before it gets the lock.
+// ping measures the median round-trip time to Redis, as a baseline for lock hand-offs. It sleeps
+// before each PING, so that the time includes waking an idle process, as a hand-off does.
 func ping(ctx context.Context, o order) (report, error) {
 	rdb := redis.NewClient(&redis.Options{Addr: o.Addr})
 	defer func() { _ = rdb.Close() }()

@@ -54,7 +54,6 @@ func run(ctx context.Context, p *rounds.Program) (err error) {
 	return protectedTables(ctx, p, b)
 }
 
-// createDatabase creates the database "bank" and its tables, and returns the server's version.
 func createDatabase(ctx context.Context, dsn string) (version string, err error) {
 	db, err := sql.Open("mysql", dsn+"?multiStatements=true")
 	if err != nil {
@@ -69,7 +68,6 @@ func createDatabase(ctx context.Context, dsn string) (version string, err error)
 	return version, err
 }
 
-// throughput compares the variants' operations per second on conns connections.
 func throughput(ctx context.Context, p *rounds.Program, b *bank, conns int) error {
 	r, err := p.Compare(ctx, rounds.Plan{
 		Name:   fmt.Sprintf("one row in one transaction, connections: %d", conns),

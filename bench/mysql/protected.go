@@ -51,7 +51,6 @@ func protectedTables(ctx context.Context, p *rounds.Program, b *bank) error {
 	return nil
 }
 
-// createInvoices makes a table whose rows all belong to account 0.
 func createInvoices(ctx context.Context, db *sql.DB, table string) error {
 	_, err := db.ExecContext(ctx, "CREATE TABLE "+table+" (id INT PRIMARY KEY AUTO_INCREMENT, account INT NOT NULL DEFAULT 0, total BIGINT NOT NULL)")
 	if err != nil {

@@ -17,7 +17,6 @@ const (
 	setSize    = 100
 )
 
-// bank holds the database handles and the fences that the variants share.
 type bank struct {
 	bare, wrapped *sql.DB
 	store         *mysql.SQLStore
@@ -25,8 +24,8 @@ type bank struct {
 	lastID        atomic.Int64
 }
 
-// lease is a stub for a Locker's lease that never expires. Without a lease, the store would also
-// set an idle timeout in each transaction, which it does not do under a real Locker.
+// lease makes a fence look as if it came from a Locker, and never expires. For other fences the
+// store sets an idle timeout, which would add round trips to each measured transaction.
 type lease struct{ stores []fencedstore.Claimer }
 
 func (*lease) Remaining() time.Duration        { return time.Hour }

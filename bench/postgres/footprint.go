@@ -23,9 +23,10 @@ type footprint struct {
 	multixacts float64
 }
 
-// footprints prints the storage cost of several variants. The goal is that checking the fence adds
-// none. For WAL bytes it takes the minimum of several rounds, to exclude background writes. It
-// measures them on one connection, because concurrent sessions log page pruning unpredictably.
+// footprints prints the storage cost of several variants. Checking the fence should add none.
+//
+// Background work and concurrent sessions add WAL bytes at random, so that figure is the minimum of
+// several rounds on a single connection.
 func footprints(ctx context.Context, p *rounds.Program, server *testenv.Postgres) error {
 	b, err := connect(ctx, server.DirectURL("postgres"), most, false)
 	if err != nil {
@@ -64,8 +65,9 @@ func exact(v float64) rounds.Spread { return rounds.Spread{Low: v, Mid: v, High:
 // writes is the total number of writes that the workers make in one pass.
 const writes = 40 * most
 
-// leaves measures the storage cost per write of the operation do. A warm-up pass first updates the
-// same rows, so that the measured pass logs no full-page images.
+// leaves measures the storage cost per write of the operation do. After a checkpoint, the first
+// change to a page writes the whole page to the WAL. A warm-up pass over the same rows keeps that
+// cost out of the result.
 func (b *bank) leaves(ctx context.Context, do func(context.Context, int) error, workers int) (f footprint, err error) {
 	pool := b.pool
 	var multixacts, wal, versions [2]float64

@@ -22,8 +22,9 @@ const (
 	guardText = "SELECT fencedstore.guard($1::text, $2::int8, $3::bytea)"
 )
 
-// naiveTables creates the fence table of the hand-written variants, and bare_guard. That function
-// is fencedstore.guard without the holder's hash, SECURITY DEFINER and the idle timeout.
+// naiveTables creates the fence table and the guard function of the hand-written variants.
+// bare_guard is a minimal fencedstore.guard: it does not check the holder, set an idle timeout, or
+// use SECURITY DEFINER.
 const naiveTables = `CREATE TABLE naive (resource text PRIMARY KEY, fence_id bigint NOT NULL) WITH (fillfactor = 50);
 	CREATE FUNCTION bare_guard(p_resource text, p_fence bigint) RETURNS void LANGUAGE plpgsql AS $$
 	BEGIN

@@ -75,7 +75,6 @@ func (b *bank) close() {
 	b.pool.Close()
 }
 
-// throughput compares the variants' operations per second on conns connections.
 func throughput(ctx context.Context, p *rounds.Program, server *testenv.Postgres, conns int) error {
 	b, err := connect(ctx, server.DirectURL("postgres"), conns, false)
 	if err != nil {

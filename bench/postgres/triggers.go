@@ -31,7 +31,6 @@ const protectTables = `SELECT fencedstore.protect('one_account', 'bench');
 
 const updateOneText = "UPDATE one_account SET balance = balance + 1 WHERE id = $1"
 
-// guarded runs a fenced UPDATE on a table that has fencing triggers.
 func (b *bank) guarded(ctx context.Context, worker int) error {
 	_, err := b.store.Exec(ctx, b.fence, updateOneText, b.id(worker))
 	return err
@@ -57,7 +56,6 @@ func (b *bank) oneWith(ctx context.Context, first, arg string, worker int) error
 	return b.pool.SendBatch(ctx, &batch).Close()
 }
 
-// changes returns an operation that updates the given number of rows of table under the fence.
 func (b *bank) changes(table string, rows int) func(context.Context, int) error {
 	text := "UPDATE " + table + " SET balance = balance + 1 WHERE id BETWEEN $1 AND $2"
 	return func(ctx context.Context, worker int) error {
@@ -96,7 +94,6 @@ func triggers(ctx context.Context, p *rounds.Program, server *testenv.Postgres) 
 	return nil
 }
 
-// protected returns the variants that write to a table with fencing triggers.
 func (b *bank) protected() []rounds.Variant {
 	return []rounds.Variant{
 		{Name: "trigger", Do: b.guarded},

@@ -23,7 +23,6 @@ const accounts = `CREATE TABLE account (id int PRIMARY KEY, balance bigint NOT N
 	WITH (fillfactor = 50);
 	INSERT INTO account SELECT n, 0, 0 FROM generate_series(0, %d) n;`
 
-// bank holds the pools and the fences that the variants share.
 type bank struct {
 	pool   *pgxpool.Pool
 	clerks *pgxpool.Pool // connects as a role to which row-level security applies
@@ -53,7 +52,6 @@ func newBank(ctx context.Context, pool *pgxpool.Pool, spread bool) (*bank, error
 	return b, err
 }
 
-// fenceFor returns the fence for the worker's next write.
 func (b *bank) fenceFor(worker int) fencedstore.Fence {
 	f := b.fence
 	if b.spread {

@@ -16,7 +16,6 @@ import (
 // ttl is the lock TTL of every variant. It is long enough that no lock needs renewal.
 const ttl = 10 * time.Second
 
-// impatient configures go-redis with short timeouts and no retries.
 var impatient = redis.Options{
 	DialTimeout: 50 * time.Millisecond, ReadTimeout: 50 * time.Millisecond, WriteTimeout: 50 * time.Millisecond,
 	PoolTimeout: 50 * time.Millisecond, MaxRetries: -1, DialerRetries: 1,
@@ -28,7 +27,6 @@ type (
 	release func(ctx context.Context) error
 )
 
-// fenced returns the fencedlock variant, and a function that closes its Locker.
 func fenced(clients []redis.UniversalClient) (acquire, func() error, error) {
 	l, err := fencedlock.NewQuorum(clients, &fencedlock.Options{TTL: ttl})
 	if err != nil {

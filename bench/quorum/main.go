@@ -107,7 +107,6 @@ func (s *scene) build(frozen int) error {
 	return nil
 }
 
-// clients returns one go-redis client for each address.
 func (s *scene) clients(addrs []string, opts redis.Options) []redis.UniversalClient {
 	var list []redis.UniversalClient
 	for _, addr := range addrs {

@@ -24,8 +24,8 @@ type filled struct {
 
 func fileKey(i int) string { return fmt.Sprintf("file/%06d", i) }
 
-// fill creates a resource with the given number of keys. It uploads one value and copies it, which
-// gives an index as large as distinct values would.
+// fill creates a resource with the given number of keys. To save time, it uploads one value and
+// copies it. The store's index of keys gets as large as with separate uploads.
 func fill(ctx context.Context, store *s3compat.Store, name string, keys int) (filled, error) {
 	r := filled{store, fence(name), keys}
 	if err := store.Claim(ctx, r.fence); err != nil {
@@ -40,7 +40,6 @@ func fill(ctx context.Context, store *s3compat.Store, name string, keys int) (fi
 	})
 }
 
-// put overwrites the value of a random key.
 func (r filled) put(ctx context.Context, _ int) error {
 	return r.store.Put(ctx, r.fence, fileKey(rand.IntN(r.keys)), bytes.NewReader(tenKiB), nil)
 }

@@ -12,7 +12,6 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// publish compares Store.Publish with a bare PutObject.
 func publish(ctx context.Context, p *rounds.Program, server *testenv.S3) error {
 	api, w := connect(server, 0)
 	store, err := s3compat.Open(ctx, api, server.Bucket, nil)

@@ -19,11 +19,10 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// registerSize is the approximate size in bytes of the store's metadata object for a resource with
-// one small value and a full write history.
+// registerSize is the typical size in bytes of the metadata object that s3compat rewrites on each
+// write. The baseline for a conditional PUT uploads as many bytes.
 const registerSize = 2700
 
-// bucket holds the clients and the state that the variants share.
 type bucket struct {
 	name  string
 	api   *s3.Client
@@ -43,8 +42,8 @@ func newBucket(ctx context.Context, server *testenv.S3) (*bucket, error) {
 	}
 	b.api, b.wire = connect(server, 0)
 	var err error
-	// Without a grace period, GC deletes overwritten data at once. Otherwise it would fill the
-	// disk.
+	// A negative Grace lets Store.GC delete overwritten values at once, so that the benchmark does
+	// not fill the disk.
 	if b.store, err = s3compat.Open(ctx, b.api, b.name, &s3compat.Options{Grace: -1}); err != nil {
 		return nil, err
 	}
@@ -164,8 +163,8 @@ func (b *bucket) multipart(ctx context.Context, value []byte) error {
 	return err
 }
 
-// count reports the HTTP requests per operation for each variant that has a goal. It then runs GC
-// to free the disk space of overwritten values.
+// count reports the HTTP requests per operation for each variant that has a goal. It then calls
+// Store.GC to free the disk space of overwritten values.
 func (b *bucket) count(ctx context.Context, p *rounds.Program, suffix string, goals map[string]float64, variants []rounds.Variant) error {
 	for _, v := range variants {
 		goal, ok := goals[v.Name]

@@ -21,7 +21,8 @@ type wire struct {
 }
 
 func (w *wire) RoundTrip(req *http.Request) (*http.Response, error) {
-	// Do not count a writer's background polls for competing writers: no call waits for them.
+	// The store polls the objects "claim" and "write" in the background, to detect competing
+	// writers. No call waits for these polls, so they are not counted.
 	if !strings.HasSuffix(req.URL.Path, "/claim") && !strings.HasSuffix(req.URL.Path, "/write") {
 		w.requests.Add(1)
 	}

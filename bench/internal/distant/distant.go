@@ -13,8 +13,10 @@ import (
 const RoundTrip = time.Millisecond
 
 // Dial returns a connection that waits for [RoundTrip] before each request. Consecutive writes
-// count as one request. The wait is a busy loop, because timers overshoot, so avoid concurrent
-// callers.
+// count as one request.
+//
+// The wait is a busy loop, because timers overshoot. Concurrent requests would compete for the CPU,
+// so avoid them.
 func Dial(ctx context.Context, network, addr string) (net.Conn, error) {
 	c, err := new(net.Dialer).DialContext(ctx, network, addr)
 	if err != nil {

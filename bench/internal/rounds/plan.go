@@ -22,7 +22,6 @@ type Variant struct {
 	Before, After func(ctx context.Context, worker int) error
 }
 
-// once runs the operation one time, and returns its duration and end time.
 func (v Variant) once(ctx context.Context, worker int) (took time.Duration, end time.Time, err error) {
 	if v.Before != nil {
 		err = v.Before(ctx, worker)

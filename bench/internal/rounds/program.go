@@ -44,7 +44,7 @@ func (p *Program) InQuick(variants []Variant, names ...string) []Variant {
 	return slices.DeleteFunc(slices.Clone(variants), func(v Variant) bool { return !slices.Contains(names, v.Name) })
 }
 
-// Compare runs variants and prints their table.
+// Compare is [Plan.Run] with the program's seed and ONCE setting. It also prints the result table.
 func (p *Program) Compare(ctx context.Context, plan Plan, variants ...Variant) (*Result, error) {
 	plan.Rand = p.rand
 	if p.once {
@@ -63,13 +63,12 @@ func (p *Program) Perm(n int) []int { return p.rand.Perm(n) }
 // Write implements [io.Writer], so that benchmarks can print their own tables to p.
 func (p *Program) Write(b []byte) (int, error) { return p.out.Write(b) }
 
-// Printf prints to the program's output.
+// Printf is [fmt.Fprintf] to p, ignoring write errors.
 func (p *Program) Printf(format string, args ...any) { _, _ = fmt.Fprintf(p.out, format, args...) }
 
 // timeout limits the whole benchmark, in case a lock hangs.
 const timeout = 15 * time.Minute
 
-// errMissed is returned if CHECK=1 is set and a result misses its goal.
 var errMissed = errors.New("goals missed")
 
 // Main runs a benchmark command, and exits with status 1 on failure. It reads these environment
@@ -114,7 +113,6 @@ func start(ctx context.Context, out io.Writer, args []string, run func(context.C
 
 func set(name string) bool { return os.Getenv(name) != "" && os.Getenv(name) != "0" }
 
-// load returns the system's one-minute load average, or "?" if it is unavailable.
 func load() string {
 	b, err := os.ReadFile("/proc/loadavg")
 	if err != nil || len(b) < 4 {
@@ -123,8 +121,6 @@ func load() string {
 	return string(b[:4])
 }
 
-// profiled runs f. If the paths cpu and mem are not empty, it writes a CPU and an allocation
-// profile to them.
 func profiled(cpu, mem string, f func() error) (err error) {
 	if cpu != "" {
 		file, err := os.Create(cpu)

@@ -21,7 +21,7 @@ type Sample struct {
 // Metric extracts one value from a Sample.
 type Metric func(Sample) float64
 
-// These metrics each select the Sample field of the same name.
+// Metrics for [Result.Median] and [Result.Ratio]. P50 and P99 are in nanoseconds.
 var (
 	P50       Metric = func(s Sample) float64 { return float64(s.P50) }
 	P99       Metric = func(s Sample) float64 { return float64(s.P99) }
@@ -44,7 +44,6 @@ func newResult(p Plan, variants []Variant) *Result {
 	return r
 }
 
-// of returns the named variant's value of m in each round.
 func (r *Result) of(m Metric, name string) []float64 {
 	i := slices.Index(r.names, name)
 	if i < 0 {
@@ -92,9 +91,9 @@ func quantile(sorted []float64, q float64) float64 {
 	return sorted[i] + (at-float64(i))*(sorted[i+1]-sorted[i])
 }
 
-// Quiet returns the ratio of two variants' p50 latencies in their fastest rounds (the 10th
-// percentile). On an idle machine, most requests also wait for a sleeping CPU to wake up, so the
-// median round hides much of the difference between variants.
+// Quiet returns name's p50 latency divided by base's, taking each from its fastest rounds (the 10th
+// percentile). Slower rounds include delays that both variants share, such as waking an idle CPU,
+// which pull the ratio towards 1.
 func (r *Result) Quiet(name, base string) float64 { return r.quiet(name) / r.quiet(base) }
 
 func (r *Result) quiet(name string) float64 {

@@ -14,7 +14,6 @@ import (
 	"github.com/fenced-go/fenced/bench/internal/rounds"
 )
 
-// pausing returns an operation that sleeps for d.
 func pausing(d time.Duration) func(context.Context, int) error {
 	return func(context.Context, int) error {
 		<-time.After(d)

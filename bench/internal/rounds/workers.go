@@ -52,7 +52,6 @@ func (w *workers) repeat(ctx context.Context, worker int, deadline time.Time, v 
 	}
 }
 
-// latencies returns all workers' latencies from the last run, sorted.
 func (w *workers) latencies() []time.Duration {
 	w.all = w.all[:0]
 	for _, lat := range w.lat {
