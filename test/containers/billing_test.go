@@ -11,7 +11,6 @@ import (
 	"github.com/fenced-go/fenced/test/containers"
 )
 
-// The test builds examples/billing, and runs it with and without fencing.
 func TestContainerBillingIsRightOnlyWithAFence(t *testing.T) {
 	t.Parallel()
 	redis, postgres := containers.NewRedis(t), containers.NewPostgres(t)

@@ -28,7 +28,6 @@ func withoutLocalServers(t *testing.T, dir string, env []string, args ...string)
 	return string(out), err
 }
 
-// goTest returns a "go test" command line, with -race if this binary was built with it.
 func goTest(args ...string) []string {
 	if testenv.Race() {
 		args = append(args, "-race")
@@ -36,7 +35,6 @@ func goTest(args ...string) []string {
 	return append([]string{"go", "test"}, args...)
 }
 
-// passedTests returns the top-level tests that passed, given the output of "go test -json".
 func passedTests(events string) (names []string) {
 	for line := range strings.Lines(events) {
 		var event struct{ Action, Test string }

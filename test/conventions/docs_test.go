@@ -79,8 +79,8 @@ func TestGoSamplesCompile(t *testing.T) {
 	}
 }
 
-// The handler in docs/locks.md is an Example that needs Postgres and is never run. test/rollout
-// tests a copy, so all three must match.
+// The request handler in docs/locks.md is also an Example, which needs Postgres and never runs.
+// test/rollout runs a copy instead. The page, the Example and the copy must match.
 func TestRequestHandlerIsTheSameInItsExampleAndItsTest(t *testing.T) {
 	t.Parallel()
 	_, section, _ := strings.Cut(text(t, "docs/locks.md"), "## Locks in request handlers")
@@ -92,7 +92,6 @@ func TestRequestHandlerIsTheSameInItsExampleAndItsTest(t *testing.T) {
 	}
 }
 
-// goSources returns the tokens of each Go file.
 func goSources(t *testing.T) (sources []string) {
 	t.Helper()
 	for _, name := range filesWith(t, ".go") {
@@ -126,7 +125,6 @@ func TestSamplesOfThePostgresOverviewCompile(t *testing.T) {
 	}
 }
 
-// hasInOrder reports whether the tokenized source contains all excerpts, in order.
 func hasInOrder(source string, excerpts []string) bool {
 	for _, excerpt := range excerpts {
 		_, rest, found := strings.Cut(source, tokens(excerpt))
@@ -138,7 +136,6 @@ func hasInOrder(source string, excerpts []string) bool {
 	return true
 }
 
-// vet runs "go vet" on source, with the dependencies of the root module.
 func vet(t *testing.T, page, source string) {
 	t.Helper()
 	file := filepath.Join(t.TempDir(), "main.go")

@@ -19,7 +19,6 @@ const (
 	root   = "../.."
 )
 
-// Third-party modules that the import rules restrict.
 const (
 	goRedis        = "github.com/redis/go-redis"
 	miniredis      = "github.com/alicebob/miniredis"
@@ -337,8 +336,8 @@ func TestEveryPackageHasARule(t *testing.T) {
 		}
 	}
 	for _, path := range found {
-		// The internal packages of the owners below need no rule, because only their owner can
-		// import them.
+		// Packages under the internal/ folder of these three directories need no rule, because Go
+		// already keeps all other code from importing them.
 		owner, _, _ := strings.Cut(path[len(module):], "/internal/")
 		if !slices.Contains(known, path) && !slices.Contains([]string{"/fencedstore/s3compat", "/cmd/fenced", "/examples/billing"}, owner) {
 			t.Errorf("package %s has no rule: what may it import?", path)

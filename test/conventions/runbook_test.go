@@ -26,7 +26,6 @@ func runbookRows(t *testing.T) []string {
 	return regexp.MustCompile(`(?m)^\| .*`).FindAllString(opening, -1)
 }
 
-// quotedMessages returns the quoted messages in the first column of the runbook's first table.
 func quotedMessages(t *testing.T) (messages []string) {
 	t.Helper()
 	quoted := regexp.MustCompile(`"([^"]+)"`)
@@ -63,7 +62,8 @@ func TestRunbookHasEveryWarning(t *testing.T) {
 	warnings := readProduct(t).warnings
 	for _, warning := range warnings {
 		isQuoted := slices.ContainsFunc(messages, func(message string) bool { return strings.Contains(warning, message) })
-		// A finding of a store's Check needs no runbook row, because it is logged with advice.
+		// A store logs the problems that its Check method finds as "package: problem". They come
+		// with their own advice, so they need no runbook row.
 		isFinding := warning == "…: …"
 		if !isQuoted && !isFinding {
 			t.Errorf("%s has no row for the warning %q", runbook, warning)

@@ -15,8 +15,8 @@ import (
 const billAccount = "UPDATE account SET balance = balance + 1"
 
 // batch is a transaction over many items. Each item has its own savepoint and lock, and every
-// second item is rolled back. With usesRawConn, the batch also accesses the raw connection, which
-// fenced cannot monitor.
+// second item is rolled back. With usesRawConn, the batch first takes the driver's raw connection,
+// so fenced must allow for rollbacks that it cannot see.
 type batch struct {
 	client      *client
 	items       int

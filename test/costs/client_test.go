@@ -65,7 +65,6 @@ func (s *site) newClient(t *testing.T, store fencedstore.Claimer) *client {
 	return c
 }
 
-// locked returns a job that calls run under Do.
 func (c *client) locked(run job) job {
 	return func(ctx context.Context) error {
 		return c.locker.Do(ctx, resource, nil, func(ctx context.Context, _ fencedstore.Fence) error { return run(ctx) })

@@ -28,7 +28,6 @@ func readPage(t *testing.T) string {
 	return string(page)
 }
 
-// wantSentence checks that docs/costs.md contains the formatted text, ignoring line breaks.
 func wantSentence(t *testing.T, format string, args ...any) {
 	t.Helper()
 	want := fmt.Sprintf(format, args...)

@@ -10,7 +10,6 @@ import (
 	"time"
 )
 
-// cost counts the round trips and commits of one job.
 type cost struct {
 	trips      int64 // round trips to the database
 	commits    int64 // only commits that wait for the disk
@@ -64,12 +63,10 @@ func (d *countingDialer) DialContext(ctx context.Context, network, address strin
 	return &countingConn{Conn: conn, dialer: d}, nil
 }
 
-// Dial implements pq.Dialer.
 func (d *countingDialer) Dial(network, address string) (net.Conn, error) {
 	return d.DialContext(context.Background(), network, address)
 }
 
-// DialTimeout implements pq.Dialer.
 func (d *countingDialer) DialTimeout(network, address string, timeout time.Duration) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()

@@ -23,9 +23,10 @@ var postgresQueries = queries{
 	write: "UPDATE account SET balance = $1 WHERE id = $2",
 }
 
-// recordCommits installs triggers that log each writing transaction that commits synchronously.
-// They are deferred, so that they see the final value of synchronous_commit. Postgres' own
-// statistics would lag, and include background flushes.
+// recordCommits installs triggers that record each write transaction that waits for the disk. The
+// triggers are deferred, so they see the value of synchronous_commit at commit time.
+//
+// Postgres' own statistics are no substitute: they lag, and include background flushes.
 const recordCommits = `
 CREATE TABLE flushed (xid bigint PRIMARY KEY);
 CREATE FUNCTION record_commit() RETURNS trigger LANGUAGE plpgsql AS $$
@@ -49,7 +50,6 @@ func newPostgres(t *testing.T) *site {
 	return newPostgresOn(t, testenv.SharedPostgres(t))
 }
 
-// newSynchronousPostgres returns a site whose Postgres has a synchronous standby.
 func newSynchronousPostgres(t *testing.T) *site {
 	t.Helper()
 	primary := testenv.NewPrimary(t, "-c", "synchronous_standby_names=standby")

@@ -76,8 +76,8 @@ func TestRefusalNamesTheStaleFenceAmongSeveral(t *testing.T) {
 	}
 }
 
-// The SQLSTATE out_of_memory alone leaves open whether the claim committed. The store must also
-// read the hint from pgx v4's error, to recognize a full lock table as a definite failure.
+// Postgres reports a full lock table as out_of_memory, with a hint that names the setting. The
+// store must find that hint in pgx v4's error type, or it would report an unknown outcome.
 func TestFullLockTableIsACertainFailure(t *testing.T) {
 	t.Parallel()
 	db, store := open(t)

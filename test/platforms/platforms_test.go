@@ -85,14 +85,12 @@ func (p listedPackage) parse(t *testing.T, files *token.FileSet) (parsed []*ast.
 	return parsed
 }
 
-// importer finds a package's imports among the checked packages.
 type importer struct {
 	checked map[string]*types.Package
 	// variants maps an import path to its vendored or test-specific variant.
 	variants map[string]string
 }
 
-// Import implements types.Importer.
 func (i importer) Import(path string) (*types.Package, error) {
 	return i.checked[cmp.Or(i.variants[path], path)], nil
 }

@@ -26,7 +26,6 @@ var fence = fencedstore.Fence{Resource: "r", ID: 5, Holder: "h"}
 
 func require(next http.Handler) http.Handler { return httpfence.Require(nil, next) }
 
-// report returns a response body of the size that the query asks for.
 func report(r *http.Request) []string {
 	size, _ := strconv.Atoi(r.URL.Query().Get("size"))
 	return []string{strings.Repeat("a", size)}
@@ -64,7 +63,6 @@ func newGin(h gin.HandlerFunc) http.Handler {
 	return router
 }
 
-// newEcho returns an echo router that reports a refused write through its HTTPErrorHandler.
 func newEcho(middleware ...echo.MiddlewareFunc) http.Handler {
 	router := echo.New()
 	router.Logger.SetOutput(io.Discard)

@@ -5,8 +5,9 @@ const (
 	httpPkg  = "./fencedstore/httpfence"
 )
 
-// channels are mutations of the indirect links between packages, ARCHITECTURE.md's "hidden
-// channels". The hooks for unresponsive servers are left out: they need a newer go-redis.
+// channels are mutations of the links between packages that no signature shows ("Hidden channels"
+// in ARCHITECTURE.md). The go-redis hooks that avoid unresponsive servers have no mutation, because
+// testing them needs a newer go-redis.
 var channels = []sabotage{
 	{
 		name:   "a store recognizes the lease of DoTx",

@@ -1,6 +1,7 @@
 package sabotage_test
 
-// promises are mutations that show that each invariant of test/programs can fail.
+// promises are mutations that each break one of the five guarantees that test/programs checks. The
+// numbers refer to the list in test/programs/promises_test.go.
 var promises = []sabotage{
 	{
 		name:   "promise 1: a dropped guard becomes pending",

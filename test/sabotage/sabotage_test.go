@@ -162,7 +162,8 @@ func TestSabotageTableIsUpToDate(t *testing.T) {
 	}
 }
 
-// testExists looks for the top-level test only. goTest fails if a subtest is missing.
+// testExists reports whether c's top-level test is declared. A missing subtest is noticed only
+// later, when goTest runs it.
 func testExists(t *testing.T, c catch) bool {
 	t.Helper()
 	test, _, _ := strings.Cut(c.test, "/")

@@ -1,6 +1,7 @@
 package sabotage_test
 
-// skips are mutations that let a store wrongly skip the check of a lock's fence.
+// skips are mutations of the rules for when a store may omit a fence check. Each makes the store
+// omit a check that is needed.
 var skips = []sabotage{
 	{
 		name:   "a store of an unknown type may lead here",

@@ -2,8 +2,8 @@ package sabotage_test
 
 import "slices"
 
-// sabotage is a mutation that disables one safeguard. In each file that matches the glob pattern,
-// every occurrence of the field text is replaced with the field by.
+// sabotage is a mutation that disables one safeguard. In each file that matches the glob "file", it
+// replaces every occurrence of "text" with "by".
 type sabotage struct {
 	name string // names the safeguard
 	file string

@@ -30,7 +30,6 @@ func requireIncidents(t *testing.T) {
 	}
 }
 
-// stage holds the Prometheus and the database that all simulated incidents share.
 type stage struct {
 	monitor *monitor
 	db      string

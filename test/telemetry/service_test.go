@@ -63,7 +63,6 @@ var serviceRole = testenv.Role[service]{Name: "service", Run: func(t *testing.T,
 	s.run(t.Context())
 }}
 
-// awaitOutput waits until p's output matches pattern, and returns the submatches.
 func awaitOutput(t *testing.T, p *testenv.Child, pattern string) (match []string) {
 	t.Helper()
 	re := regexp.MustCompile(pattern)
@@ -126,7 +125,8 @@ func (s service) run(ctx context.Context) {
 	case exitStale:
 		<-scraped
 		s.work(ctx, locker, store)
-		// The timeout must exceed the scrape interval.
+		// Stay alive until Prometheus has scraped the stale write. The timeout must exceed the
+		// scrape interval.
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 25*time.Second)
 		defer cancel()
 		if err := telemetry.WaitForScrape(ctx); err != nil {

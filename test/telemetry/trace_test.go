@@ -19,7 +19,6 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// queryTracer makes a span of each query, named by its SQL.
 type queryTracer struct{ tracer trace.Tracer }
 
 func (q queryTracer) TraceQueryStart(ctx context.Context, _ *pgx.Conn, data pgx.TraceQueryStartData) context.Context {

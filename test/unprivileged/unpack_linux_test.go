@@ -33,7 +33,6 @@ func allPackagesBut(name string) []string {
 	return slices.DeleteFunc(slices.Clone(allPackages), func(other string) bool { return other == name })
 }
 
-// cached resolves path within the user's cache of unpacked packages.
 func (u *user) cached(path string) string {
 	return filepath.Join(u.home, ".cache/fenced-testenv/packages", path)
 }
@@ -154,8 +153,8 @@ func TestPackageThatHasStoppedWorkingIsUnpackedAgain(t *testing.T) {
 	}
 }
 
-// The installed Postgres client is newer than the mirror's, so apt silently skips its download.
-// install.sh must notice that the client is missing.
+// The installed Postgres client is newer than the mirror's, so apt skips its download without an
+// error. install.sh must report that, and not unpack Postgres without its client.
 func TestPackageWithAMissingPartIsNotUnpacked(t *testing.T) {
 	t.Parallel()
 	u := newUser(t)

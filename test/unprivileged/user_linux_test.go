@@ -88,8 +88,8 @@ func run(t *testing.T, program string, args ...string) {
 	}
 }
 
-// Some tests of testenv wait for a child process. Without a server the child skips, and its parent
-// must not go on waiting.
+// Some tests of testenv start a child process that needs a server. If the server is missing, the
+// child skips, and the parent test must not hang waiting for it.
 func TestTestsSkipIfTheirServerIsMissing(t *testing.T) {
 	output := newUser(t).runTestenv(t, 45*time.Second)
 	for _, service := range []string{"redis", "postgres", "mysql"} {
