@@ -117,7 +117,8 @@ func TestRemediesOfCheckClearTheirFindingsAndKeepTheData(t *testing.T) {
 	server.Kill(t)
 	server.Start(t)
 
-	// One finding must remain: the remedy protects the table in warn-only mode, called a trial.
+	// The remedy for an unprotected table turns on warn-only mode (a trial), which is itself a
+	// finding. No other finding may remain.
 	if left := s.remedies(); len(left) != 1 || !strings.Contains(left[0].Text, "stock is on trial") {
 		t.Errorf("got the findings %+v, want only the trial", left)
 	}
@@ -144,10 +145,9 @@ func TestAdviceForASchemaOfAnotherRoleKeepsTheSchema(t *testing.T) {
 	s.env = append(s.env, "FENCED_POSTGRES="+as("rotated"))
 	s.want("fenced run billing --once night -- true", 0, "")
 
-	// The migration must not call functions that another role could have created, so this one fails
-	// if called. VERBOSITY=terse hides an error's hint, as pgx does.
+	// A trap: the migration fails if it calls this function, which any role could have planted.
 	server.Do(t, "postgres", "CREATE FUNCTION public.format(text, name) RETURNS text LANGUAGE sql AS 'SELECT (1 / 0)::text'")
-	const script = " | " + psql + "-q -v ON_ERROR_STOP=1 -v VERBOSITY=terse"
+	const script = " | " + psql + "-q -v ON_ERROR_STOP=1 -v VERBOSITY=terse" // terse hides an error's hint, as pgx does
 	setRole := regexp.MustCompile(`SET ROLE .*?;`)
 	for _, migrate := range []string{"fenced migrate sql" + script, "cat " + pathOf(t, "../../migrations") + "/*.sql" + script} {
 		refusal := s.output("{ " + migrate + "; } 2>&1")

@@ -35,7 +35,7 @@ func TestShellHabitsWorkAsWithFlock(t *testing.T) {
 			code int
 			want string
 		}{
-			// In four cases, the second $LOCK must wait for the first job's background processes.
+			// In the first four cases, the job's background processes must keep the lock held.
 			{`$LOCK bash -c 'seq 100000 > >(sleep .3; gzip >out.gz)'; $LOCK zcat out.gz | tail -1`, 0, "100000\n"},
 			{`$LOCK sh -c '(sleep .3; echo late >a) & exit 3'; echo $?; $LOCK cat a`, 0, "3\nlate\n"},
 			{`$LOCK sh -c 'timeout 1h sh -c "sleep .3; echo late >b" &'; $LOCK cat b`, 0, "late\n"},
@@ -162,12 +162,13 @@ func TestOrphansAreReapedInAContainer(t *testing.T) {
 	}
 	s.write("job", `(sleep 0 & echo $! >pid); for i in $(seq 200); do [ -e /proc/$(cat pid) ] || exit 4; sleep .05; done`)
 	s.want(container+"--mount-proc fenced run job -- sh job", 4, "^$")
-	// Without --mount-proc, /proc shows the host's PIDs instead of the container's.
+	// fenced must also wait for background processes if /proc shows the host's PIDs, as it does
+	// without --mount-proc.
 	s.want(container+"fenced run job -q -- sh -c '(sleep .3; echo late) &'", 0, "^late\n$")
 }
 
 // A system shutdown signals all processes at once, so the job may exit with 0 before fenced sees
-// its own signal. The test forces that order with SIGSTOP.
+// its own signal. That run must not count as a success. SIGSTOP forces this order.
 func TestJobThatAShutdownHasEndedIsNoSuccess(t *testing.T) {
 	t.Parallel()
 	for _, sig := range []syscall.Signal{syscall.SIGTERM, syscall.SIGINT, syscall.SIGQUIT} {

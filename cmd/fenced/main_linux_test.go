@@ -216,8 +216,8 @@ func TestPasswordsAreNotPrinted(t *testing.T) {
 	s.want("fenced status postgres://u:sesame@h; fenced status postgres://u:sesame@h --json | jq -r .name", 0, `u:\*\*\*@h.*u:\*\*\*@h`)
 }
 
-// fenced sorts the passwords in the job's URLs to redact them. A slow sort would not show in
-// allocations, so this test compares CPU time.
+// fenced collects the passwords in the job's arguments, to redact them. Ten times as many URLs may
+// cost up to 30 times the CPU time; a quadratic algorithm would cost 100 times.
 func TestStartGrowsLinearlyWithTheJobsURLs(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()

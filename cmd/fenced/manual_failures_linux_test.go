@@ -128,7 +128,8 @@ func TestBillingOfShardsGoesOnAfterAStuckTenant(t *testing.T) {
 				SELECT fencedstore.unprotect('invoice')`)
 			s.write("shards", "echo A 0")
 			s.write("bill.sql", example("bill.sql"))
-			// Only the tenant north gets a short timeout, so south passes on a slow machine too.
+			// Shorten the timeout only for the stuck tenant, north. The other tenant must not time
+			// out on a slow machine.
 			flag, _, _ := strings.Cut(c.limit, " ")
 			s.write("bill.sh", strings.Replace(example("bill.sh"), c.limit, flag+` $([ "$1" = north ] && echo 1s || echo 1h)`, 1))
 			s.start(c.blocker, "ready")

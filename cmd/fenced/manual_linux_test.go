@@ -39,7 +39,6 @@ func (f cronForm) byHand(t *testing.T, day string) string {
 	return withKey(f.jobs(t, day)[0], day)
 }
 
-// withKey replaces "$(date ...)" in command with day.
 func withKey(command, day string) string {
 	return regexp.MustCompile(`"\$\(date [^)]*\)"`).ReplaceAllLiteralString(strings.TrimSpace(command), day)
 }
@@ -214,8 +213,8 @@ func TestCrontabOfTheManual(t *testing.T) {
 				p := testenv.Start(t, s.command("PATH=$PATH:/usr/sbin exec unshare --mount --uts --pid --fork --kill-child --mount-proc sh host "+host))
 				defer func() { t.Logf("%s: %s", host, p.Output()) }()
 			}
-			// Two hosts each run three jobs. Nested jobs add two inner runs, and one more after a
-			// failure.
+			// Count the calls of "fenced run": 3 jobs on each of 2 hosts, 2 nested calls, and a
+			// nested retry for each failure.
 			runs := 6 + 2 + failures
 			testenv.Eventually(t, within, "both hosts have started all their runs", func() bool {
 				stats, _ := s.redis.Do(t, "INFO", "commandstats").(string)

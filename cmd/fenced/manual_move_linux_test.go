@@ -35,7 +35,6 @@ func newMove(t *testing.T) *move {
 	return m
 }
 
-// awaitCopy returns when the subscription has copied all its tables.
 func (m *move) awaitCopy() {
 	m.t.Helper()
 	pending := postgresManual(m.t, "`(SELECT [^`]*pg_subscription_rel[^`]*)`")

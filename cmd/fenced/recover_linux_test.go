@@ -22,7 +22,8 @@ func TestRunRecoversAfterRaise(t *testing.T) {
 	s.want("fenced run job -- echo recovered", 0, "recovered")
 }
 
-// "fenced raise" locks the marks table while it rewrites all rows, and no timeout limits that.
+// "fenced raise" blocks claims while it rewrites a whole table, with no timeout. So its warning
+// must not promise a maximum pause.
 func TestRaisePromisesNoLimitForThePause(t *testing.T) {
 	t.Parallel()
 	s := newShell(t).withPostgres()

@@ -57,8 +57,8 @@ func TestRehearsalWarnsOfSeveralHostsWithoutATimeout(t *testing.T) {
 	s.want("fenced rehearse -w 1s --postgres '"+address+"&connect_timeout=2'", 0, `^[^\n]*setup: [^\n]*\n[^\n]* info `)
 }
 
-// The canary is the test lock of "fenced rehearse". Deleting only its key simulates a Redis restart
-// from an older snapshot.
+// Deleting the rehearsal's test lock, the canary, simulates a Redis restart that loses data. A
+// longer TTL would not help, so the report must advise persistence.
 func TestRehearsalPassesNoTTLIfTheCanaryIsLost(t *testing.T) {
 	slowRehearsal(t)
 	s := newShell(t)

@@ -24,7 +24,6 @@ const (
 	watching      = "trigger the failover"
 )
 
-// slowRehearsal skips the test unless FENCED_TEST_REHEARSE is set.
 func slowRehearsal(t *testing.T) {
 	t.Helper()
 	if os.Getenv("FENCED_TEST_REHEARSE") == "" {
@@ -235,7 +234,8 @@ func TestRehearsalWithTheRightsOfAService(t *testing.T) {
 	s.want("fenced rehearse --watch 1s", 0, nothingIsLeft)
 	s.wantNothingLeft()
 
-	// Simulate a schema older than version 9.
+	// An old schema lacks the function that lets this role clean up. The rehearsal must then warn,
+	// and print a DELETE that works.
 	s.sql("drop function if exists fencedstore.forget_scratch")
 	p := s.start("fenced rehearse", "DELETE")
 	s.wantExit(p, 0, allScenariosPass+"warning +cleanup: this role may not delete marks; rows left in fencedstore.fence: 1\n +remedy: [^\n]*fenced migrate up")

@@ -16,7 +16,6 @@ import (
 
 const terminated = 128 + int(syscall.SIGTERM)
 
-// endWatch sends SIGTERM to a "fenced rehearse --watch", and checks its exit code and output.
 func (s *shell) endWatch(p *testenv.Process, code int, pattern string) {
 	s.t.Helper()
 	must(s.t, syscall.Kill(p.Pid(), syscall.SIGTERM))
@@ -164,7 +163,8 @@ func (p *promotion) failOver(stop func(*testenv.Postgres, testing.TB), code int,
 	p.await(p.watch, "outage: Postgres")
 	p.standby.Promote(p.t)
 	p.await(p.watch, "recovery: Postgres")
-	// Let the jobs overwrite all their marks on the new primary.
+	// Let the jobs claim on the new primary. That overwrites any evidence of a lost claim, so the
+	// rehearsal must notice a loss right away.
 	awaitClaims(p.t, p.standby.Postgres, 3)
 	p.endWatch(p.watch, code, pattern+".*"+nothingIsLeft)
 	if marks := p.standby.Do(p.t, "", "table fencedstore.fence"); len(marks) > 0 {
@@ -188,15 +188,16 @@ func TestRehearsalPassesWithASynchronousStandby(t *testing.T) {
 	p.failOver((*testenv.Postgres).Kill, terminated, "recovery: jobs.*passed +jobs: .*passed +lock: .*passed +claims: ")
 }
 
-// The frozen primary is the URL's first host, so each new connection must first time out on it.
+// The frozen primary is the URL's first host, so each new connection first times out on it. The
+// rehearsal must still reach the promoted standby, and pass.
 func TestRehearsalOutlastsASilentPrimary(t *testing.T) {
 	slowRehearsal(t)
 	p := newPromotion(t, "standby")
 	p.failOver((*testenv.Postgres).Pause, terminated, "passed +jobs: .*passed +lock: .*passed +claims: ")
 }
 
-// The test kills all connections to the new primary. A reconnect first waits for the frozen old
-// primary, which must not prevent the final report.
+// The test kills all connections to the new primary just before the rehearsal ends. The final
+// report must still pass, although reconnecting first times out on the frozen old primary.
 func TestRehearsalGivesItsVerdictWithoutAConnectionToTheNewPrimary(t *testing.T) {
 	slowRehearsal(t)
 	p := newPromotion(t, "standby")
@@ -215,7 +216,7 @@ func TestRehearsalWarnsOfAnAsynchronousStandby(t *testing.T) {
 	p.endWatch(p.watch, terminated, "warning +claims: no claim was lost this time[^\n]*\n +remedy: [^\n]*synchronous_standby_names")
 }
 
-// awaitClaims waits for n more claims. The jobs have then received the replies to all but the last.
+// awaitClaims waits until server has stored n more claims. The last may not be acknowledged yet.
 func awaitClaims(t *testing.T, server *testenv.Postgres, n int) {
 	t.Helper()
 	newest := func() string { return server.Do(t, "", "select max(fence_id) from fencedstore.fence")[0][0] }
@@ -246,8 +247,8 @@ func TestRehearsalAllowsForRaisedMarks(t *testing.T) {
 	s.want("fenced rehearse", 0, allScenariosPass+nothingIsLeft)
 }
 
-// The rehearsal's test lock, the canary, is lost and reacquired during an outage. It must not be
-// reported as having survived. Corrupting the health probe's key fakes the outage.
+// The rehearsal's test lock, the canary, is lost and reacquired during an outage. The rehearsal
+// must not report that it survived.
 func TestRehearsalDoesNotCallANewLockASurvivor(t *testing.T) {
 	slowRehearsal(t)
 	s := newShell(t)
@@ -256,13 +257,14 @@ func TestRehearsalDoesNotCallANewLockASurvivor(t *testing.T) {
 		return strings.Trim(fmt.Sprint(s.redis.Do(t, "KEYS", "*/"+name+"}:lock")), "[]")
 	}
 	canary, probe := key("canary"), key("probe")
+	// Fake an outage by corrupting the key of the rehearsal's health probe.
 	s.redis.Do(t, "EVAL", "redis.call('del', KEYS[1]) return redis.call('rpush', KEYS[1], 'wrong type')", "1", probe)
 	s.await(p, "outage: Redis")
 	s.redis.Do(t, "DEL", canary)
 	s.await(p, "held again")
 	s.redis.Do(t, "DEL", probe)
 	s.await(p, "recovery: Redis")
-	// Lose the canary again. Once that is reported, any "lock-survived" has been printed too.
+	// Wait for a later event, so that a wrong "lock-survived" would be in the output by now.
 	s.redis.Do(t, "DEL", canary)
 	testenv.Eventually(t, within, "the canary is lost again", func() bool { return strings.Count(p.Output(), "lock-lost") >= 2 })
 	wantNo(t, p, "lock-survived")

@@ -70,5 +70,4 @@ func TestRunbookRepeatsAJobThatARestoreOfPostgresHasUndone(t *testing.T) {
 	s.want(nightly, 0, "^fenced: skipped")
 }
 
-// withYes makes each fenced command in line run with --yes.
 func withYes(line string) string { return `fenced() { command fenced "$@" --yes; }; ` + line }

@@ -18,7 +18,7 @@ func (s *shell) inPipe(line string) string {
 	return p.Output()
 }
 
-// onTerminal returns what line writes to a pseudo-terminal of that many columns.
+// onTerminal runs a command line on a pseudo-terminal of the given width, and returns its output.
 func (s *shell) onTerminal(columns int, line string) string {
 	s.t.Helper()
 	out := s.inPipe(fmt.Sprintf("script -qec 'stty cols %d; %s' /dev/null", columns, line))
