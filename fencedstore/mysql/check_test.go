@@ -106,7 +106,8 @@ func TestDefaultServerAndOptionsHaveNoFindings(t *testing.T) {
 	}
 }
 
-// Aurora's read replicas set innodb_read_only, but not read_only.
+// Aurora's read replicas set innodb_read_only, but not read_only. They must still be recognized as
+// read-only.
 func TestServerWithReadOnlyInnoDBIsRefused(t *testing.T) {
 	t.Parallel()
 	s := newServiceOn(t, testenv.NewMySQL(t))
@@ -182,15 +183,16 @@ func TestReadOnlyServerIsRefusedUntilThePoolFindsThePrimary(t *testing.T) {
 	for _, call := range []func(*sql.DB) error{
 		func(db *sql.DB) error { return must(mysql.NewSQL(db, nil))(t).Claim(t.Context(), fence("r", 1)) },
 		func(db *sql.DB) error { return pay(ctx, db, 1) },
-		// An open transaction cannot change its connection, so only the retry finds the primary.
+		// An open transaction is stuck on the read-only server, and fails. The next transaction
+		// must reach the primary.
 		func(db *sql.DB) error {
 			wantClass(t, "a late fence", payWithLateFence(db), mysql.ErrReadOnly)
 			return payWithLateFence(db)
 		},
-		// The former primary has no mark of this resource.
+		// The calls must also reach the primary if the old server does not know the resource.
 		func(db *sql.DB) error { return must(mysql.NewSQL(db, nil))(t).Claim(t.Context(), fence("new", 2)) },
 		func(db *sql.DB) error { return pay(fencedstore.NewContext(t.Context(), fence("new", 2)), db, 1) },
-		// The former primary has an older mark of this resource.
+		// The calls must also reach the primary if the old server has an older fence.
 		func(db *sql.DB) error { return must(mysql.NewSQL(db, nil))(t).Claim(t.Context(), fence("r", 2)) },
 		func(db *sql.DB) error { return pay(fencedstore.NewContext(t.Context(), fence("r", 2)), db, 1) },
 	} {
@@ -212,8 +214,8 @@ func TestCheckDurabilityFindsAReplica(t *testing.T) {
 	})
 }
 
-// clusterNode fakes server variables: it replaces any query that mentions variable with the query
-// in rows.
+// clusterNode fakes a server variable. If a query mentions n.variable, it runs the query n.rows
+// instead.
 type clusterNode struct {
 	driver.Connector
 	variable, rows string

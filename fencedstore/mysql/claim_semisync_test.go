@@ -10,8 +10,8 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// A claim that times out is cancelled with KILL QUERY. If its commit was waiting for a
-// semi-synchronous replica, the server replies OK, although no replica has the claim.
+// If a claim times out waiting for a semi-synchronous replica, the store sends KILL QUERY. The
+// server then replies OK, although no replica has the claim. That must not count as a success.
 func TestWithdrawnClaimThatNoReplicaHasIsUnknown(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)

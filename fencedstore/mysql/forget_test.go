@@ -104,8 +104,8 @@ func TestForgottenFenceNeverReturns(t *testing.T) {
 	check(t, <-forgot)
 }
 
-// A resource without a mark accepts only fence IDs above a global floor. A claim that races with an
-// uncommitted raise of that floor must wait, and then be refused.
+// The first claim of a resource needs a fence ID above a global minimum, the floor. If another
+// transaction is raising the floor past that ID, the claim must wait, and then be refused.
 func TestFirstClaimLosesToAFloorThatRisesMeanwhile(t *testing.T) {
 	t.Parallel()
 	s := newService(t)

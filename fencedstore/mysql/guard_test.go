@@ -102,7 +102,8 @@ func TestOuterFenceAppliesOnlyIfItWasClaimedHere(t *testing.T) {
 		s.hold("z", 1)
 		nested := s.leased(fencedstore.NewContext(t.Context(), fence("leader", 5)), fence("z", 1))
 		tx := s.begin(nested, level)
-		// "leader" has no mark. Had the guard taken a gap lock there, this claim would block.
+		// "leader" has no row in fenced_marks. Locking the missing row would take a gap lock, and
+		// block this claim of the neighboring name "m".
 		check(t, s.store.Claim(t.Context(), fence("m", 1)))
 		check(t, tx.Commit())
 
@@ -395,8 +396,8 @@ func TestStatementWithArgumentsIsGuardedOnce(t *testing.T) {
 	}
 }
 
-// Behind a tracing driver, the wrapper must send a second COMMIT. It must recognize the plain
-// driver, and skip that round trip.
+// The wrapper commits a single statement by sending COMMIT as SQL. A tracing driver needs its
+// Commit method called as well, but the plain driver must be spared that extra round trip.
 func TestStatementOnThePlainDriverCommitsOnce(t *testing.T) {
 	t.Parallel()
 	s := newService(t).withParams("")
@@ -460,7 +461,8 @@ func TestBadOptionsAreRefused(t *testing.T) {
 	}
 }
 
-// Claims find guarded sessions by this GET_LOCK name, so it must not change between releases.
+// A claim finds the sessions to evict by this GET_LOCK name. Different versions of fenced may share
+// a database, so the name's format must not change.
 func TestTagHasTheDocumentedForm(t *testing.T) {
 	t.Parallel()
 	s := newService(t)

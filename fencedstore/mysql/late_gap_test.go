@@ -13,8 +13,8 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// Guarding hundreds of new resources in one transaction sometimes leaves an InnoDB gap lock that
-// blocks claims. To be deterministic, this test takes the gap lock directly.
+// A transaction that guards hundreds of new resources can hold an InnoDB gap lock that blocks
+// claims. A blocked claim's error must say how to avoid that. The test takes the gap lock directly.
 func TestClaimBehindAGapLockNamesTheRemedies(t *testing.T) {
 	t.Parallel()
 	s := newService(t)

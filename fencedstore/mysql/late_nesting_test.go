@@ -49,9 +49,9 @@ func under(ctx context.Context, locks ...fencedstore.Tenure) context.Context {
 	return under(fencedstore.WithTenures(ctx, locks[0]), locks[1:]...)
 }
 
-// locks[2] is acquired last. If the transaction has already read, its snapshot predates that lock,
-// so the write must be refused in every nesting order. The test is not parallel, because other
-// tests' Claim calls could mask a failure.
+// A transaction that reads before its last lock is acquired has an outdated snapshot. Its write
+// must be refused, however the locks are nested in the context.
+// Not parallel, because Claim calls in other tests could make it pass for the wrong reason.
 func TestOldSnapshotIsRefusedInEveryNesting(t *testing.T) {
 	s := newService(t)
 	stores := map[string]fencedstore.Claimer{
@@ -98,8 +98,8 @@ func TestLateLockOfAnotherDatabaseBlocksNoClaimBesideAClaimHandle(t *testing.T) 
 	check(t, tx.Commit())
 }
 
-// This test is not parallel, because direct Claim calls in other tests could make the guard read
-// the marks again.
+// Not parallel: other tests could overflow the process-wide list of direct Claim calls. The guard
+// would then look up every fence, which this test forbids.
 func TestLateLockWithoutAMySQLStoreCostsNoSecondRead(t *testing.T) {
 	cases := map[string][]fencedstore.Claimer{
 		"no store":     nil,
@@ -116,16 +116,16 @@ func TestLateLockWithoutAMySQLStoreCostsNoSecondRead(t *testing.T) {
 			tx := limited.begin(outer, sql.LevelDefault)
 			newLock(t, "unrelated", s.store)
 			check(t, payByReading(under(outer, newLock(t, "inner", stores...)), tx))
-			// Without a spare connection, a second read of the marks would take a gap lock, and
-			// block this claim.
+			// The guard must not have looked "inner" up again. With only one connection, that would
+			// take a gap lock, and block this claim.
 			check(t, s.store.Claim(t.Context(), fence("new", 1)))
 			check(t, tx.Commit())
 		})
 	}
 }
 
-// If a lock was acquired before BEGIN, the snapshot includes its claim. The guard then has no
-// reason to read the marks again.
+// A transaction's snapshot already shows the claim of any lock that was acquired before BEGIN. So
+// the guard must not make an extra query to look for that claim.
 func TestLockOlderThanItsTransactionCostsNoSecondRead(t *testing.T) {
 	t.Parallel()
 	s := newService(t)
@@ -134,13 +134,13 @@ func TestLockOlderThanItsTransactionCostsNoSecondRead(t *testing.T) {
 	here := under(t.Context(), newLock(t, "here", limited.store))
 	tx := limited.begin(here, sql.LevelDefault)
 	check(t, payByReading(under(here, elsewhere), tx))
-	// Without a spare connection, a second read of the marks would take a gap lock, and block this
-	// claim.
+	// With only one connection, an extra query would take a gap lock, and block this claim.
 	check(t, s.store.Claim(t.Context(), fence("elsewhere", 1)))
 	check(t, tx.Commit())
 }
 
-// Not parallel, because other tests' claims could mask a failure.
+// Not parallel: other tests could overflow the process-wide list of direct Claim calls. The guard
+// would then check every fence, and this test would pass for the wrong reason.
 func TestOldSnapshotIsRefusedAfterAClaimByHand(t *testing.T) {
 	s := newService(t)
 	first := newLock(t, "first", s.store)
@@ -166,8 +166,8 @@ func TestOldSnapshotIsRefusedAfterAClaimByHand(t *testing.T) {
 	}
 }
 
-// The test simulates another process's claim with a plain UPDATE. It is not parallel, because other
-// tests' claims could mask a failure.
+// A plain UPDATE of fenced_marks simulates the other process's claim.
+// Not parallel, because Claim calls in other tests could make it pass for the wrong reason.
 func TestOldSnapshotIsRefusedAfterAClaimOfAnotherProcess(t *testing.T) {
 	s := newService(t)
 	first := newLock(t, "first", s.store)

@@ -23,7 +23,8 @@ func payByReading(ctx context.Context, tx *sql.Tx) error {
 	return exec(ctx, tx, "UPDATE account SET balance = ? WHERE id = 1", balance-1)
 }
 
-// Here the resource already has a mark. test/nesting covers resources without one.
+// A transaction reads, and only then locks a resource that has been claimed before. Its snapshot
+// misses the previous holder's payment, so its write must be refused.
 func TestLateLockOfAKnownNameIsRefusedThroughEveryStoreOfTheDatabase(t *testing.T) {
 	t.Parallel()
 	s := newService(t)

@@ -161,7 +161,6 @@ func exec(ctx context.Context, db execer, query string, args ...any) error {
 	return err
 }
 
-// pay takes 1 from an account.
 func pay(ctx context.Context, db execer, id int) error {
 	return exec(ctx, db, "UPDATE account SET balance = balance - 1 WHERE id = ?", id)
 }
@@ -180,7 +179,6 @@ func (s *service) wantMark(resource string, want int64) {
 	}
 }
 
-// running counts the running statements that contain text.
 func (s *service) running(text string) int {
 	s.tb.Helper()
 	return len(s.connectionsRunning(text))

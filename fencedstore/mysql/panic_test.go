@@ -91,7 +91,8 @@ func await[T any](t *testing.T, call func() T) T {
 	return <-result
 }
 
-// Round n makes the nth driver call panic. A leaked connection would keep its locks.
+// Round n makes the nth driver call panic. The connection must be freed each time, or it would keep
+// its database locks.
 func TestPanicInMaintenanceReachesTheCallerAndFreesTheConnection(t *testing.T) {
 	t.Parallel()
 	ctx := t.Context()

@@ -9,8 +9,8 @@ import (
 	"github.com/fenced-go/fenced/internal/triggers"
 )
 
-// wantProtectedOrUntouched checks that err matches want. The account table must then be protected
-// if want is nil, and have no triggers otherwise.
+// wantProtectedOrUntouched checks the result of protecting the account table. If want is nil, the
+// table must be protected. Otherwise err must match want, and no trigger may exist.
 func (s *service) wantProtectedOrUntouched(err, want error, resource string) {
 	s.tb.Helper()
 	if want != nil {
@@ -63,7 +63,8 @@ func TestProtectNeedsTheRightsThatItsTriggersNeed(t *testing.T) {
 	}
 }
 
-// information_schema does not show an account the privileges that it has through PUBLIC.
+// information_schema omits privileges that an account has through PUBLIC. ProtectBy must not
+// conclude that they are missing.
 func TestProtectAcceptsTheRightsOfPublicBesideARole(t *testing.T) {
 	t.Parallel()
 	s := newService(t)

@@ -155,7 +155,8 @@ func TestProtectByRefusesAColumnThatNamesNoLock(t *testing.T) {
 	}
 }
 
-// Unless the Obstacle query is limited to one database, it opens every table on the server.
+// Before it creates triggers, ProtectBy looks for obstacles in information_schema. That query must
+// name one database, or it opens every table on the server.
 func TestObstaclesScanOnlyTheirDatabase(t *testing.T) {
 	t.Parallel()
 	s := newService(t)

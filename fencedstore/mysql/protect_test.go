@@ -40,7 +40,6 @@ func withEachProtection(t *testing.T, test func(t *testing.T, s *service, resour
 	}
 }
 
-// holdAll claims a fence for each resource, and returns a context that holds them all.
 func (s *service) holdAll(id int64, resources ...string) context.Context {
 	s.tb.Helper()
 	var fences []fencedstore.Fence
@@ -301,7 +300,7 @@ func TestNamesOfAProtectedTableStayText(t *testing.T) {
 			s := newService(t)
 			admin := s.bare(params)
 			for i, name := range []string{"order", "a`; DROP TABLE account; --", `'"\`, "订单`é", "a.b %s ? */\nc", strings.Repeat("ü", 50) + strings.Repeat("x", 14)} {
-				// MySQL cannot store a trigger that names this column, so drop the backtick.
+				// MySQL cannot store a trigger on a column named "订单`é", so drop that backtick.
 				column := strings.Replace(name, "`é", "é", 1)
 				insert := "INSERT INTO " + quote(name) + " VALUES (1)"
 				lock := fmt.Sprint(i, name, "😀\xff\x00\x1b")

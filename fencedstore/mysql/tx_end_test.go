@@ -250,7 +250,8 @@ func TestEvictionIsNotBlamedOnAnEarlierError(t *testing.T) {
 }
 
 // After an error, the wrapper sets a savepoint to see whether the transaction is still open.
-// MariaDB refuses savepoints once a transaction has used an Aria table.
+// MariaDB refuses savepoints after a read of an Aria table, which must not be mistaken for a
+// rollback.
 func TestTransactionThatHasReadAriaGoesOnAfterAnError(t *testing.T) {
 	t.Parallel()
 	s := newService(t)
