@@ -25,7 +25,6 @@ type way struct {
 
 var errUndo = errors.New("roll this one back")
 
-// ways has a constructor for each driver and ORM under test.
 var ways = map[string]func(tb testing.TB, url string) way{
 	"pgx pool":                  pgxPool,
 	"pgx conn":                  pgxConn,
@@ -55,7 +54,6 @@ type env struct {
 	fence fencedstore.Fence // already claimed, with ID 5
 }
 
-// forEach runs test for each driver and ORM, on a new database.
 func forEach(t *testing.T, test func(t *testing.T, e env)) {
 	t.Helper()
 	for name, open := range ways {
@@ -164,7 +162,6 @@ func TestGuardInsideANestedTransactionIsRefused(t *testing.T) {
 	})
 }
 
-// undoTwice calls nest twice, and expects errUndo each time.
 func undoTwice(nest func() error) error {
 	for range 2 {
 		if err := nest(); !errors.Is(err, errUndo) {

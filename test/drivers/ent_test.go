@@ -35,7 +35,7 @@ func (d guardedDriver) BeginTx(ctx context.Context, opts *sql.TxOptions) (dialec
 }
 
 func withdrawEnt(ctx context.Context, client *ent.Client, f fencedstore.Fence, id, amount int64) error {
-	// Under a lock, ctx would already carry the fence.
+	// Add the fence by hand, because no Locker has put it in ctx.
 	tx, err := client.Tx(fencedstore.NewContext(ctx, f))
 	if err != nil {
 		return err

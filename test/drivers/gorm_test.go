@@ -15,7 +15,6 @@ import (
 	fencedpg "github.com/fenced-go/fenced/fencedstore/postgres"
 )
 
-// Account is GORM's and bun's model.
 type Account struct{ ID, Balance int64 }
 
 func (Account) TableName() string { return "account" }

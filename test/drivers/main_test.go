@@ -76,7 +76,6 @@ func newStore(tb testing.TB, db fencedpg.DB, opts *fencedpg.Options) *fencedpg.S
 	return s
 }
 
-// claimed claims a fence with the given ID on "account 7", and returns it.
 func claimed(tb testing.TB, s *fencedpg.Store, id int64) fencedstore.Fence {
 	tb.Helper()
 	f := fencedstore.Fence{Resource: "account 7", ID: id, Holder: fencedstore.NewHolder()}

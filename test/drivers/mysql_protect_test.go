@@ -126,7 +126,6 @@ var mysqlMigrators = map[string]func(t *testing.T, dsn, file string, script []by
 	},
 }
 
-// buildCommand builds the fenced command, and returns its path.
 func buildCommand(t *testing.T) string {
 	t.Helper()
 	fenced := filepath.Join(t.TempDir(), "fenced")
@@ -136,7 +135,6 @@ func buildCommand(t *testing.T) string {
 	return fenced
 }
 
-// printTriggers returns the output of "fenced triggers".
 func printTriggers(t *testing.T, fenced string, args ...string) []byte {
 	t.Helper()
 	command := exec.CommandContext(t.Context(), fenced, append([]string{"triggers"}, args...)...)

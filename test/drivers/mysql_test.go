@@ -264,8 +264,8 @@ func TestTakeoverEndsAnOpenGORMTransactionOnMySQL(t *testing.T) {
 	s.wantBalance(100)
 }
 
-// MySQL fails every query of information_schema.processlist while a visible statement has a
-// character beyond utf8mb3.
+// MySQL fails every query of information_schema.processlist while a running statement contains an
+// emoji. Eviction must still find the old holder's session.
 func TestTakeoverEvictsWhileAnEmojiWaitsOnMySQL(t *testing.T) {
 	t.Parallel()
 	s := newMySQLService(t, "")
@@ -284,7 +284,6 @@ func TestTakeoverEvictsWhileAnEmojiWaitsOnMySQL(t *testing.T) {
 	s.wantBalance(101)
 }
 
-// Customer has many Purchases, and shares Tags with other customers.
 type (
 	Customer struct {
 		gorm.Model
@@ -386,7 +385,8 @@ func TestAutoMigrateChangesTablesOnlyWithoutAFenceOnMySQL(t *testing.T) {
 	})
 }
 
-// A repository may go on after a nested transaction has failed, but a deadlock ends the outer one too.
+// Applications may ignore the failure of a nested transaction. But a deadlock rolls back the outer
+// transaction too, so later writes must fail.
 func TestDeadlockInANestedGORMTransactionEndsTheOuterOneOnMySQL(t *testing.T) {
 	t.Parallel()
 	s := newMySQLService(t, "")

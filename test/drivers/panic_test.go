@@ -21,7 +21,7 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv/testdb"
 )
 
-// tripwire is a tracer of pgx. Once it is armed, it panics for the next statement that contains text.
+// tripwire is a pgx tracer. Once armed, it panics at the next statement that contains w.text.
 type tripwire struct {
 	text  string
 	armed atomic.Bool
@@ -85,7 +85,7 @@ func TestPanicBelowDatabaseSQLEndsTheCallAndSparesTheNext(t *testing.T) {
 				"Forget": func() error { return errorOf(store.Forget(ctx, time.Hour, nil)) },
 				"Evict":  func() error { return errorOf(store.Evict(ctx, "r")) },
 			}
-			// Warm up the store, so that DoTx sends its claim together with BEGIN.
+			// Warm up the store, so that DoTx takes its fast path.
 			check(t, calls["Do"]())
 
 			tracer.armed.Store(true)

@@ -18,7 +18,6 @@ func withdrawPGX(ctx context.Context, store *fencedpg.Store, f fencedstore.Fence
 	})
 }
 
-// withdrawByHand begins and ends its transaction itself.
 func withdrawByHand(ctx context.Context, db interface {
 	Begin(ctx context.Context) (pgx.Tx, error)
 }, f fencedstore.Fence, id, amount int64,

@@ -37,7 +37,6 @@ func (c *movingConnector) Connect(context.Context) (driver.Conn, error) {
 	return c.driver.Open(*c.dsn.Load())
 }
 
-// closed counts the connections that db has closed.
 func (c *movingConnector) closed(db *sql.DB) int64 {
 	return c.opened.Load() - int64(db.Stats().OpenConnections)
 }
@@ -82,7 +81,8 @@ func (d demotion) run(t *testing.T, name string, newJob func(*testing.T, *sql.DB
 			}
 			group.Wait()
 			took := time.Since(began)
-			// Each connection may be opened once, and then replaced about once a second.
+			// Allow workers+1 connections. Each is opened, replaced at once, and then replaced once
+			// a second.
 			limit := int64(workers+1) * (2 + int64(took/time.Second))
 			t.Logf("%d jobs in %v opened %d connections", jobs, took, inner.opened.Load())
 			if got := inner.opened.Load(); got > limit {
@@ -204,8 +204,9 @@ func poolOfReadOnlySessions(t *testing.T, size int) *pgxpool.Pool {
 	return pool
 }
 
-// The store cannot see the pgx pool behind an unwrapped sql.DB. So each failed claim must discard
-// read-only sessions, without the usual rate limit.
+// Reconnects are rate-limited by pool size, but the store cannot see the pgx pool behind an
+// unwrapped sql.DB. It must then skip the limit, so that a few claims replace all read-only
+// sessions.
 func TestClaimsDrainAPgxPoolBelowABareHandle(t *testing.T) {
 	t.Parallel()
 	const size = 8
@@ -223,8 +224,8 @@ func TestClaimsDrainAPgxPoolBelowABareHandle(t *testing.T) {
 	check(t, job("r"))
 }
 
-// sql.DB.Stats omits the idle sessions of an underlying pgx pool. One claim must still get past all
-// eight read-only sessions.
+// A claim retries once for each session in the pool. It must count the eight idle sessions of the
+// underlying pgx pool, although sql.DB.Stats omits them.
 func TestClaimsReplaceAllReadOnlySessionsOfAPgxPool(t *testing.T) {
 	t.Parallel()
 	pool := poolOfReadOnlySessions(t, 8)

@@ -114,7 +114,6 @@ func (s *txService) wantOneTransaction(pay txFunc) {
 	s.wantBalance("a successor's claim", 99)
 }
 
-// gormPayments are different ways to withdraw 1 with GORM.
 var gormPayments = map[string]func(g *gorm.DB) error{
 	"default transaction": func(g *gorm.DB) error { return payGORM(g, 1) },
 	"nested transactions": func(g *gorm.DB) error {
@@ -155,7 +154,8 @@ func TestGORMWorksInsideDoTx(t *testing.T) {
 	})
 }
 
-// Committing g.Begin() commits DoTx's own transaction, so the manual forbids g.Begin.
+// Inside DoTx, GORM's Begin opens no new transaction, so its Commit commits DoTx's transaction
+// early. That is why the manual forbids both calls.
 func TestBeginOfGORMInsideDoTxCommitsTheWorkSoFar(t *testing.T) {
 	t.Parallel()
 	s := newTxService(t, "pgx")
@@ -179,7 +179,6 @@ type payment struct {
 
 const namedPay = "UPDATE account SET balance = balance - :balance WHERE id = :id"
 
-// sqlxPayments are different ways to withdraw 1 with sqlx.
 var sqlxPayments = map[string]func(ctx context.Context, x *sqlx.Tx) error{
 	"named": func(ctx context.Context, x *sqlx.Tx) error {
 		return errorOf(x.NamedExecContext(ctx, namedPay, payment{7, 1}))

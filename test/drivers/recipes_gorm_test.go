@@ -65,7 +65,6 @@ func TestRecipeForGORMChangesNothing(t *testing.T) {
 	}.run(t)
 }
 
-// keywordDSN converts url to a DSN of the form "host=... user=...".
 func keywordDSN(t *testing.T, url string) string {
 	t.Helper()
 	c, err := pgx.ParseConfig(url)
@@ -78,8 +77,8 @@ var nameShop = stdlib.OptionBeforeConnect(func(_ context.Context, config *pgx.Co
 	return nil
 })
 
-// gormSetUps are settings that GORM ignores when it is given an existing sql.DB. want is each
-// setting's effect on runGORM's transcript.
+// gormSetUps are settings that GORM ignores when it is given an existing sql.DB. The want field is
+// text that appears in runGORM's results if the setting has taken effect.
 var gormSetUps = map[string]struct {
 	config   postgres.Config
 	param    string

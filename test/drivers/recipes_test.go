@@ -113,7 +113,6 @@ func (c comparison[L]) run(t *testing.T) {
 	})
 }
 
-// Event has a column with a time zone, and one without.
 type Event struct {
 	ID    int64
 	Wall  time.Time `gorm:"type:timestamp"`
@@ -122,7 +121,6 @@ type Event struct {
 
 var noon = time.Date(2030, time.June, 1, 12, 0, 0, 0, time.FixedZone("CST", 8*60*60))
 
-// eventDatabase returns the URL of a test database with an empty events table.
 func eventDatabase(t *testing.T) string {
 	t.Helper()
 	url := database(t)
@@ -132,7 +130,6 @@ func eventDatabase(t *testing.T) string {
 	return url
 }
 
-// withParam adds a parameter to a URL that has a query.
 func withParam(url, param string) string {
 	if param == "" {
 		return url
@@ -155,7 +152,6 @@ func closeAtEnd(t *testing.T, handle interface{ Close() error }) {
 	t.Cleanup(func() { _ = handle.Close() })
 }
 
-// forDrivers runs a test for pgx and for lib/pq.
 func forDrivers(t *testing.T, test func(t *testing.T, driver string)) {
 	t.Helper()
 	for _, driver := range []string{"pgx", "postgres"} {

@@ -17,7 +17,7 @@ import (
 // withdrawRepo needs a q that is built on store.RepoWith(nil). That wrapper guards each query with
 // the fence in ctx.
 func withdrawRepo(ctx context.Context, q *pgxdb.Queries, f fencedstore.Fence, id, amount int64) error {
-	// Under a lock, ctx would already carry the fence.
+	// Add the fence by hand, because no Locker has put it in ctx.
 	ctx = fencedstore.NewContext(ctx, f)
 	_, err := q.Withdraw(ctx, pgxdb.WithdrawParams{ID: id, Amount: amount})
 	return err

@@ -42,7 +42,7 @@ func TestSQLMigrateInstallsTheSchema(t *testing.T) {
 		"script": sqlmigrate.MemoryMigrationSource{Migrations: []*sqlmigrate.Migration{script}},
 	} {
 		db, set := emptyDatabase(t), sqlmigrate.MigrationSet{TableName: "fenced_migrations"}
-		// Down only deletes the version record, so the second Up runs on an installed schema.
+		// Down leaves the schema installed, so the second Up checks that migrations can be rerun.
 		for _, direction := range []sqlmigrate.MigrationDirection{sqlmigrate.Up, sqlmigrate.Down, sqlmigrate.Up} {
 			if n, err := set.ExecContext(t.Context(), db, "postgres", source, direction); n == 0 || err != nil {
 				t.Fatalf("%s: got %d migrations, %v; want at least 1 and no error", name, n, err)

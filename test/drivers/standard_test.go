@@ -46,7 +46,6 @@ func TestOnePoolClaimsAndServesDatabaseSQL(t *testing.T) {
 	}
 }
 
-// inTx runs fn in a transaction, and commits if fn succeeds.
 func inTx(ctx context.Context, db *sql.DB, fn func(tx *sql.Tx) error) error {
 	tx, err := db.BeginTx(ctx, nil)
 	if err != nil {
@@ -64,7 +63,6 @@ func paySQL(ctx context.Context, tx *sql.Tx, amount int64) error {
 	return err
 }
 
-// inSavepoint runs fn in a savepoint, and rolls back to it if fn fails.
 func inSavepoint(ctx context.Context, tx *sql.Tx, fn func() error) error {
 	if _, err := tx.ExecContext(ctx, "SAVEPOINT nested"); err != nil {
 		return err

@@ -41,7 +41,6 @@ func newLonePrimary(t *testing.T) lonePrimary {
 	return lonePrimary{server, url + "&synchronous_commit=on", fencedstore.Fence{Resource: "r", ID: 5, Holder: "holder"}}
 }
 
-// isWaiting reports whether a commit waits for the standby.
 func (p lonePrimary) isWaiting(t *testing.T) bool {
 	t.Helper()
 	return len(p.Do(t, "", "SELECT 1 FROM pg_stat_activity WHERE wait_event = 'SyncRep'")) > 0
@@ -141,7 +140,6 @@ type cancelsAfterCommit struct {
 	cancel context.CancelFunc
 }
 
-// libpqConn is the part of lib/pq's connection that the tests here use.
 type libpqConn interface {
 	driver.Conn
 	driver.ConnBeginTx
@@ -207,8 +205,8 @@ func TestLateCommitKeepsItsResultIfItCannotHaveLostAWrite(t *testing.T) {
 	}
 }
 
-// pgdriver sends no cancel request, so its commit keeps waiting for the standby. A success after
-// the context has ended is therefore real.
+// pgdriver does not cancel a commit that waits for the standby. If the commit succeeds after its
+// context has ended, it was replicated, and must be reported as a success.
 func TestLateCommitOfPgdriverIsASuccess(t *testing.T) {
 	t.Parallel()
 	p := newLonePrimary(t)

@@ -25,7 +25,6 @@ const (
 
 var tellerRole = testenv.Role[tellerConfig]{Name: "teller", Run: runTeller}
 
-// tellerConfig tells a child process how to make transfers.
 type tellerConfig struct {
 	Client, Postgres, Redis string
 	Wrapped                 bool

@@ -27,7 +27,6 @@ func TestWrappersOnPgdriver(t *testing.T) {
 	wrappertest.Run(t, pgdriver)
 }
 
-// forClients runs a test for each client, on a database of its own.
 func forClients(t *testing.T, clients []wrappertest.Driver, test func(w wrappertest.Client)) {
 	t.Helper()
 	for _, client := range clients {
