@@ -153,7 +153,8 @@ func TestConformance(t *testing.T) {
 			p.lost.Store(&meanwhile)
 			return p
 		},
-		// Simulate a read-only store with an unreachable service: only then is a failure certain.
+		// ReadOnly needs calls that fail with a known outcome. Over gRPC, an unreachable service
+		// provides that.
 		ReadOnly: func(tb testing.TB, s fencedstore.Store) (fencedstore.Store, func()) {
 			tb.Helper()
 			return newReplica(tb, s, unreachable), func() {}
@@ -214,7 +215,7 @@ func TestBadFencesDoNotReachTheHandler(t *testing.T) {
 		if status.Code(streamErr) != codes.InvalidArgument || status.Code(unaryErr) != codes.InvalidArgument {
 			t.Errorf("%.20q: got %v and %v, want code InvalidArgument from the stream and the unary call", values, streamErr, unaryErr)
 		}
-		// A fence in the context replaces the bad metadata, so the call reaches the handler.
+		// A fence in the context replaces the bad metadata. OutOfRange shows that the handler ran.
 		_, err = p.client.UnaryCall(fencedstore.NewContext(ctx, fence(1)), &pb.SimpleRequest{})
 		if status.Code(err) != codes.OutOfRange || errors.Is(err, fencedstore.ErrUnknownOutcome) {
 			t.Errorf("got %v, want code OutOfRange and no ErrUnknownOutcome", err)

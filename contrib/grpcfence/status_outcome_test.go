@@ -113,8 +113,7 @@ func returning(err error) func(context.Context) error {
 	return func(context.Context) error { return err }
 }
 
-// failingOnce returns a handler that fails with the error first once, and then always returns
-// later.
+// failingOnce returns a handler that returns one error on its first call, and another afterwards.
 func failingOnce(first, later error) func(context.Context) error {
 	var failed atomic.Bool
 	return func(context.Context) error {
@@ -150,7 +149,8 @@ func TestStatusOfABackendPassesUnchanged(t *testing.T) {
 		unknown bool
 	}{
 		{codes.ResourceExhausted, grpcfence.ServerOptions(nil), false},
-		// From an unwrapped backend, this code may mean that a successful response was too large.
+		// Without grpcfence on the backend, the outcome is unknown: the handler may have succeeded
+		// with a response that was too large.
 		{codes.ResourceExhausted, nil, true},
 		{codes.Internal, grpcfence.ServerOptions(nil), true},
 		{codes.Unavailable, grpcfence.ServerOptions(nil), true},

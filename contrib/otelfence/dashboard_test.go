@@ -39,8 +39,9 @@ func rateQueries(t *testing.T) (queries []dashboardQuery) {
 	return queries
 }
 
-// rate() needs two samples. Grafana's $__rate_interval covers four times the query's interval, so
-// that interval must be 1m, not the default 15s. Setting it on the panel is not enough.
+// rate() needs two samples in its window, which Grafana sets to four times the query's interval.
+// With one scrape a minute, the default interval of 15s is too short. Each query must set 1m
+// itself, because the panel's setting is not enough.
 func TestDashboardsRatesAllowOneScrapeAMinute(t *testing.T) {
 	for _, query := range rateQueries(t) {
 		if query.Interval != "1m" {

@@ -48,7 +48,7 @@ func TestOutageIsCountedWhileDoWaits(t *testing.T) {
 func TestLossBeforeTheAcquiredHookLeavesNoHold(t *testing.T) {
 	s := newService(t)
 	hooks, f := s.telemetry.Hooks(nil), fencedstore.Fence{Resource: "r", ID: 1, Holder: "h"}
-	// The second context simulates a user who has replaced the Acquiring hook.
+	// Try with and without the Acquiring hook's context, because users may replace that hook.
 	for _, ctx := range []context.Context{hooks.Acquiring(t.Context(), "r"), t.Context()} {
 		hooks.Lost(ctx, &fencedlock.LostError{Fence: f, Reason: fencedlock.Expired})
 		hooks.Acquired(ctx, f, fencedlock.Acquisition{})

@@ -158,7 +158,7 @@ func TestFaultsAreCounted(t *testing.T) {
 	fencedstore.ReportEviction(ctx, ahead, 1)
 	s.wantMetrics(t, "lock.acquire_errors{} 1", `lock.renewal_failures{} [1-9]\d*`, "store.evictions{} 2",
 		"lock.wait.duration{error.type=unavailable,fenced.outcome=error} 1")
-	// These gauges are still exported after Close.
+	// The times of the last events must still be exported, although the telemetry is closed.
 	for _, event := range []string{"healed_fences", "evictions", "unknown_outcomes", "acquire_errors"} {
 		s.wantMetrics(t, "last_event.time{fenced.event="+event+"} "+positive)
 	}

@@ -38,7 +38,7 @@ func TestKnobs(t *testing.T) {
 	const noRedis, noPostgres = "FENCED_TEST_REDIS_SERVER=/nowhere", "FENCED_TEST_POSTGRES_BIN=/nowhere"
 	onLocalRedis := testenv.Pass
 	if _, err := exec.LookPath("redis-server"); err != nil {
-		// Local mode must then skip, and not fall back to FENCED_TEST_REDIS_URL.
+		// Without redis-server, FENCED_TEST_MODE=local must skip, even if a Redis URL is set.
 		onLocalRedis = testenv.Skip
 	}
 	for _, c := range []struct {

@@ -171,14 +171,12 @@ func events(test, action, line string) string {
 	return all.String() + event(action, nil)
 }
 
-// missingMessage returns the message of [testenv.Missing].
 func missingMessage(service, why string) string {
 	tb := &messageTB{}
 	testenv.Missing(tb, service, why)
 	return tb.message
 }
 
-// messageTB records the message of a skip.
 type messageTB struct {
 	testing.TB
 	message string

@@ -81,7 +81,8 @@ func FuzzPassword(f *testing.F) {
 		r.Learn(text)
 		config, err := userinput.Postgres(text, pgconn.ParseConfig)
 		shown := r.Redact(fmt.Sprintf("%s %q", text, text)) + fmt.Sprint(err)
-		// With ? and = in its password, text may be a valid URL that has the secret as a setting.
+		// Skip the parsed fields if the password has ? and =. The URL may then validly put the
+		// secret in a query parameter.
 		if err == nil && (!strings.Contains(before+start, "?") || !strings.Contains(start, "=")) {
 			shown += fmt.Sprint(config.Host, config.User, config.Database, config.RuntimeParams)
 		}
