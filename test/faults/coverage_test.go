@@ -10,7 +10,7 @@ import (
 
 // calls returns the ways in which a worker takes its locks.
 func (s faultSetup) calls() []faults.Call {
-	// A separate database handle for claims does not support DoTx, and limits nested locks (see
+	// With database/sql, a separate handle for claims restricts DoTx and nested locks (see
 	// postgres.NewSQL). So use only single locks.
 	if s.ClaimHandle {
 		return []faults.Call{faults.CallAcquire, faults.CallDo}

@@ -210,7 +210,8 @@ func (r *faultRun) stopWorkers() {
 	}
 }
 
-// wantLife waits until all workers that must recover have written again after the given time.
+// wantLife waits until each resource, and each worker that must recover, has a write after the
+// given time.
 func (r *faultRun) wantLife(since time.Time, what string) {
 	r.Helper()
 	var workers []string

@@ -19,7 +19,7 @@ import (
 const (
 	witnessPrefix = "witness:"
 	witnessTTL    = 20 * time.Second
-	// renewWithin is how soon a Locker must renew its lock once Redis is reachable.
+	// renewWithin is how soon a Locker must renew a lock that a reachable Redis still has.
 	renewWithin = 5 * time.Second
 )
 
@@ -71,8 +71,8 @@ func (w *witness) confirm() {
 	w.confirmed = time.Now()
 }
 
-// hold keeps the lock until ctx ends. It fails the run if the lock was lost although Redis was
-// reachable for long enough to renew it.
+// hold keeps the lock until ctx ends. It fails the run if the lock was lost although Redis still
+// had it, and was reachable for long enough to renew it.
 func (w *witness) hold(ctx context.Context, _ fencedstore.Fence) error {
 	w.confirm()
 	<-ctx.Done()

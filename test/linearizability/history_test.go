@@ -53,7 +53,7 @@ const (
 	stale     answer = "stale"
 	reused    answer = "reused"
 	unclaimed answer = "not claimed"
-	unknown   answer = "unknown" // may take effect at any later time, or never
+	unknown   answer = "unknown" // may take effect at any time after its start, or never
 	failed    answer = "failed"  // had no effect; left out of the history
 )
 

@@ -191,8 +191,8 @@ func TestQuorumAndStoreAreLinearizable(t *testing.T) {
 	})
 }
 
-// With a single Redis, no caller can make progress during a fault. So each fault ends after one
-// TTL.
+// If the only Redis is down, no caller can make progress. So each fault ends after one TTL, without
+// waiting for the callers.
 func TestRedisAndStoreAreLinearizable(t *testing.T) {
 	t.Parallel()
 	linearizable(t, 1, func(t *testing.T, s *servers, _ *contest) {

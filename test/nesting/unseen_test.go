@@ -16,8 +16,8 @@ import (
 )
 
 // A guard is the query that checks a fence and blocks newer claims until the transaction ends.
-// These tests undo it with SQL that the driver wrapper cannot see, such as a ROLLBACK TO on the raw
-// connection.
+// These tests undo it with SQL whose effect the driver wrapper sees late or never, such as a
+// ROLLBACK TO on the raw connection.
 
 func TestFenceIsRefusedAfterACommitWhoseRowsAreOpen(t *testing.T) {
 	forEach(t, []string{"pgx", "postgres", "pg", "mysql"}, func(t *testing.T, s *site) {
