@@ -132,8 +132,8 @@ func TestRaiseIsAboveMarksThatAreAheadOfTheClock(t *testing.T) {
 	}
 }
 
-// Without an argument, raise lifts all marks to the current time. A service that counts its fences
-// from 1 could never claim again, so raise must refuse such marks (ZF006).
+// Without an argument, raise lifts all marks above the current time. A service that counts its
+// fences from 1 could never claim again, so raise must refuse such marks (ZF006).
 func TestRaiseOfMarksThatNoClockMadeNeedsAFence(t *testing.T) {
 	t.Parallel()
 	s, pool := pgtest.SetUp(t)
@@ -152,7 +152,7 @@ func TestRaiseOfMarksThatNoClockMadeNeedsAFence(t *testing.T) {
 }
 
 // Some resources have timestamps as fence IDs, and others a counter. The default raise must refuse
-// to lift the counters to the current time.
+// to lift the counters above the current time.
 func TestRaiseLeavesCountersAloneThatAreAmongClocks(t *testing.T) {
 	t.Parallel()
 	s, pool := pgtest.SetUp(t)

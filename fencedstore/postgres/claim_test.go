@@ -72,8 +72,8 @@ func TestClaimThatWaitsTooLongNamesWhoIsInTheWay(t *testing.T) {
 	}
 }
 
-// A stale or reused fence must be refused at once. If its claim waited, it could time out and get
-// the current holder evicted.
+// A stale or reused fence must be refused at once. If its claim waited and failed with ErrBusy, the
+// caller might evict the current holder.
 func TestClaimThatIsRefusedDoesNotWait(t *testing.T) {
 	t.Parallel()
 	s, pool := pgtest.SetUp(t)
@@ -239,7 +239,8 @@ func TestClaimSurvivesACrashWithSynchronousCommitOff(t *testing.T) {
 	}
 }
 
-// Rows.Claim and Queue.Take store their marks in the user's tables, and must also commit durably.
+// RowTable.Claim and Queue.Take store their marks in the user's tables, and must also commit
+// durably.
 func TestMarksOfRowsAndJobsSurviveACrashWithSynchronousCommitOff(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)

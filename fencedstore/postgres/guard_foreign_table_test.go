@@ -162,7 +162,8 @@ type accountJob struct {
 
 var plainJob = accountJob{readSQL: "select balance from account where id = 7", writeSQL: "update account set balance = $1 where id = 7"}
 
-// remedies returns the two safe ways to update a foreign table, with their SQL read from the docs.
+// remedies returns the two recommended ways to update an existing row of a foreign table. It reads
+// their SQL from the docs.
 func remedies(t *testing.T) map[string]accountJob {
 	t.Helper()
 	page := samplesIn(t, "../../docs/postgres-operations.md", "```sql\n(.* account .*)\n```", 3)

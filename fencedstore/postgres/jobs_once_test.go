@@ -151,8 +151,8 @@ func TestWaitForAnotherCallerEndsInTime(t *testing.T) {
 	}
 }
 
-// The server can end a wait for the key with query_canceled (57014), as on statement_timeout. Like
-// a lock timeout, that must give ErrInProgress.
+// If several callers hold the key in turn, a waiter's lock_timeout restarts each time. Its wait can
+// then end by statement_timeout, with query_canceled (57014). That must give ErrInProgress too.
 func TestWaitThatTheServerCancelsIsInProgress(t *testing.T) {
 	t.Parallel()
 	pool := pgtest.OpenPool(t, pgtest.Database(t))

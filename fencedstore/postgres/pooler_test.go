@@ -64,7 +64,7 @@ func TestGuardedWorkThroughATransactionPooler(t *testing.T) {
 
 const countUp = "update kv set value = convert_to((convert_from(value, 'UTF8')::int + 1)::text, 'UTF8') where key = $1"
 
-// everyWrite increments a counter through each guarded write API, and stops at the first error.
+// everyWrite increments a counter through five guarded write APIs, and stops at the first error.
 func everyWrite(ctx context.Context, s *postgres.Store, pool *pgxpool.Pool, f fencedstore.Fence) error {
 	key := []byte("n")
 	inTx := func(tx pgx.Tx) error { _, err := tx.Exec(ctx, countUp, key); return err }

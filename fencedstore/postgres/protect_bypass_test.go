@@ -179,8 +179,8 @@ func TestMovesByValuesThatACollationTakesForEqualAreSeen(t *testing.T) {
 	})
 }
 
-// The triggers must not call a user-defined equality operator. They must still notice when a row
-// moves between partitions whose key has such a type.
+// The partition key has a user-defined type, whose equality operator may be outside the triggers'
+// search_path. The triggers must still check a row that moves between partitions.
 func TestPartitionsByATypeOfTheOwner(t *testing.T) {
 	t.Parallel()
 	s, pool := pgtest.SetUp(t)

@@ -277,8 +277,8 @@ func TestTablesAreProtectedAtTheSameTime(t *testing.T) {
 	}
 }
 
-// ATTACH PARTITION fails if both tables are protected, because their trigger names collide. The
-// remedy is to unprotect the child, attach it, and protect the root again.
+// ATTACH PARTITION fails if both tables are partitioned and protected, because their trigger names
+// collide. The remedy is to unprotect the child, attach it, and protect the root again.
 func TestProtectedPartitionedTableIsAttachedInThreeSteps(t *testing.T) {
 	t.Parallel()
 	_, pool := pgtest.SetUp(t)

@@ -9,7 +9,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgtest"
 )
 
-// These writes pass without a fence. The section "Gaps" of Protect's doc comment lists them.
+// These statements pass without a fence. See the section "Gaps" of Protect's doc comment.
 func TestWhatProtectionLeavesOpen(t *testing.T) {
 	t.Parallel()
 	s := openShop(t, nil)

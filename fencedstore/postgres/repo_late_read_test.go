@@ -16,7 +16,8 @@ import (
 )
 
 // A write's result is read after its context was cancelled. If the pool sends cancel requests, one
-// may have interrupted the commit, so the outcome must be unknown. Otherwise the read must succeed.
+// may have ended the commit's wait for a standby, so the outcome must be unknown. With other pools,
+// the read must succeed.
 func TestWrappedPoolJudgesALateReadAsTheBarePool(t *testing.T) {
 	t.Parallel()
 	pgtest.EachConstructor(t, testWrappedPoolJudgesALateReadAsTheBarePool)

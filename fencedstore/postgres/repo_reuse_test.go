@@ -33,8 +33,8 @@ func TestPreparedCommitIsRefusedAfterItsStringsAreReused(t *testing.T) {
 	}
 }
 
-// After a cancel, Scan may succeed only if the query is read-only. That decision must not depend on
-// the caller's SQL string, whose memory may have been overwritten by then.
+// After pgx has sent a cancel request, Scan may succeed only if the query is read-only. That
+// decision must not depend on the caller's SQL string, whose memory may have been overwritten.
 func TestLateReadSucceedsAfterItsSQLIsReused(t *testing.T) {
 	t.Parallel()
 	pool := pgtest.OpenPool(t, pgtest.Database(t), func(c *pgxpool.Config) {

@@ -13,7 +13,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgtest"
 )
 
-// everyCall calls each method of Repo once with ctx, and returns the errors by name.
+// everyCall calls each method of Repo except Begin and BeginTx, and returns the errors by name.
 func everyCall(ctx context.Context, s *postgres.Store) map[string]error {
 	repo := s.Repo()
 	_, exec := repo.Exec(ctx, "select 1")

@@ -63,7 +63,8 @@ func TestTracedParametersShowNoHolder(t *testing.T) {
 	}
 }
 
-// everyGuard calls each API that sends the holder's secret to the server, and returns the errors.
+// everyGuard calls several APIs that send the holder's secret to the server, and returns the
+// errors.
 func everyGuard(t *testing.T, pool *pgxpool.Pool, s *postgres.Store, fs []fencedstore.Fence) map[string]error {
 	t.Helper()
 	ctx := t.Context()

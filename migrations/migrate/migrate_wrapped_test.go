@@ -85,8 +85,8 @@ func TestInstalledVersionsAreRecordedWithPreparedStatements(t *testing.T) {
 	}
 }
 
-// Up must work inside an open transaction, because test drivers such as go-txdb run all
-// statements in one.
+// Up must be able to record already installed versions inside an open transaction. Test drivers
+// such as go-txdb run all statements in one transaction.
 func TestInstalledVersionsAreRecordedInsideATransaction(t *testing.T) {
 	t.Parallel()
 	// openPreparing's connector hides ResetSession, in which pgx would discard the

@@ -20,7 +20,8 @@ const setBalance = "update account set balance = $1"
 
 // In this design, a claim returns before it is flushed. After a crash loses the claim, the old
 // holder can write again. The new holder then overwrites that write, using a value that it read
-// before the crash. Each case is a way to get past the new holder's missing claim.
+// before the crash. Each case is a way to get past the new holder's missing claim. Both cases can
+// happen in another process.
 func TestClaimThatTheFirstWriteFlushesLosesAnUpdate(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)

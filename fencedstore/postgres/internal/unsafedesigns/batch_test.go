@@ -170,8 +170,8 @@ func TestLastResultOfABatchIsNotItsOutcome(t *testing.T) {
 	}
 }
 
-// Postgres plans a LANGUAGE sql function again on every call. The test times both guards
-// alternately inside the server, and compares their fastest runs.
+// Before version 18, Postgres plans a LANGUAGE sql function again on every call. The test times
+// both guards alternately inside the server, and compares their fastest runs.
 func TestGuardInLanguageSQLCostsMoreThanTheGuard(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)
