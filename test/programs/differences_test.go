@@ -70,8 +70,8 @@ func (r *run) isDocumented(w, b *event) bool {
 	case noFence && w.has(protected) && !strings.Contains(w.fences, "A"):
 	// RESET ALL, or a ROLLBACK TO that bypassed the wrapper, has cleared the fence setting.
 	case noFence && w.has(protected) && (w.has(resets) || hidesGuardsEnd):
-	// On MySQL, an outer lock (A) from another store is checked late. Until then, the protected
-	// table refuses writes.
+	// On MySQL, the check of the outer lock (A) is delayed if A's stores lack this handle's store.
+	// Until that check, the protected table refuses writes.
 	case noFence && r.isMySQL() && w.tx.depth > 0 && r.kinds[0] != sameHandle && len(r.held) > 1:
 	// The wrapper's Rollback succeeds on a lost connection, because the server has rolled back.
 	case w.op == rollback && w.err == nil && (r.isRepo() || w.tx.touched):
@@ -96,7 +96,7 @@ func (r *run) isDocumented(w, b *event) bool {
 	case (invalid || notClaimed || got == "40001") && w.tx.takenInside != "" && r.keepsSnapshot(w):
 	// The guard's query took the snapshot earlier than in the bare run, so reads may differ.
 	case w.err == nil && b.err == nil && w.tx.takenInside != "" && r.keepsSnapshot(w):
-	// A fence cannot join a read-only transaction after BEGIN, except at read committed.
+	// On Postgres, a fence can join an open read-only transaction only at read committed.
 	case invalid && isReadOnly && !r.isMySQL() && (r.keepsSnapshot(w) || level == sql.LevelReadUncommitted):
 	// SET TRANSACTION fails as too late (25001) if the wrapper cannot restart the transaction.
 	case got == "25001" && w.has(setsMode) && (w.variant == onConn || w.tx.failed || w.tx.hasHidden || w.tx.sent&saves != 0):

@@ -19,7 +19,7 @@ type faultKind string
 
 const (
 	loseRequest faultKind = "lose-request" // the connection is reset before the server gets the request
-	loseReply   faultKind = "lose-reply"   // the connection is reset before the reply is read
+	loseReply   faultKind = "lose-reply"   // the server replies, but the client sees a reset
 	cancelCall  faultKind = "cancel-call"  // the context ends when the request is sent
 )
 

@@ -10,7 +10,7 @@ import (
 // check runs a program, and checks five promises:
 //  1. No fenced write appears after a newer claim has returned.
 //  2. A holder sees what its predecessor wrote.
-//  3. nil means committed. Any error but ErrUnknownOutcome means not committed.
+//  3. Under a fence, nil means committed. Any error but ErrUnknownOutcome means not committed.
 //  4. Without a takeover or a fault, results equal the bare driver's. differences_test.go lists
 //     the exceptions.
 //  5. Every call ends, and leaves no state on its connection.

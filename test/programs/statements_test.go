@@ -26,7 +26,7 @@ const (
 	raisesLevel                   // raises the isolation level to repeatable read or higher
 	readOnly                      // makes the transaction read-only
 	resets                        // clears the transaction's settings
-	commitsLate                   // outside a transaction, commits only when rows are closed
+	commitsLate                   // outside a transaction, a Repo commits it only at Rows.Close
 )
 
 func (st *statement) is(traits trait) bool { return st.traits&traits != 0 }

@@ -37,7 +37,7 @@ var queries = []struct {
 }
 
 // unshownFields are JSON fields that no command in this test prints, so it only checks that the
-// source still declares them.
+// source still declares them. The first is never printed; the others need a takeover or an outage.
 var unshownFields = []string{"kill_after_ms", "took_ms", "enough_ttl_ms"}
 
 // compareJSON checks that the current binary (today) prints all JSON fields that the binary of

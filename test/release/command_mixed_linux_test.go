@@ -74,13 +74,14 @@ var mixedStepsSince4 = []shellStep{
 	},
 	{`fenced runs daily --max-age 1h >/dev/null`, 1, ``},
 
-	// Without Postgres, a --once key that succeeded is skipped. A key that failed is refused,
-	// because only Postgres knows whether its job committed.
+	// A host without Postgres skips a --once key that succeeded. It refuses a key whose failed run
+	// used Postgres, because only Postgres knows whether that job committed.
 	{`FENCED_POSTGRES= fenced run daily --once k2 -- echo again`, 0, ``},
 	{`FENCED_POSTGRES= fenced run daily --once 'k/1 %' -- echo again`, 125, ``},
 	{`fenced run daily --once 'k/1 %' -- echo again && $OTHER runs daily --max-age 1h >/dev/null`, 0, `again`},
 
-	// Runs without --once are recorded under the empty key, and must stay listed after a later run.
+	// Runs without --once are recorded under the empty key. They must stay listed after a later run
+	// with --once.
 	{`$OTHER run keyless -- true; $OTHER run keyless -- sh -c 'exit 4'; $OTHER run keyless --once k -- sh -c 'exit 5'`, 5, ``},
 	{`fenced runs keyless --json`, 0, `.*"last_success":\{[^}]*"done":true[^}]*\},.*"failures":\[\{[^}]*"exit_code":4,[^}]*\},\{[^}]*"exit_code":5,.*`},
 

@@ -55,8 +55,8 @@ func checkQuorum(t *testing.T, w writer) {
 }
 
 // checkUsedTicket checks that a leftover hand-over ticket does not block a quorum. One node still
-// has the used ticket, and one is down. Only the third node's ":passed" key proves that the ticket
-// was used.
+// has the used ticket, and one is down. Only the remaining node's ":passed" key proves that the
+// ticket was used.
 func checkUsedTicket(t *testing.T, w writer) {
 	t.Helper()
 	servers := []*testenv.Redis{testenv.NewRedis(t), testenv.NewRedis(t), testenv.NewRedis(t)}

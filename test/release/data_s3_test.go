@@ -54,8 +54,9 @@ func checkS3(t *testing.T, w writer) {
 	checkReleaseOnLaterFormat(t, w, server, client, fences["2"])
 }
 
-// checkLineage lets an old version lose a value's key. Only the stored field "origin" or
-// "takeovers" reveals the loss. GC must refuse to run, and Repair must find the value.
+// checkLineage deletes or rolls back the key index that an old version wrote, so a key is lost.
+// Only the stored field "origin" or "takeovers" reveals the loss. GC must refuse to run, and Repair
+// must find the key's value.
 func checkLineage(t *testing.T, w writer) {
 	t.Helper()
 	server := testenv.NewS3(t)
@@ -72,8 +73,8 @@ func checkLineage(t *testing.T, w writer) {
 	}
 }
 
-// checkDoubt checks that GC keeps an object whose key may have been lost in a restore. An old
-// version has recorded that risk in the field "doubt", which must survive a claim.
+// checkDoubt restores a missing S3 object after an old version's Repair has removed its key. GC
+// must keep the object. That needs the stored field "doubt", which must survive a claim.
 func checkDoubt(t *testing.T, w writer) {
 	t.Helper()
 	ctx, server := t.Context(), testenv.NewS3(t)

@@ -112,8 +112,8 @@ func TestReleasedMigrationsAreFrozen(t *testing.T) {
 	}
 }
 
-// ownerRefusal matches one error message of the first migration, which may be reworded after
-// release. The migration only raises it, so databases do not store it.
+// ownerRefusal matches one error message of the first migration. It may be reworded after release,
+// because databases do not store it, and no later migration could correct it.
 var ownerRefusal = regexp.MustCompile(`(?s)RAISE EXCEPTION 'the schema fencedstore must belong to .*?';\n`)
 
 func withoutOwnerRefusal(migration string) string {

@@ -46,8 +46,8 @@ func newModule(t *testing.T) string {
 		importing("lock.go", "fencedlock")
 }
 
-// followInstalling runs each recipe of docs/install.md, and checks that the result builds without
-// the clone.
+// followInstalling runs the recipes of docs/install.md. A module that vendors fenced, or gets it
+// from a Git mirror, must still build after the clone of fenced is gone.
 func (n newcomer) followInstalling(t *testing.T) {
 	page := readInstallPage(t)
 	importContrib := importing("otel.go", "contrib/otelfence") + importing("grpc.go", "contrib/grpcfence")

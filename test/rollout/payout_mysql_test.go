@@ -9,7 +9,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
-// This file ports the samples of "A payment inside the lock" in docs/moving.md to MySQL.
+// This file ports "A payment inside the lock" in docs/moving.md to MySQL and MariaDB.
 
 // mysqlPayoutSchema has a binary key, because the default collations ignore case.
 var mysqlPayoutSchema = []string{
