@@ -44,10 +44,10 @@
 -- Tables
 -- ================================================================================================
 
--- fence has one row for each resource: its mark, the newest fence that was claimed.
+-- This table stores the newest claimed fence of each resource, which is called the resource's mark.
 --
 -- Never delete a row by hand, because a paused old holder could then claim the resource again.
--- The function forget deletes rows safely.
+-- forget() deletes rows safely.
 CREATE TABLE fencedstore.fence (
   -- The lock's name. Callers must double each backslash, and write a NUL or a byte that is not
   -- valid UTF-8 as \xNN. The Go client does that for them.
@@ -58,31 +58,33 @@ CREATE TABLE fencedstore.fence (
   claimed_at timestamptz NOT NULL
 ) WITH (fillfactor = 50); -- leaves room on the page for the next claim's row version
 
--- floor has a single row: the ID that a fence must exceed if its resource has no mark. When the
--- function forget deletes marks, it raises the floor, so that their old holders remain stale.
+-- This table's single row holds the floor: the ID that a fence must exceed if its resource has no
+-- row in fencedstore.fence. forget() lifts the floor when it deletes rows there, so that the
+-- holders of the deleted fences remain stale.
 CREATE TABLE fencedstore.floor (
   one      boolean PRIMARY KEY DEFAULT true CHECK (one),
   fence_id bigint  NOT NULL CHECK (fence_id >= 0)
 );
 
--- forget_cursor has a single row: the position in the table fence at which the function forget
--- resumes its scan. Any value is safe, because the scan wraps around.
+-- This table's single row holds the position at which forget() resumes its scan of
+-- fencedstore.fence. Any value is safe, because the scan wraps around.
 CREATE TABLE fencedstore.forget_cursor (
   one          boolean PRIMARY KEY DEFAULT true CHECK (one),
   resume_after tid     NOT NULL
 );
 
--- once has one row for each finished job, by its idempotency key. The row commits in the same
--- transaction as the job's work. The Go client escapes keys as it escapes resource names.
+-- This table stores the idempotency key of each finished job. once() inserts the key in the same
+-- transaction as the job's work.
 CREATE TABLE fencedstore.once (
-  key     text COLLATE "C" PRIMARY KEY CHECK (octet_length(key) BETWEEN 1 AND 2048),
+  key     text COLLATE "C" PRIMARY KEY -- escaped like the column fence.resource
+          CHECK (octet_length(key) BETWEEN 1 AND 2048),
   done_at timestamptz NOT NULL
 );
 
 CREATE INDEX once_done_at ON fencedstore.once (done_at); -- for forget_once
 
--- warned counts the transactions that wrote to a table in warn-only mode without a valid fence.
--- One counter may be split over several rows, so that concurrent writers never wait for a row lock.
+-- This table counts the transactions that wrote without a valid fence to a table in warn-only mode.
+-- One count may be split over several rows, so that concurrent writers never wait for a row lock.
 CREATE TABLE fencedstore.warned (
   id               bigint      GENERATED ALWAYS AS IDENTITY PRIMARY KEY,
   role             text        NOT NULL,
@@ -99,7 +101,7 @@ CREATE TABLE fencedstore.warned (
 
 CREATE INDEX ON fencedstore.warned (resource, table_name);
 
--- warnings is the view for operators: it sums the rows of the table warned into one per counter.
+-- This view is for operators. It adds up the partial counts in fencedstore.warned.
 CREATE VIEW fencedstore.warnings AS
   SELECT role, application_name, table_name, operation, resource, code,
          sum(transactions)::bigint AS transactions,
@@ -112,17 +114,15 @@ CREATE VIEW fencedstore.warnings AS
 -- Claim and guard
 -- ================================================================================================
 
--- claim makes a fence the mark of its resource, and returns the ID of the previous mark, or 0.
--- Run it in a transaction of its own, before the holder's first read. Once it has committed,
--- no transaction that an older fence guards is still open. Repeating the newest claim succeeds
--- without waiting for any transaction.
+-- claim stores a fence as the newest one of its resource (the mark), and returns the previous ID,
+-- or 0. Run it in a transaction of its own, before the holder's first read. It waits until the
+-- guarded transactions of older holders have ended. It is safe to retry.
 --
 -- It raises:
 --   ZF001  if the fence is stale
 --   ZF002  if another holder has claimed the same ID
 --   ZF005  if the isolation level is not READ COMMITTED
---   55P03  if such a transaction is still open after p_wait_ms, or after a shorter timeout of the
---          session; p_wait_ms must not be NULL
+--   55P03  if the wait exceeds p_wait_ms (which must not be NULL), or a timeout of the session
 CREATE FUNCTION fencedstore.claim(
   p_resource text, p_fence bigint, p_holder bytea, p_wait_ms bigint
 ) RETURNS bigint
@@ -143,7 +143,7 @@ BEGIN
   SELECT fence_id, fence_id = p_fence AND holder = v_hash INTO v_mark, v_again
     FROM fencedstore.fence WHERE resource = p_resource COLLATE "C";
   -- Refuse a stale fence before it queues for the advisory lock, where it would block the current
-  -- holder's new transactions. This check needs no lock, because a mark never falls.
+  -- holder's new transactions. This check needs no lock, because the stored ID never falls.
   IF v_mark >= p_fence AND NOT v_again THEN
     PERFORM fencedstore.reject(p_resource, p_fence, v_hash);
   END IF;
@@ -151,11 +151,11 @@ BEGIN
   IF current_setting('synchronous_commit') IN ('off', 'local', 'remote_write') THEN
     PERFORM set_config('synchronous_commit', 'on', true);
   END IF;
-  -- A retry of the current claim skips the advisory lock, or it would wait for its own holder's
-  -- transactions.
+  -- If this fence is already stored, the call is a retry, and skips the advisory lock. Otherwise
+  -- the retry would have to wait for the caller's own guarded transactions.
   IF v_again THEN
-    -- Locking the row writes WAL, so this commit waits for a synchronous standby, as the first
-    -- attempt had to. FOR KEY SHARE blocks neither guards nor newer claims.
+    -- The first attempt may not have reached a synchronous standby yet. Locking the row writes WAL,
+    -- which makes our commit wait for that standby. FOR KEY SHARE blocks no guard or claim.
     PERFORM FROM fencedstore.fence
       WHERE resource = p_resource COLLATE "C" AND fence_id = p_fence FOR KEY SHARE;
     IF FOUND THEN
@@ -168,16 +168,16 @@ BEGIN
   -- Throughout this file, "IF f() IS NULL THEN END IF" is a cheaper "PERFORM f()": PL/pgSQL
   -- evaluates a simple condition without running a query.
   IF pg_advisory_xact_lock(1179538243, hashtext(p_resource COLLATE "C")) IS NULL THEN END IF;
-  -- Read the mark again. This separate statement gets a new snapshot, which includes every claim
-  -- that committed during the wait for the lock.
+  -- Read the stored ID again. This separate statement gets a new snapshot, which includes every
+  -- claim that committed during the wait for the lock.
   SELECT fence_id INTO v_mark FROM fencedstore.fence WHERE resource = p_resource COLLATE "C";
-  IF v_mark IS NULL THEN -- nested IFs, so that the usual claim skips the query for the floor
+  IF v_mark IS NULL THEN -- nested IFs, so that the usual claim skips the next query
     IF p_fence <= (SELECT fence_id FROM fencedstore.floor) THEN
       PERFORM fencedstore.reject(p_resource, p_fence, v_hash);
     END IF;
   END IF;
-  -- The row is also rewritten if a concurrent retry has just stored the same fence. Without a
-  -- write, this commit would not wait for a synchronous standby.
+  -- Store the fence if its ID is higher. If a concurrent retry has just stored the same fence,
+  -- write it again, so that our commit also waits for a synchronous standby.
   INSERT INTO fencedstore.fence AS f (resource, fence_id, holder, claimed_at)
   VALUES (p_resource, p_fence, v_hash, clock_timestamp())
   ON CONFLICT (resource) DO UPDATE
@@ -190,9 +190,9 @@ BEGIN
   RETURN coalesce(v_mark, 0);
 END $$;
 
--- guard checks that a fence is the mark of its resource, and blocks newer claims until the
--- transaction ends. It never changes the mark. Call it first in the transaction, and outside any
--- savepoint, because a rollback to the savepoint would release the guard's lock.
+-- guard checks that a fence is still the newest claimed fence of its resource, and blocks newer
+-- claims until the transaction ends. Call it first in the transaction, and outside any savepoint,
+-- because a rollback to the savepoint would release the guard's lock.
 --
 -- p_left_ms limits how long the transaction may be idle, and so how long a paused holder can block
 -- a claim. NULL sets no limit.
@@ -200,14 +200,14 @@ END $$;
 -- It raises:
 --   ZF001  if the fence is stale
 --   ZF002  if another holder has claimed the same ID
---   ZF003  if the transaction sees no claim of the fence
+--   ZF003  if the fence is unclaimed, or its claim is not visible to this transaction
 --   25006  on a standby, or in a read-only transaction above READ COMMITTED
---   40001  above READ COMMITTED, if a claim has replaced the mark since the transaction's snapshot
+--   40001  above READ COMMITTED, if a newer claim committed after the transaction's snapshot
 CREATE FUNCTION fencedstore.guard(
   p_resource text, p_fence bigint, p_holder bytea, p_left_ms bigint DEFAULT NULL
 ) RETURNS void
--- VOLATILE gives each statement in the body a new snapshot. The check of the mark needs a snapshot
--- from after the wait for the advisory lock.
+-- The function must be VOLATILE, so that each statement gets a new snapshot. Otherwise it would
+-- miss a claim that commits while it waits for the advisory lock.
 LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
   v_hash bytea := sha256(p_holder);
@@ -217,29 +217,29 @@ DECLARE
   v_entry text COLLATE "C" := E'\n=' || replace(p_resource COLLATE "C", E'\n', E'\n ')
     || E'\n:' || p_fence || ':' || encode(p_holder, 'hex') || ';';
 BEGIN
-  -- A standby may lack the newest claim, and would then accept a stale fence. So guard always
-  -- fails on a standby.
+  -- A standby may lack the newest claim, and would then accept a stale fence.
   IF pg_is_in_recovery() THEN
     RAISE EXCEPTION 'a standby may not know the newest fence'
       USING ERRCODE = 'read_only_sql_transaction',
             HINT = 'Read at the primary, or here without a guard.';
   END IF;
-  -- Lower the idle timeout to p_left_ms. If the session has no such timeout, set it directly:
-  -- calling cap would make the guard about 50 % slower.
+  -- Limit the transaction's idle time to p_left_ms. cap() keeps a shorter timeout of the session,
+  -- but makes the guard about 50 % slower. So call it only if the session's timeout is enabled.
   IF p_left_ms IS NULL THEN
   ELSIF current_setting('idle_in_transaction_session_timeout') <> '0' THEN
     PERFORM fencedstore.cap('idle_in_transaction_session_timeout', p_left_ms);
   ELSIF set_config('idle_in_transaction_session_timeout',
                    least(greatest(p_left_ms, 1), 2147483647)::text, true) IS NULL THEN
   END IF;
-  -- A claim needs this lock exclusively, so the mark cannot change until this transaction ends.
+  -- Take the resource's lock in shared mode. A claim needs it in exclusive mode, so no newer fence
+  -- can be stored until this transaction ends.
   IF pg_advisory_xact_lock_shared(1179538243, hashtext(p_resource COLLATE "C")) IS NULL THEN END IF;
   IF current_setting('transaction_isolation') = 'read committed' THEN
     PERFORM FROM fencedstore.fence
       WHERE resource = p_resource COLLATE "C" AND fence_id = p_fence AND holder = v_hash;
   ELSE
     -- Above READ COMMITTED, the snapshot may predate the newest claim. FOR SHARE then fails with a
-    -- serialization error (40001), where a plain read would return the outdated mark.
+    -- serialization error (40001), where a plain read would accept a stale fence.
     PERFORM FROM fencedstore.fence WHERE resource = p_resource COLLATE "C" FOR SHARE;
     PERFORM FROM fencedstore.fence
       WHERE resource = p_resource COLLATE "C" AND fence_id = p_fence AND holder = v_hash;
@@ -261,7 +261,7 @@ END $$;
 
 -- guard_many guards a transaction with several fences, given as three parallel arrays.
 --
--- It raises the errors of guard. For ZF001 to ZF003, the error's CONSTRAINT field names the
+-- It raises the errors of guard(). For ZF001 to ZF003, the error's CONSTRAINT field names the
 -- resource of the first refused fence. It raises 22023 if there is no fence.
 CREATE FUNCTION fencedstore.guard_many(
   p_resources text[], p_fences bigint[], p_holders bytea[], p_left_ms bigint DEFAULT NULL
@@ -292,11 +292,10 @@ BEGIN
     IF pg_advisory_xact_lock_shared(1179538243, v_key) IS NULL THEN END IF;
   END LOOP;
   -- Above READ COMMITTED, the snapshot may predate the newest claim. FOR SHARE then fails with a
-  -- serialization error (40001), so the query below cannot accept an outdated mark.
+  -- serialization error (40001), so the query below cannot accept a stale fence.
   IF current_setting('transaction_isolation') <> 'read committed' THEN
     PERFORM FROM fencedstore.fence WHERE resource = ANY (p_resources COLLATE "C") FOR SHARE;
   END IF;
-  -- Find the first fence that differs from the stored mark of its resource.
   SELECT a.resource, a.fence_id, sha256(a.holder) AS hash INTO v_found
     FROM unnest(p_resources, p_fences, p_holders) WITH ORDINALITY a(resource, fence_id, holder, n)
    WHERE NOT EXISTS (SELECT FROM fencedstore.fence f
@@ -304,9 +303,9 @@ BEGIN
                         AND f.fence_id = a.fence_id AND f.holder = sha256(a.holder))
    ORDER BY a.n LIMIT 1;
   IF NOT FOUND THEN
-    -- Take a second lock for each resource, by which eviction identifies this transaction (see
-    -- guard). Above 32 resources, two locks each would exceed the default
-    -- max_locks_per_transaction of 64.
+    -- As guard() does, take a second advisory lock for each resource, by which eviction finds this
+    -- session in pg_locks. Skip that if there are over 32 resources: two locks for each would
+    -- exceed the default max_locks_per_transaction of 64.
     IF cardinality(p_resources) <= 32 THEN
       PERFORM pg_try_advisory_xact_lock_shared(hashtextextended(r COLLATE "C", 1179538243))
          FROM unnest(p_resources) r;
@@ -320,7 +319,7 @@ BEGIN
     END IF;
     RETURN;
   END IF;
-  -- Rethrow the error of reject with the resource's name, so that the client learns which fence
+  -- Catch the error of reject(), and add the resource's name, so that the client learns which fence
   -- was refused.
   BEGIN
     PERFORM fencedstore.reject(v_found.resource, v_found.fence_id, v_found.hash);
@@ -331,9 +330,9 @@ BEGIN
   END;
 END $$;
 
--- enter parses a fence from its text form, and calls guard with it. It is meant for psql scripts.
+-- enter parses a fence from its text form, and passes it to guard(). It is meant for psql scripts.
 -- The form is ID:holder:resource, with special bytes percent-encoded. Another form raises 22023.
--- For a resource whose name is not UTF-8, call guard directly.
+-- For a resource whose name is not UTF-8, call guard() directly.
 CREATE FUNCTION fencedstore.enter(p_fence text, p_left_ms bigint DEFAULT NULL) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -363,8 +362,9 @@ BEGIN
 END $$;
 
 -- claim_many claims up to 1,000 fences in one commit, without waiting for any holder. It skips a
--- fence if the resource is busy, or if the ID does not exceed both the mark and the floor. It
--- returns the skipped fences' positions, from 1; the caller passes each of those to claim.
+-- fence if another transaction holds the resource's lock, or if the ID is too low. It returns the
+-- array positions of the skipped fences. The caller passes each of those to claim(), which waits or
+-- raises the exact error.
 --
 -- It raises:
 --   ZF005  if the isolation level is not READ COMMITTED
@@ -397,8 +397,9 @@ BEGIN
   IF v_distinct <> cardinality(p_resources) THEN
     RAISE EXCEPTION 'a resource is NULL or named twice' USING ERRCODE = 'invalid_parameter_value';
   END IF;
-  -- This must be a separate statement from the locking above. Its new snapshot includes every
-  -- change to the table floor that committed before the locks were taken.
+  -- Keep this statement separate from the locking above, so that it gets a new snapshot. An older
+  -- snapshot could miss that a concurrent forget has raised fencedstore.floor, and accept a stale
+  -- fence.
   WITH written AS (
     INSERT INTO fencedstore.fence AS f (resource, fence_id, holder, claimed_at)
     SELECT a.resource, a.fence_id, sha256(a.holder), clock_timestamp()
@@ -416,9 +417,9 @@ BEGIN
                 WHERE r COLLATE "C" <> ALL (v_claimed));
 END $$;
 
--- reject raises the error for a fence that its caller has already refused. It never returns.
---   ZF001  The fence is stale: a higher ID was claimed. Or the resource has no mark, and the ID
---          does not exceed the floor.
+-- reject finds out why a fence was refused, and raises the matching error. It never returns.
+--   ZF001  The fence is stale: a higher ID was claimed, or the resource has no row and the ID is
+--          at most fencedstore.floor.
 --   ZF002  Another holder has claimed the same ID.
 --   ZF003  The fence was never claimed here.
 -- The error's DETAIL is the ID that the fence was compared with, or 0 if there is none.
@@ -470,13 +471,14 @@ END $$;
 -- Eviction
 -- ================================================================================================
 
--- take_over terminates the sessions whose open transactions an older fence guards, and then calls
--- claim. Doing both in one call leaves the old holder little time to begin another transaction.
--- It terminates nothing unless p_fence exceeds the mark, and the mark is older than p_min_age_ms.
+-- take_over claims a resource whose previous holder is stuck inside a transaction. It terminates
+-- that holder's sessions, and calls claim() at once, before the holder can begin another
+-- transaction. It terminates nothing unless p_fence is higher than the stored ID. If p_min_age_ms
+-- is set, the previous claim must also be at least that old.
 --
 -- It returns:
---   claimed  whether the claim has succeeded; if not, call claim to get the error
---   older    the ID of the old holder's fence, or NULL if no session was to be terminated
+--   claimed  false if the claim has failed; call claim() to learn why
+--   older    the ID of the old holder's fence, or NULL if there was nobody to evict
 --   evicted  the process IDs of the terminated sessions, or NULL
 --   denied   the process IDs of the sessions that it had no right to terminate, or NULL
 --
@@ -504,15 +506,16 @@ BEGIN
   PERFORM fencedstore.claim(p_resource, p_fence, p_holder,
     (extract(epoch FROM v_until - clock_timestamp()) * 1000)::bigint);
   claimed := true;
--- Return normally if the claim timed out or was refused. After an error, the caller would not
--- learn which sessions were terminated.
+-- If the claim timed out or was refused, return claimed = false instead of the error, so that the
+-- caller still learns which sessions were terminated.
 EXCEPTION WHEN lock_not_available OR deadlock_detected OR SQLSTATE 'ZF001' OR SQLSTATE 'ZF002' THEN
   claimed := false;
 END $$;
 
--- evict_older terminates the sessions of older holders for take_over, with the rights of the
--- schema's owner. It returns one row for each session that it tried to terminate. The column ended
--- is the result of fencedstore.terminate.
+-- evict_older is the part of take_over() that runs with the rights of the schema's owner. It tries
+-- to terminate each session of an older holder, and returns one row for each. The column "ended" is
+-- true if the session was signalled, false if its transaction was already over, and NULL if the
+-- owner lacks the right.
 CREATE FUNCTION fencedstore.evict_older(
   p_resource text, p_fence bigint, p_wait_ms bigint, p_min_age_ms bigint
 ) RETURNS TABLE (pid int, vxid text, mark bigint, ended boolean)
@@ -524,8 +527,9 @@ BEGIN
   PERFORM fencedstore.cap('lock_timeout', p_wait_ms);
   FOR pid, vxid IN SELECT t.pid, t.vxid FROM fencedstore.transactions(p_resource) t
                     WHERE t.guarded LOOP
-    -- Sleep once, before the first session, to let short transactions finish. Otherwise the signal
-    -- could arrive just after such a transaction, and hit its session's next one.
+    -- On the first iteration, when the variable mark is still NULL, let short transactions finish.
+    -- Otherwise one could end just before our signal, which would then abort its session's next
+    -- transaction.
     IF mark IS NULL THEN
       PERFORM pg_sleep(least(p_wait_ms / 4, 50) / 1000.0);
     END IF;
@@ -543,10 +547,11 @@ END $$;
 
 -- evict lets an operator terminate the sessions that hold the resource's advisory lock, whatever
 -- their fence. It returns their process IDs. It does not end prepared transactions. A session that
--- commits at the same moment may lose its next transaction instead.
+-- commits just before the signal arrives is still terminated.
 --
--- It acts as the schema's owner. If the owner may not terminate all of the sessions, evict
--- terminates none, and raises 42501. DETAIL names the owner if pg_signal_backend would suffice.
+-- It runs with the rights of the schema's owner. If the owner may not terminate every session,
+-- evict terminates none, and raises 42501. If granting pg_signal_backend to the owner would help,
+-- the error's DETAIL is the owner's name, and its HINT is the GRANT statement.
 CREATE FUNCTION fencedstore.evict(p_resource text) RETURNS int[]
 LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -620,9 +625,9 @@ LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET
                                  WHERE objsubid = 1
                                    AND key = hashtextextended(p_resource COLLATE "C", 1179538243))
               THEN true
-              -- Claims, triggers, guard_many above 32 resources, and guards before schema 5 take
-              -- no 64-bit lock. List such a session only if no other resource has the same 32-bit
-              -- hash. This check scans the table.
+              -- Some sessions hold only the 32-bit lock, such as a running claim or a guard_many of
+              -- over 32 resources. List those only if no other resource has the same 32-bit hash,
+              -- which takes a table scan to find out.
               ELSE NOT EXISTS (SELECT FROM fencedstore.fence
                                 WHERE hashtext(resource) = hashtext(p_resource COLLATE "C")
                                   AND resource <> p_resource COLLATE "C") END
@@ -631,8 +636,8 @@ $$;
 -- holders lists, for diagnostics, the other transactions that block a claim of the resource. That
 -- includes the transactions of other resources with the same 32-bit hash.
 --
--- A prepared transaction has a NULL pid; pass its name, in the column prepared, to ROLLBACK
--- PREPARED. state and since are NULL for a session that the schema's owner may not inspect.
+-- For a prepared transaction, "pid" is NULL, and "prepared" is the name for ROLLBACK PREPARED.
+-- "state" and "since" are NULL for a session that the schema's owner may not inspect.
 CREATE FUNCTION fencedstore.holders(p_resource text)
 RETURNS TABLE (pid int, state text, since timestamptz, application_name text, prepared text)
 LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
@@ -649,7 +654,7 @@ LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 $$;
 
 -- marks returns the state of each resource, in the order of p_resources, for "fenced status".
---   id          the newest claimed fence ID, or the floor if the resource has no row
+--   id          the newest claimed ID; if there is none, the ID that a claim must exceed
 --   claimed_at  the time of that claim, or NULL
 --   sessions    the transactions that block a claim, as fencedstore.holders lists them, or NULL
 CREATE FUNCTION fencedstore.marks(p_resources text[])
@@ -686,11 +691,11 @@ END $$;
 -- a TRUNCATE of that partition, and any write that names that child table, is not checked.
 --
 --   p_warn     accept unfenced writes, and only count them in fencedstore.warned
---   p_always   fire the statement triggers even under session_replication_role = replica; do not
---              set it on a table that receives logical replication
+--   p_always   fire the statement triggers, but not the row triggers of partitions, even under
+--              session_replication_role = replica; leave it off for a logical replication target
 --   p_wait_ms  how long to wait for the lock of each table or partition
 --
--- It raises 22023 for an empty or overlong resource name, and the errors of install.
+-- It raises 22023 for an empty or overlong resource name, and the errors of install().
 CREATE FUNCTION fencedstore.protect(
   p_table regclass, p_resource text,
   p_warn boolean DEFAULT false, p_always boolean DEFAULT false, p_wait_ms bigint DEFAULT 5000
@@ -711,10 +716,10 @@ END $$;
 
 -- protect_by is like protect, but each row has its own resource: p_prefix followed by the row's
 -- value in p_column, such as "tenant/42". NULL counts as the empty string. An UPDATE needs the
--- fences for both the old and the new value. A statement that changes no row needs no fence. A
--- TRUNCATE is refused under any fence.
+-- fences for both the old and the new value. A statement that changes no row needs no fence.
+-- TRUNCATE is refused even with a valid fence.
 --
--- It raises the errors of install, and:
+-- It raises the errors of install(), and:
 --   42703  if the column does not exist
 --   42804  if the column is not text, varchar, an integer or a uuid
 --   0A000  if the column is a virtual generated column
@@ -728,8 +733,8 @@ DECLARE
   v_type oid;
   v_generated "char";
   v_wait text := current_setting('lock_timeout');
-  -- The table's owner gets EXECUTE on the trigger function, even if a superuser makes this call.
-  -- The owner needs that right to add a partition, because Postgres clones the trigger to it.
+  -- The role that will get EXECUTE on the trigger function: the table's owner, even if a superuser
+  -- makes this call. The owner needs that right to add partitions, which get a copy of the trigger.
   v_owner name := (SELECT pg_get_userbyid(relowner) FROM pg_class WHERE oid = p_table);
   v_call text;
   v_moves text;
@@ -740,8 +745,8 @@ BEGIN
   IF v_type IS NULL THEN
     RAISE EXCEPTION 'column "%" of % does not exist', p_column, p_table
       USING ERRCODE = 'undefined_column';
-  -- The value's text becomes part of a resource name. So allow only types whose text does not
-  -- depend on a session setting, as that of a date depends on DateStyle.
+  -- The value becomes part of a resource name, so its text must be the same in every session. That
+  -- rules out types such as date, whose text depends on the setting DateStyle.
   ELSIF v_type NOT IN ('text'::regtype, 'varchar'::regtype,
                        'int2'::regtype, 'int4'::regtype, 'int8'::regtype, 'uuid'::regtype) THEN
     RAISE EXCEPTION 'column "%" of % has the type %: a resource is named by text, an integer or a uuid',
@@ -759,8 +764,9 @@ BEGIN
   v_call := format('%s(%L, %L)', fencedstore.by_column(p_column, v_owner),
                    p_prefix, CASE WHEN p_warn THEN 'warn' ELSE 'refuse' END);
   PERFORM set_config('lock_timeout', v_wait, true);
-  -- A generated column cannot use the BEFORE trigger zz_fence_move, because its value is computed
-  -- later. If an earlier call has created that trigger, drop all of our triggers, and start afresh.
+  -- The trigger zz_fence_move, created at the end of this function, fires before generated columns
+  -- are computed, and so cannot check one. If an earlier call has created it, remove it with
+  -- unprotect(). install() then recreates the other triggers.
   IF v_generated <> '' AND EXISTS (SELECT FROM fencedstore.guards(p_table)
                                     WHERE table_name = p_table
                                       AND trigger_name = 'zz_fence_move') THEN
@@ -775,9 +781,9 @@ BEGIN
           'a_fence_truncate BEFORE TRUNCATE ON %s'],
     'a_fence_row AFTER INSERT OR UPDATE OR DELETE ON %s',
     v_call, p_always, p_wait_ms);
-  -- Statement triggers miss a row that MERGE moves to another partition, and a BEFORE row trigger
-  -- cannot see the new value of a generated column. So for such a column, enable the AFTER row
-  -- trigger on each partition. It sees the move as a DELETE and an INSERT.
+  -- Statement triggers miss a row that MERGE moves to another partition, so a row trigger must
+  -- check such rows. A generated column has no value yet in a BEFORE trigger. So if p_column is
+  -- generated, enable the AFTER row trigger on each partition.
   IF v_generated <> '' THEN
     FOR v IN SELECT table_name FROM fencedstore.guards(p_table)
               WHERE is_clone AND trigger_name = 'a_fence_row' LOOP
@@ -803,7 +809,7 @@ BEGIN
                         WHERE attrelid = k.partrelid AND attnum = n.attnum
                           AND n.attnum > 0) a ON true;
   -- Triggers fire in the order of their names. The prefix "zz" puts this trigger after the user's
-  -- BEFORE triggers, which may still change the row. p_always does not apply to this trigger.
+  -- BEFORE triggers, which may still change the row.
   IF v_moves IS NOT NULL THEN
     EXECUTE format(
       'CREATE OR REPLACE TRIGGER zz_fence_move BEFORE UPDATE ON %s FOR EACH ROW WHEN (%s) EXECUTE FUNCTION %s',
@@ -814,8 +820,7 @@ END $$;
 -- protect_by_except_inserts is like protect_by, but an INSERT needs no fence. Rows that an upsert
 -- or a MERGE updates or deletes still need one. A later call of protect_by ends the exemption.
 --
--- It is not an overload of protect_by, because that would make existing statements of the form
--- "GRANT EXECUTE ON FUNCTION fencedstore.protect_by" ambiguous.
+-- An overload of protect_by would have made users' existing GRANTs on that name ambiguous.
 CREATE FUNCTION fencedstore.protect_by_except_inserts(
   p_table regclass, p_column name, p_prefix text,
   p_warn boolean DEFAULT false, p_always boolean DEFAULT false, p_wait_ms bigint DEFAULT 5000
@@ -854,9 +859,9 @@ BEGIN
   END LOOP;
 END $$;
 
--- unprotect drops the triggers that protect or protect_by has created, from a table and from its
--- partitions and child tables. It raises 55P03 if the wait for one of their locks exceeds
--- p_wait_ms, and the other errors of fencedstore.take.
+-- unprotect drops the triggers that protect() or protect_by() has created, from a table and from
+-- its partitions and child tables. It locks the table with take(), and raises that function's
+-- errors.
 CREATE FUNCTION fencedstore.unprotect(p_table regclass, p_wait_ms bigint DEFAULT 5000) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -871,12 +876,12 @@ END $$;
 -- install creates the triggers for protect and protect_by, on a table and on its partitions and
 -- child tables.
 --
---   p_statement  the statement triggers, each as "NAME BEFORE ... ON %s"
+--   p_statement  the statement triggers, each as "NAME BEFORE ... ON %s", where %s is the table
 --   p_row        the row trigger in the same form, which only a partitioned table gets
 --   p_call       the call of the trigger function, with its arguments
 --
--- It raises the errors of fencedstore.take, and 55000 if one of these tables has a parent that the
--- call does not cover.
+-- It raises the errors of take(). It raises 55000 if p_table has a parent table, or if one of its
+-- descendants also inherits from an unrelated table.
 CREATE FUNCTION fencedstore.install(
   p_table regclass, p_statement text[], p_row text, p_call text, p_always boolean, p_wait_ms bigint
 ) RETURNS void
@@ -885,10 +890,10 @@ DECLARE
   v_names text[] := ARRAY(SELECT split_part(spec, ' ', 1) FROM unnest(p_statement) spec);
   v record;
 BEGIN
-  -- Lock the table. If it switches between protect and protect_by, also drop the old triggers,
-  -- which needs a stronger lock. Look for old triggers twice:
-  --   1. before locking, because two calls that upgrade their locks later would deadlock
-  --   2. after locking, because a concurrent call may have created some meanwhile
+  -- Lock the table. If the caller is switching between protect and protect_by, also drop the old
+  -- triggers, which needs an ACCESS EXCLUSIVE lock. The loop looks for old triggers twice:
+  --   1. Before locking, to take the strong lock at once. Upgrading a lock later could deadlock.
+  --   2. After locking, because a concurrent call may have created triggers meanwhile.
   FOR v_look IN 1..2 LOOP
     IF EXISTS (SELECT FROM fencedstore.guards(p_table)
                 WHERE NOT is_clone AND trigger_name <> ALL (v_names)
@@ -948,14 +953,14 @@ BEGIN
   END LOOP;
 END $$;
 
--- take locks a table with its partitions and child tables, in the mode p_mode. The caller can then
--- change their triggers while no partition is being added.
+-- take locks a table with its partitions and child tables, in the mode p_mode. The lock prevents
+-- new partitions while the caller changes the triggers.
 --
 -- It raises:
 --   55P03  if the wait for one table exceeds p_wait_ms, or a shorter lock_timeout
 --   ZF005  above READ COMMITTED, where the snapshot would miss changes made during the wait
 --   55000  for a partition of a protected table
---   42809  for anything but an ordinary or partitioned table outside this schema
+--   42809  if p_table is not a table, or is one of fenced's own
 CREATE FUNCTION fencedstore.take(p_table regclass, p_mode text, p_wait_ms bigint) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -1014,16 +1019,16 @@ DECLARE
 BEGIN
   -- This table lock serves as a mutex between calls of by_column. Its mode blocks no read or write.
   LOCK TABLE fencedstore.warned IN SHARE UPDATE EXCLUSIVE MODE;
-  -- The generated function collects the column's values from the changed rows, and passes them to
-  -- enforce_values. It compares the values byte by byte, whatever the column's collation.
+  -- The generated function passes the column's values in the changed rows to enforce_values().
   --
-  -- It runs as this schema's owner, so it must never call code that the table's owner controls:
-  --   - It accepts only built-in types, because anybody can define the operators of other types.
-  --   - It uses concat instead of a cast. An old snapshot may show an outdated column type, and a
-  --     cast from the real type may be user-defined.
-  --   - Its queries avoid the form new_rows.<column>. If the column is missing, Postgres calls
-  --     a function of that name instead, and some of those functions cast.
-  --   - It qualifies catalog tables, because a transition table can have the same name.
+  -- Because the generated function is SECURITY DEFINER, it must never run a user's code:
+  --   - It accepts only built-in column types, because a custom type has custom operators.
+  --   - It converts values with concat(), which never runs a user-defined cast. The type check
+  --     alone is not enough, because an old snapshot can miss an ALTER COLUMN TYPE.
+  --   - It selects "col", not "new_rows.col". If the column is missing, Postgres reads the latter
+  --     as the function call col(new_rows), which could run a user's code.
+  --   - It writes pg_catalog.pg_attribute, because a user's trigger could name its transition
+  --     table pg_attribute.
   EXECUTE format(
     'CREATE OR REPLACE FUNCTION %s() RETURNS trigger LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, fencedstore, pg_temp AS %L',
     v_function, format($f$
@@ -1056,16 +1061,15 @@ END $f$, p_column, p_column::text));
   RETURN v_function;
 END $$;
 
--- These two empty views prevent a privilege escalation. The SECURITY DEFINER functions that
--- by_column generates read the transition tables new_rows and old_rows. A user could create a
--- trigger without transition tables, and supply a temporary view of that name, whose code would
--- run as this schema's owner. These views come before temporary objects in the search_path.
+-- These two empty views prevent a privilege escalation. The SECURITY DEFINER trigger functions of
+-- protect_by() read the transition tables new_rows and old_rows. An attacker could create a trigger
+-- without transition tables, plus a temporary view named new_rows that calls the attacker's code.
+-- These views come first in the search_path, so the functions never find the attacker's view.
 CREATE VIEW fencedstore.new_rows AS SELECT WHERE false;
 CREATE VIEW fencedstore.old_rows AS SELECT WHERE false;
 
--- enforce is the trigger function that protect installs. It checks that the writing transaction
--- has a valid fence for the resource TG_ARGV[0]. If not, it raises an error, or only records a
--- warning if TG_ARGV[1] is 'warn'.
+-- enforce is the trigger function that protect installs. It checks that the writing transaction has
+-- a valid fence. Its arguments are the resource, and the mode: 'refuse' or 'warn'.
 CREATE FUNCTION fencedstore.enforce() RETURNS trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -1114,9 +1118,9 @@ BEGIN
   END LOOP;
 END $$;
 
--- shown returns the transaction's fence for a resource, as "ID:SECRET_IN_HEX". It reads the
--- setting fencedstore.shown, where guard stores that fence. It returns NULL if the entry is missing
--- or malformed.
+-- shown returns the transaction's fence for a resource, as "ID:SECRET_IN_HEX". It reads the setting
+-- fencedstore.shown, where guard() stores that fence. It returns NULL if the entry is missing or
+-- malformed.
 CREATE FUNCTION fencedstore.shown(p_resource text) RETURNS text
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -1127,10 +1131,10 @@ BEGIN
 END $$;
 
 -- admits reports whether the fence p_shown ("ID:SECRET_IN_HEX") is the resource's newest claim.
--- Like guard, it blocks newer claims until the transaction ends.
+-- Like guard(), it blocks newer claims until the transaction ends.
 --
--- It does not claim a higher fence on the writer's behalf. The writing statement already has its
--- snapshot, and could miss the previous holder's last writes.
+-- A newer fence that is still unclaimed is refused too. Claiming it here would be too late, because
+-- the writing statement's snapshot may lack the previous holder's last writes.
 CREATE FUNCTION fencedstore.admits(p_resource text, p_shown text) RETURNS boolean
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
@@ -1172,9 +1176,9 @@ BEGIN
              'Under fenced run that text is in FENCED_FENCE; poolers drop PGOPTIONS, so pass --no-pgoptions there.';
 END $$;
 
--- warn counts a write without a valid fence in the table warned, instead of refusing it. It stores
--- the SQLSTATE that refuse would have raised. A transaction is counted once for each combination
--- of table, operation and resource.
+-- warn records an unfenced write in fencedstore.warned, and lets the write proceed. It stores the
+-- SQLSTATE that refuse() would have raised. A transaction is counted once for each combination of
+-- table, operation and resource.
 CREATE FUNCTION fencedstore.warn(
   p_table regclass, p_operation text, p_resource text, p_shown text
 ) RETURNS void
@@ -1230,9 +1234,10 @@ END $$;
 --   fence_id       the ID of that fence, or 0 for none, as in all existing rows
 --   fence_holder   the SHA-256 of its holder's secret
 --   fence_deleted  a soft-delete flag, because a DELETE would lose the row's fence
--- It scans no rows. Call it again after adding a partition, to refuse a TRUNCATE of it too.
+-- It scans no rows. After adding a partition, call fence_rows again, so that the partition gets
+-- the trigger that refuses TRUNCATE.
 --
--- It raises the errors of fencedstore.take, and:
+-- It raises the errors of take(), and:
 --   55000  if the table has child tables by inheritance, whose rows its triggers would not cover
 --   42804  if one of the columns already exists with another type or nullability
 CREATE FUNCTION fencedstore.fence_rows(p_table regclass, p_wait_ms bigint DEFAULT 5000) RETURNS void
@@ -1342,12 +1347,12 @@ END $$;
 -- Once
 -- ================================================================================================
 
--- once records an idempotency key in the caller's transaction. It returns true if the key is new,
--- and false if it is already recorded. Call it before the work: a rollback to a savepoint removes
--- the key, but keeps any work from before that savepoint.
+-- once() records an idempotency key in the caller's transaction. It returns true if the key is new,
+-- and false if it is already recorded. Call it before the work. Otherwise a rollback to a savepoint
+-- could undo the key but keep the work, and a retry would repeat the work.
 --
--- If an open transaction has the key, once waits for its outcome. p_left_ms limits how long the
--- caller's transaction may be idle while it blocks others. NULL sets no limit.
+-- If another open transaction has recorded the key, the call waits for that transaction to end.
+-- p_left_ms limits how long the caller's own transaction may be idle. NULL sets no limit.
 --
 -- It raises:
 --   55P03  if the wait exceeds p_wait_ms, or a timeout of the session
@@ -1363,7 +1368,7 @@ BEGIN
   IF p_left_ms IS NOT NULL THEN
     PERFORM fencedstore.cap('idle_in_transaction_session_timeout', p_left_ms);
   END IF;
-  -- Call cap even without p_wait_ms, because it also keeps lock_timeout below statement_timeout.
+  -- Call cap() even without p_wait_ms, because it also keeps lock_timeout below statement_timeout.
   PERFORM fencedstore.cap('lock_timeout', coalesce(p_wait_ms, 2147483647));
   INSERT INTO fencedstore.once (key, done_at) VALUES (p_key, clock_timestamp())
     ON CONFLICT DO NOTHING;
@@ -1402,18 +1407,18 @@ BEGIN
   RETURN v_count;
 END $$;
 
--- forget keeps the table fence small. It deletes up to p_max marks that were claimed before
--- p_before, and returns how many it has deleted. It skips resources with an open guarded
--- transaction. It lifts the floor to the highest deleted ID, so the holders of those marks are
--- stale, and must acquire their locks again. Test locks of "fenced rehearse" do not lift the floor.
+-- forget() deletes up to p_max rows of fencedstore.fence that were claimed before p_before, and
+-- returns their number. It skips resources with an open guarded transaction. It lifts
+-- fencedstore.floor to the highest deleted ID, so that the deleted fences remain stale. (The test
+-- locks of "fenced rehearse" are exempt from that.)
 --
 -- It raises:
 --   22023  if p_before is less than an hour ago, or p_max is not between 1 and 1,000
 --   ZF005  if the isolation level is not READ COMMITTED
 --   ZF006  if an ID is 2^62 - 1 or more, or is not a past time in Unix microseconds
 --
--- Set p_one_counter to skip the check of the time, if a single counter numbers all resources. Do
--- not pass NULL, which skips it too.
+-- If a single counter numbers all resources, set p_one_counter, which allows IDs that are not
+-- timestamps. NULL counts as true.
 CREATE FUNCTION fencedstore.forget(
   p_before timestamptz, p_max int DEFAULT 1000, p_one_counter boolean DEFAULT false
 ) RETURNS bigint
@@ -1452,8 +1457,9 @@ BEGIN
         USING ERRCODE = 'ZF006',
               HINT = 'Nobody counts that far. Delete or correct this row of fencedstore.fence.';
     END IF;
-    -- All resources share one floor, which every future fence ID must exceed. That works only if
-    -- the IDs are past timestamps, as fencedlock issues them, or come from one global counter.
+    -- IDs must be comparable across resources: either past timestamps, or values of one global
+    -- counter. All resources share fencedstore.floor as their minimum ID, so lifting it would lock
+    -- out a resource whose own counter is lower.
     IF NOT (v_scratch OR p_one_counter
             OR v.fence_id BETWEEN 1500000000000000
                               AND extract(epoch FROM clock_timestamp()) * 1000000) THEN
@@ -1483,8 +1489,8 @@ BEGIN
   RETURN v_count;
 END $$;
 
--- is_scratch reports whether p_resource is a temporary lock name of the self-test "fenced
--- rehearse". Such a lock guards no data, so its row in the table fence is safe to delete.
+-- is_scratch reports whether p_resource names a test lock of the command "fenced rehearse". Such a
+-- lock guards no data, so its row in fencedstore.fence is safe to delete.
 CREATE FUNCTION fencedstore.is_scratch(p_resource text) RETURNS boolean
 LANGUAGE sql IMMUTABLE PARALLEL SAFE SET search_path = pg_catalog, pg_temp AS $$
   SELECT p_resource COLLATE "C" ~ '^rehearsal-[0-9a-f]{16}(/(canary|job|[0-9]+))?$'
@@ -1512,15 +1518,15 @@ BEGIN
   RETURN v_count;
 END $$;
 
--- raise makes every fence below p_fence stale: it lifts all lower marks and the floor to p_fence,
--- and returns how many marks it has lifted. Call it after restoring a backup, whose outdated marks
--- would accept old holders again. If p_fence is NULL, raise derives it from the current time.
+-- raise() makes every fence below p_fence stale. It lifts all lower stored IDs to p_fence, and
+-- returns their number. Call it after restoring a backup, whose outdated IDs would let old holders
+-- write again. If p_fence is NULL, the function derives it from the current time.
 --
 -- It raises:
 --   22023  if p_fence is not between 1 and 2^62 - 1
 --   ZF005  if the isolation level is not READ COMMITTED
---   ZF006  if p_fence is NULL, and a stored ID is too low to be a timestamp, or close to 2^62
---   55P03  if a transaction still uses the table fence after 60 s, or a shorter lock_timeout
+--   ZF006  if p_fence cannot be derived, because a stored ID is no timestamp or is near 2^62
+--   55P03  if a transaction still uses fencedstore.fence after 60 s, or a shorter lock_timeout
 CREATE FUNCTION fencedstore.raise(p_fence bigint DEFAULT NULL) RETURNS bigint
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -1547,8 +1553,8 @@ BEGIN
     SELECT min(fence_id), max(fence_id) INTO v_lowest, v_newest
       FROM (SELECT fence_id FROM fencedstore.fence
             UNION ALL SELECT fence_id FROM fencedstore.floor WHERE fence_id > 0) mark;
-    -- As Unix microseconds, such a low ID would predate July 2017, so it comes from a counter. If
-    -- it were lifted to the current time, that counter could never catch up.
+    -- An ID below 1.5e15 (July 2017 in Unix microseconds) must come from a counter. That counter
+    -- could never catch up with a timestamp, so its resource would be locked out for good.
     IF v_lowest < 1500000000000000 THEN
       RAISE EXCEPTION 'not every mark was numbered by a clock: the lowest is %', v_lowest
         USING ERRCODE = 'ZF006',
@@ -1560,18 +1566,18 @@ BEGIN
           HINT = 'Nobody counts that far. Delete or correct this row of fencedstore.fence first: all others would be lifted to it.';
     END IF;
     -- Fence IDs are Unix microseconds. Add an hour as a margin, because a client's clock, or an
-    -- earlier call of raise, may have produced IDs that are ahead of this server's clock.
+    -- earlier call of raise(), may have produced IDs that are ahead of this server's clock.
     v_fence := greatest(extract(epoch FROM clock_timestamp()) * 1000000, v_newest) + 3600000000;
   END IF;
-  -- The column holder gets the hash of a random UUID, which is then discarded. No holder can match
-  -- that hash, so only a claim with a higher ID succeeds.
+  -- The column "holder" gets the hash of a random UUID, which is then discarded. No holder can
+  -- match that hash, so only a claim with a higher ID succeeds.
   UPDATE fencedstore.fence
      SET fence_id = v_fence, holder = sha256(uuid_send(gen_random_uuid())),
          claimed_at = clock_timestamp()
    WHERE fence_id < v_fence;
   GET DIAGNOSTICS v_count = ROW_COUNT;
-  -- A resource that was first claimed after the backup has no row to update. The floor is the
-  -- minimum ID for such resources, so raise it too.
+  -- After a restore, the resources that were first claimed since the backup have no row to update.
+  -- Their fences only have to exceed fencedstore.floor, so lift that too.
   INSERT INTO fencedstore.floor AS f (fence_id) VALUES (v_fence)
     ON CONFLICT (one) DO UPDATE SET fence_id = EXCLUDED.fence_id
     WHERE f.fence_id < EXCLUDED.fence_id;
@@ -1602,7 +1608,7 @@ BEGIN
             UNION ALL
             SELECT 'ALL ON FUNCTION ' || oid::regprocedure, proacl, proowner FROM pg_proc
              WHERE pronamespace = 'fencedstore'::regnamespace
-               -- Every migration replaces the harmless function version(), which keeps its grants.
+               -- Skip version(): every migration replaces it, and its grants are harmless.
                AND xmin = pg_current_xact_id()::xid AND proname <> 'version'
             UNION ALL
             SELECT 'CREATE ON SCHEMA ' || nspname, nspacl, nspowner FROM pg_namespace
