@@ -177,8 +177,8 @@ func TestReportsAreReadableInJSON(t *testing.T) {
 	}
 }
 
-// Check must report each missing ACL permission. Otherwise some would go unnoticed until a caller
-// has to wait, or Redis restarts.
+// Check must report each missing ACL permission that locks need. Otherwise some would go unnoticed
+// until a caller has to wait, or Redis restarts.
 func TestCheckNoticesEveryMissingRight(t *testing.T) {
 	t.Parallel()
 	srv := testenv.NewRedis(t)

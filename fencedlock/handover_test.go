@@ -566,8 +566,8 @@ func TestQuorumPassesWithoutANodeAndCleansItLater(t *testing.T) {
 		pass(10 * time.Second)
 		d.wantLive(t, 0)
 
-		// Only one node will still have this ticket's lock. Accepting the ticket must fail, and
-		// must free that node for other callers.
+		// Only one reachable node will still have this ticket's lock. Accepting the ticket must
+		// fail, and must free that node for other callers.
 		l := d.locker(t, Options{})
 		ticket = ticketFor(t, l, "r")
 		d[0].Wipe()

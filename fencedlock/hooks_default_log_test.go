@@ -33,7 +33,8 @@ func ignoreRefusal(ctx context.Context, f fencedstore.Fence) error {
 	return workFor(DefaultTTL)(ctx, f)
 }
 
-// makeMistakes misuses a Locker so that it logs each usage warning once. It also loses a lock.
+// makeMistakes causes three warnings: an unused lock, an ignored refusal of a write, and overload.
+// It also loses a lock.
 func makeMistakes(t *testing.T, logger *slog.Logger) {
 	t.Helper()
 	d := deployment(fakeQuorum(1))
@@ -93,8 +94,8 @@ func TestRefusedJobsDoNotFloodTheDefaultLog(t *testing.T) {
 	}
 }
 
-// sqlLikeStore is a fake store that, like the SQL stores, enables the warning about a lock that
-// guarded no write.
+// sqlLikeStore is a fake store. As with the SQL stores, the Locker warns if a job ends without
+// having used its fence there.
 type sqlLikeStore struct {
 	bridge.GuardReporter
 	claims

@@ -180,7 +180,7 @@ func TestDeadlineThatCutsAWaitersRequestIsNoOutage(t *testing.T) {
 }
 
 // Each waiter's deadline expires before its request could time out, so no single request proves an
-// outage. The waiters must still get ErrUnavailable.
+// outage. Once Redis has been frozen for 400 ms, the waiters must still get ErrUnavailable.
 func TestOverloadDoesNotHideAFrozenRedis(t *testing.T) {
 	t.Parallel()
 	onEachBackend(t, func(t *testing.T, d deployment) { //nolint:thelper // it is the test

@@ -12,8 +12,8 @@ import (
 	"github.com/fenced-go/fenced/fencedlock/internal/clock"
 )
 
-// holdWithAReplyOwed acquires a lock on three of five nodes, after a failed first attempt. Node 0
-// replies to that first attempt only when answer is closed.
+// holdWithAReplyOwed acquires a lock on three of five nodes, after a failed attempt. Node 0 replies
+// to that attempt only when answer is closed.
 func holdWithAReplyOwed(t *testing.T, nodes []*backendtest.Memory, s *skewed, queued bool, answer <-chan struct{}) *Lock {
 	t.Helper()
 	var armed atomic.Bool

@@ -203,7 +203,8 @@ func TestKeptNameComesToNodesThatLackItOnly(t *testing.T) {
 	}
 }
 
-// The nodes restart empty, one at a time. Renewals must restore the lock on each.
+// The nodes restart empty, one at a time. Renewals must restore the lock on each node by the time
+// that node may vote again.
 func TestRollingRestartLosesNoLock(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

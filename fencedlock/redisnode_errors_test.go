@@ -356,8 +356,8 @@ func TestMinimalRightsAreEnough(t *testing.T) {
 	}
 }
 
-// Redis does not roll back a failed script. The script must therefore write the lock last, so that
-// a failure at the fence counter leaves no lock.
+// Redis does not roll back a failed script. The script must therefore write the fence counter
+// before the lock, so that a failure at the counter leaves no lock.
 func TestScriptThatFailsHalfWayLeavesNoLock(t *testing.T) {
 	t.Parallel()
 	srv := testenv.NewRedis(t)

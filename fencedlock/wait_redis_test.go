@@ -57,8 +57,8 @@ func release(tb testing.TB, k *fencedlock.Lock) {
 	}
 }
 
-// serve releases each waiter's lock as it is granted, and checks that fences rise. The waiters must
-// be served in order, but the first may be overtaken, as it can stall and miss its grant.
+// serve releases each waiter's lock as it is granted, and checks that fences rise. A waiter may
+// overtake at most one other, because a waiter that stalls can miss its grant.
 func serve(t *testing.T, last *fencedlock.Lock, waits ...<-chan acquired) {
 	t.Helper()
 	waits = slices.Clone(waits)

@@ -157,8 +157,8 @@ func TestLockOfAVanishedProcessEndsAtMaxHold(t *testing.T) {
 	})
 }
 
-// Renewals never extend a lease past MaxHold, so little of it is left here. A waiter of the same
-// Locker that gets the lock next must not assume a full TTL.
+// With AcquireOptions.MaxHold, renewals extend the lease only until about MaxHold, so little of it
+// is left here. A waiter of the same Locker that gets the lock next must not assume a full TTL.
 func TestTurnDoesNotInheritALeaseThatEndsAtMaxHold(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -17,7 +17,7 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// lossy is a Redis backend that drops wake-up messages at a fixed interval.
+// lossy is a Redis backend that drops every nth wake-up message.
 type lossy struct {
 	*redisnode.Node
 	every int64

@@ -79,8 +79,9 @@ func TestListenerAtAReplicaHearsNoFence(t *testing.T) {
 	}
 }
 
-// Older versions publish a grant first, and give the lock to another waiter if they count no
-// subscriber. A waiter that receives such a grant must confirm it with Redis.
+// Redis normally checks that a waiter is subscribed before it publishes a grant. Without that
+// check, the lock may have gone to another waiter. So the waiter must confirm such a grant with
+// Redis.
 func TestGrantWithoutAQuestionIsAReasonToAsk(t *testing.T) {
 	t.Parallel()
 	srv := testenv.NewRedis(t)

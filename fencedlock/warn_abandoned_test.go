@@ -21,8 +21,8 @@ func collectAndRenew() {
 	synctest.Wait()
 }
 
-// dropLock uses a lock and never releases it. It returns the lock's context, which must not keep
-// the Lock from being garbage collected.
+// dropLock uses a lock and never releases it. It returns the lock's context. An idle database
+// connection may keep that context, which must not keep the Lock from being garbage collected.
 func dropLock(k releasable, err error) (context.Context, error) {
 	ctx, cancel := k.Context(context.Background())
 	cancel()

@@ -15,8 +15,8 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// The quorum tests replace each node with an in-memory model. This test compares that model with a
-// real Redis under random requests.
+// The quorum tests that run under synctest replace each node with an in-memory model. This test
+// compares that model with a real Redis under random requests.
 func TestNodeScriptsAgreeWithTheModel(t *testing.T) {
 	t.Parallel()
 	srv := testenv.NewRedis(t)
