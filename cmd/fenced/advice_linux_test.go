@@ -145,7 +145,7 @@ func TestAdviceForASchemaOfAnotherRoleKeepsTheSchema(t *testing.T) {
 	s.env = append(s.env, "FENCED_POSTGRES="+as("rotated"))
 	s.want("fenced run billing --once night -- true", 0, "")
 
-	// A trap: the migration fails if it calls this function, which any role could have planted.
+	// A trap: the migration fails if it calls this function, which another role could have planted.
 	server.Do(t, "postgres", "CREATE FUNCTION public.format(text, name) RETURNS text LANGUAGE sql AS 'SELECT (1 / 0)::text'")
 	const script = " | " + psql + "-q -v ON_ERROR_STOP=1 -v VERBOSITY=terse" // terse hides an error's hint, as pgx does
 	setRole := regexp.MustCompile(`SET ROLE .*?;`)

@@ -86,7 +86,7 @@ func TestBackupOfTheManualIsNotReplacedByALateHolder(t *testing.T) {
 	s.write("pg_dump", `cd ..; [ "$LATE" ] || exec echo new
 		until [ -e backup/*.part ]; do sleep .05; done
 		{ `+untilGo+`; } >&2; echo old`)
-	// With a TTL of an hour, this holder does not renew, and so does not notice losing the lock.
+	// With a TTL of an hour, this holder sends no renewal that would reveal the loss of its lock.
 	late := s.start("env LATE=1 FENCED_TTL=1h "+job, "ready")
 	s.redis.Do(t, "FLUSHALL")
 	s.want(job, 0, "")

@@ -43,8 +43,8 @@ func (m *move) awaitCopy() {
 	})
 }
 
-// wantNothingLost checks that the new database has the --once keys, the fence marks and the
-// protection of both tables.
+// wantNothingLost checks that the new database has the --once keys and the fence marks. Without a
+// fence, a write to the table bill must fail, and a write to the warn-only table trial must pass.
 func (m *move) wantNothingLost() {
 	m.t.Helper()
 	m.redis.Do(m.t, "FLUSHALL") // only the database may remember the finished job

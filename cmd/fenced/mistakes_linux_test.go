@@ -37,8 +37,8 @@ func TestUnexpandedKeyIsRecognised(t *testing.T) {
 	}
 }
 
-// A "$" in a lock name or key may be an unexpanded variable, but may also be intended. So fenced
-// warns, and still runs the job.
+// The "$" in these lock names and keys may be an unexpanded variable, but may also be intended. So
+// fenced warns, and still runs the job.
 func TestWhatMayBeUnexpandedGetsAWarning(t *testing.T) {
 	t.Parallel()
 	s := newShell(t)

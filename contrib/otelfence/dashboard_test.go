@@ -39,9 +39,9 @@ func rateQueries(t *testing.T) (queries []dashboardQuery) {
 	return queries
 }
 
-// rate() needs two samples in its window, which Grafana sets to four times the query's interval.
-// With one scrape a minute, the default interval of 15s is too short. Each query must set 1m
-// itself, because the panel's setting is not enough.
+// rate() needs two samples in its window. Grafana makes that window at least four times the query's
+// interval. With one scrape a minute, the default interval of 15s is too short. Each query must set
+// 1m itself, because the panel's setting is not enough.
 func TestDashboardsRatesAllowOneScrapeAMinute(t *testing.T) {
 	for _, query := range rateQueries(t) {
 		if query.Interval != "1m" {

@@ -156,7 +156,7 @@ func TestProtectByRefusesAColumnThatNamesNoLock(t *testing.T) {
 }
 
 // Before it creates triggers, ProtectBy looks for obstacles in information_schema. That query must
-// name one database, or it opens every table on the server.
+// name one database, or it opens every table on the server. The test checks this only on MariaDB.
 func TestObstaclesScanOnlyTheirDatabase(t *testing.T) {
 	t.Parallel()
 	s := newService(t)

@@ -43,7 +43,8 @@ func TestProgramsHaveServersWithoutATest(t *testing.T) {
 	}
 }
 
-// unavailable skips the test if err says that the server is missing, and fails it otherwise.
+// unavailable skips the test if err says that the server is missing, unless FENCED_TEST_REQUIRE
+// demands that server. Otherwise it fails the test.
 func unavailable(t *testing.T, service string, err error) {
 	t.Helper()
 	if errors.Is(err, testenv.ErrUnavailable) {

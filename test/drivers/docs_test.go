@@ -8,7 +8,8 @@ import (
 	"testing"
 )
 
-// Every Go block in the Postgres docs must appear verbatim in a test or an example.
+// Every Go block in docs/postgres.md and docs/postgres-operations.md must appear verbatim in a test
+// or an example.
 func TestDocumentedCodeIsWhatRuns(t *testing.T) {
 	t.Parallel()
 	files, err := filepath.Glob("*_test.go")

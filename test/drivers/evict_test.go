@@ -28,7 +28,7 @@ func TestHolderThatHangsIsEvicted(t *testing.T) {
 	forEach(t, func(t *testing.T, e env) {
 		t.Helper()
 		if e.nest == nil {
-			return // this library cannot keep a transaction open
+			return // the test needs e.nest to pause inside a transaction
 		}
 		newer := fencedstore.Fence{Resource: e.fence.Resource, ID: 6, Holder: fencedstore.NewHolder()}
 		store := newStore(t, e.pool, &fencedpg.Options{LockTimeout: 20 * time.Millisecond})

@@ -264,8 +264,8 @@ func TestTakeoverEndsAnOpenGORMTransactionOnMySQL(t *testing.T) {
 	s.wantBalance(100)
 }
 
-// MySQL fails every query of information_schema.processlist while a running statement contains an
-// emoji. Eviction must still find the old holder's session.
+// MySQL fails every query of information_schema.processlist while a statement in that list contains
+// an emoji. Eviction must still find the old holder's session.
 func TestTakeoverEvictsWhileAnEmojiWaitsOnMySQL(t *testing.T) {
 	t.Parallel()
 	s := newMySQLService(t, "")

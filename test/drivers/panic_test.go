@@ -100,7 +100,8 @@ func TestPanicBelowDatabaseSQLEndsTheCallAndSparesTheNext(t *testing.T) {
 	}
 }
 
-// pgdriver ignores context cancellation, so fenced must check the context itself before COMMIT.
+// pgdriver honors a context's deadline, but ignores its cancellation. So fenced must check the
+// context itself before COMMIT.
 func TestCancelledClaimOnPgdriverIsNotCommitted(t *testing.T) {
 	t.Parallel()
 	server := testenv.NewPostgres(t)

@@ -65,6 +65,7 @@ func TestRecipeForGORMChangesNothing(t *testing.T) {
 	}.run(t)
 }
 
+// keywordDSN converts url to the key=value form that GORM's manual uses.
 func keywordDSN(t *testing.T, url string) string {
 	t.Helper()
 	c, err := pgx.ParseConfig(url)

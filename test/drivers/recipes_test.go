@@ -29,8 +29,8 @@ import (
 // These tests check that a program behaves the same whether its library is opened as usual or as
 // the manual says.
 
-// Each inline code recipe in the docs must appear in a test. TestDocumentedCodeIsWhatRuns checks
-// only code blocks.
+// Each inline code recipe in docs/postgres.md and docs/mysql.md must appear in a test.
+// TestDocumentedCodeIsWhatRuns checks only code blocks.
 func TestDocumentedRecipesAreWhatRuns(t *testing.T) {
 	t.Parallel()
 	files, err := filepath.Glob("recipes*_test.go")
