@@ -17,7 +17,8 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
-// This file sets up each lock library as its README shows, with the same TTL for all.
+// This file sets up each lock library as its README shows, except for retries and timeouts. All
+// locks have the same TTL.
 
 func openRedislock(w *world) (opened, error) {
 	rdb := w.client()

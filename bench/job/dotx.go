@@ -21,8 +21,8 @@ import (
 
 const hotWorkers = 8
 
-// txJobs has one job for each kind of lock. Every job runs the same transaction: a SELECT and an
-// UPDATE.
+// txJobs compares several kinds of lock, all with default options. Every job runs the same
+// transaction under its lock: a SELECT and an UPDATE.
 type txJobs struct {
 	rdb           *redis.Client
 	pool          *pgxpool.Pool

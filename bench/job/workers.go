@@ -34,7 +34,8 @@ func measureBesideWorkers(ctx context.Context, p *rounds.Program, replicas []*re
 		served = append(served, share)
 	}
 	p.Printf("  beside %d batch workers, requests served ÷ sent: %.2f\n", batchWorkers, rounds.SpreadOf(served).Mid)
-	if !p.Quick { // a quick run has too few requests to judge
+	// A quick run is too short to judge: each worker gets the lock only about three times.
+	if !p.Quick {
 		p.Report.AtLeast("overload_served_beside_workers", rounds.SpreadOf(served), 0.35)
 	}
 	return nil

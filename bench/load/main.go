@@ -26,7 +26,8 @@ func main() {
 	}
 }
 
-// defaults restores the durability settings of Postgres, which testenv turns off for speed.
+// defaults restores Postgres' stock WAL settings. For tests, testenv turns off fsync and
+// full_page_writes, and raises wal_level to logical.
 var defaults = []string{
 	"-c", "fsync=on", "-c", "full_page_writes=on", "-c", "synchronous_commit=on", "-c", "wal_level=replica",
 }

@@ -26,8 +26,9 @@ type contender struct {
 	close   func()
 }
 
-// contenders lists the locks that are compared under contention. Each is set up as its
-// documentation suggests, with a TTL long enough to need no renewal.
+// contenders lists the locks that are compared under contention. Each library is set up as its
+// documentation suggests, except for retry limits and timeouts. The TTL is long enough that no lock
+// needs renewal.
 var contenders = []struct {
 	name string
 	make func(addr string, w *wire) (contender, error)

@@ -19,8 +19,9 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// registerSize is the typical size in bytes of the metadata object that s3compat rewrites on each
-// write. The baseline for a conditional PUT uploads as many bytes.
+// registerSize approximates the size in bytes of the metadata object that s3compat rewrites on each
+// write. It assumes one small value and a full history of write IDs. The baseline for a conditional
+// PUT uploads as many bytes.
 const registerSize = 2700
 
 type bucket struct {
