@@ -223,8 +223,9 @@ BEGIN
       USING ERRCODE = 'read_only_sql_transaction',
             HINT = 'Read at the primary, or here without a guard.';
   END IF;
-  -- Limit the transaction's idle time to p_left_ms. cap() keeps a shorter timeout of the session,
-  -- but makes the guard about 50 % slower. So call it only if the session's timeout is enabled.
+  -- Limit the transaction's idle time to p_left_ms. If the session already has an idle timeout,
+  -- cap() picks the shorter of the two. Otherwise set the timeout directly, because calling cap()
+  -- makes the guard about 50 % slower.
   IF p_left_ms IS NULL THEN
   ELSIF current_setting('idle_in_transaction_session_timeout') <> '0' THEN
     PERFORM fencedstore.cap('idle_in_transaction_session_timeout', p_left_ms);
@@ -619,8 +620,9 @@ LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET
    WHERE objsubid = 2
      AND key = 1179538243::bigint << 32 | (hashtext(p_resource COLLATE "C") & 4294967295)
    GROUP BY 1, 2
-  -- The key above is a 32-bit hash, so the session may be working on another resource. List the
-  -- session if it also holds the lock on this resource's 64-bit hash, which guard takes as a tag.
+  -- The lock found above has only a 32-bit hash of the name, so the session may be working on
+  -- another resource. guard() takes a second lock, on a 64-bit hash, only to identify its resource.
+  -- List the session if it holds that lock too.
   HAVING CASE WHEN min(pid) IN (SELECT pid FROM held
                                  WHERE objsubid = 1
                                    AND key = hashtextextended(p_resource COLLATE "C", 1179538243))
@@ -764,9 +766,9 @@ BEGIN
   v_call := format('%s(%L, %L)', fencedstore.by_column(p_column, v_owner),
                    p_prefix, CASE WHEN p_warn THEN 'warn' ELSE 'refuse' END);
   PERFORM set_config('lock_timeout', v_wait, true);
-  -- The trigger zz_fence_move, created at the end of this function, fires before generated columns
-  -- are computed, and so cannot check one. If an earlier call has created it, remove it with
-  -- unprotect(). install() then recreates the other triggers.
+  -- An earlier call, for another column, may have created the BEFORE trigger zz_fence_move. If
+  -- p_column is generated, that trigger would see no value in it. So drop our triggers, and let
+  -- install() recreate the ones that are needed.
   IF v_generated <> '' AND EXISTS (SELECT FROM fencedstore.guards(p_table)
                                     WHERE table_name = p_table
                                       AND trigger_name = 'zz_fence_move') THEN
@@ -1288,9 +1290,9 @@ BEGIN
   END LOOP;
 END $$;
 
--- fence_row is the trigger function that keeps a row's fence_id from falling, or from being lost
--- with the row. It runs with the writer's rights. The UPDATE trigger's WHEN clause calls it only
--- for an update that must be refused.
+-- fence_row is the trigger function of row mode. It refuses a write that would lower a row's
+-- fence_id, or delete the row. It runs with the writer's rights. The UPDATE trigger's WHEN clause
+-- calls it only for an update that must be refused.
 --
 -- It raises:
 --   ZF001  for an UPDATE that lowers fence_id
@@ -1409,16 +1411,17 @@ END $$;
 
 -- forget() deletes up to p_max rows of fencedstore.fence that were claimed before p_before, and
 -- returns their number. It skips resources with an open guarded transaction. It lifts
--- fencedstore.floor to the highest deleted ID, so that the deleted fences remain stale. (The test
--- locks of "fenced rehearse" are exempt from that.)
+-- fencedstore.floor to the highest deleted ID, so that the deleted fences remain stale. The test
+-- locks of "fenced rehearse" are deleted without lifting the floor.
 --
 -- It raises:
 --   22023  if p_before is less than an hour ago, or p_max is not between 1 and 1,000
 --   ZF005  if the isolation level is not READ COMMITTED
---   ZF006  if an ID is 2^62 - 1 or more, or is not a past time in Unix microseconds
+--   ZF006  if an ID is 2^62 - 1 or more
+--   ZF006  if p_one_counter is false, and an ID is not a past time in Unix microseconds
 --
--- If a single counter numbers all resources, set p_one_counter, which allows IDs that are not
--- timestamps. NULL counts as true.
+-- Pass true for p_one_counter if a single counter numbers all resources. Never pass NULL, which
+-- also skips the check.
 CREATE FUNCTION fencedstore.forget(
   p_before timestamptz, p_max int DEFAULT 1000, p_one_counter boolean DEFAULT false
 ) RETURNS bigint
@@ -1553,8 +1556,8 @@ BEGIN
     SELECT min(fence_id), max(fence_id) INTO v_lowest, v_newest
       FROM (SELECT fence_id FROM fencedstore.fence
             UNION ALL SELECT fence_id FROM fencedstore.floor WHERE fence_id > 0) mark;
-    -- An ID below 1.5e15 (July 2017 in Unix microseconds) must come from a counter. That counter
-    -- could never catch up with a timestamp, so its resource would be locked out for good.
+    -- Below, every stored ID is lifted to the current time. An ID under 1.5e15 (July 2017 in Unix
+    -- microseconds) must come from a counter, which could never catch up with that time.
     IF v_lowest < 1500000000000000 THEN
       RAISE EXCEPTION 'not every mark was numbered by a clock: the lowest is %', v_lowest
         USING ERRCODE = 'ZF006',
