@@ -89,7 +89,8 @@ func TestSentinelsHaveThePackagePrefixOnce(t *testing.T) {
 	}
 }
 
-// Fence.Holder is a secret, so no fmt verb or slog handler may print it.
+// Fence.Holder is a secret, so fmt and slog must not print it. slog gets only bare fences and
+// errors here, because it does reveal a Fence inside a slice, map or struct.
 func TestNothingPrintedShowsTheHolder(t *testing.T) {
 	t.Parallel()
 	const secret = "0123456789abcdef"

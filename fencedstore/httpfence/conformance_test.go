@@ -156,7 +156,8 @@ func TestConformance(t *testing.T) {
 			p.redirect.Store(&meanwhile)
 			return p
 		},
-		// Use a closed port: over HTTP, only a failed dial proves that nothing was written.
+		// The write must fail with a known outcome. A 5xx would leave it unknown, so use a closed
+		// port.
 		ReadOnly: func(tb testing.TB, s fencedstore.Store) (fencedstore.Store, func()) {
 			tb.Helper()
 			p := &replica{store: s, url: closedPort(tb)}

@@ -15,7 +15,7 @@ import (
 )
 
 // These tests run the Lua scripts of past releases, from testdata, and the current code on the same
-// resource, as during a rolling update. See docs/internals/formats.md.
+// resource, as during a rolling update. Never edit those scripts: see docs/internals/formats.md.
 
 // frozen calls the scripts of a past release. It hard-codes that release's keys and arguments, so
 // that they do not follow changes to the current code.
@@ -31,8 +31,8 @@ func frozenMark(f fencedstore.Fence) string {
 
 const frozenFloorKey = "fencedstore:{3560}floor"
 
-// claim runs the old version's claim script. It returns the newest fence or, if Forget has removed
-// f, a list with the highest forgotten ID.
+// claim runs the old release's claim script, which returns the newest fence. From release 3 on, the
+// script refuses a fence that Forget has removed, and returns a list with the highest forgotten ID.
 func (r frozen) claim(t *testing.T, f fencedstore.Fence) any {
 	t.Helper()
 	if r.Number < 3 {

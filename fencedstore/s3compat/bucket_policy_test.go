@@ -177,8 +177,8 @@ func TestPolicyThatDemandsAConditionOnEveryWrite(t *testing.T) {
 		})
 		p := s3test.NewProxy(t, srv.URL)
 		s := writeEveryKind(t, srv.Via(p.URL), s3compat.Options{Presigner: s3.NewPresignClient(srv.Client())})
-		// Lose the reply to an upload. Its conditional retry then finds the object already there,
-		// which must not fail the write.
+		// Lose the reply to the upload of a key index page. Its conditional retry then finds the
+		// page already there, which must not fail the write.
 		p.Next(s3test.IsData, s3test.DoReset)
 		s3test.Fill(t, s, s3test.By(s3test.Alice, 5))
 		s3test.Put(t, s, s3test.By(s3test.Alice, 5), "small", []byte("v"))

@@ -334,8 +334,9 @@ func TestDataThatFellOffTheListHasItsGrace(t *testing.T) {
 	s3test.WantValue(t, s, "kept", []byte("in use"))
 }
 
-// If the list of objects awaiting GC overflows, an unlisted object looks like an upload that its
-// holder has yet to commit. So that holder's GC must keep it, and the next holder's must delete it.
+// With MaxVersion 2, the list of objects awaiting GC drops its oldest entries when it is full. An
+// unlisted object looks like an upload that its holder has yet to commit. So that holder's GC must
+// keep it, and the next holder's must delete it.
 func TestOwnDataThatFellOffTheListWaitsForTheNextTenure(t *testing.T) {
 	t.Parallel()
 	srv := s3test.NewFake(t)

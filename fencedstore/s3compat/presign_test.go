@@ -196,8 +196,9 @@ func TestUploadThatFellOffTheListIsNotCommitted(t *testing.T) {
 	s3test.WantErr(t, "get", s3test.Second(s.Get(t.Context(), s3test.Resource, "two", nil)), fencedstore.ErrNotFound)
 }
 
-// The list of objects awaiting GC has a fixed size. Once it has overflowed, any older upload may be
-// unlisted garbage. So CommitUpload must refuse older uploads, but still accept newer ones.
+// With MaxVersion 2, the list of objects awaiting GC drops its oldest entries when it is full. An
+// older upload may then be unlisted garbage, so CommitUpload must refuse it unless a key refers to
+// it. Newer uploads must still be accepted.
 func TestUploadIsCommittedWhenItIsYoungerThanWhatFellOffTheList(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)

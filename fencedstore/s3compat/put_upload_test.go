@@ -159,8 +159,8 @@ func TestDataThatArrivesLateIsNotTheData(t *testing.T) {
 	}
 }
 
-// Each retry of an upload uses a new object name. Objects of failed attempts are deleted, and the
-// number of retries is limited.
+// Each retry of a value's PutObject uses a new object name. Objects of failed attempts are deleted,
+// and the number of retries is limited.
 func TestDataIsSentOnceUnderAName(t *testing.T) {
 	t.Parallel()
 	s, p, srv := s3test.Wired(t, &s3compat.Options{SettleTimeout: 100 * time.Millisecond})

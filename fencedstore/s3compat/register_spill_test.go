@@ -98,7 +98,7 @@ func TestRequestsWithEntriesThatDoNotFitTheRegister(t *testing.T) {
 	wantLines(t, "refused put", p, read)
 }
 
-// Each claim enlarges the register, the S3 object that holds the fence and the keys. At its size
+// A claim can enlarge the register, the S3 object that holds the fence and the keys. At its size
 // limit, a claim must move the keys to a separate object rather than fail.
 func TestRegisterThatIsFullIsClaimed(t *testing.T) {
 	t.Parallel()
@@ -128,7 +128,7 @@ func TestRegisterThatIsFullIsClaimed(t *testing.T) {
 		add(max(1, room()/(2000+about)), min(2000, room()-about))
 	}
 	wantFormat(t, srv, "p/invoices/", 1)
-	for id := range int64(30) { // each claim adds a write ID to the register's history
+	for id := range int64(30) { // each claim adds a write ID to the register, up to 64
 		s3test.Claim(t, s, s3test.By(s3test.Bob, 6+id))
 	}
 	wantFormat(t, srv, "p/invoices/", 2)
@@ -138,8 +138,8 @@ func TestRegisterThatIsFullIsClaimed(t *testing.T) {
 	}
 }
 
-// A commit first uploads a new manifest (the list of keys). It must delete that object after a
-// definite failure, but keep it if the outcome is unknown.
+// With many keys, a commit first uploads a new manifest (the list of keys). It must delete that
+// object after a definite failure, but keep it if the outcome is unknown.
 func TestEntriesOfACommitThatFailed(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)
