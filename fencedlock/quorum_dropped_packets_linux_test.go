@@ -75,12 +75,13 @@ func TestABlackHoleCostsNothing(t *testing.T) { // not parallel: it counts gorou
 	testenv.Eventually(t, patience, "no goroutine is left", func() bool { return ours() <= before })
 }
 
-// ours counts the goroutines that run this package's code. It excludes tests, and go-redis's pool,
-// which keeps dialing.
+// ours counts the goroutines that run code of fencedlock or its internal packages. It excludes
+// tests, and go-redis's pool, which keeps dialing.
 func ours() (n int) {
 	buf := make([]byte, 1<<20)
 	for g := range strings.SplitSeq(string(buf[:runtime.Stack(buf, true)]), "\n\n") {
-		if strings.Contains(g, "fencedlock.(*") && !strings.Contains(g, "testing.tRunner") && !strings.Contains(g, "pool.(*ConnPool)") {
+		isOurs := strings.Contains(g, "fencedlock.(*") || strings.Contains(g, "/fencedlock/internal/")
+		if isOurs && !strings.Contains(g, "testing.tRunner") && !strings.Contains(g, "pool.(*ConnPool)") {
 			n++
 		}
 	}
