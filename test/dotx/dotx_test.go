@@ -270,7 +270,7 @@ func TestEveryIsolationLevelSeesTheLastWriteOfTheOlderHolder(t *testing.T) {
 	})
 }
 
-// fencedstore.Observe sees all tests of the process, so this test uses unique lock names.
+// The lock names are unique, because fencedstore.Observe also reports the writes of other tests.
 func TestRaisedMarkIsHealedWithOneClaimAndNoRefusedWrite(t *testing.T) {
 	forEach(t, allWays, func(t *testing.T, w way) {
 		s, names := newSite(t), []string{"healed/1/" + string(w), "healed/2/" + string(w)}
@@ -405,8 +405,8 @@ func readThenDeposit(ctx context.Context, tx handle) error {
 // commit, or that holder reads an old balance.
 func TestLockTakenInsideGuardsTheTransaction(t *testing.T) {
 	forEach(t, allWays, func(t *testing.T, w way) {
-		// Use a unique lock name. Inner locks are tracked by name across the process, so this one
-		// could block evictions in parallel tests.
+		// Use a unique lock name. fenced tracks locks taken inside a transaction by name, across
+		// the process. A parallel test with the same name could fail to evict a transaction.
 		s, wallet := newSite(t), "wallet/"+string(w)
 		var wg sync.WaitGroup
 		for i := range 4 {

@@ -95,7 +95,6 @@ func newSiteOn(t *testing.T, server *testenv.Postgres) site {
 
 func (s site) url() string { return s.postgres.DirectURL(s.database) }
 
-// query runs SQL and returns the first column of the first row, or "".
 func (s site) query(t *testing.T, query string) string {
 	t.Helper()
 	if rows := s.postgres.Do(t, s.database, query); len(rows) > 0 {
@@ -111,7 +110,6 @@ func (s site) wantBalance(t *testing.T, want string) {
 	}
 }
 
-// config has the options of a test client. The zero value selects the defaults.
 type config struct {
 	url      string
 	poolSize int

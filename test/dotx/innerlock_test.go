@@ -35,7 +35,6 @@ var formsOfInTx = map[string]inTxFunc{
 	},
 }
 
-// inTx runs fn in InTx, under a new lock on name.
 func (c *client) inTx(ctx context.Context, name string, fn work) error {
 	return c.locker.Do(ctx, name, nil, func(ctx context.Context, f fencedstore.Fence) error {
 		return c.pgxStore.InTx(ctx, f, func(tx pgx.Tx) error { return fn.onPgx(ctx, tx) })
@@ -157,8 +156,8 @@ func TestInTxIgnoresOtherLocksOfAStatementsContext(t *testing.T) {
 	s.wantBalance(t, "106")
 }
 
-// A transaction may take the same inner lock twice, such as a slot that limits API calls. With
-// WithoutFences, the first lock leaves no guard that would block the second.
+// One transaction takes and releases the same lock twice. Normally the first fence guards the
+// transaction until its end, so the second acquire fails. WithoutFences must avoid that.
 func TestWithoutFencesKeepsAnInnerLockOutOfInTx(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
@@ -223,8 +222,8 @@ func TestInTxGoesOnAfterAStatementThatALostLockKeptFromTheServer(t *testing.T) {
 	s.wantBalance(t, "101")
 }
 
-// onRepo returns functions that call RunOnce and Queue.Finish through a Repo. Without a Repo, inner
-// locks would not guard their transactions. Use each id only once per function.
+// onRepo returns functions that call RunOnce and Queue.Finish through a Repo, so that a lock taken
+// inside fn guards the transaction. Use each id only once per function.
 func onRepo(t *testing.T, s site, c *client) map[string]func(id int64, fn func(pgx.Tx) error) error {
 	t.Helper()
 	s.query(t, `CREATE TABLE jobs (id bigint PRIMARY KEY, attempt bigint DEFAULT 1, due timestamptz DEFAULT now(), done_at timestamptz);

@@ -9,7 +9,8 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
-// The pool has one connection. On lib/pq, DoTx must not hold it yet when the Acquired hook runs.
+// The Acquired hook needs the pool's only connection, so DoTx on lib/pq must not take that
+// connection before the hook has run.
 func TestHookOnLibpqCanUseTheLastConnection(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)

@@ -54,7 +54,6 @@ func (p pair) resume(t *testing.T) {
 	p.awaitStuckCommits(t, "0")
 }
 
-// awaitStuckCommits waits until exactly count commits are blocked on the synchronous standby.
 func (s site) awaitStuckCommits(t *testing.T, count string) {
 	t.Helper()
 	testenv.Eventually(t, patience, count+" commits wait for the standby", func() bool {
@@ -115,8 +114,8 @@ func TestStalledStandby(t *testing.T) {
 		t.Run("a repeated job waits", func(t *testing.T) { p.repeatedJobWaits(t, w) })
 		t.Run("a cancelled commit is unknown", func(t *testing.T) { p.cancelledCommitIsUnknown(t, w) })
 		t.Run("a cancelled claim fails", func(t *testing.T) { p.cancelledClaimFails(t, w) })
-		// This subtest expects exactly one blocked claim. Only the quick ways ensure that, because
-		// they send all claims in one batch.
+		// This subtest expects exactly one blocked claim, so it runs only where DoTx sends all
+		// claims in one batch.
 		if slices.Contains(quickWays, w) {
 			t.Run("a claim that an operator cancels is repeated", func(t *testing.T) { p.claimIsRepeatedAfterAnOperator(t, w) })
 		}

@@ -45,7 +45,8 @@ func TestClaimThroughARepoAsksForThePool(t *testing.T) {
 
 	f := fencedstore.Fence{Resource: "by hand", ID: 1, Holder: fencedstore.NewHolder()}
 	wantAdvice("by hand", newStore(strict, nil).Claim(ctx, f), fencedstore.ErrNoFence)
-	// This direct claim works, which is why New cannot simply reject a Repo passed as its pool.
+	// A direct Claim through an AllowUnfenced Repo works. That is why New cannot simply reject
+	// every Repo in place of a pool.
 	must(t, newStore(lenient, nil).Claim(ctx, f))
 }
 

@@ -32,15 +32,20 @@ func (r *run) isIncomparable(w, b *event) bool {
 	case w.life == endedBefore && w.tx.depth == 0 && !r.isRepo():
 	// After a failed batch, pgx may prepare a statement that the server already has (42P05).
 	case class(w.err) == "42P05" || class(b.err) == "42P05":
-	// pgx's statement cache decides whether SET TRANSACTION in a batch comes too late (25001).
+	// SET TRANSACTION in a batch may fail as too late (25001), depending on which statements pgx
+	// has cached.
 	case w.variant == inBatch && w.tx.depth > 0 && w.has(setsMode) && len(w.sql) > 1 && (class(b.err) == "25001" || w.fences == ""):
-	// In an aborted transaction, pgx's cache decides whether Query or Rows.Err reports the error.
+	// In an aborted transaction, either Query or Rows.Err reports the error, depending on which
+	// statements pgx has cached.
 	case isAborted && w.variant == leftOpen:
-	// In an aborted transaction, pgx's cache decides whether a batch reaches its ROLLBACK TO.
+	// In an aborted transaction, a batch may fail before its ROLLBACK TO, depending on which
+	// statements pgx has cached.
 	case isAborted && w.variant == inBatch && len(w.sql) > 1 && w.has(undoes):
-	// pgdriver closes its connection if a row that QueryRow skips divides by zero (22012).
+	// pgdriver closes its connection after a division by zero (22012) in a row that QueryRow
+	// discards.
 	case isLone && r.name == "pgdriver" && w.variant == asQueryRow && class(b.err) == "22012":
-	// The driver rejects the whole string (42601), but the wrapper may have run its first part.
+	// After a syntax error (42601), the bare driver has run none of the statements, but the wrapper
+	// may have run the first ones.
 	case w.fences != "" && len(w.sql) > 1 && w.err != nil && class(b.err) == "42601":
 	case isLone && r.isRepo() && w.variant == leftOpen && w.has(commitsLate):
 	// If one statement of the string fails, the wrapper undoes the earlier ones. The driver does
@@ -68,10 +73,11 @@ func (r *run) isDocumented(w, b *event) bool {
 	switch {
 	// A protected table refuses a write without its fence.
 	case noFence && w.has(protected) && !strings.Contains(w.fences, "A"):
-	// RESET ALL, or a ROLLBACK TO that bypassed the wrapper, has cleared the fence setting.
+	// RESET ALL, or a ROLLBACK TO on the raw connection, has cleared the Postgres setting that
+	// shows the fence to the protected table.
 	case noFence && w.has(protected) && (w.has(resets) || hidesGuardsEnd):
-	// On MySQL, the check of the outer lock (A) is delayed if A's stores lack this handle's store.
-	// Until that check, the protected table refuses writes.
+	// On MySQL, if the Stores of the outer lock A lack this handle's store, A guards the
+	// transaction only after a delay. Until then, the protected table refuses writes.
 	case noFence && r.isMySQL() && w.tx.depth > 0 && r.kinds[0] != sameHandle && len(r.held) > 1:
 	// The wrapper's Rollback succeeds on a lost connection, because the server has rolled back.
 	case w.op == rollback && w.err == nil && (r.isRepo() || w.tx.touched):
@@ -94,28 +100,34 @@ func (r *run) isDocumented(w, b *event) bool {
 	// A lock taken after the transaction's snapshot is refused, because reads could miss the
 	// previous holder's writes.
 	case (invalid || notClaimed || got == "40001") && w.tx.takenInside != "" && r.keepsSnapshot(w):
-	// The guard's query took the snapshot earlier than in the bare run, so reads may differ.
+	// The wrapper's fence check can start the snapshot earlier than in the bare run, so reads may
+	// return different rows.
 	case w.err == nil && b.err == nil && w.tx.takenInside != "" && r.keepsSnapshot(w):
-	// On Postgres, a fence can join an open read-only transaction only at read committed.
+	// On Postgres, the first use of a fence in an open read-only transaction can be refused, except
+	// at read committed.
 	case invalid && isReadOnly && !r.isMySQL() && (r.keepsSnapshot(w) || level == sql.LevelReadUncommitted):
-	// SET TRANSACTION fails as too late (25001) if the wrapper cannot restart the transaction.
+	// SET TRANSACTION must precede all queries, including the fence check. If the wrapper cannot
+	// restart the transaction to ensure that, the statement fails as too late (25001).
 	case got == "25001" && w.has(setsMode) && (w.variant == onConn || w.tx.failed || w.tx.hasHidden || w.tx.sent&saves != 0):
-	// With SET TRANSACTION in a multi-statement string, the wrapper runs the leading SETs twice.
-	// That can change the result, or fail as too late (25001).
+	// If a multi-statement string has SET TRANSACTION, the wrapper may run the SETs at its start
+	// twice. That can change the result, or fail as too late (25001).
 	case (w.err == nil || got == "25001") && setsModeLater:
 	// On the bare driver, SET TRANSACTION after a Prepare is too late (25001). The wrapper restarts
 	// the transaction, so it can succeed.
 	case w.has(setsMode) && class(b.err) == "25001":
-	// READ ONLY was set behind the wrapper's back, so a later guard cannot lock its row (25006).
+	// READ ONLY was set on the raw connection. A later fence check must lock a row, and fails with
+	// 25006, "read-only transaction".
 	case got == "25006" && w.tx.hidden&readOnly != 0:
-	// Above read committed, the guard locks a row, which a read-only transaction refuses (25006).
+	// Above read committed, InTxOptions locks a row to check the fence. That fails with 25006,
+	// "read-only transaction".
 	case got == "25006" && w.variant == inTx && w.opts.ReadOnly:
 
 	// Committing a failed transaction fails in both runs, but the errors may differ.
 	case w.op == commit && w.err != nil && w.tx.failed && b.err != nil:
 	// pgdriver closes the connection if the wrapper's own statement hits an aborted transaction.
 	case w.err != nil && w.tx.failed && r.name == "pgdriver":
-	// To the wrapper, RESET ALL or a ROLLBACK TO that bypassed it can look like a COMMIT.
+	// The wrapper can mistake RESET ALL, or a ROLLBACK TO on the raw connection, for a COMMIT. It
+	// then reports an unknown outcome.
 	case errors.Is(w.err, fencedstore.ErrUnknownOutcome) && hidesGuardsEnd && (w.tx.hasHidden || r.hasReleased()):
 	// Both calls fail on a canceled context, but the wrapper wraps the error.
 	case w.life == endedBefore && w.err != nil && b.err != nil && !invalid:

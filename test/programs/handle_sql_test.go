@@ -36,7 +36,8 @@ func (h *sqlHandle) supports(s step) bool {
 		// statement's result.
 		return (h.tx != nil && h.client.name != "pgdriver") || (h.tx == nil && h.conn == nil)
 	default:
-		// onConn is left out: database/sql hangs if a sql.Conn breaks during a transaction.
+		// onConn is unsupported, because database/sql hangs if a sql.Conn breaks during a
+		// transaction.
 		return s.variant != inBatch && s.variant != inTx && s.variant != onConn
 	}
 }

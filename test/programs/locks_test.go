@@ -48,7 +48,7 @@ func (r *run) newLock(name rune) *heldLock {
 	r.held[name] = l
 	offset := idsPerRun - int64(name)
 	if _, err := r.admin.ExecContext(background, "insert into entry values ("+r.placeholder+")", r.base+offset); err == nil {
-		// On MySQL, gap locks can make the insert fail. Reads then need not see the row.
+		// On MySQL, gap locks can make the insert fail, so expect the row only after a success.
 		l.previousRow = rowName(offset)
 	}
 	return l
@@ -144,8 +144,8 @@ func (r *run) startTakeover(st step) {
 	r.successor = s
 	f := fencedstore.Fence{Resource: victim.Fence.Resource, ID: victim.Fence.ID + 1, Holder: fencedstore.NewHolder()}
 	ctx, cancel := context.WithTimeout(background, patience)
-	// A claim never evicts the transaction of a lock that this process has released, so waiting for
-	// that eviction would hang.
+	// Do not wait for an eviction if the victim's lock is released. A claim can then refuse to
+	// evict its own process's transaction, and the wait would hang.
 	evicts := st.variant != plain && !victim.Released()
 	if evicts {
 		victim.over.Store(st.variant == evictingLate)

@@ -101,8 +101,8 @@ func (r *run) difference(bare *run) string {
 	}
 	for i, w := range r.events {
 		b := bare.events[i]
-		// If a later step closed this step's open rows, their error may differ between the runs.
-		// Ignore it: the later step is compared anyway.
+		// Open rows that a later step has closed may report different errors in the two runs.
+		// Ignore that, because the later step is compared too.
 		cutOff := w.tx.depth > 0 && w.hadRows && b.hadRows && (class(w.err) == clientError || class(b.err) == clientError)
 		switch {
 		case r.isIncomparable(w, b):

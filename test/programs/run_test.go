@@ -19,7 +19,6 @@ const (
 	idsPerRun = 1000
 )
 
-// run holds the state and the results of one execution of a program.
 type run struct {
 	program
 	*site
@@ -53,7 +52,6 @@ type txState struct {
 	cancel      func()
 }
 
-// event records an executed step and its result.
 type event struct {
 	step
 	reply
@@ -183,8 +181,8 @@ func (r *run) runStep(index int, s step) {
 	case lock:
 	case release:
 		r.take(rune(s.locks[0])).released.Store(true)
-		// The wrapper need not restore a released lock's guard after ROLLBACK TO, so later steps no
-		// longer expect that guard.
+		// Stop expecting this lock to guard the transaction. A ROLLBACK TO can drop its guard, and
+		// the wrapper need not restore the guard of a released lock.
 		if r.tx != nil {
 			r.tx.joined = strings.ReplaceAll(r.tx.joined, s.locks, "")
 		}
@@ -292,8 +290,8 @@ func (r *run) noteInTx(e *event) {
 			tx.hasHidden = true
 		}
 	}
-	// Later steps expect the statement's fences to guard the transaction, unless the statement
-	// failed, left rows open or was a ROLLBACK TO.
+	// Record the statement's fences as guarding the rest of the transaction. Skip that if the
+	// statement failed, left rows open or was a ROLLBACK TO.
 	if e.err != nil || e.close != nil || e.has(undoes) {
 		return
 	}

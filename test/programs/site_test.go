@@ -65,8 +65,9 @@ type dialect struct {
 	waitingClaims string
 }
 
-// claimTimeout makes a blocked claim give up and retry. Otherwise a program could deadlock: the
-// claim waits for its transaction, and its second connection waits behind the claim.
+// claimTimeout makes a blocked claim give up and retry. Without it, a program could deadlock: a
+// claim waits for the program's transaction, while the program's second connection waits behind
+// that claim.
 const claimTimeout = 200 * time.Millisecond
 
 func newSite(t *testing.T, c client) *site {
@@ -160,7 +161,6 @@ func (s *site) openPostgres(t *testing.T) {
 	s.store = store
 }
 
-// ask runs query on the admin connection, and returns the first column.
 func (s *site) ask(query string, args ...any) []string {
 	r := sqlRows(s.admin.QueryContext(background, query, args...))
 	return must(r.values, r.err)

@@ -1,7 +1,7 @@
 package programs_test
 
-// statement is SQL that a program can send. "?" stands for a row ID: the new row's in a write, and
-// the run's first in a read.
+// statement is SQL that a program can send. In a write, "?" stands for the new row's ID. In a read,
+// it stands for the first row ID of this run.
 type statement struct {
 	text      string
 	traits    trait

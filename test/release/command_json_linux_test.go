@@ -36,8 +36,8 @@ var queries = []struct {
 	{line: `fenced runs daily --json --max-age 1h`, code: 1, since: 4},
 }
 
-// unshownFields are JSON fields that no command in this test prints, so it only checks that the
-// source still declares them. The first is never printed; the others need a takeover or an outage.
+// unshownFields are JSON fields that no command in this test prints. The test only checks that the
+// source still declares them.
 var unshownFields = []string{"kill_after_ms", "took_ms", "enough_ttl_ms"}
 
 // compareJSON checks that the current binary (today) prints all JSON fields that the binary of
@@ -107,12 +107,11 @@ func decodeLines(t *testing.T, text string) (objects []any) {
 	return objects
 }
 
-// comparison compares JSON values, and records the field names that it has seen.
 type comparison struct{ seen map[string]bool }
 
-// keeps reports whether got is compatible with the old version's output. That version ran twice,
-// giving before and after, and durations must lie between the two. Objects and lists may gain
-// entries, and prose may change.
+// keeps reports whether got is compatible with the old version's JSON output, which was taken both
+// before and after got. Durations must lie between those two values. Objects and lists may gain
+// entries, and messages may be reworded.
 func (c comparison) keeps(field string, got, before, after any) bool {
 	c.seen[field] = true
 	switch before := before.(type) {

@@ -63,8 +63,8 @@ var mixedSteps = []shellStep{
 
 // mixedStepsSince4 are like mixedSteps, for the features added in 0.4.0.
 var mixedStepsSince4 = []shellStep{
-	// The second run overwrites the "started" and "ended" records, so the first run's failure must
-	// be read from its "tried/KEY" record.
+	// "fenced runs" must still list the first run's failure after the second run. By then, only the
+	// record "tried/KEY" has it.
 	{`$OTHER run daily --label me --once 'k/1 %' -- sh -c 'exit 3'`, 3, ``},
 	{`$OTHER run daily --label me --once k2 -- true`, 0, ``},
 	{
@@ -99,7 +99,8 @@ var mixedStepsSince4 = []shellStep{
 
 // mixedStepsSince5 are like mixedSteps, for the features added in 0.5.0.
 var mixedStepsSince5 = []shellStep{
-	// Both keys are invalid UTF-8 and look the same in JSON. Only their Redis keys tell them apart.
+	// The --once keys \xff and \xfe are invalid UTF-8, and look the same in JSON. Both versions
+	// must still tell them apart.
 	{`export FENCED_POSTGRES=; $OTHER run bytes --once $'\xff' -- echo first; fenced run bytes --once $'\xff' -- echo second`, 0, `first`},
 	{`FENCED_POSTGRES= fenced run bytes --once $'\xfe' -- echo other`, 0, `other`},
 }
@@ -130,8 +131,8 @@ var triggerSteps = []shellStep{
 	{`mysql -e "` + admit("order/7") + `INSERT INTO orders VALUES (7)"`, 0, ``},
 	{`mysql -e "` + admit("order/7") + `INSERT INTO orders VALUES (8)" 2>&1`, 1, refusal},
 
-	// Simulate an interrupted script, which leaves its temporary *_next triggers behind. The other
-	// version's script must replace all six triggers.
+	// Simulate an interrupted script, which leaves three temporary *_next triggers beside the three
+	// real ones. The other version's script must replace them all.
 	{`$OTHER triggers stock inventory | grep -v '^DROP .*_next' | mysql; fenced check --json`, 1, `.*` + tableFinding("critical", "stock") + `.*`},
 	{`fenced triggers stock depot | mysql && $OTHER check --json`, 0, `.*` + tableFinding("notice", "stock") + `.*`},
 	{`mysql -e "` + admit("inventory") + `DELETE FROM stock" 2>&1`, 1, refusal},
@@ -166,7 +167,8 @@ var nestedSteps = []shellStep{
 	// (75).
 	{`$OTHER run 'a b' -- $OTHER run c -- fenced run 'a b' --no-wait -- echo ran`, 125, ``},
 
-	// Only the inner run sets PGOPTIONS, so it must include the outer fence, which the table needs.
+	// The table requires the outer run's fence, but only the inner run sets PGOPTIONS. So the inner
+	// run must pass that fence on.
 	{`$OTHER run job --no-pgoptions -- fenced run inner -- bash -c 'sql "insert into t values (1) returning v"'`, 0, `1`},
 }
 

@@ -42,8 +42,8 @@ func checkMySQL(t *testing.T, w writer) {
 		t.Errorf("got %d, %v, want only the release's guarded increment", n, err)
 	}
 
-	// The current code must be able to evict the release's guarded transaction, which it finds by
-	// its MySQL named lock.
+	// The current code must be able to evict an old version's guarded transaction, which it finds
+	// by its MySQL named lock.
 	resource := fences["stock"].Resource
 	connection := w.start(t, "guard-mysql", dsn, resource).awaitID(t)
 	if got, err := store.Evict(ctx, resource); !slices.Equal(got, []int64{connection}) {

@@ -20,7 +20,7 @@ var tableWrites = []string{
 	"UPDATE orders SET n = n + 1", "INSERT INTO orders VALUES (7, 0)", "DELETE FROM orders LIMIT 1",
 }
 
-// tableUser operates on the tables stock and orders, through either a release or the current code.
+// tableUser operates on the tables stock and orders, through an old version or the current code.
 type tableUser interface {
 	// protect assigns stock to the resource prefix+"7", and each row of orders to prefix+id.
 	protect(t *testing.T, prefix string)
@@ -87,7 +87,7 @@ func (u todaysTableUser) write(t *testing.T, f *fencedstore.Fence) (outcomes []s
 	return outcomes
 }
 
-// checkTriggers checks that the current code works with the release's triggers, and the reverse.
+// checkTriggers checks that the current code works with an old version's triggers, and the reverse.
 func checkTriggers(t *testing.T, w writer) {
 	t.Helper()
 	dsn := testenv.MySQLDatabase(t)

@@ -69,8 +69,8 @@ func checkExemptInserts(t *testing.T, pool *pgxpool.Pool, store *postgres.Store)
 	wantUnguarded(t, pool, "UPDATE signup SET n = 8")
 }
 
-// checkScratchMark checks that deleting the mark left by "fenced rehearse" does not raise the
-// floor, the ID that new claims must exceed.
+// checkScratchMark deletes the test claim that "fenced rehearse" left behind. Unlike deleting a
+// real claim, that must not raise the ID that new claims have to exceed.
 func checkScratchMark(t *testing.T, store *postgres.Store, forgotten fencedstore.Fence) {
 	t.Helper()
 	if n, err := store.Forget(t.Context(), time.Hour, nil); n != 1 {

@@ -34,7 +34,8 @@ func checkQuorum(t *testing.T, w writer) {
 	waiter := w.start(t, "hold", list, "r")
 	awaitKey(t, members, "fenced:{r}:waiters")
 	awaitKey(t, members, "fenced:quorums")
-	// Check the old version's member list now, before the current code writes the same list.
+	// Check that the old version has stored the quorum's member list. Do so now, because the
+	// current code writes the same list later.
 	checkRegistration(t, nodes[1:], addrs[:3])
 
 	holder.Kill(t)
@@ -54,9 +55,9 @@ func checkQuorum(t *testing.T, w writer) {
 	wantRising(t, id, waiter.finish(t))
 }
 
-// checkUsedTicket checks that a leftover hand-over ticket does not block a quorum. One node still
-// has the used ticket, and one is down. Only the remaining node's ":passed" key proves that the
-// ticket was used.
+// checkUsedTicket hands a lock over on three Redis nodes. Node 0 misses that and keeps the ticket,
+// and node 2 then dies. TryAcquire must still succeed, because the ":passed" key on node 1 proves
+// that the ticket was used.
 func checkUsedTicket(t *testing.T, w writer) {
 	t.Helper()
 	servers := []*testenv.Redis{testenv.NewRedis(t), testenv.NewRedis(t), testenv.NewRedis(t)}

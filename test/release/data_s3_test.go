@@ -33,8 +33,8 @@ func checkS3(t *testing.T, w writer) {
 	client := newS3Client(server)
 	store, err := s3compat.Open(t.Context(), client, server.Bucket, nil)
 	check(t, err)
-	// Test storage formats 1 to 3. checkReleasedPublish covers format 4, which exists only during a
-	// Publish.
+	// The loop covers storage formats 1 to 3. Format 4 is stored only while a Publish is in
+	// progress, so checkReleasedPublish tests it.
 	for i, entries := range []int{3, 6500, 6500}[:min(w.register, 3)] {
 		version := strconv.Itoa(i + 1)
 		key := "fenced/tenant%2F%7B%C3%BC%7D%3A%20100%25%20%5C" + version + "/register"
@@ -54,9 +54,9 @@ func checkS3(t *testing.T, w writer) {
 	checkReleaseOnLaterFormat(t, w, server, client, fences["2"])
 }
 
-// checkLineage deletes or rolls back the key index that an old version wrote, so a key is lost.
-// Only the stored field "origin" or "takeovers" reveals the loss. GC must refuse to run, and Repair
-// must find the key's value.
+// checkLineage has an old version lose a key, by deleting or rolling back the resource's key index.
+// The current code must detect that from the stored field "origin" or "takeovers": GC must refuse
+// to run, and Repair must find the lost value.
 func checkLineage(t *testing.T, w writer) {
 	t.Helper()
 	server := testenv.NewS3(t)
@@ -73,8 +73,9 @@ func checkLineage(t *testing.T, w writer) {
 	}
 }
 
-// checkDoubt restores a missing S3 object after an old version's Repair has removed its key. GC
-// must keep the object. That needs the stored field "doubt", which must survive a claim.
+// checkDoubt starts with an S3 object that was missing during an old version's Repair, and was then
+// restored. Repair has stored the field "doubt", so GC must keep the object, even after a new
+// claim.
 func checkDoubt(t *testing.T, w writer) {
 	t.Helper()
 	ctx, server := t.Context(), testenv.NewS3(t)

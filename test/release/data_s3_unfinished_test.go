@@ -29,7 +29,7 @@ func (c *countingClient) CompleteMultipartUpload(ctx context.Context, in *s3.Com
 	return c.Client.CompleteMultipartUpload(ctx, in, opts...)
 }
 
-// unfinishedWrites is a store on a bucket where a release has left Publish calls unfinished.
+// unfinishedWrites is a store on a bucket where an old version crashed during Publish calls.
 type unfinishedWrites struct {
 	*s3compat.Store
 	client *countingClient
@@ -61,7 +61,8 @@ func checkReleasedPublish(t *testing.T, w writer) {
 	u.checkTakeover(t, fences["completed"], "new", 0)
 }
 
-// checkRecordIsKept checks that a Put preserves all fields of the release's pending-upload record.
+// checkRecordIsKept checks that a Put preserves all fields of an old version's record of a pending
+// upload.
 func (u unfinishedWrites) checkRecordIsKept(t *testing.T, f fencedstore.Fence, fields []string) {
 	t.Helper()
 	_, before := readRecord(t, u.client.Client, u.bucket, f.Resource)
@@ -80,8 +81,8 @@ func (u unfinishedWrites) checkRecordIsKept(t *testing.T, f fencedstore.Fence, f
 	}
 }
 
-// checkTakeover claims the fence after f. The claim must complete or abort f's pending upload, and
-// keep the resource's other keys.
+// checkTakeover claims f's resource with a newer fence. The claim must complete or abort f's
+// pending upload, and keep the resource's other keys.
 func (u unfinishedWrites) checkTakeover(t *testing.T, f fencedstore.Fence, wantContent string, wantCompletions int64) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)

@@ -35,8 +35,8 @@ func (c refusedClient) AbortMultipartUpload(ctx context.Context, in *s3.AbortMul
 	return c.Client.AbortMultipartUpload(ctx, in, opts...)
 }
 
-// checkWithdrawnPublish lets an old version take over just before the current code aborts an
-// upload. That version ignores the upload's "withdrawn" flag and completes it, so Publish must
+// checkWithdrawnPublish marks an upload as "withdrawn", and lets an old version take over before
+// the upload is aborted. That version ignores the flag and completes the upload, so Publish must
 // report an unknown outcome.
 func checkWithdrawnPublish(t *testing.T, w writer) {
 	t.Helper()
@@ -83,8 +83,8 @@ func checkWithdrawnByRelease(t *testing.T, w writer) {
 	u.checkTakeover(t, f, "unfenced", 0)
 }
 
-// checkWithdrawnByToday lets an old version take over just before the current code aborts an
-// upload. That version knows the upload's "withdrawn" flag, so it must not complete it.
+// checkWithdrawnByToday marks an upload as "withdrawn", and lets an old version take over before
+// the upload is aborted. That version knows the flag, so it must not complete the upload.
 func checkWithdrawnByToday(t *testing.T, w writer) {
 	t.Helper()
 	server := testenv.NewS3(t)
@@ -109,8 +109,8 @@ func checkWithdrawnByToday(t *testing.T, w writer) {
 	}
 }
 
-// replaceIndex overwrites the object "index" without a fence. Otherwise a claim would wait for
-// minutes, in case S3 is still assembling the aborted upload.
+// replaceIndex overwrites the object "index" without a fence. While the object is unchanged, a
+// claim waits for minutes, in case S3 still completes the aborted upload.
 func replaceIndex(t *testing.T, client *s3.Client, bucket string) {
 	t.Helper()
 	_, err := client.PutObject(t.Context(), &s3.PutObjectInput{Bucket: &bucket, Key: new("index"), Body: strings.NewReader("unfenced")})

@@ -92,8 +92,8 @@ func TestDataOfEachReleaseOpens(t *testing.T) {
 	})
 }
 
-// checkMark checks that the store honors a claim that the release made: it must refuse stale, and
-// accept current until a successor claims.
+// checkMark checks that the store honors an old version's claim of the current fence. It must
+// refuse the stale fence, and accept the current one until a successor claims.
 func checkMark(t *testing.T, store fencedstore.Claimer, stale, current fencedstore.Fence, write func(fencedstore.Fence) error) {
 	t.Helper()
 	wantError(t, "claim of the stale fence", store.Claim(t.Context(), stale), fencedstore.ErrStale)
@@ -108,8 +108,8 @@ func checkMark(t *testing.T, store fencedstore.Claimer, stale, current fencedsto
 	wantError(t, "write after a successor's", write(current), fencedstore.ErrStale)
 }
 
-// checkFloor takes a fence whose claim an old version has deleted with Forget. The store must still
-// refuse that fence as stale, and accept the next ID.
+// checkFloor checks that the store refuses a fence as stale even after an old version has deleted
+// its claim with Forget. The next ID must be accepted.
 func checkFloor(t *testing.T, store fencedstore.Claimer, forgotten fencedstore.Fence) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)

@@ -34,8 +34,8 @@ func TestReleasedTestdataIsFrozen(t *testing.T) {
 	}
 }
 
-// checkTextsAreInherited checks a release without a testdata folder: its Lua scripts and SQL must
-// equal those saved for earlier releases.
+// checkTextsAreInherited checks that a version without a testdata folder needs none: its Lua
+// scripts and SQL must equal those saved for earlier versions.
 func checkTextsAreInherited(t *testing.T, r release) {
 	t.Helper()
 	r.skipIfInBetween(t, releases)
@@ -112,8 +112,8 @@ func TestReleasedMigrationsAreFrozen(t *testing.T) {
 	}
 }
 
-// ownerRefusal matches one error message of the first migration. It may be reworded after release,
-// because databases do not store it, and no later migration could correct it.
+// ownerRefusal matches the only text in a released migration that may be reworded. It is an error
+// message that databases do not store, so a later migration could not correct it.
 var ownerRefusal = regexp.MustCompile(`(?s)RAISE EXCEPTION 'the schema fencedstore must belong to .*?';\n`)
 
 func withoutOwnerRefusal(migration string) string {

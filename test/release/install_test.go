@@ -10,7 +10,6 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// linkedModules returns the versions of the modules that the program in dir is built from.
 func linkedModules(t *testing.T, dir string) map[string]string {
 	t.Helper()
 	versions := make(map[string]string)

@@ -26,8 +26,8 @@ type release struct {
 	commit string
 	// number is the N in the release's testdata/vN folders and in the writer's build tag vN.
 	number int
-	// schema and register are the newest versions of the Postgres schema and S3 register format
-	// that the release writes.
+	// schema is the newest Postgres schema that this version writes, and register its newest S3
+	// storage format.
 	schema, register int
 }
 

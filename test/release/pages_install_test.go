@@ -8,7 +8,6 @@ import (
 	"testing"
 )
 
-// installPage is docs/install.md, split into sections.
 type installPage struct {
 	inClone, inModule, contrib      string
 	push, mirror, mirrorWithContrib string

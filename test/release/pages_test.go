@@ -27,7 +27,7 @@ func readPage(t *testing.T, name string) string {
 	return string(page)
 }
 
-// cutPage is strings.Cut, but fails the test if page lacks text.
+// cutPage is strings.Cut, but fails the test if the separator is missing.
 func cutPage(t *testing.T, page, text string) (before, after string) {
 	t.Helper()
 	before, after, found := strings.Cut(page, text)

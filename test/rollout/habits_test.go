@@ -242,7 +242,8 @@ func TestHabitOfRetryingForLongerThanClientsWait(t *testing.T) {
 func TestHabitOfFailingWhileRedisIsDown(t *testing.T) {
 	t.Parallel()
 	ctx, s := newScene(t)
-	// Connect first, to test MaxOutage: a Locker that has never reached Redis gives up anyway.
+	// Reach Redis once before the outage. Otherwise the Locker would give up even without
+	// MaxOutage, the option under test.
 	must(t, s.Withdraw(ctx, "7", 1))
 	s.server.Proxy.Refuse()
 	s.server.Proxy.Reset()

@@ -37,7 +37,6 @@ func printedSQL(t *testing.T, start string) string {
 	return string(regexp.MustCompile(start + "[^`]*").Find(page))
 }
 
-// newPayoutScene returns a scene with the payout table of docs/moving.md.
 func newPayoutScene(t *testing.T) (context.Context, *scene) {
 	t.Helper()
 	ctx, s := newScene(t)

@@ -28,7 +28,8 @@ const (
 	patience = 30 * time.Second
 )
 
-// tryLock takes a redsync or redislock lock without waiting. unlock is nil if the lock is held.
+// tryLock takes a redsync or redislock lock without waiting. unlock is nil if someone else holds
+// the lock.
 type tryLock func(ctx context.Context) (unlock func() error, err error)
 
 func viaRedsync(servers []redis.UniversalClient) tryLock {
@@ -148,8 +149,8 @@ func TestNewHolderWaitsForAnOldOne(t *testing.T) {
 	})
 }
 
-// The Locker must renew the old library's lock too, because neither redsync nor redislock renews
-// it.
+// The work lasts twice the TTL. The Locker must renew the old library's lock too, or a redsync or
+// redislock client would get it.
 func TestOldHolderStaysOutOfWorkThatOutlastsTheTTL(t *testing.T) {
 	t.Parallel()
 	forEachLibrary(t, func(t *testing.T, servers []redis.UniversalClient, old tryLock) { //nolint:thelper // it is the test
