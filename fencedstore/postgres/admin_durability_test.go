@@ -55,8 +55,9 @@ func TestDurabilityFindingsAreValuesAndWarnings(t *testing.T) {
 	wantWarningOfLostJobs(t, url, "name=standbys")
 }
 
-// wantWarningOfLostJobs asserts that Check and CheckDurability each log the given warning once. It
-// must not also become a finding, because services may refuse to start on any finding.
+// wantWarningOfLostJobs asserts that Check and CheckDurability each log the warning once.
+// CheckDurability must not also return it, because a service may refuse to start on any returned
+// problem.
 func wantWarningOfLostJobs(t *testing.T, url, warning string) {
 	t.Helper()
 	var log strings.Builder

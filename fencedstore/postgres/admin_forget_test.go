@@ -124,8 +124,8 @@ func TestResourceWithAnOpenTransactionIsNotForgotten(t *testing.T) {
 	}
 }
 
-// Forget deletes a mark while a claim waits for it. The claim must then be checked against the
-// floor, the highest forgotten fence ID.
+// A claim waits while Forget deletes the resource's mark (its highest fence ID). The claim must
+// still be refused, because its ID is not above the highest forgotten ID.
 func TestClaimThatMeetsForgettingIsHeldToTheFloor(t *testing.T) {
 	t.Parallel()
 	s, pool := pgtest.SetUp(t)
@@ -235,7 +235,8 @@ func TestForgetFillsItsBatchPastMarksInUse(t *testing.T) {
 	var inUse []fencedstore.Fence
 	for i := range 14 {
 		f := pgtest.Claim(t, s, fmt.Sprint(i), ago(50*time.Hour))
-		// Forget must skip these seven marks, although they fill two whole batches of three.
+		// These seven marks will be in use. Forget, which works in batches of three here, must go
+		// on past them.
 		if 2 <= i && i < 9 {
 			inUse = append(inUse, f)
 		}
@@ -267,8 +268,8 @@ func TestForgetWorksWhereLocksAreHidden(t *testing.T) {
 	}
 }
 
-// If no mark is old, each of Forget's batches scans the whole table, so Forget must give up early.
-// A trigger counts the batches, and slows them down to imitate a large table.
+// If no mark is old, each of Forget's batches scans the whole table and deletes nothing. Forget
+// must stop after a few slow batches. A trigger counts the batches and slows them down.
 func TestForgetReadsALargeTableAFewTimesBesideManyLocks(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)

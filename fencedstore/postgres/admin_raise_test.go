@@ -80,7 +80,8 @@ func TestRestoredDatabaseIsRaisedByOneStatement(t *testing.T) {
 	}
 }
 
-// In row mode, each row stores its own mark, which fencedstore.raise does not update.
+// fencedstore.raise does not update the fence IDs that are stored in data rows. After a restore,
+// such rows refuse old holders only after a separate UPDATE.
 func TestRestoredRowsAreRaisedByAStatementOfTheirOwn(t *testing.T) {
 	t.Parallel()
 	rows, pool := pgtest.SetUpAccounts(t)
@@ -108,7 +109,8 @@ func TestRestoredRowsAreRaisedByAStatementOfTheirOwn(t *testing.T) {
 	}
 }
 
-// A mark can be ahead of the server's clock, because of a client's clock or an earlier raise.
+// A stored fence ID can be ahead of the server's clock, because of a client's clock or an earlier
+// raise. fencedstore.raise must make such a fence stale too.
 func TestRaiseIsAboveMarksThatAreAheadOfTheClock(t *testing.T) {
 	t.Parallel()
 	s, pool := pgtest.SetUp(t)
@@ -151,8 +153,8 @@ func TestRaiseOfMarksThatNoClockMadeNeedsAFence(t *testing.T) {
 	pgtest.Exec(t, pool, "update fencedstore.floor set fence_id = 0; select fencedstore.raise()")
 }
 
-// Some resources have timestamps as fence IDs, and others a counter. The default raise must refuse
-// to lift the counters above the current time.
+// Some resources have timestamps as fence IDs, and others a counter. raise() must fail (ZF006),
+// because a counter could never catch up with a mark that was lifted to the current time.
 func TestRaiseLeavesCountersAloneThatAreAmongClocks(t *testing.T) {
 	t.Parallel()
 	s, pool := pgtest.SetUp(t)
@@ -230,8 +232,8 @@ func TestRaiseNeverLowersAndChecksItsArgument(t *testing.T) {
 	}
 }
 
-// After a restore from "pg_dump --schema-only", fencedstore.floor is empty. raise
-// must insert the row.
+// fencedstore.floor has one row, the lower bound for new fence IDs. A restore from
+// "pg_dump --schema-only" lacks that row, so fencedstore.raise must insert it.
 func TestRaiseMakesAFloor(t *testing.T) {
 	t.Parallel()
 	s, pool := pgtest.SetUp(t)

@@ -44,7 +44,7 @@ func onPoolOfFour(t *testing.T, opts postgres.Options, test func(t *testing.T, a
 	})
 }
 
-// waitingSet opens a guarded transaction, and starts 20 claims that it blocks. The returned
+// waitingSet starts 20 claims that are blocked by an open transaction, holder. The returned
 // function waits for the claims, and joins their errors.
 func waitingSet(ctx context.Context, t *testing.T, admin *pgxpool.Pool, s lockHolder) (holder pgx.Tx, wait func() error) {
 	t.Helper()
@@ -72,7 +72,8 @@ func TestWaitingClaimsLeaveHalfOfThePool(t *testing.T) {
 				ctx, cancel := context.WithTimeout(t.Context(), pgtest.Within)
 				defer cancel()
 				for _, free := range numbered("free", 30, 2) {
-					// A new claim can briefly exceed the limit of two. Count twice to ignore that.
+					// A claim's first attempt may briefly exceed the limit of two waiting
+					// connections, so take the lower of two counts.
 					if n := min(pgtest.CountLocks(t, admin, false), pgtest.CountLocks(t, admin, false)); n > 2 {
 						t.Fatalf("claims wait on %d connections, want at most 2", n)
 					}

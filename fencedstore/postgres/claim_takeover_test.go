@@ -84,8 +84,8 @@ func TestTakeoverTellsResourcesWithOneHashApart(t *testing.T) {
 	t.Parallel()
 	first, pool := pgtest.SetUp(t)
 	names := pgtest.FindTwins(t, pool, 1)[0]
-	// guarding opens a transaction that guards name and size-1 other resources. Above 32 resources,
-	// it locks only their 32-bit hashes, so colliding names look alike.
+	// guarding opens a transaction that guards size resources, including name. With more than 32,
+	// it locks only 32-bit hashes of the names, which can collide.
 	guarding := func(name string, id int64, size int) pgx.Tx {
 		fs := []fencedstore.Fence{{Resource: name, ID: id, Holder: "h"}}
 		for i := 1; i < size; i++ {

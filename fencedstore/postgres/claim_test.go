@@ -176,7 +176,8 @@ func TestRepeatedClaimWritesAgain(t *testing.T) {
 	t.Parallel()
 	s, pool := pgtest.SetUp(t)
 	f := pgtest.Claim(t, s, "r", 1)
-	// written returns the row's xmin and xmax. A row lock changes xmax, and counts as a write.
+	// written returns the row's xmin and xmax, which show whether a claim wrote to it. Locking the
+	// row is enough of a write, and changes xmax.
 	written := func() (by string) {
 		err := pool.QueryRow(t.Context(), "select xmin::text || ' ' || xmax::text from fencedstore.fence where resource = 'r'").Scan(&by)
 		if err != nil {

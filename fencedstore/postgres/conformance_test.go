@@ -99,15 +99,15 @@ func conform(t *testing.T, v variant, dbs *databases) {
 			return openKV(tb, v, withParam(tb, asKV(tb, s).url, "default_transaction_read_only", "on")), func() {}
 		},
 	}
-	// Forget needs timestamps as fence IDs. Skip it if the variant also claims a fence with ID 1.
+	// Forget needs timestamps as fence IDs, but the "many" variant also claims a fence with ID 1.
 	if !v.many {
 		h.Forget = forgetAll
 	}
 	if v.checks {
 		h.Check = checkFsync
 	}
-	// These tests drop the server's first reply. In describe_exec mode, that reply precedes the
-	// write, so they cannot run.
+	// LoseReply and Interrupt must drop the reply to a write. In describe_exec mode, they would
+	// drop the earlier reply to Describe instead.
 	if !v.single && !v.keepsReply && v.mode != pgx.QueryExecModeDescribeExec {
 		h.LoseReply = func(tb testing.TB, s fencedstore.Store) fencedstore.Store {
 			tb.Helper()
@@ -384,7 +384,7 @@ type stores struct {
 	free    []*kept
 }
 
-// kept is a cached store with its database. The second handle is opened on first use.
+// kept is a cached store with its database. reopen sets the field second on first use.
 type kept struct {
 	loan
 	first, second *kv
@@ -411,7 +411,6 @@ func (s *stores) get(tb testing.TB) *kv {
 	return k.first
 }
 
-// reopen returns another store on the same database as k.
 func (s *stores) reopen(tb testing.TB, k *kv) *kv {
 	tb.Helper()
 	if k.kept == nil || k.kept.both {
@@ -437,8 +436,8 @@ func openLossyKV(tb testing.TB, v variant, dbURL string) *kv {
 	return k
 }
 
-// openInterruptedKV returns a store whose next call succeeds on the server, but gets no reply. The
-// connection is reset after the function meanwhile has returned.
+// openInterruptedKV returns a store whose next call succeeds on the server, but gets no reply.
+// While that call waits, meanwhile() runs, and then the connection is reset.
 func openInterruptedKV(tb testing.TB, v variant, dbURL string, meanwhile func()) *kv {
 	tb.Helper()
 	u, err := url.Parse(dbURL)

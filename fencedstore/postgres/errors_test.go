@@ -123,7 +123,8 @@ func TestCallThatWasNeverSentIsAPlainFailure(t *testing.T) {
 	}
 }
 
-// Inside the caller's open transaction, a call would report success although nothing is committed.
+// If the store used a connection with an open transaction, its calls would report success although
+// nothing is committed.
 func TestConnectionWithAnOpenTransactionIsRefused(t *testing.T) {
 	t.Parallel()
 	_, pool := pgtest.SetUp(t)

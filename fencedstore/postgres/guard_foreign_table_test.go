@@ -56,7 +56,8 @@ func TestCheckWarnsOfRemoteData(t *testing.T) {
 			if added != len(step.want) || slices.ContainsFunc(step.want, isMissing) {
 				t.Errorf("%T after %q: got the log %q, want the new warnings %v", s, step.sql, log.String(), step.want)
 			}
-			// These warnings must not become findings, on which a service may refuse to start.
+			// CheckDurability must not return these warnings: a service may refuse to start on any
+			// problem that it returns.
 			if got, err := s.CheckDurability(t.Context()); err != nil || !slices.Equal(got, before) {
 				t.Errorf("%T after %q: got the findings %v, %v, want %v", s, step.sql, got, err, before)
 			}
@@ -113,7 +114,6 @@ func newForeignAccount(t *testing.T) *foreignAccount {
 	return &foreignAccount{t: t, store: pgtest.NewSuccessor(t, local), db: db, remote: remote}
 }
 
-// takeOver claims a fence, and returns the context of its holder.
 func (a *foreignAccount) takeOver(id int64) context.Context {
 	a.t.Helper()
 	ctx, cancel := context.WithTimeout(a.t.Context(), pgtest.Within)

@@ -34,7 +34,7 @@ func TestGuardAddsNoRoundTrip(t *testing.T) {
 		statement := wire.Count(t, func() error { return update(pool) })
 		describe := 0
 		if mode == pgx.QueryExecModeDescribeExec {
-			// This mode needs a round trip to describe the guard. A plain BEGIN needs none.
+			// In this mode, the guard statement costs one extra round trip, for Describe.
 			describe = 1
 		}
 		if guarded != bare+describe || bare != 2+statement {

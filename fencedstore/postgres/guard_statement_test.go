@@ -73,8 +73,8 @@ func TestStatementThatMayEndTheGuardIsRefusedBeforeAnyEffect(t *testing.T) {
 	}
 }
 
-// A batch cannot carry COPY data. The server would wait for the data while it holds
-// the guard's lock.
+// A batch cannot carry COPY data. If the store sent such a COPY, the server would wait for the data
+// while it holds the guard's lock.
 func TestCopyFromOrToTheClientIsRefusedBeforeAnythingIsSent(t *testing.T) {
 	t.Parallel()
 	s := pgtest.NewStore(t, pgtest.UnusedDB{TB: t}, nil)

@@ -138,7 +138,8 @@ func TestRefusalOfAnotherFenceBehindTheGuardIsNotTheLocks(t *testing.T) {
 		read := s.Repo().SendBatch(ctx, pgtest.BatchOf(sql, "select 1"))
 		_, result := read.Exec()
 		if when == "at commit" {
-			// read.Exec cannot report an error that only the commit raises.
+			// read.Exec returns before the commit and cannot see this error. To skip its check
+			// below, substitute the error of s.Exec.
 			result = exec
 		}
 		for what, err := range map[string]error{
@@ -159,8 +160,8 @@ func TestRefusalOfAnotherFenceBehindTheGuardIsNotTheLocks(t *testing.T) {
 	}
 }
 
-// ROLLBACK TO SAVEPOINT would release the guard's lock, and the transaction could go on
-// writing unguarded.
+// If Guard ran inside a savepoint, ROLLBACK TO SAVEPOINT would release its lock, and the
+// transaction could go on writing unguarded.
 func TestGuardInsideASavepointIsRefused(t *testing.T) {
 	t.Parallel()
 	s, pool := pgtest.SetUp(t)
@@ -183,7 +184,7 @@ func TestGuardInsideASavepointIsRefused(t *testing.T) {
 			t.Errorf("%s: got %v, want ErrSavepoint", name, err)
 		}
 	}
-	// ROLLBACK TO does not release the savepoint, so Guard must still refuse.
+	// nested.Rollback sends ROLLBACK TO, which keeps the savepoint, so Guard must still refuse.
 	if err := nested.Rollback(t.Context()); err != nil {
 		t.Fatal(err)
 	}

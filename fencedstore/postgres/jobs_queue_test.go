@@ -73,7 +73,8 @@ func TestEveryJobIsFinishedOnceByManyWorkers(t *testing.T) {
 	}
 }
 
-// The first worker's lease expires, and a second worker takes the job.
+// The first worker's lease expires, and a second worker takes the job. The first worker's Finish
+// and Postpone must then fail as stale.
 func TestOvertakenAttemptIsRefused(t *testing.T) {
 	t.Parallel()
 	q, pool := pgtest.SetUpQueue(t, 1)

@@ -13,7 +13,6 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgtest"
 )
 
-// countingLease is a fake lease that counts the calls of Released.
 type countingLease struct {
 	stores   []fencedstore.Claimer
 	looks    atomic.Int64

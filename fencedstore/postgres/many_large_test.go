@@ -60,7 +60,6 @@ func openConnector(tb testing.TB, pool *pgxpool.Pool) *sql.DB {
 	return db
 }
 
-// waysToGuardSets returns waysToGuardMany, plus the calls that read their fences from the context.
 func waysToGuardSets(tb testing.TB, s *postgres.Store, pool *pgxpool.Pool) map[string]many {
 	tb.Helper()
 	db, leader := openConnector(tb, pool), pgtest.NewFence("leader", 1)
@@ -119,7 +118,7 @@ func TestOuterFencesOfALargeSetApplyOnlyIfClaimed(t *testing.T) {
 		}
 		pgtest.Must(t, tx.Commit(t.Context()))
 
-		// work treats fs[0] as the fence of an outer lock, and the rest as nested inside it.
+		// work writes under nested locks: fs[0] is the outer lock, and fs[1:] are the inner ones.
 		work := func(ctx context.Context, fs []fencedstore.Fence, key string) error {
 			_, err := s.Repo().Exec(withSet(withSet(ctx, nil, fs[0]), nil, fs[1:]...), pgtest.UpsertSQL, []byte(key), []byte("v"))
 			return err

@@ -222,8 +222,8 @@ func TestGuardManyInSQLRefusesWhatIsNoList(t *testing.T) {
 	}
 }
 
-// A claim commits after the guard has taken its snapshot. The caller must get ErrStale, and no
-// serialization failure.
+// A newer claim commits after the guard has taken its snapshot. The caller must get ErrStale rather
+// than a serialization failure.
 func TestGuardOfSeveralWithAnOldSnapshotIsToldTheVerdict(t *testing.T) {
 	t.Parallel()
 	url := pgtest.Database(t)

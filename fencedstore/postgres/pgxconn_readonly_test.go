@@ -17,7 +17,6 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// fill opens all connections of a pool, and runs query on each.
 func fill(tb testing.TB, pool *pgxpool.Pool, query string) {
 	tb.Helper()
 	for range pool.Config().MaxConns {
@@ -78,8 +77,8 @@ func TestPoolLeavesAStandbyWhenItsAddressMoves(t *testing.T) {
 	}
 }
 
-// Some hosted services demote a primary by setting default_transaction_read_only. The guard still
-// passes in such a session, but the write fails.
+// Some hosted services demote a primary by setting default_transaction_read_only. When a write
+// fails in such a session, the store must reset the pool, so that a retry succeeds.
 func TestPoolDiscardsSessionsThatBecameReadOnly(t *testing.T) {
 	t.Parallel()
 	s, admin := pgtest.SetUp(t)

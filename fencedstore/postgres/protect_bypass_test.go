@@ -13,8 +13,8 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// A statement fires only the statement triggers of the table that it names. So a write to the
-// parent would bypass the protection of a child.
+// A statement fires only the statement triggers of the table that it names. If only a child table
+// were protected, a write to its parent would bypass the protection.
 func TestProtectRefusesATableThatIsReachedThroughItsParent(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)
@@ -228,8 +228,8 @@ func TestMergeMovesRowsWhereATriggerComesAfterOurs(t *testing.T) {
 	pgtest.Try(t, pool, []pgtest.Attempt{{"a trigger that comes before", merge + "id = 1", "ZF004"}})
 }
 
-// A child table created with INHERITS does not inherit row triggers, so its rows
-// would be unprotected.
+// A child table created with INHERITS does not inherit row triggers. If FenceRows accepted the
+// parent, the child's rows would be unprotected.
 func TestFenceRowsRefusesATableWithHeirs(t *testing.T) {
 	t.Parallel()
 	_, pool := pgtest.SetUp(t)

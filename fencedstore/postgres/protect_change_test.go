@@ -45,7 +45,7 @@ func TestProtectReplacesWhatWasSaidBefore(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		// split may gain triggers, because some of its partitions were created after it
+		// The table "split" may gain triggers, because some of its partitions were created after it
 		// was first protected.
 		if got := triggers(t, s.admin, table); got < by || table == "tenanted" && got != by {
 			t.Errorf("%s: %d triggers, there were %d", table, got, by)

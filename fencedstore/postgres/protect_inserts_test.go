@@ -15,8 +15,8 @@ import (
 	"github.com/fenced-go/fenced/migrations"
 )
 
-// ledgerTables creates tables of several shapes. ledgerRows gives each one row, of tenant a in
-// shard 1. The tests hold no fence for tenant b.
+// ledgerTables creates tables of several shapes. The tests hold the fence of tenant "a", but not of
+// tenant "b".
 const ledgerTables = `
 	create table plain (id int, shard int, tenant text, v int, primary key (id, shard));
 	create table sharded (like plain including all) partition by list (shard);
@@ -112,8 +112,8 @@ func TestRowThatMovesToAnotherPartitionIsNoExemptInsert(t *testing.T) {
 		}
 	}
 	s.tryOn(t, "derived", []pgtest.Attempt{{"to another resource", holder + "update TABLE set shard = 2, name = 'B'", "ZF004"}})
-	// A documented gap of ExemptInserts: the triggers see this move as a DELETE and
-	// an exempt INSERT.
+	// This MERGE passes, which is a documented gap of ExemptInserts: the triggers see the move as a
+	// DELETE and an unchecked INSERT.
 	s.tryOn(t, "derived", []pgtest.Attempt{{"MERGE to another resource", holder + merge + "shard = 2, name = 'B'", ""}})
 }
 

@@ -50,8 +50,8 @@ func TestProtectAgainClosesWhatCameLater(t *testing.T) {
 	})
 }
 
-// A partition that is added after Protect has no statement triggers. It is still safe from a role
-// that has rights only on the parent table.
+// A partition that is added after Protect has no statement triggers. A role with rights only on the
+// parent cannot exploit that: direct access to the partition is denied (42501).
 func TestPartitionWithoutRightsOfItsOwnIsOutOfReach(t *testing.T) {
 	t.Parallel()
 	s := openShop(t, nil)
@@ -73,11 +73,12 @@ func TestAlwaysHoldsForReplicaSessionsToo(t *testing.T) {
 		{"partition", "set session_replication_role = replica; update part21 set v = 1", "ZF004"},
 		{"rows of tenants", "set session_replication_role = replica; update tenanted set v = 1", "ZF004"},
 		{"rows of tenants, TRUNCATE", "set session_replication_role = replica; truncate tenanted", "ZF004"},
-		// This write passes: a partition added after Protect has only a row trigger, which ignores
-		// the option Always so that replicated rows are accepted.
+		// This write passes. A partition added after Protect has only a row trigger. That trigger
+		// ignores ProtectOptions.Always, so that replicated rows are accepted.
 		{"partition that came later", "set session_replication_role = replica; begin; insert into part3 values (1, 3)", ""},
 	})
-	// ENABLE TRIGGER undoes the option Always, until Protect is called again.
+	// ENABLE TRIGGER resets an ALWAYS trigger to an ordinary one. Replica sessions can then write,
+	// until Protect is called again with Always.
 	pgtest.MustScript(t, s.admin, "alter table inv disable trigger all; alter table inv enable trigger all")
 	for _, c := range []struct{ after, code string }{{"ENABLE TRIGGER", ""}, {"Protect again", "ZF004"}, {"Protect without it", ""}} {
 		if c.after != "ENABLE TRIGGER" {

@@ -143,7 +143,7 @@ func TestWorkWithoutALockIsRefusedOnAProtectedTable(t *testing.T) {
 		create function later() returns trigger language plpgsql as 'begin insert into inv values (1); return null; end';
 		create constraint trigger later after insert on late deferrable initially deferred for each row execute function later()`)
 	j := pgtest.TakeJob(t, q, time.Hour)
-	// An insert into late is refused only at COMMIT, by way of a deferred trigger.
+	// A deferred trigger on the table "late" writes to inv, so that case is refused only at COMMIT.
 	for _, table := range []string{"inv", "late"} {
 		work := func(tx pgx.Tx) error { return pgtest.ExecTx(t, tx, "insert into "+table+" values (1)") }
 		_, once := postgres.RunOnce(t.Context(), pool, "k", work)
@@ -185,8 +185,8 @@ func TestTriggerIsAGuardByItself(t *testing.T) {
 	}
 }
 
-// The trigger waits for a claim, so its statement's snapshot predates that claim. The write
-// must still fail.
+// A write's trigger waits for a newer claim to commit. The write must then fail, although its
+// snapshot predates that claim.
 func TestTriggerThatWaitsForAClaimRefuses(t *testing.T) {
 	t.Parallel()
 	s := openShop(t, nil)

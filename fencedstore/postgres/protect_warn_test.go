@@ -145,7 +145,8 @@ func TestWarnOnlyAbortsNoSerializableTransaction(t *testing.T) {
 		}
 	}
 	pgtest.Exec(t, pool, "insert into stock values (1)")
-	// Provoke a conflict: after ANALYZE, any read of this tiny table would scan and lock all of it.
+	// After ANALYZE, Postgres reads this tiny table by a full scan. If the triggers read it, the
+	// two transactions below would conflict.
 	pgtest.Exec(t, pool, "analyze fencedstore.warned")
 	var txs []pgx.Tx
 	for _, table := range tables {

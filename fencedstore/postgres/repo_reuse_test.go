@@ -33,8 +33,8 @@ func TestPreparedCommitIsRefusedAfterItsStringsAreReused(t *testing.T) {
 	}
 }
 
-// After pgx has sent a cancel request, Scan may succeed only if the query is read-only. That
-// decision must not depend on the caller's SQL string, whose memory may have been overwritten.
+// Scan after a cancel request succeeds only for a read-only query. The store must recognize the
+// query as read-only even if the caller has since overwritten the memory of its SQL string.
 func TestLateReadSucceedsAfterItsSQLIsReused(t *testing.T) {
 	t.Parallel()
 	pool := pgtest.OpenPool(t, pgtest.Database(t), func(c *pgxpool.Config) {

@@ -140,7 +140,8 @@ func TestGeneratedCodeRunsGuarded(t *testing.T) {
 	}
 }
 
-// A deferred constraint fails at commit, after the query has returned its row.
+// A deferred constraint fails at commit, after the query has returned its row. Scan and Rows.Err
+// must still report that failure.
 func TestRowsReportAFailedCommit(t *testing.T) {
 	t.Parallel()
 	s, pool := pgtest.SetUp(t)

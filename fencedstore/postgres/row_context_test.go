@@ -9,7 +9,6 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgtest"
 )
 
-// lease is a fake lease that never expires, and lists the lock's stores.
 type lease []fencedstore.Claimer
 
 func (lease) Remaining() time.Duration        { return time.Minute }

@@ -69,8 +69,8 @@ func TestStatementByHandHasTwoTraps(t *testing.T) {
 
 	pgtest.MustScript(t, pool, "update account set balance = 100, fence_id = 0")
 	lessOrEqual := strings.Replace(less, "<", "<=", 1)
-	// With <=, an update is lost: holder 42 reads 100, stale holder 41 writes 90, and
-	// holder 42 overwrites that.
+	// With <=, an update is lost. Holder 42 reads 100, and stale holder 41 then writes 90. Holder
+	// 42 overwrites that with 70, without having seen the 90.
 	wantRowCount(t, pool, 1, "select from account where balance = 100")
 	wantRowCount(t, pool, 1, lessOrEqual, 41, 90)
 	wantRowCount(t, pool, 1, lessOrEqual, 42, 70)

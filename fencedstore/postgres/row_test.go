@@ -312,8 +312,8 @@ func TestPartitionsAreInRowMode(t *testing.T) {
 	})
 }
 
-// ATTACH PARTITION clones the parent's triggers, and fails if the partition has triggers
-// of the same names.
+// ATTACH PARTITION copies the parent's triggers to the partition, and fails if their names are
+// taken. fence_rows must therefore avoid such name clashes.
 func TestTableInRowModeBecomesAPartition(t *testing.T) {
 	t.Parallel()
 	_, pool := pgtest.SetUpAccounts(t)
@@ -332,7 +332,8 @@ func TestTableInRowModeBecomesAPartition(t *testing.T) {
 	}
 }
 
-// Postgres moves a row between partitions by a DELETE and an INSERT, and row mode forbids DELETE.
+// Postgres moves a row between partitions by a DELETE and an INSERT. FenceRows forbids DELETE, so
+// the move needs the setting fencedstore.purge.
 func TestRowThatMovesToAnotherPartitionIsRefusedUnlessItMayBeRemoved(t *testing.T) {
 	t.Parallel()
 	_, pool := pgtest.SetUpAccounts(t)

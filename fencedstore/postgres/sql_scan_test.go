@@ -122,7 +122,7 @@ func (c scanTracerConn) QueryContext(ctx context.Context, query string, args []d
 	return rows, err
 }
 
-// scanHandles holds the databases whose scans a test compares. All use the same connector.
+// scanHandles holds the sql.DB handles whose scans a test compares.
 type scanHandles struct {
 	bare, wrapped *sql.DB
 	converting    *sql.DB // bypasses pgx's scanning, so database/sql converts all values
@@ -187,8 +187,9 @@ func TestParityOfScans(t *testing.T) {
 			want := maps.Clone(converted)
 			maps.Copy(want, scan(t.Context(), h.bare, valueThenNull))
 			wantBuffered := want
-			// Under a lock, results are buffered with only their type's name. "pair" exists in two
-			// schemas, so expect database/sql's conversion instead of pgx's.
+			// With a fence but no transaction, the wrapper buffers the result and knows column
+			// types only by name. "pair" names two types, so database/sql converts it instead of
+			// pgx.
 			if h.registers && strings.Contains(value, "::pair") {
 				wantBuffered = converted
 			}
@@ -201,8 +202,8 @@ func TestParityOfScans(t *testing.T) {
 	})
 }
 
-// The result exceeds the wrapper's buffer, so the connection is still busy when the
-// first row is scanned.
+// The result exceeds the buffer of fenced's driver wrapper. The first row must scan correctly
+// although the connection is still busy with the rest.
 func TestParityOfScansBeyondTheBuffer(t *testing.T) {
 	testenv.SkipIfShort(t)
 	forScanSetups(t, func(held context.Context, t *testing.T, h scanHandles) { //nolint:thelper // it is the test
@@ -240,7 +241,8 @@ func TestParityOfRareScansNeedsATransaction(t *testing.T) {
 func TestParityOfScansIntoNil(t *testing.T) {
 	forScanSetups(t, func(held context.Context, t *testing.T, h scanHandles) { //nolint:thelper // it is the test
 		if h.bare.QueryRowContext(t.Context(), "SELECT '{a}'::text[]").Scan(new([]string)) != nil {
-			// In this setup database/sql does the scanning, and it panics on a nil Scanner.
+			// The failed scan shows that database/sql scans here, not pgx. Skip this setup, because
+			// database/sql panics on a nil Scanner.
 			return
 		}
 		destinations := []any{nil}

@@ -145,7 +145,8 @@ func TestCallbackErrorSaysThatTheBatchIsCommitted(t *testing.T) {
 	}
 }
 
-// A callback can exit by a panic, or by runtime.Goexit as in t.FailNow.
+// The connection must return to the pool even if a callback panics or calls runtime.Goexit, as
+// t.FailNow does.
 func TestBatchWhoseCallbackDoesNotReturnGivesItsConnectionBack(t *testing.T) {
 	t.Parallel()
 	pool := pgtest.OpenPool(t, pgtest.Database(t), pgtest.MaxConns(1))

@@ -125,7 +125,8 @@ func TestTransactionCannotBeUsedAfterItsCallback(t *testing.T) {
 	}
 }
 
-// apart is a faulty pool wrapper whose batch results do not return the batch's transaction.
+// apart is a faulty pool wrapper: Tx returns nil on its batch results. It saves the real
+// transaction in tx, so that the test can roll it back.
 type apart struct {
 	*pgxpool.Pool
 	tx *pgx.Tx

@@ -58,7 +58,8 @@ func (i *idleAtCommit) TraceQueryStart(ctx context.Context, conn *pgx.Conn, quer
 func (*idleAtCommit) TraceQueryEnd(context.Context, *pgx.Conn, pgx.TraceQueryEndData) {}
 
 // Every transaction needs an idle timeout, or a client that pauses before COMMIT blocks others
-// forever. The test uses serializable, so that even Claim has to send BEGIN and COMMIT.
+// forever. Claim normally uses autocommit, so the test sets serializable to make it send BEGIN and
+// COMMIT.
 func TestNoTransactionIsLeftOpenByAPausedClient(t *testing.T) {
 	t.Parallel()
 	admin := pgtest.OpenPool(t, pgtest.Database(t))

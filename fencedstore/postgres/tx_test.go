@@ -176,7 +176,8 @@ func TestPausedHolderIsEndedByTheServer(t *testing.T) {
 	}
 }
 
-// Each case is sent as one batch, so the session never idles and a 1 ms timeout cannot end it.
+// Some cases set the idle timeout to 1 ms. Each case is sent as one batch, so that the session is
+// never idle and survives.
 func TestGuardLowersTheIdleTimeoutAndNeverRaisesIt(t *testing.T) {
 	t.Parallel()
 	pool := pgtest.OpenPool(t, pgtest.Database(t), pgtest.MaxConns(1))
@@ -286,8 +287,8 @@ func TestSettingsEndWithTheTransaction(t *testing.T) {
 	}
 }
 
-// A guard waits for a claim, which its older snapshot does not show. The caller must get ErrStale,
-// and no serialization failure.
+// A newer claim commits after the guard has taken its snapshot. The caller must get ErrStale rather
+// than a serialization failure.
 func TestGuardWithAnOldSnapshotIsToldTheVerdict(t *testing.T) {
 	t.Parallel()
 	url := pgtest.Database(t)

@@ -25,11 +25,11 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// testdata holds the SQL that each past release sends. These tests run that SQL and the current
-// code on the current schema, as in a rolling upgrade.
+// testdata holds the SQL that each released version of fenced sends. These tests run that SQL and
+// the current code on the current schema, as in a rolling upgrade.
 //
-// Never edit a release's folder. If a test fails, add a new SQL function to the schema and keep the
-// old one. docs/internals/formats.md has the details, and says how to add a release.
+// Never edit a version's folder. If a test fails, add a new SQL function to the schema and keep the
+// old one. docs/internals/formats.md has the details, and says how to add a version.
 
 // TestFreeze writes the current SQL to testdata/$FENCED_TEST_FREEZE if that variable is set. It
 // never overwrites a folder.
@@ -50,8 +50,8 @@ func TestFreeze(t *testing.T) {
 	}
 }
 
-// sent returns, by name, the SQL that this version of fenced sends and that depends on the schema.
-// RowTable's SQL is built for a sample table, account.
+// sent returns this version's schema-dependent SQL statements, by name. RowTable's SQL is built for
+// a sample table, account.
 func sent() map[string]string {
 	var f fencedstore.Fence
 	guard := func(fences, optional int) []pgsql.Statement {
@@ -87,7 +87,6 @@ type release interface {
 	work(ctx context.Context, f fencedstore.Fence, fn func(tx pgx.Tx) error) error
 }
 
-// today is the client of the current version of fenced.
 type today struct{ *postgres.Store }
 
 func (r today) claim(ctx context.Context, f fencedstore.Fence) error { return r.Claim(ctx, f) }
@@ -96,8 +95,8 @@ func (r today) work(ctx context.Context, f fencedstore.Fence, fn func(tx pgx.Tx)
 	return r.InTx(ctx, f, fn)
 }
 
-// frozen replays the SQL of a past release. It hard-codes arguments, SQLSTATEs and error details,
-// so that changes to the current code cannot affect it.
+// frozen replays the SQL of an older version of fenced. It hard-codes arguments, SQLSTATEs and
+// error details, so that changes to the current code cannot affect it.
 type frozen struct {
 	testing.TB
 	*pgxpool.Pool
@@ -110,7 +109,7 @@ func (r frozen) text(name string) string {
 	return r.texts.Text(r, name)
 }
 
-// eachRelease runs test for each past release that has the statements named in needs.
+// eachRelease runs test for each older version of fenced that has the statements named in needs.
 func eachRelease(t *testing.T, test func(*testing.T, testenv.Release), needs ...string) {
 	t.Helper()
 	releases := slices.DeleteFunc(testenv.Releases(t, "testdata"), func(r testenv.Release) bool {
@@ -334,7 +333,6 @@ func shareOnce(t *testing.T, texts testenv.Release) {
 	}
 }
 
-// This covers the administrative statements and the startup check.
 func TestOtherStatementsOfEachReleaseWork(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)
@@ -486,8 +484,8 @@ func seeAndEvict(t *testing.T, texts testenv.Release) {
 	refuses(t, "after a takeover", today{s}, first, next)
 }
 
-// Past versions of fenced skip unclaimed fences in a DO block, which matches the SQLSTATEs and one
-// error message of fencedstore.guard. So these must never change.
+// To skip unclaimed fences, older versions of fenced catch the errors of fencedstore.guard in a DO
+// block. The SQLSTATEs and the one error message that they look for must never change.
 func TestOptionalGuardOfEachReleaseSkipsOnlyUnclaimedFences(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)

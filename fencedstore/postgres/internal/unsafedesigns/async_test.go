@@ -18,10 +18,10 @@ import (
 
 const setBalance = "update account set balance = $1"
 
-// In this design, a claim returns before it is flushed. After a crash loses the claim, the old
+// In this unsafe design, a claim returns before it is flushed. A crash loses the claim, so the old
 // holder can write again. The new holder then overwrites that write, using a value that it read
-// before the crash. Each case is a way to get past the new holder's missing claim. Both cases can
-// happen in another process.
+// before the crash. The cases are two ways in which the new holder can write although its claim was
+// lost.
 func TestClaimThatTheFirstWriteFlushesLosesAnUpdate(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)
@@ -75,8 +75,8 @@ func newCrashScene(tb testing.TB) *crashScene {
 	return &crashScene{tb: tb, pg: pg, pool: pool, s: pgtest.NewStore(tb, pool, nil)}
 }
 
-// claimReadAndCrash claims sc.old, and then sc.newer through the given function. It reads the
-// balance, crashes and restarts the server, and returns what it read.
+// claimReadAndCrash lets a new holder claim with the given function and read the balance. It then
+// crashes and restarts the server.
 func (sc *crashScene) claimReadAndCrash(claim func(context.Context, fencedstore.Fence) error) (read int64) {
 	sc.tb.Helper()
 	sc.old = pgtest.Claim(sc.tb, sc.s, "r", sc.newer.ID+1)
@@ -120,8 +120,6 @@ func (sc *crashScene) balance() (balance int64) {
 	return balance
 }
 
-// claimAgainAndWrite repeats the claim of sc.newer durably, through a new Store, and then
-// writes the balance.
 func (sc *crashScene) claimAgainAndWrite(balance int64) {
 	sc.tb.Helper()
 	pgtest.Must(sc.tb, pgtest.NewStore(sc.tb, sc.pool, nil).Claim(sc.tb.Context(), sc.newer))

@@ -48,8 +48,8 @@ func TestShareThenRaiseDeadlocks(t *testing.T) {
 	}
 }
 
-// FOR SHARE keeps its row lock even if the WHERE clause no longer matches after the wait. So a
-// refused holder blocks the next claim.
+// A stale holder's SELECT FOR SHARE waits for a claim, and then matches no row. Postgres keeps the
+// row locked anyway, so the refused holder blocks the next claim.
 func TestRefusedShareLockStaysOnTheRow(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)

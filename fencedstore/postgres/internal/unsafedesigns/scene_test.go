@@ -129,7 +129,6 @@ func (a actor) number(sql string) (n int64) {
 	return n
 }
 
-// answer is the result of a statement that ran in the background.
 type answer struct {
 	tag pgconn.CommandTag
 	n   int64
@@ -145,7 +144,6 @@ func (a actor) start(sql string, args ...any) <-chan answer {
 	})
 }
 
-// startNumber is like start, for a query that returns one number.
 func (a actor) startNumber(sql string) <-chan answer {
 	a.sc.tb.Helper()
 	return a.waits(sql, func() (got answer) {
