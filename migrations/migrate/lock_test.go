@@ -25,8 +25,8 @@ func withSetting(tb testing.TB, text, name, value string) string {
 	return u.String()
 }
 
-// A transaction pooler may use another session for each transaction. So the migration lock must end
-// with each step's transaction, even if the migrator is killed.
+// Behind a transaction pooler, a session outlives its client. The migration lock must end with each
+// step's transaction, or a killed migrator would leave it held.
 func TestNoLockIsLeftBehindATransactionPooler(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
@@ -135,8 +135,8 @@ func TestStepsRunAtReadCommittedAndAreNotLeftIdle(t *testing.T) {
 	}
 }
 
-// Up must poll for the migration lock. Waiting for it in the server would keep a transaction open,
-// and ignore LockTimeout.
+// Up must poll for the migration lock, also when it only records installed versions. A blocking
+// wait would keep a transaction open, and ignore LockTimeout.
 func TestRecordingInstalledVersionsPollsForTheLock(t *testing.T) {
 	t.Parallel()
 	address := testenv.Database(t)
@@ -171,8 +171,8 @@ func TestRecordingInstalledVersionsPollsForTheLock(t *testing.T) {
 	}
 }
 
-// At repeatable read the snapshot would predate the lock, so two processes could record
-// the same versions.
+// If Up recorded versions at repeatable read, its snapshot would predate the migration lock. Two
+// processes could then record the same versions.
 func TestInstalledVersionsAreRecordedAtReadCommitted(t *testing.T) {
 	t.Parallel()
 	address := withSetting(t, testenv.Database(t), "default_transaction_isolation", "repeatable read")

@@ -54,8 +54,8 @@ func TestRoleOfAnyNameMigrates(t *testing.T) {
 	}
 }
 
-// Another role could create the schema first, with its own functions. Its version table could also
-// report all migrations as applied, or run code when it is read.
+// Up must refuse a schema or version table that another role has created. That role could plant its
+// own functions, list all migrations as applied, or run code when the table is read.
 func TestSchemaOfAnotherRoleIsRefused(t *testing.T) {
 	t.Parallel()
 	const lie = "CREATE TABLE fencedstore.goose_version (id int, version_id bigint, is_applied boolean, tstamp timestamp);" +
