@@ -126,7 +126,7 @@ func tenure(resource string, id int64, lease fencedstore.Lease) fencedstore.Tenu
 	return fencedstore.Tenure{Fence: fencedstore.Fence{Resource: resource, ID: id, Holder: "h"}, Lease: lease}
 }
 
-// carried formats the fences of ctx as "outer | inner".
+// carried formats the fences of ctx as "enclosing locks | innermost locks".
 func carried(ctx context.Context) string {
 	inner, outer := fencedstore.Tenures(ctx)
 	var b strings.Builder

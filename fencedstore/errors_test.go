@@ -89,8 +89,8 @@ func TestSentinelsHaveThePackagePrefixOnce(t *testing.T) {
 	}
 }
 
-// Fence.Holder is a secret, so fmt and slog must not print it. slog gets only bare fences and
-// errors here, because it does reveal a Fence inside a slice, map or struct.
+// Fence.Holder is a secret, so fmt and slog must not print it. The slog check omits slices, maps
+// and structs, where slog is known to reveal it.
 func TestNothingPrintedShowsTheHolder(t *testing.T) {
 	t.Parallel()
 	const secret = "0123456789abcdef"

@@ -43,7 +43,7 @@ func TestCheckFindsWhatStopsAClaim(t *testing.T) {
 	check := func() error { return s.Check(ctx) }
 	must(t, bob.do(check))
 	wantErr(t, stranger.do(check), fs.ErrPermission)
-	// Create the records directory as release 0.2.0 does, without write access for bob.
+	// Create the records directory as fenced 0.2.0 does, without write access for bob.
 	must(t, alice.do(func() error { return os.Mkdir(s.recordsDir(), 0o777) }))
 	wantErr(t, bob.do(check), fs.ErrPermission)
 	must(t, os.Mkdir(s.recordsDir()+"/"+floorName, 0o777))

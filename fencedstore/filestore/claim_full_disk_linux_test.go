@@ -48,8 +48,8 @@ func TestSuccessorTakesOverADiskThatAHungHolderFilled(t *testing.T) {
 				useUpInodes(t, disk.Path)
 			}
 			must(t, successor.do(func() error { return s.Claim(ctx, fence(2)) }))
-			// The write needs inodes. The takeover freed the space of the hung holder's open file,
-			// but not its inode.
+			// Free two inodes for the write. The takeover freed only the space of the hung holder's
+			// open file, not its inode.
 			if noInodes {
 				must(t, errors.Join(os.Remove(disk.Path+"/0"), os.Remove(disk.Path+"/1")))
 			}
@@ -60,9 +60,9 @@ func TestSuccessorTakesOverADiskThatAHungHolderFilled(t *testing.T) {
 	}
 }
 
-// A takeover truncates the old holder's unfinished file (B) to free space, but not a removed file
-// (A), which may still have readers. That must work even for fenced 0.2.0, whose file names do not
-// tell the two apart.
+// To free space, a takeover truncates the old holder's unfinished write (B). It must spare a file
+// that the holder was deleting (A), which may still have readers. The file names of fenced 0.2.0 do
+// not tell the two apart.
 func TestTakeoverFreesOnlyUnfinishedFilesOfTheLastRelease(t *testing.T) {
 	t.Parallel()
 	s := seeded(t, t.TempDir())

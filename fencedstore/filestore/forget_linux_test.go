@@ -134,8 +134,9 @@ func TestStoppedForgetNeitherBlocksNorUndoesAClaim(t *testing.T) {
 	}
 }
 
-// The open directory simulates an old holder's rename whose path the kernel has already resolved.
-// Moving the directory would not stop that rename, so Forget must delete it first.
+// Moving an old holder's staging directory would not stop a rename whose path the kernel has
+// already resolved, so Forget must delete the directory first. Renaming through an open directory
+// handle simulates that case.
 func TestForgetRevokesBeforeItMoves(t *testing.T) {
 	t.Parallel()
 	s := seeded(t, t.TempDir())

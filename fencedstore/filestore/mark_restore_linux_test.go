@@ -44,8 +44,8 @@ func TestHighestMarkCountsAfterARestore(t *testing.T) {
 	}
 }
 
-// Restoring a backup over the store leaves two mark files (records of a claim) for one fence. A
-// write that must recreate its staging directory has to leave only one.
+// Restoring a backup over the store leaves two mark files, which record the same claim. When a
+// write recreates its deleted staging directory, only one mark file must remain.
 func TestHolderReplacesItsStagingAfterARestore(t *testing.T) {
 	t.Parallel()
 	backup, s := seeded(t, t.TempDir()), seeded(t, t.TempDir())

@@ -83,8 +83,8 @@ func TestLateCopyOfAClaimDoesNotReviveItsStaging(t *testing.T) {
 	wantFile(t, s, "file", "old")
 }
 
-// The open directory simulates an old holder's rename whose path the kernel has already resolved.
-// After a newer claim, that rename must fail.
+// After a newer claim, an old holder's rename must fail even if the kernel has already resolved its
+// path. Renaming through an open directory handle simulates that.
 func TestClaimStopsARenameThatHasResolvedItsPath(t *testing.T) {
 	t.Parallel()
 	s := seeded(t, t.TempDir())

@@ -106,7 +106,7 @@ func TestConformance(t *testing.T) {
 			tb.Helper()
 			s := open(tb, tb.TempDir())
 			must(tb, os.Chmod(s.root, map[bool]fs.FileMode{false: 0o770, true: 0o777}[unsafe]))
-			// Ignore other findings, which depend on the machine.
+			// Ignore the other durability warnings, which depend on the machine.
 			if slices.Contains(findingNames(tb, s), "permissions") {
 				return errors.New("permissions")
 			}
@@ -264,8 +264,8 @@ func TestDamagedMarkRefusesWritesAndClaims(t *testing.T) {
 	}
 }
 
-// A format 1 store must still enforce fence 41, which is recorded only in a file name. Its empty
-// directories are missing, as after restoring some backups.
+// The fixture is in on-disk format 1, without empty directories, as some backups restore it. Its
+// one file name records a claim of fence 41, which the Store must enforce.
 func TestFormat1Opens(t *testing.T) {
 	t.Parallel()
 	s, ctx := open(t, t.TempDir()), t.Context()

@@ -61,7 +61,6 @@ func (u user) canOpen(path string, flag int) bool {
 	}) == nil
 }
 
-// place is the owner, group, mode and ACLs of a file or directory.
 type place struct {
 	uid, gid        int
 	mode            uint32

@@ -32,7 +32,7 @@ func TestCheckFindsTheClaimEndpoint(t *testing.T) {
 	wantErr(t, check(none, nil, url), fencedstore.ErrInvalidArgument)
 }
 
-// findingNames returns the names of CheckDurability's findings. No request is sent to url.
+// findingNames returns the names of CheckDurability's warnings. No request is sent to url.
 func findingNames(tb testing.TB, client *http.Client, url string) string {
 	tb.Helper()
 	c, err := httpfence.NewClaimer(client, url, nil)

@@ -68,8 +68,8 @@ type replica struct {
 	client    *http.Client
 	url       string
 	loseReply atomic.Bool
-	// redirect, if set, is called after the next write. The server then redirects that request to a
-	// GET, which repeats the write.
+	// If redirect is set, the server calls it after the next write, and then answers 303. The
+	// client's resulting GET repeats the write.
 	redirect atomic.Pointer[func()]
 }
 
@@ -120,8 +120,8 @@ func (p *replica) Write(ctx context.Context, f fencedstore.Fence, key string, va
 	if value == nil {
 		method = http.MethodDelete
 	}
-	// The conformance suite also passes a nil context, with which net/http cannot build a request.
-	// Call the function that validates it instead.
+	// net/http cannot build a request with a nil context, which the conformance suite passes.
+	// Return NewSplitCall's error for a nil context instead.
 	if ctx == nil {
 		_, err := remote.NewSplitCall(ctx, nil)
 		return err
@@ -156,8 +156,8 @@ func TestConformance(t *testing.T) {
 			p.redirect.Store(&meanwhile)
 			return p
 		},
-		// The write must fail with a known outcome. A 5xx would leave it unknown, so use a closed
-		// port.
+		// ReadOnly needs writes that definitely fail. A 5xx would leave the outcome unknown, so use
+		// a closed port.
 		ReadOnly: func(tb testing.TB, s fencedstore.Store) (fencedstore.Store, func()) {
 			tb.Helper()
 			p := &replica{store: s, url: closedPort(tb)}

@@ -133,7 +133,8 @@ func TestReadsAndLargeOrFlushedResponsesAreNotHeldBack(t *testing.T) {
 		{http.MethodPost, "at once", mebibyte + 1},
 		{http.MethodPost, "in pieces", mebibyte + 16_000},
 	} {
-		// A recorder is the worst case: without SetWriteDeadline, Require may buffer up to 1 MiB.
+		// Require buffers up to 1 MiB for a writer without SetWriteDeadline, such as this recorder.
+		// Even so, it must stream these cases.
 		recorder := httptest.NewRecorder()
 		req := httptest.NewRequestWithContext(t.Context(), c.method, "/", nil)
 		req.Header.Set("Fence", fence.String())
@@ -174,8 +175,8 @@ func TestHeldResponsesAgreeWithBareOnes(t *testing.T) {
 				for _, status := range statuses {
 					w.WriteHeader(status)
 				}
-				// Do not use WriteString: even without Require, a later Hijack would lose the end
-				// of the page.
+				// WriteString would leave the end of the page in net/http's buffer, which the
+				// "hijack" case discards. A large Write bypasses that buffer.
 				_, _ = w.Write([]byte(page))
 				finish(w)
 			}

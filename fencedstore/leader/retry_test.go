@@ -41,8 +41,8 @@ func (w *world) Claim(ctx context.Context, f fencedstore.Fence) error {
 
 func never(int) error { return nil }
 
-// The store also loses its data once, which makes Do claim again. So the outage can hit the first
-// claim or the second.
+// The callback wipes the store once, so that Do claims twice. Do must succeed whichever claim the
+// outage hits.
 func TestDoOutlastsAnOutageThatBeginsAtAnyRequest(t *testing.T) {
 	t.Parallel()
 	for _, failure := range []error{io.EOF, context.DeadlineExceeded, fencedstore.ErrUnknownOutcome} {
@@ -126,11 +126,11 @@ func TestFenceAfterALostClaimExceedsTheLostOne(t *testing.T) {
 	w, intact := &world{store: memstore.New(), fail: never}, memstore.New()
 	for _, stores := range [][]fencedstore.Claimer{{w}, {intact, w}, {w, intact}} {
 		w.store = memstore.New()
-		// Force the leader's first fence ID far above the IDs that it takes from the clock.
+		// The leader must outbid this claim, so its first fence ID is far ahead of the clock.
 		wantErr(t, w.store.Claim(t.Context(), other(1<<60)), nil)
 		var ids []int64
-		// witness sees each claim before the stores do. It catches an attempt with too low a fence,
-		// which a refusal and a retry would hide.
+		// The witness checks each claim before the stores do. Otherwise Do could try too low a
+		// fence, be refused and retry unnoticed.
 		witness := claimFunc(func(_ context.Context, f fencedstore.Fence) error {
 			if len(ids) > 0 && f.ID < ids[0] {
 				t.Errorf("fence %d is claimed after %d", f.ID, ids[0])

@@ -45,8 +45,8 @@ func TestListIsReplacedWholeOrNotAtAllWhileItsSlotMoves(t *testing.T) {
 }
 
 func TestOnlyBatchesThatMayUseADeletedKeyWaitForAMovingSlot(t *testing.T) {
-	// The test is not parallel, so that all calls reuse one pooled idempotency ID. The Redis key
-	// for that ID then exists before the slot moves, and cannot cause a TRYAGAIN of its own.
+	// Not parallel, so that all calls reuse one request ID from the global pool. A new ID needs a
+	// new Redis key, which would itself cause a TRYAGAIN while the slot moves.
 	nodes, ctx := testenv.NewRedisCluster(t, 2), t.Context()
 	s := open(t, redis.NewClient(&redis.Options{Addr: nodes[0].Addr(), MaxRetries: -1}), "")
 	f := fenceOn("b", 1)

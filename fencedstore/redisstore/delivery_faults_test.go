@@ -60,8 +60,8 @@ func (c *lossyConn) Read(p []byte) (int, error) {
 	return 0, io.EOF
 }
 
-// The test is not parallel, because its count of saved replies assumes that all calls reuse one
-// idempotency ID from the global pool.
+// Not parallel: Redis saves one reply per request ID, and the test counts these replies. It assumes
+// that all calls reuse one ID from the global pool.
 func TestRetryAppliesOnce(t *testing.T) {
 	server, ctx := testenv.NewRedis(t), t.Context()
 	wantErr(t, incr(ctx, claimed(t, server), fence(1), "n"), nil)
@@ -135,8 +135,8 @@ func TestFullServerRefusesGrowthAfterADelete(t *testing.T) {
 	}
 }
 
-// wantRejected checks that err is a Redis error with the prefix code, and is reported as a definite
-// failure that changed nothing.
+// wantRejected checks that err is a Redis error with the given prefix, and is reported as a
+// definite failure that changed nothing.
 func wantRejected(t *testing.T, err error, code string) {
 	t.Helper()
 	if !redis.HasErrorPrefix(err, code) || errors.Is(err, fencedstore.ErrUnknownOutcome) || errors.Is(err, ErrCommand) {
@@ -144,8 +144,8 @@ func wantRejected(t *testing.T, err error, code string) {
 	}
 }
 
-// A script that fails midway may have written data. Its error differs from an up-front rejection
-// only by "user_script" in the message.
+// A script that fails midway may have written data, so its error must not count as a rejection.
+// Only "user_script" in the message tells the two apart.
 func TestErrorFromInsideAScriptIsNoRejection(t *testing.T) {
 	t.Parallel()
 	rdb := redis.NewClient(&redis.Options{Addr: testenv.NewRedis(t).Addr()})

@@ -110,8 +110,7 @@ func TestOtherFencesOfTheContext(t *testing.T) {
 			if err := incr(under(under(ctx, lease, other), claimedAt{s}, f), s, f, key); !errors.Is(err, want) {
 				t.Errorf("%s, row %d: got %v, want %v", name, i, err, want)
 			}
-			// If f is passed explicitly and is not in the context, the context's fences are
-			// ignored.
+			// This context lacks f, so the write must check only f and ignore the context's fence.
 			wantErr(t, incr(under(ctx, lease, other), s, f, "{x}"), nil)
 		}
 		wantValue(t, s, key, fmt.Sprint(applied))

@@ -19,7 +19,6 @@ import (
 // hoursAgo returns the time-based fence ID that fencedlock would have issued n hours ago.
 func hoursAgo(n int) int64 { return time.Now().Add(time.Duration(-n) * time.Hour).UnixMicro() }
 
-// backdate makes all claims of s two hours old.
 func backdate(tb testing.TB, s *Store) {
 	tb.Helper()
 	primaries, err := s.primaries(tb.Context())
@@ -113,7 +112,7 @@ func TestForgetNeedsClocksOrOneCounter(t *testing.T) {
 	clock, ctx := testenv.NewClock(t), t.Context()
 	server := testenv.NewRedisWithClock(t, clock)
 	s, oneCounter := open(t, redis.NewClient(&redis.Options{Addr: server.Addr()}), ""), &ForgetOptions{OneCounter: true}
-	// Write a mark without a claim time, as release 0.2.0 does.
+	// Store a claim without its time, as fenced 0.2.0 does.
 	server.Do(t, "HSET", s.markKey("r"), "mark", formatMark(fence(7)))
 	wantForgotten(t, s, oneCounter, 0)
 	clock.Set(t, 2*time.Hour)
@@ -157,7 +156,7 @@ func TestForgetSparesHoldersThatStillWrite(t *testing.T) {
 	all := fencedstore.NewContext(fencedstore.NewContext(fencedstore.NewContext(ctx, foreign), outer), leader)
 	clock.Set(t, 48*time.Hour)
 	wantErr(t, incr(all, s, leader, "n"), nil)
-	// This write is refused, so it must not keep Forget from removing the resource "idle".
+	// Forget spares resources with recent writes. This refused write must not count as one.
 	wantErr(t, incr(ctx, s, fenceOn("idle", id-1), "n"), fencedstore.ErrStale)
 	wantForgotten(t, s, nil, 1)
 	wantErr(t, errors.Join(incr(ctx, s, leader, "n"), incr(ctx, s, outer, "n")), nil)

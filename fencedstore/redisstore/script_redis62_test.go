@@ -108,7 +108,8 @@ func TestCommandThatRedis62LacksChangesNothing(t *testing.T) {
 	}
 	wantValue(t, direct, "n", "")
 
-	// A server with the Lua API of Redis 6.2 may still have EXPIRETIME (7.0), and must then run it.
+	// Redis 6.2 is not the only server without acl_check_cmd. If such a server has a newer command,
+	// like EXPIRETIME, the Store must run it.
 	direct.client.AddHook(redis62Hook{})
 	wantErr(t, direct.Pipelined(ctx, fence(1), func(p redis.Pipeliner) error { return p.ExpireTime(ctx, "n").Err() }), nil)
 }

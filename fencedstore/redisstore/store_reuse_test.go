@@ -12,7 +12,6 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv/reusetest"
 )
 
-// keyReporter is a mock client that sends the first key of each script call to its keys channel.
 type keyReporter struct {
 	*redis.Client
 
@@ -26,7 +25,6 @@ func (c keyReporter) Pipelined(_ context.Context, fn func(redis.Pipeliner) error
 	return nil, errors.Join(err, context.Canceled)
 }
 
-// endsOnWait is a context that cancels itself when Done is called.
 type endsOnWait struct {
 	context.Context
 

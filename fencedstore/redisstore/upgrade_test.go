@@ -14,11 +14,12 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// These tests run the Lua scripts of past releases, from testdata, and the current code on the same
-// resource, as during a rolling update. Never edit those scripts: see docs/internals/formats.md.
+// These tests run the Lua scripts of older versions, from testdata, and the current code on the
+// same resource, as during a rolling update. Never edit those scripts: see
+// docs/internals/formats.md.
 
-// frozen calls the scripts of a past release. It hard-codes that release's keys and arguments, so
-// that they do not follow changes to the current code.
+// frozen calls the scripts of an older version of fenced. It hard-codes their keys and arguments,
+// so that changes to the current code cannot affect them.
 type frozen struct {
 	testenv.Release
 	server *testenv.Redis
@@ -31,8 +32,9 @@ func frozenMark(f fencedstore.Fence) string {
 
 const frozenFloorKey = "fencedstore:{3560}floor"
 
-// claim runs the old release's claim script, which returns the newest fence. From release 3 on, the
-// script refuses a fence that Forget has removed, and returns a list with the highest forgotten ID.
+// claim runs the older version's claim script, which returns the newest fence. From v3 on, the
+// script refuses a fence that Forget has removed, and then returns a list with the highest removed
+// ID.
 func (r frozen) claim(t *testing.T, f fencedstore.Fence) any {
 	t.Helper()
 	if r.Number < 3 {
@@ -48,8 +50,8 @@ func (r frozen) wantClaim(t *testing.T, f, newest fencedstore.Fence) {
 	}
 }
 
-// wantIncr increments the key "n" with the old version's script, using seq as the idempotency
-// number. want is the list of results or, for a refusal, the stored fence.
+// wantIncr increments the key "n" with the older version's script. seq numbers the call. The reply
+// must equal want: the list of results, or the stored fence if f is refused.
 func (r frozen) wantIncr(t *testing.T, f fencedstore.Fence, seq int, want string) {
 	t.Helper()
 	var reply any
@@ -99,8 +101,6 @@ func TestReleasesShareAMark(t *testing.T) {
 	}
 }
 
-// This shows a documented limitation of Forget: release 0.2.0 accepts the claim of a forgotten
-// fence.
 func TestReleasesAfterForget(t *testing.T) {
 	t.Parallel()
 	for _, r := range testenv.Releases(t, "testdata") {
@@ -130,8 +130,8 @@ func TestReleasesAfterForget(t *testing.T) {
 	}
 }
 
-// shareFloor checks that the current code and release r each refuse a fence that the other has
-// forgotten.
+// shareFloor checks that after Forget in either the current code or the older version r, the other
+// one refuses the removed fence.
 func shareFloor(t *testing.T, r testenv.Release) {
 	t.Helper()
 	server, ctx := testenv.NewRedis(t), t.Context()

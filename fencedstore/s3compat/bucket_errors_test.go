@@ -67,7 +67,6 @@ func TestNotFoundOfAProxyIsNotAbsence(t *testing.T) {
 	}
 }
 
-// Reads and writes are retried after a proxy's 404.
 func TestNotFoundOfAProxyPasses(t *testing.T) {
 	t.Parallel()
 	s, p, _ := s3test.Wired(t, s3test.Clone(s3test.Patient))

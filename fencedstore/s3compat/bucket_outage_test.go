@@ -229,7 +229,7 @@ func TestOpenDoesNotWaitForItself(t *testing.T) {
 	})
 	ctx, cancel := context.WithTimeout(t.Context(), 3*s3test.Within)
 	defer cancel()
-	// With this long AttemptTimeout, no retry can hide a deadlock: Open would miss ctx's deadline.
+	// A short AttemptTimeout would break a deadlock with a retry, and so hide it.
 	for range 5 {
 		s, err := s3compat.Open(ctx, srv.Client(), srv.Bucket, &s3compat.Options{AttemptTimeout: time.Hour})
 		if err != nil {

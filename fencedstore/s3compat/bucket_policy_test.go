@@ -98,7 +98,8 @@ func TestReadOnlyCredentials(t *testing.T) {
 	getOnly := s3test.Rejecting(t, srv, func(r *http.Request) (int, string) {
 		if r.Method != http.MethodGet {
 			writes.Add(1)
-			// Also deny the GET of Open's missing "~probe" key, as S3 does without s3:ListBucket.
+			// GETs pass, except of Open's missing "~probe" key: S3 denies that without
+			// s3:ListBucket.
 		} else if !strings.Contains(r.URL.Path, "~probe") {
 			return 0, ""
 		}
@@ -128,7 +129,6 @@ func TestReadOnlyCredentials(t *testing.T) {
 	}
 }
 
-// checksummed is a mock S3 API that records the checksum settings of the last PutObject.
 type checksummed struct {
 	s3compat.API
 
@@ -160,8 +160,8 @@ func TestDirectoryBucketsGetTheChecksumOfTheSDK(t *testing.T) {
 	}
 }
 
-// The bucket policy requires If-Match or If-None-Match on every write. It exempts the parts of
-// multipart uploads, which cannot have such a header.
+// The Store must work under a bucket policy that requires If-Match or If-None-Match on every write,
+// except on multipart upload parts, which cannot have such a header.
 func TestPolicyThatDemandsAConditionOnEveryWrite(t *testing.T) {
 	t.Parallel()
 	for _, scope := range []string{"/", "/d/"} {

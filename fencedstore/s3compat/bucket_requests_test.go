@@ -33,8 +33,7 @@ func line(r *s3test.Request) string {
 
 func wantLines(t *testing.T, what string, p *s3test.Proxy, want ...string) {
 	t.Helper()
-	// Ignore the background polls of the "claim" and "write" objects, whose number depends on
-	// timing.
+	// Ignore the Store's background polls, whose number depends on timing.
 	seen := slices.DeleteFunc(p.Take(), s3test.IsNoticeLook)
 	got := make([]string, len(seen))
 	for i, r := range seen {

@@ -85,14 +85,15 @@ func TestWritersOfOneTenureLoseNothing(t *testing.T) {
 	})
 }
 
-// losing returns a Store s whose register writes lose the race against other, until its last
-// allowed attempt. That attempt is applied, but its reply is lost and ctx is canceled.
+// losing returns two Stores. The first loses every race to commit against the second, until its
+// last allowed attempt. That attempt is applied, but its reply is lost and ctx is canceled.
 func losing(t *testing.T) (ctx context.Context, s, other *s3compat.Store) {
 	t.Helper()
 	srv := s3test.NewFake(t)
 	s, h := s3test.OpenHooked(t, srv, nil)
 	other = s3test.Open(t, s3test.Rejecting(t, srv, func(r *http.Request) (int, string) {
-		// s asks rivals to pause through the "write" object. Hide it, so that other keeps winning.
+		// Hide the "write" object, with which s asks its rival to pause, so that the rival keeps
+		// winning.
 		if strings.HasSuffix(r.URL.Path, "/write") {
 			return http.StatusNotFound, "NoSuchKey"
 		}
@@ -115,8 +116,8 @@ func losing(t *testing.T) (ctx context.Context, s, other *s3compat.Store) {
 	return ctx, s, other
 }
 
-// The last attempt may have been applied, so the call must not return ErrContended, or delete the
-// data that it has uploaded.
+// The reply to a call's last allowed attempt is lost. That attempt may have been applied, so the
+// call must not return ErrContended, or delete its uploaded data.
 func TestLastAttemptOfManyIsInDoubtWhenItsReplyIsLost(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)

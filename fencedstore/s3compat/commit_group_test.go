@@ -20,8 +20,8 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// together queues calls, in order, behind a commit that is in flight, so that they share the next
-// commit. rule selects the proxy's faults from then on.
+// together queues the calls in order behind a commit that is in flight, so that they share the next
+// commit. From then on, the proxy injects the faults that rule(request) returns.
 func together(t *testing.T, s *s3compat.Store, p *s3test.Proxy, rule func(*s3test.Request) s3test.Fault, calls ...func() error) []error {
 	t.Helper()
 	errs := make([]error, len(calls))

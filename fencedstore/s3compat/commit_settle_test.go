@@ -212,8 +212,8 @@ func TestAClaimMakesTheFateOfAnUnknownWriteFinal(t *testing.T) {
 	}
 }
 
-// The reply to a Put is lost, and others overwrite the register before the writer reads it back.
-// The register's history of write IDs must tell whether the Put was applied.
+// A Put's reply is lost, and other writes follow. The register object lists the last MaxHistory
+// writes, so the writer must learn the outcome unless that list has overflowed.
 func TestHistoryTellsOfAWriteThatWasWrittenOver(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
@@ -255,8 +255,8 @@ func TestHistoryTellsOfAWriteThatWasWrittenOver(t *testing.T) {
 	}
 }
 
-// An idle writer has missed more commits than the register's history holds. Its write gets a
-// definite 412, so it must retry rather than return ErrUnknownOutcome.
+// An idle writer has missed more commits than the register object remembers. But a 412 proves that
+// its write failed, so it must retry rather than return ErrUnknownOutcome.
 func TestIdleWriterIsNotInDoubt(t *testing.T) {
 	t.Parallel()
 	srv := s3test.NewFake(t)

@@ -177,8 +177,8 @@ func (h *holder) tenure(ctx context.Context, s *s3compat.Store, f fencedstore.Fe
 	}
 }
 
-// unknown counts an ErrUnknownOutcome. The only acceptable cause is that the write has dropped out
-// of the register's history.
+// unknown counts an ErrUnknownOutcome. The only acceptable cause is that too many later writes have
+// pushed this one off the list of recent writes.
 func (h *holder) unknown(err error) {
 	h.tally.unknown.Add(1)
 	if !strings.Contains(err.Error(), "more writes came since than the register remembers") {
@@ -252,8 +252,8 @@ func TestStressOverALossyNetwork(t *testing.T) {
 		o.check(t, said)
 		t.Logf("%d claims, %d puts applied, %d refused, %d unknown, %d versions",
 			tally.claims.Load(), tally.applied.Load(), tally.refused.Load(), tally.unknown.Load(), len(o.versions))
-		// A few unknown outcomes are expected. They occur when others make more than 64 commits,
-		// the length of the register's history, while a writer gets no reply.
+		// Allow about 5 % unknown outcomes. They occur when others make more than 64 commits while
+		// a writer gets no reply, because only that many are remembered.
 		if unknown, applied := tally.unknown.Load(), tally.applied.Load(); unknown > 2+applied/20 {
 			t.Errorf("%d outcomes stayed unknown beside %d that were applied", unknown, applied)
 		}

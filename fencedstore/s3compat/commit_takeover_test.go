@@ -36,8 +36,8 @@ func TestBusyHolderGivesWayToAClaim(t *testing.T) {
 	s3test.WantErr(t, "older put", <-stopped, fencedstore.ErrStale)
 }
 
-// lookCounter counts a Store's reads, and its polls for waiting claims. It counts in the client,
-// because a canceled read could reach a proxy after the test has checked the count.
+// lookCounter counts a Store's reads, and how often it checks whether a claim is waiting. It wraps
+// the client, because a canceled read could reach a proxy too late to be counted.
 type lookCounter struct {
 	*s3.Client
 	looks, reads atomic.Int64

@@ -168,7 +168,7 @@ func TestSuccessorThatHasNotWrittenTheKey(t *testing.T) {
 	})
 }
 
-// The successor cannot fence a key that does not exist yet, so the old holder can create it.
+// With a fence per key, a missing key has no fence, so the old holder can create it.
 func TestKeyThatNobodyHasSeen(t *testing.T) {
 	t.Parallel()
 	againstNaive(t, func(t *testing.T, srv s3test.Server, n naive) {
@@ -181,7 +181,7 @@ func TestKeyThatNobodyHasSeen(t *testing.T) {
 	})
 }
 
-// Deleting a key also deletes its fence, so the old holder's If-None-Match succeeds again.
+// With a fence per key, a deleted key loses its fence, so the old holder can recreate it.
 func TestKeyThatTheSuccessorHasDeleted(t *testing.T) {
 	t.Parallel()
 	againstNaive(t, func(t *testing.T, srv s3test.Server, n naive) {

@@ -99,7 +99,6 @@ func behindProxy(tb testing.TB, s fencedstore.Store, srv s3test.Server) (*values
 	return s.(*values).at(tb, srv.Via(p.URL)), p //nolint:errcheck,forcetypeassert // New made it
 }
 
-// hooks implements the optional callbacks of storetest.Harness.
 type hooks struct{ srv s3test.Server }
 
 func (h hooks) readOnly(tb testing.TB, s fencedstore.Store) (fencedstore.Store, func()) {
@@ -114,8 +113,8 @@ func (h hooks) readOnly(tb testing.TB, s fencedstore.Store) (fencedstore.Store, 
 	return v, func() {}
 }
 
-// interrupt returns a store that loses the reply to its first commit. meanwhile runs before that
-// store's next request reaches the server.
+// interrupt returns a store that loses the reply to its first commit. It calls meanwhile() before
+// that store's next request reaches the server.
 func (h hooks) interrupt(tb testing.TB, s fencedstore.Store, meanwhile func()) fencedstore.Store {
 	tb.Helper()
 	v, p := behindProxy(tb, s, h.srv)

@@ -7,7 +7,6 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
 )
 
-// Queued returns how many writes are waiting for the resource's next commit.
 func Queued(s *Store, resource string) int { return s.registers.Queued(resource) }
 
 func SetNow(s *Store, now func() time.Time) { s.now = now }

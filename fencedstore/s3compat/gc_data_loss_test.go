@@ -91,8 +91,8 @@ func wantRefusedGC(t *testing.T, s *s3compat.Store, srv s3test.Server, f fenceds
 	}
 }
 
-// GC must notice that the register was deleted or restored, even after new writes have raised its
-// version number beyond the lost one.
+// GC must notice that the register, which lists the keys, was deleted or restored, even after new
+// writes have raised its version number above the old value.
 func TestGCRefusesAfterTheRegisterWentBack(t *testing.T) {
 	t.Parallel()
 	for name, accident := range accidents {
@@ -246,8 +246,9 @@ func TestGCPassesOverALostLog(t *testing.T) {
 	}
 }
 
-// The register, which lists the keys, is restored from a backup that lacks ten of them. GC must
-// keep their objects. Its only clue is a Last-Modified later than the timestamp in the register.
+// The register object, which lists the keys, is restored from a backup that lacks ten of them. GC
+// must keep their values. Its only clue is that the register's Last-Modified is later than the time
+// recorded inside it.
 func TestGCKeepsValuesAfterARestoreThatNamesDoNotShow(t *testing.T) {
 	t.Parallel()
 	for _, sameTenure := range []bool{false, true} {

@@ -54,8 +54,8 @@ func TestGarbageIsCollectedAfterTheGracePeriod(t *testing.T) {
 		begin(t, srv, data+"00000000000000000005/000000000004-HALF")
 		begin(t, srv, data+"00000000000000000006/000000000004-HALF")
 
-		// Only the first value of "replaced" is garbage (Waiting: 1). ORPHAN and HALF may still be
-		// committed while their fence is current.
+		// Only the first value of "replaced" is garbage so far. Fence 5's ORPHAN and HALF uploads
+		// become garbage once fence 6 is claimed.
 		collected(t, s, a, s3compat.Collected{Waiting: 1})
 		s3test.Claim(t, s, b)
 		collected(t, s, b, s3compat.Collected{Waiting: 3})
@@ -243,8 +243,8 @@ func TestGCWithoutTheRightToListUploadsRemovesObjects(t *testing.T) {
 	}
 }
 
-// GC deletes the upload of a stalled old holder, when the resource has no keys left. The register
-// must survive, so that the old holder's commit is still refused.
+// GC runs on a resource with no keys left, while an old holder is stalled. It must keep the object
+// that holds the fence, so that the old holder's commit is still refused.
 func TestGCNeverOpensTheDoorToAStalledWriter(t *testing.T) {
 	t.Parallel()
 	srv := s3test.NewFake(t)

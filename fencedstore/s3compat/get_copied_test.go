@@ -23,8 +23,8 @@ func readRange(t *testing.T, s *s3compat.Store, key string, offset, length int64
 	return io.ReadAll(o.Body)
 }
 
-// Copying or re-encrypting a bucket changes the objects' ETags, but not their content. Some tools
-// also drop the metadata.
+// Copying or re-encrypting a bucket changes the objects' ETags, and may drop their metadata. Get
+// must not take that for corruption.
 func TestValuesInACopiedBucketAreReadable(t *testing.T) {
 	t.Parallel()
 	srv := s3test.NewFake(t)
@@ -68,8 +68,8 @@ func TestRangeOfAnObjectThatWasOverwrittenIsCorrupt(t *testing.T) {
 	s3test.WantErr(t, "range", s3test.Second(readRange(t, s, "k", 100, 10)), s3compat.ErrCorrupt)
 }
 
-// While a Put retries after a 500, the ETag for its If-Match changes, although nobody has written.
-// The Put must succeed with the new ETag.
+// An object's ETag can change without a write, as on re-encryption. If that happens while a Put
+// retries after a 500, the Put must succeed with the new ETag.
 func TestRegisterWhoseETagChangedIsWritten(t *testing.T) {
 	t.Parallel()
 	s, p, srv := s3test.Wired(t, nil)

@@ -196,9 +196,9 @@ func TestUploadThatFellOffTheListIsNotCommitted(t *testing.T) {
 	s3test.WantErr(t, "get", s3test.Second(s.Get(t.Context(), s3test.Resource, "two", nil)), fencedstore.ErrNotFound)
 }
 
-// With MaxVersion 2, the list of objects awaiting GC drops its oldest entries when it is full. An
-// older upload may then be unlisted garbage, so CommitUpload must refuse it unless a key refers to
-// it. Newer uploads must still be accepted.
+// With MaxVersion 2, a full list of garbage objects drops its oldest entries. An upload older than
+// a dropped entry may be garbage too, so CommitUpload must refuse it unless a key refers to it. It
+// must accept newer uploads.
 func TestUploadIsCommittedWhenItIsYoungerThanWhatFellOffTheList(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)

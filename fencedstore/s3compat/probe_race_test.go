@@ -22,8 +22,8 @@ func bothCreate(p *s3test.Proxy) {
 	})
 }
 
-// bothReplace simulates a server that lets two racing If-Match writes both succeed. It behaves
-// correctly until Open's earlier checks have passed.
+// bothReplace simulates a server that lets two racing If-Match writes both succeed. The fault
+// starts late, so that Open's earlier tests of the server pass.
 func bothReplace(p *s3test.Proxy) {
 	began := false
 	p.Set(func(r *s3test.Request) s3test.Fault {
@@ -35,7 +35,7 @@ func bothReplace(p *s3test.Proxy) {
 	})
 }
 
-// raced reports whether r is for one of the keys that Open creates from two writers at once.
+// raced reports whether r is for a key on which Open races two writers to test the server.
 func raced(r *s3test.Request) bool { return strings.Contains(r.Path, "-") }
 
 func TestOpenRefusesStoresThatDoNotDecideRaces(t *testing.T) {
@@ -92,24 +92,24 @@ func before(t *testing.T, srv s3test.Server, fn func(in *http.Request) (after fu
 	return srv.Via(front.URL)
 }
 
-// slowWriter recognizes the two requests of Open's last check, in which a fast write tries to
-// overtake a stalled one.
+// Open tests the server by stalling a PUT halfway, and sending a competing PUT for the same key.
+// slowWriter recognizes these two requests.
 type slowWriter struct {
 	swaps   atomic.Int64
 	arrived chan struct{}
 }
 
-// otherSwaps is the number of If-Match writes that Open sends before it tries to overtake its own
-// stalled write.
+// otherSwaps is the number of If-Match PUTs to skip: Open sends them for its earlier tests of the
+// server.
 const otherSwaps = 12
 
-// is reports whether the request is the large write that Open stalls halfway.
+// is reports whether the request is the large PUT that Open stalls to test the server.
 func (*slowWriter) is(in *http.Request) bool {
 	return in.Method == http.MethodPut && in.ContentLength > 100_000
 }
 
-// beats reports whether the request is the write with which Open tries to overtake its own stalled
-// write. If so, it first waits for the stalled write to arrive.
+// beats reports whether the request is the PUT that competes with the stalled PUT. If so, it first
+// waits for the stalled one to arrive.
 func (s *slowWriter) beats(in *http.Request) bool {
 	if in.Method != http.MethodPut || in.Header.Get("If-Match") == "" || s.swaps.Add(1) <= otherSwaps {
 		return false
@@ -141,7 +141,7 @@ func TestOpenRefusesAStoreThatComparesBeforeItHasTheBody(t *testing.T) {
 	}
 }
 
-// A server that blocks other writes while it waits for a stalled request body is slow, but safe.
+// Open must accept a server that blocks other writes during a stalled one: it is slow, but safe.
 func TestReportTellsOfAStoreThatWaitsForSlowWriters(t *testing.T) {
 	t.Parallel()
 	srv := s3test.NewFake(t)
@@ -163,8 +163,8 @@ func TestReportTellsOfAStoreThatWaitsForSlowWriters(t *testing.T) {
 	}
 }
 
-// If the server rejects Open's stalled write outright, that check proves nothing, so the report
-// must show the rejection.
+// Open tests the server with a stalled write. If the server denies that write, the test proves
+// nothing, and the report must show the denial.
 func TestReportTellsOfAStoreThatTakesNoSlowWrite(t *testing.T) {
 	t.Parallel()
 	s, _, err := openVia(t, func(p *s3test.Proxy) {

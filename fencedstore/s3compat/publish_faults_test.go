@@ -26,8 +26,8 @@ const (
 	completeStep = 5
 )
 
-// failAt injects the first fault into Alice's request number step, and the second into all later
-// requests.
+// failAt injects one fault into Alice's request at the given index, and another fault (rest) into
+// all her later requests.
 func (s *site) failAt(step int, fault, rest s3test.Fault) {
 	n := -1
 	s.proxy.Set(func(r *s3test.Request) s3test.Fault {
@@ -45,8 +45,8 @@ func (s *site) failAt(step int, fault, rest s3test.Fault) {
 	})
 }
 
-// crashAt runs call, and simulates a crash of Alice's process: request number step gets the given
-// fault, and all later requests are denied.
+// crashAt runs call, and simulates a crash of Alice's process: the request at the given index gets
+// the given fault, and all later requests are denied.
 func (s *site) crashAt(step int, last s3test.Fault, call func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(s.t.Context(), s3test.Within)
 	defer cancel()
@@ -74,8 +74,8 @@ func (s *site) claimWithin(store *s3compat.Store, f fencedstore.Fence, d time.Du
 	return store.Claim(ctx, f)
 }
 
-// The next claim must complete a crashed Publish only if its upload was committed. A late arrival
-// of the crashed holder's last request must change nothing.
+// After a Publish crashes, the next claim must finish it only if it had reached commitStep. A late
+// arrival of the crashed holder's last request must change nothing.
 func TestClaimFinishesAPublishThatCrashedAtAnyStep(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)
@@ -270,8 +270,8 @@ func TestStaleClaimAbortsNoUploadOfItsSuccessor(t *testing.T) {
 	s3test.WantErr(t, "the third holder's write", <-result, nil)
 }
 
-// wantWaiting checks that claims through store block, because an unfinished upload may still
-// complete. It cancels the first claim, and tries again two simulated minutes later.
+// wantWaiting checks that Claim waits while an unfinished upload may still complete. It cancels one
+// Claim, and checks that another still waits two simulated minutes later.
 func (s *site) wantWaiting(store *s3compat.Store) {
 	s.t.Helper()
 	ctx, cancel := context.WithCancel(s.t.Context())

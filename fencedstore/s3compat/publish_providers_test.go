@@ -173,8 +173,8 @@ func TestClaimNamesTheCommandThatAbortsADeadWritersUpload(t *testing.T) {
 	}
 }
 
-// Once a key has been written, AWS answers 409 to every conditional CompleteMultipartUpload of an
-// earlier upload, so retrying cannot help.
+// If a key is written after an upload began, AWS answers 409 to every conditional completion of
+// that upload. Retrying cannot help, so Publish must abort it.
 func TestUploadThatAlwaysConflictsIsAborted(t *testing.T) {
 	t.Parallel()
 	s := fakeSite(t)

@@ -111,7 +111,7 @@ func TestWriterWithdrawsAnUploadThatTheStoreRefusesWithAServerError(t *testing.T
 	}
 }
 
-// Publish must retry, because the server may need the space only while it assembles another upload.
+// Publish must retry on a full disk, because another upload may be using the space only briefly.
 func TestPublishOutlastsADiskThatIsFullForAMoment(t *testing.T) {
 	t.Parallel()
 	s := fakeSite(t)
@@ -150,8 +150,8 @@ func TestWriterLeavesAnUploadThatACompletionMayBeJoining(t *testing.T) {
 	}
 }
 
-// The claim must not abort the upload, because the old holder's request to complete it may still be
-// in flight.
+// A full disk keeps a claim from completing the old holder's upload. It must not abort the upload,
+// because the old holder's own completion request may still be in flight.
 func TestClaimLeavesAnUploadForWhichTheStoreHasNoRoom(t *testing.T) {
 	t.Parallel()
 	s := fakeSite(t)
@@ -174,8 +174,9 @@ func TestRefusalAfterAnInternalErrorIsAnUnknownOutcome(t *testing.T) {
 	s.want("afterwards", "old")
 }
 
-// A load balancer may send CompleteMultipartUpload twice, and return the error of one copy. The
-// other may still succeed: versitygw does not list an upload while it assembles the parts.
+// A load balancer may send CompleteMultipartUpload twice, and return one copy's error while the
+// other still runs. versitygw hides the upload meanwhile, so an unlisted upload does not prove
+// failure.
 func TestRefusalOfAnUploadThatIsNotListedIsAnUnknownOutcome(t *testing.T) {
 	t.Parallel()
 	for _, refusal := range []failure{diskFull, accessDenied} {
@@ -195,8 +196,8 @@ func TestRefusalOfAnUploadThatIsNotListedIsAnUnknownOutcome(t *testing.T) {
 	}
 }
 
-// An abort that gets NoSuchUpload does not prove failure: a duplicate of the refused
-// CompleteMultipartUpload may be assembling the parts.
+// A completion is refused, and the abort then gets NoSuchUpload. That does not prove failure: a
+// duplicate of the completion request may still be running.
 func TestRefusalIsAnUnknownOutcomeIfTheAbortFindsNoUpload(t *testing.T) {
 	t.Parallel()
 	for _, refusal := range []failure{diskFull, accessDenied} {
@@ -229,7 +230,8 @@ func (s *site) refuseAbort(w http.ResponseWriter, r *http.Request, _ http.Handle
 }
 
 // publishUntil runs a Publish whose CompleteMultipartUpload requests all fail with f. After the
-// given number of them, it cancels the Publish at the next request with the given HTTP method.
+// given number of failures, it cancels the Publish at the next request with the given HTTP method
+// (later).
 func (s *site) publishUntil(handled interceptor, completions int64, later string, f failure) {
 	s.t.Helper()
 	ctx, cancel := context.WithCancel(s.t.Context())

@@ -296,7 +296,6 @@ func TestPublishRefusesBadInputBeforeAnyRequest(t *testing.T) {
 	s3test.WantErr(t, "before a claim", s.Publish(ctx, f, "prefix-like", body, nil), fencedstore.ErrNotClaimed)
 }
 
-// stalling is an empty reader that calls the function, and returns its error or io.EOF.
 type stalling func() error
 
 func (fn stalling) Read([]byte) (int, error) { return 0, cmp.Or(fn(), io.EOF) }

@@ -69,7 +69,6 @@ func TestLargeValueNeedsLittleMemory(t *testing.T) {
 	}
 }
 
-// watcher is a writer that discards its input, and records the peak heap size.
 type watcher struct {
 	n    int64
 	peak uint64

@@ -78,8 +78,8 @@ func TestLargeValueWhoseLastReplyIsLost(t *testing.T) {
 	})
 }
 
-// If CompleteMultipartUpload returns a wrong ETag or none, every Put needs a HEAD. The "wrong" case
-// alters nothing, because the fake's own ETag is wrong.
+// If CompleteMultipartUpload returns a wrong ETag or none, every Put needs a HEAD. The fake
+// server's ETag is already wrong, so that case keeps its reply.
 func TestLargeValueOfAStoreThatTellsWrongETags(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)
@@ -293,8 +293,8 @@ func TestPartsOfOneValueAreSentInParallelWithinABound(t *testing.T) {
 				filled()
 			}
 		}
-		// net/http sends this small response only after running is decremented, so a finished part
-		// is never counted together with the next one.
+		// net/http buffers this small response until the handler returns, so the client cannot
+		// start its next part while this one still counts as running.
 		next.ServeHTTP(w, r)
 	}), &s3compat.Options{PartSize: s3compat.MinPartSize})
 	s3test.Claim(t, s, s3test.By(s3test.Alice, 5))

@@ -31,7 +31,6 @@ type world struct {
 	removed map[string][]byte // deleted objects, which the test may restore
 }
 
-// newProcess simulates a restart: it opens a fresh Store, and claims the next fence.
 func (w *world) newProcess() {
 	w.s = s3test.Open(w.t, w.srv, &s3compat.Options{Prefix: "p", Grace: -1, InlineLimit: 100})
 	w.f = claimAs(w.t, w.s, w.f.ID+1)

@@ -42,8 +42,8 @@ func TestOversizedArgumentsAreRefusedWithoutACopy(t *testing.T) {
 	}
 }
 
-// Rejecting an oversized resource name costs memory even in List, whose error has an S3 key
-// computed from the whole name. FS must allocate little more than that.
+// List is the baseline: it also allocates for an oversized resource name, to build its error. FS
+// must allocate little more.
 func TestOversizedResourceCostsFSNoMoreThanList(t *testing.T) {
 	s := s3test.Open(t, s3test.NewFake(t), nil)
 	huge := testenv.Oversized()[:8<<20]

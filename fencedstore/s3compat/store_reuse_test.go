@@ -112,7 +112,7 @@ func TestCallerMayReuseTheArgumentsOfCommitUpload(t *testing.T) {
 	})
 	s3test.WantErr(t, "CommitUpload", err, nil)
 	buf.Overwrite()
-	// This Put writes the Store's cached entries to S3, including any that still point into buf.
+	// If the Store's cache still pointed into buf, this Put would write the garbled entry to S3.
 	s3test.Put(t, s, f, "next", nil)
 	wantCSVByAlice(t, s3test.WantValue(t, s, "upload", value))
 }
@@ -183,7 +183,6 @@ func TestCallerMayReuseItsFenceAfterLeavingASharedCommit(t *testing.T) {
 	wantListed(t, s, "first", "last", "leaver", "stayer")
 }
 
-// waitingContext closes its waiting channel at the first call of Done.
 type waitingContext struct {
 	context.Context //nolint:containedctx // it is a context
 

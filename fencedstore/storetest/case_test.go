@@ -120,8 +120,8 @@ func TestCasesHasNoneThatNeedsAHarness(t *testing.T) {
 	}
 }
 
-// The conformance case derives its deadlines from the duration of some writes. Even if the first
-// writes are very slow, it must catch a store that writes but returns the context's error.
+// One conformance case catches a store that writes but returns the context's error. It times a few
+// writes to choose its deadlines, and must work even if the first ones are very slow.
 func TestSlowWritesDoNotHideAnEffectAfterTheContext(t *testing.T) {
 	t.Parallel()
 	for slow := range int64(6) {

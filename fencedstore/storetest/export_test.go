@@ -5,7 +5,6 @@ import (
 	"testing"
 )
 
-// Watch exports runWithTimeout, so that tests can pass short timeouts.
 var Watch = runWithTimeout
 
 func AllCases() []Case { return slices.Concat(Cases(), optionalCases()) }

@@ -187,7 +187,6 @@ func unknown(op string, f fencedstore.Fence, _ error) error {
 	return &fencedstore.UnknownOutcomeError{Op: op, Fence: f}
 }
 
-// env is a storetest.Env whose stores have the bug of mutant m.
 type env struct{ m mutant }
 
 var _ storetest.Env = env{}

@@ -72,8 +72,8 @@ func (r *rows) Next(dest []driver.Value) error {
 	return nil
 }
 
-// dialect is a mock SQL dialect. In a guarded transaction, it sends "probe" after every error, and
-// "untag" at the end.
+// dialect is a mock SQL dialect. In a transaction with a fence, it sends two dummy statements:
+// "probe" after every error, and "untag" at the end.
 type dialect struct{ conn *sqlwrap.Conn }
 
 func (dialect) NewSession(_ context.Context, conn *sqlwrap.Conn) (sqlwrap.Session, error) {

@@ -8,8 +8,8 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// The test is not parallel, because another test overflows the global claimsByHand set, after which
-// mayHave can be true for any claim.
+// Not parallel: another test overflows the global claimsByHand set, which could make this test pass
+// by accident.
 func TestClaimByHandIsKnownAfterItsFenceIsReused(t *testing.T) {
 	var buf testenv.Buffer
 	NoteClaim(t.Context(), "postgres", fencedstore.Fence{Resource: buf.Lend("r"), ID: 1, Holder: buf.Lend("h")})

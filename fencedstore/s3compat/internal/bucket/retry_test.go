@@ -32,8 +32,8 @@ func TestMoreDataHasMoreTime(t *testing.T) {
 	}
 }
 
-// Slow transfers may share one link, so each stalled transfer must time out according to the total
-// size of all of them. Fast transfers must not count toward that total.
+// Stalled transfers may be sharing one slow link, so each one's timeout must allow for their
+// combined size. Fast transfers must not extend that timeout.
 func TestSilentTransfersEndAfterTheirCommonTime(t *testing.T) {
 	t.Parallel()
 	for _, silent := range []int64{1, 16} {
@@ -92,8 +92,8 @@ func TestDeadConnectionsEndAfterTheirOwnTime(t *testing.T) {
 	})
 }
 
-// After a timeout, the kernel may still be sending the first try's bytes. So the retries must get
-// enough time to send every upload twice.
+// After a timeout, the kernel may still be sending the first try's bytes over the same link. A
+// retry's timeout must therefore allow for twice the data.
 func TestTriesAfterATimeoutHaveTimeForBothCopies(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -120,7 +120,6 @@ func TestTriesAfterATimeoutHaveTimeForBothCopies(t *testing.T) {
 	})
 }
 
-// ending is a mock API that records the timeout of CompleteMultipartUpload.
 type ending struct {
 	API
 	within time.Duration

@@ -77,7 +77,7 @@ func TestSessionsThatAllAreInUseAreAllKept(t *testing.T) {
 	}
 }
 
-// The cache evicts registers to stay within its byte limit, but never one that is in use.
+// The cache evicts entries to stay within its byte limit, but never an entry that is locked.
 func TestSessionsAreBoundedInBytes(t *testing.T) {
 	t.Parallel()
 	s := newTable()

@@ -2,9 +2,9 @@ package commit
 
 import "testing"
 
-// The reply to a write is lost, and the register still has the old ETag. To learn the outcome, the
-// writer can resend the write, or send a "poison": a write that only changes the ETag. This file
-// checks both strategies in a model, under every short sequence of faults.
+// The reply to an If-Match write is lost, and the write may still arrive. To settle the outcome,
+// the writer can resend it, or send a "poison": a write that only changes the ETag, so that the
+// first can no longer apply. This file models both strategies under every short sequence of faults.
 
 // A fate is what the network does to one request.
 type fate int
@@ -17,8 +17,8 @@ const (
 	fates
 )
 
-// modelled is a simulated register, with the delayed requests that have yet to reach it. Every
-// request is conditional on version 0.
+// modelled simulates an S3 object, and the delayed requests that have yet to reach it. Requests are
+// conditional: they succeed only while version is 0.
 type modelled struct {
 	version int
 	writes  []byte // who wrote each version: 'w' our write, 'p' a poison, 's' another process
@@ -114,7 +114,8 @@ func play(t *testing.T, kind byte, first fate, schedule []round) settled {
 			continue
 		}
 		got.final = true
-		// The writer concludes success if its resend succeeded, or if its write ('w') came first.
+		// The writer concludes success if its resend succeeded, or if the object's history starts
+		// with its write ('w').
 		got.verdict = ok && kind == 'w' || m.writes[0] == 'w'
 		break
 	}

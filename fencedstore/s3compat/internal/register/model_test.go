@@ -164,7 +164,7 @@ func (b *bucket) randomChanges(rnd *rand.Rand, d *Draft) {
 	}
 }
 
-// Under random changes and GCs that finish late, the resource must match a reference map. No object
+// Under random changes and garbage collections, the resource must match a reference map. No object
 // may be deleted within its grace period, and no garbage may remain at the end.
 func TestResourceBehavesLikeAMapAndLeaksNothing(t *testing.T) {
 	t.Parallel()
@@ -197,7 +197,8 @@ func TestResourceBehavesLikeAMapAndLeaksNothing(t *testing.T) {
 	}
 }
 
-// Simulate processes with different MaxVersion settings that write to the same register.
+// Processes with different MaxVersion settings share a resource. No key may be lost when they
+// convert each other's storage format.
 func TestEveryVersionConvertsToEveryOther(t *testing.T) {
 	t.Parallel()
 	b, rnd := newBucket(t), rand.New(rand.NewPCG(1, 2))
