@@ -18,8 +18,8 @@ var giveBack = redis.NewScript(`
 if redis.call('GET', KEYS[1]) == ARGV[1] then return redis.call('DEL', KEYS[1]) end
 return 0`)
 
-// takeFenced acquires a lock and increments its fence counter atomically. It runs the same commands
-// as redislock's FenceKey option.
+// takeFenced acquires a lock and increments its fence counter in one script. It imitates the
+// FenceKey option of the library bsm/redislock.
 var takeFenced = redis.NewScript(`
 if not redis.call('SET', KEYS[1], ARGV[1], 'NX', 'PX', ARGV[2]) then return 0 end
 return redis.call('INCR', KEYS[2])`)

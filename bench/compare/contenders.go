@@ -19,7 +19,7 @@ type tenure struct {
 	fence fencedstore.Fence
 	// held reports whether the lock implementation believes that the lock is still held.
 	held func(ctx context.Context) bool
-	// release releases the lock. It returns nil if the lock was already lost.
+	// release does not treat an already lost lock as an error.
 	release func(ctx context.Context) error
 }
 
@@ -38,15 +38,15 @@ type contender struct {
 	// how is a short description, printed after the name in the results table.
 	how  string
 	open func(w *world) (opened, error)
-	// write commits an entry, or fails with errRefused.
+	// write stores e in the database. It returns errRefused if the database rejects t's fence.
 	write func(ctx context.Context, w *world, t *tenure, e entry) error
-	// naive marks the locks that are expected to lose updates in every run.
+	// naive marks the simplest locks. A test expects them to lose updates, to show that the
+	// experiment can detect a loss.
 	naive bool
 	// ours marks fenced itself, which must never lose an update.
 	ours bool
 }
 
-// contenders returns the locks to compare, in the order of the results table.
 func contenders() []contender {
 	return []contender{
 		{name: "GET, then SET", how: "asks with GET", open: openGetSet, write: writePlain, naive: true},

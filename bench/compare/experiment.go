@@ -13,7 +13,6 @@ import (
 // workers is the number of processes that compete for the accounts.
 const workers = 8
 
-// row holds the results of one lock: a row of the results table.
 type row struct {
 	Lock, How             string
 	Acknowledged, Unknown int
@@ -76,7 +75,8 @@ func measure(ctx context.Context, c contender, w world, p plan) (row, error) {
 	return r, r.consistent()
 }
 
-// run starts the workers and waits until they exit, which they do after the planned pauses.
+// run starts the workers and waits for them to exit. They are told to stop once the experiment has
+// paused them often enough.
 func (x *experiment) run(ctx context.Context, within time.Duration) error {
 	ctx, cancel := context.WithTimeout(ctx, within)
 	defer cancel()

@@ -17,9 +17,10 @@ import (
 // for a paused holder's lock.
 const accounts = 2
 
-// schema creates the workload's tables. The event table logs reads and writes for verdictSQL. The
-// invoice table has no unique constraint, so that duplicates can be counted. Only writeByHand uses
-// the fence column.
+// schema creates the workload's tables:
+//   - counter has the values that the workers increment. Only writeByHand uses its fence column.
+//   - invoice has no unique constraint, so that duplicate numbers can be counted.
+//   - event logs every read and write, so that lost updates can be counted.
 const schema = `
 DROP TABLE IF EXISTS counter, event, invoice;
 CREATE TABLE counter (account int PRIMARY KEY, value bigint NOT NULL DEFAULT 0, fence bigint NOT NULL DEFAULT 0);
@@ -94,8 +95,8 @@ func prepare(ctx context.Context, url string) error {
 // verdict holds the counts that verdictSQL computes from the database after a run.
 type verdict struct{ Committed, Lost, Stale, Duplicates int }
 
-// verdictSQL counts the committed, lost, stale and duplicate writes. A write is stale if another
-// holder read the account between the writer's own read and its write.
+// verdictSQL counts the committed, lost, stale and duplicate writes. Each worker reads a counter
+// and then writes it. The write is stale if another worker read that counter in between.
 const verdictSQL = `
 SELECT (SELECT count(*) FROM event WHERE write),
        (SELECT count(*) FROM event WHERE write) - (SELECT sum(value) FROM counter),

@@ -65,8 +65,9 @@ func TestOracleCountsWhatWasLost(t *testing.T) {
 	wantVerdict(t, w, verdict{Committed: 3, Lost: 2, Stale: 1, Duplicates: 1})
 }
 
-// A fence that is checked only on writes still accepts the old holder's write after the new holder
-// has read. That is why fenced records the new fence before the first read.
+// Textbook fencing checks the fence only on writes. If the new holder (42) has read but not yet
+// written, the old holder (41) can still write, and that update is lost. fenced avoids this by
+// recording the new fence before the first read.
 func TestFenceByHandRefusesOnlyAfterAWrite(t *testing.T) {
 	t.Parallel()
 	w := ledger(t)

@@ -20,13 +20,13 @@ func TestMain(m *testing.M) {
 	testenv.Main(m)
 }
 
-// oneFails is a prefix for a contender name that makes one worker fail and the others hang. The
-// rest of the name is a path for hangUnlessFirst.
+// oneFails is a marker for the test of a failing worker. If the name of the lock under test begins
+// with it, one worker process fails and the others hang.
 const oneFails = "one fails:"
 
-// hangUnlessFirst does nothing unless the contender's name is oneFails plus a path. Then the
-// workers race to create that directory. The winner returns, and fails on the unknown name. The
-// others block until stdin is closed.
+// hangUnlessFirst lets only one worker process continue, and blocks the others until stdin is
+// closed. The workers race to create a directory, whose path follows the prefix oneFails in
+// w.Contender. Without that prefix, it does nothing.
 func hangUnlessFirst() {
 	var w world
 	_ = json.Unmarshal([]byte(os.Getenv(workerEnv)), &w) // main reports invalid JSON

@@ -63,8 +63,8 @@ func openRedsync(w *world) (opened, error) {
 	return opened{acquire: acquire, close: rdb.Close}, nil
 }
 
-// openRueidislock raises TryNextAfter, the timeout for Redis' reply. With the default of 20 ms, one
-// slow reply can make a worker wait forever for a free lock.
+// openRueidislock sets up rueidislock with a long timeout for Redis' replies (TryNextAfter). With
+// the default of 20 ms, one slow reply can make a worker wait forever for a free lock.
 func openRueidislock(w *world) (opened, error) {
 	l, err := rueidislock.NewLocker(rueidislock.LockerOption{
 		KeyMajority: 1, NoLoopTracking: true, KeyValidity: ttl, TryNextAfter: time.Second,
@@ -99,7 +99,8 @@ func ours(w *world, stores []fencedstore.Claimer) (opened, error) {
 	acquire := func(ctx context.Context, resource string) (*tenure, error) {
 		k, err := l.Acquire(ctx, resource, nil)
 		if errors.Is(err, fencedlock.ErrLost) || errors.Is(err, fencedstore.ErrStale) {
-			// The lock expired before Acquire could record its fence in the database.
+			// The lock expired while Acquire was still recording its fence in the database. Report
+			// that as busy, so that the worker tries again.
 			return nil, fmt.Errorf("%w: %w", errBusy, err)
 		}
 		if err != nil {

@@ -10,7 +10,8 @@ import (
 	"os/exec"
 )
 
-// errLinux is returned on other systems, because we need /proc to see that a process has stopped.
+// errLinux is returned on every system but Linux. The experiment needs /proc to see that a worker
+// has stopped.
 var errLinux = fmt.Errorf("pausing a worker needs Linux: %w", errors.ErrUnsupported)
 
 func spawn(*exec.Cmd) error { return errLinux }

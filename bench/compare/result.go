@@ -23,7 +23,8 @@ type result struct {
 	rows     []row
 }
 
-// note is the footnote for the table row that imitates redislock's FenceKey instead of calling it.
+// note is a footnote of the results table. It explains that one row only imitates redislock's
+// FenceKey option, which the benchmarked version of redislock lacks.
 const note = "¹ newer than the version compared: the row runs the same commands, SET NX PX and INCR in one script."
 
 func (r result) markdown() string {

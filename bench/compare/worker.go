@@ -22,8 +22,8 @@ import (
 // workerEnv is the environment variable that passes a worker process its configuration, as JSON.
 const workerEnv = "FENCED_COMPARE_WORKER"
 
-// The messages between a worker and its parent process, one per line. After each of the first
-// three, the worker waits for the answer "go" or "stop".
+// A worker and its parent process exchange these messages, one per line. After sending "next",
+// "working" or "writing", the worker waits for the answer "go" or "stop".
 const (
 	sayNext         = "next"    // about to acquire the lock
 	sayWorking      = "working" // has read the counter, and will check the lock next
@@ -57,7 +57,6 @@ type world struct {
 
 func (w *world) client() *redis.Client { return redis.NewClient(&redis.Options{Addr: w.Redis}) }
 
-// workerMain runs a worker process and returns its exit status.
 func workerMain() int {
 	ctx := context.Background()
 	err := func() error {
@@ -105,8 +104,8 @@ func (w *world) run(ctx context.Context, to *line) (err error) {
 	}
 }
 
-// section acquires a lock, increments a counter and releases the lock. The write's context is not
-// cancelled when the lock is lost, because we simulate a worker that does not notice the loss.
+// section acquires a lock, increments a counter and releases the lock. To simulate a worker that
+// does not notice losing its lock, the write uses a context that the loss does not cancel.
 func (w *world) section(ctx context.Context, to *line, c contender, acquire acquirer) (result string, err error) {
 	account := 1 + rand.IntN(accounts)
 	waiting, cancel := context.WithTimeout(ctx, acquireWithin)

@@ -21,8 +21,8 @@ import (
 
 const hotWorkers = 8
 
-// txJobs compares several kinds of lock, all with default options. Every job runs the same
-// transaction under its lock: a SELECT and an UPDATE.
+// txJobs holds the clients for comparing several kinds of lock, all with default options. Each job
+// takes a lock, and runs one transaction with a SELECT and an UPDATE.
 type txJobs struct {
 	rdb           *redis.Client
 	pool          *pgxpool.Pool

@@ -39,8 +39,8 @@ type jobs struct {
 }
 
 func newJobs(rdb *redis.Client, pool *pgxpool.Pool) (*jobs, error) {
-	// Setting ClaimDB stops the store from opening extra connections, which would be unfair to the
-	// other variants.
+	// By default, the store opens spare connections when the pool is exhausted, which would give it
+	// an advantage over the other variants. Setting ClaimDB turns that off.
 	store, err := postgres.New(pool, &postgres.Options{ClaimDB: pool})
 	if err != nil {
 		return nil, err

@@ -75,7 +75,8 @@ func runOverload(ctx context.Context, p *rounds.Program) (err error) {
 	}
 	o := overload{
 		replicas: replicas[:maxReplicas], quiet: replicas[maxReplicas], factor: 2, job: job,
-		// The window is long because the quiet replica gets only one request per second.
+		// The quiet replica gets only one request per second, so it takes a long window to collect
+		// enough samples.
 		window: rounds.Pick(p, time.Minute, 3*time.Second),
 	}
 	o.compareWithQuiet(ctx, p)
@@ -202,8 +203,8 @@ type shares struct {
 	busy, quiet float64 // fraction of requests served, on the busy replicas and the quiet one
 }
 
-// serve runs the scenario with handle. Measuring starts after requestTimeout, so that the lock's
-// queue has filled. A job that is partly outside the measured window counts in proportion.
+// serve sends the scenario's requests to the given handler, and measures how many succeed. The
+// first second (requestTimeout) is a warm-up, in which the queue for the lock fills.
 func (o overload) serve(ctx context.Context, seed uint64, handle handler) shares {
 	name := fmt.Sprint("hot/", rand.Uint64())
 	from := time.Now().Add(requestTimeout)
@@ -241,7 +242,8 @@ type arrivals struct {
 	seed      uint64
 }
 
-// send returns the fraction of its requests that were served.
+// send starts a request at random intervals until a.end, and waits for all of them. It returns the
+// fraction that were served.
 func (a arrivals) send(ctx context.Context, request func(*replica) (served bool)) float64 {
 	random := rand.New(rand.NewPCG(a.seed, 0))
 	sent := 0

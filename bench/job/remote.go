@@ -18,8 +18,8 @@ import (
 const commitDelay = 2 * time.Millisecond
 
 func runRemote(ctx context.Context, p *rounds.Program) (err error) {
-	// Simulate slow commits with commit_delay. Postgres applies that delay only with fsync on, and
-	// with at least commit_siblings other open transactions.
+	// Simulate slow commits with commit_delay. commit_siblings=0 makes Postgres apply the delay
+	// even if no other transaction is open. The delay also needs fsync, which Start turns on.
 	pg, err := database.Start(ctx, fmt.Sprintf(tables, rowsEach-1),
 		fmt.Sprintf("commit_delay=%d", commitDelay.Microseconds()), "commit_siblings=0")
 	if err != nil {

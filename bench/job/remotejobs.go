@@ -81,8 +81,8 @@ func (j *remoteJobs) addRepo(ctx context.Context, config *pgxpool.Config) (err e
 	return j.addPair("repo", store, pgxWork(j.pool), pgxWork(store.RepoWith(nil)))
 }
 
-// addPair adds two variants: one runs the guarded work under a fenced lock, and its baseline
-// "setnx_NAME" runs the bare work under a SET NX lock.
+// addPair adds a variant that runs guarded() under a fenced lock. It also adds a baseline, named
+// with the prefix "setnx_", that runs bare() under a plain SET NX lock.
 func (j *remoteJobs) addPair(name string, store fencedstore.Claimer, bare, guarded work) error {
 	locker, err := fencedlock.New(j.rdb, &fencedlock.Options{Stores: []fencedstore.Claimer{store}})
 	if err != nil {
@@ -119,7 +119,6 @@ func pgxWork(db postgres.DBTX) work {
 	}
 }
 
-// sqlHandle is a *sql.DB or a *sql.Tx.
 type sqlHandle interface {
 	QueryRowContext(ctx context.Context, query string, args ...any) *sql.Row
 	ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error)

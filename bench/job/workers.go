@@ -21,8 +21,8 @@ const (
 	handlerGap = 100 * time.Millisecond
 )
 
-// measureBesideWorkers reports the fraction of requests that get a lock within MaxWait, while batch
-// workers on other replicas acquire the same lock in a loop.
+// measureBesideWorkers measures whether batch workers starve short requests. The workers acquire
+// one lock in a loop. The result is the fraction of requests that still get that lock in time.
 func measureBesideWorkers(ctx context.Context, p *rounds.Program, replicas []*replica) error {
 	window := rounds.Pick(p, 20*time.Second, 3*time.Second)
 	var served []float64
@@ -34,7 +34,7 @@ func measureBesideWorkers(ctx context.Context, p *rounds.Program, replicas []*re
 		served = append(served, share)
 	}
 	p.Printf("  beside %d batch workers, requests served ÷ sent: %.2f\n", batchWorkers, rounds.SpreadOf(served).Mid)
-	// A quick run is too short to judge: each worker gets the lock only about three times.
+	// Apply the goal only to a full run. A quick run has too few lock hand-offs to judge by.
 	if !p.Quick {
 		p.Report.AtLeast("overload_served_beside_workers", rounds.SpreadOf(served), 0.35)
 	}

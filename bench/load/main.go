@@ -26,8 +26,8 @@ func main() {
 	}
 }
 
-// defaults restores Postgres' stock WAL settings. For tests, testenv turns off fsync and
-// full_page_writes, and raises wal_level to logical.
+// These flags restore Postgres' default WAL settings. Without them, testenv would use its settings
+// for tests, such as fsync=off.
 var defaults = []string{
 	"-c", "fsync=on", "-c", "full_page_writes=on", "-c", "synchronous_commit=on", "-c", "wal_level=replica",
 }
@@ -55,7 +55,7 @@ func program(ctx context.Context, out io.Writer, args []string) (err error) {
 }
 
 const (
-	// The run's duration divided by warmUp is the length of the warm-up, which finds the top rate.
+	// The warm-up lasts a tenth as long as the run. It finds the maximum rate.
 	warmUp = 10
 	// share is the fraction of the maximum rate at which the measured phase runs.
 	share = 0.6
@@ -68,7 +68,8 @@ var (
 )
 
 func run(ctx context.Context, out io.Writer, redisAddr, url string, d time.Duration) (err error) {
-	// The timeout is generous, because operations that fall behind schedule still run.
+	// The timeout is much longer than d, because a run that falls behind schedule continues until
+	// it has done every overdue operation.
 	ctx, cancel := context.WithTimeout(ctx, 5*d+time.Minute)
 	defer cancel()
 	l := &load{}

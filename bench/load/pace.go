@@ -31,8 +31,8 @@ func (t *tally) merge(other *tally) {
 	t.took = max(t.took, other.took)
 }
 
-// drive runs all workloads concurrently for d, and returns a tally for each. rates gives each
-// workload's operations per second. If it is nil, they run at full speed.
+// drive runs all workloads concurrently for d, and returns their results. Workload i runs rates[i]
+// operations per second, or at full speed if rates is nil.
 func drive(ctx context.Context, kinds []kind, rates []float64, d time.Duration) []tally {
 	tallies := make([]tally, len(kinds))
 	var all sync.WaitGroup
@@ -56,8 +56,8 @@ func drive(ctx context.Context, kinds []kind, rates []float64, d time.Duration) 
 	return tallies
 }
 
-// repeat runs k's operation once per interval until d has passed. first is the initial delay. It
-// never skips an operation that is behind schedule.
+// repeat runs k's operation once per interval, after an initial delay (first), until d has passed.
+// If it falls behind schedule, it runs the overdue operations rather than skipping them.
 func repeat(ctx context.Context, k kind, worker int, first, interval, d time.Duration) *tally {
 	t := &tally{}
 	began := time.Now()

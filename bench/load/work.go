@@ -91,7 +91,6 @@ func prepare(ctx context.Context, url string) error {
 		INSERT INTO counter SELECT id, 0 FROM generate_series(0, %d) id`, guardedWorkers-1))
 }
 
-// hold acquires the locks that stay held for the whole run.
 func (l *load) hold(ctx context.Context) error {
 	for i := range heldLocks {
 		k, err := l.alone.Acquire(ctx, fmt.Sprintf("held/%d", i), nil)
@@ -152,7 +151,8 @@ func (l *load) takeContended(ctx context.Context, worker int) error {
 	return errors.Join(err, k.Release(ctx))
 }
 
-// settle checks, at the end of a run, that no held lock and no acknowledged write was lost.
+// settle runs the final checks: the long-held locks must still be valid, and the database must
+// contain every acknowledged write.
 func (l *load) settle(ctx context.Context) error {
 	var errs []error
 	for _, k := range l.held {

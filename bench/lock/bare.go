@@ -16,8 +16,9 @@ var (
 if not redis.call('SET', KEYS[1], ARGV[1], 'NX', 'PX', ARGV[2]) then return 0 end
 return redis.call('INCR', KEYS[2])`)
 
-	// bareAcquire derives the fence from the client's clock, so fences keep rising after data loss.
-	// It runs the same commands as fencedlock, without the safety checks.
+	// bareAcquire is a baseline that runs the same Redis commands as fencedlock, without its safety
+	// checks. The fence is at least the client's clock time, so fences keep rising even if Redis
+	// loses its data.
 	bareAcquire = redis.NewScript(`
 if redis.call('GET', KEYS[1]) then return 0 end
 local fence, counter = ARGV[3], redis.call('GET', KEYS[2])

@@ -95,7 +95,8 @@ func (m match) order(op string) order {
 	return order{Op: op, Lock: m.lock, Addr: m.addr, Name: m.name + ":" + op, Waiters: m.waiters}
 }
 
-// roundTrip measures the latency of a PING from one worker, while the other workers are idle.
+// roundTrip measures the latency of a PING to Redis. It uses only one worker, so that the others
+// add no load.
 func (m match) roundTrip(c *crew) (time.Duration, error) {
 	r, err := (&crew{c.members[:1]}).obey(m.order("ping"))
 	if err != nil {

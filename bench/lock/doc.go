@@ -15,6 +15,6 @@
 //
 // The last three issue no fences.
 //
-// In later benchmarks, worker processes compete for one lock, they share a semaphore of eight
-// slots, and one process holds 10,000 locks. SLOTS=1 runs only the semaphore benchmark.
+// Further benchmarks measure processes that compete for one lock, processes that share a semaphore
+// of eight slots, and one process that holds 10,000 locks. SLOTS=1 runs only the semaphore.
 package main

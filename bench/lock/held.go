@@ -80,8 +80,9 @@ func writeHeld(p *rounds.Program, ways []string, found map[string][]heldReport) 
 	return t.Flush()
 }
 
-// heldCPU returns the CPU seconds of the client and Redis per renewal command. The total would be
-// noisy: renewals come in bursts, and the number of bursts in a measurement varies.
+// heldCPU returns the CPU seconds that the client and Redis together spend per renewal command.
+// Total CPU time would be a noisier measure, because a run catches a varying number of renewal
+// bursts.
 func heldCPU(r heldReport) float64 { return (r.CPU + r.Server).Seconds() / float64(r.Commands) }
 
 func holdIn(ctx context.Context, addr, way string, length time.Duration) (h heldReport, err error) {
@@ -152,8 +153,8 @@ func takeAll(ctx context.Context, o order, take func(context.Context, string) er
 	return errors.Join(errs...)
 }
 
-// holdEach is the hand-written baseline. take acquires a lock and starts a goroutine that renews
-// it. end stops these goroutines and flushes Redis.
+// holdEach is the baseline with one renewal goroutine per lock. The returned take() acquires a lock
+// and starts its goroutine, and end() stops all the goroutines and empties Redis.
 func holdEach(ctx context.Context, rdb *redis.Client, lost *atomic.Int64) (take func(context.Context, string) error, end func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup

@@ -64,9 +64,10 @@ func redsyncPair(rdb *redis.Client) pair {
 // errStuck means that rueidislock kept waiting for a free lock until its context ended.
 var errStuck = errors.New("rueidislock waits for a lock that is free")
 
-// rueidisPair sets up rueidislock in its fastest configuration. If a reply from Redis takes longer
-// than TryNextAfter, rueidislock can wait forever for a free lock. So TryNextAfter is generous, and
-// the context "bound" limits every wait.
+// rueidisPair sets up rueidislock in its fastest configuration.
+//
+// rueidislock can hang on a free lock if Redis takes longer than TryNextAfter to reply. A long
+// TryNextAfter makes that rare. If it still happens, the wait lasts until the given context ends.
 func rueidisPair(bound context.Context, addr string) (pair, func() error, error) {
 	l, err := rueidislock.NewLocker(rueidislock.LockerOption{
 		KeyMajority: 1, NoLoopTracking: true,

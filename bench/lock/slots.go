@@ -23,7 +23,7 @@ const (
 
 var slotSizes = []struct{ processes, callers int }{{4, 16}, {8, 8}, {64, 1}}
 
-// slots benchmarks DoAny as a semaphore: 64 callers compete for 8 locks.
+// slots benchmarks a semaphore built on Locker.DoAny: 64 callers each wait for any one of 8 locks.
 func slots(ctx context.Context, p *rounds.Program, addr string) error {
 	p.Printf("\n%d slots, %v of work: medians of the rounds\n\n", slotCount, slotJob)
 	t := tabwriter.NewWriter(p, 0, 0, 2, ' ', tabwriter.AlignRight)
@@ -68,8 +68,8 @@ func shareSlots(ctx context.Context, processes int, job order) (o outcome, err e
 	return judgeSlots(reports, job)
 }
 
-// judgeSlots checks that no slot had two holders at once, and sums up the work done in the measured
-// period.
+// judgeSlots checks that no slot of the semaphore had two holders at once. It also adds up the jobs
+// and their working time within the measured period.
 func judgeSlots(reports []report, job order) (outcome, error) {
 	o := outcome{length: job.For, counts: make([]float64, len(reports)*job.Waiters)}
 	from, to := job.From.UnixNano(), job.From.Add(job.For).UnixNano()
@@ -95,8 +95,8 @@ func judgeSlots(reports []report, job order) (outcome, error) {
 	return o, nil
 }
 
-// workInSlots runs in a worker process. It starts o.Waiters goroutines, which run jobs under DoAny
-// until the measured period ends.
+// workInSlots runs in a worker process. Until the measured period ends, o.Waiters goroutines each
+// repeatedly lock any free slot and run a job.
 func workInSlots(ctx context.Context, o order) (r report, err error) {
 	w := &wire{}
 	rdb := counted(o.Addr, w)

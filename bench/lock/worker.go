@@ -36,7 +36,8 @@ type tenure struct {
 	Waiter int
 	Slot   string `json:",omitempty"`
 	Fence  int64
-	// These are the start and end of the acquire call (Asked, From) and of the release (To, At).
+	// Asked is when the acquire call began, and From is when it returned. To is when the release
+	// call began, and At is when it returned.
 	Asked, From, To, At int64
 }
 
@@ -51,8 +52,8 @@ type report struct {
 	Held     heldReport
 }
 
-// hold is how long a waiter keeps the lock in the contention benchmark. It is much shorter than the
-// retry interval of the locks that poll, so the cost of polling shows.
+// hold is how long a waiter keeps the lock in the contention benchmark. It is short, so that the
+// time that a polling lock wastes between its retries stands out.
 const hold = time.Millisecond
 
 func work(in io.Reader, out io.Writer) error {
@@ -116,10 +117,11 @@ func (w *worker) drop() {
 	}
 }
 
-// stuckAfter is how long a waiter may overrun the benchmark before it counts as stuck.
+// stuckAfter is how long a waiter may keep waiting for the lock after the run should have ended.
 const stuckAfter = 30 * time.Second
 
-// compete makes each waiter acquire the lock repeatedly for o.For, and at least once.
+// compete starts o.Waiters goroutines, which acquire and release the same lock in a loop until
+// o.For has passed. Each gets the lock at least once.
 func (w *worker) compete(ctx context.Context, o order) (report, error) {
 	ctx, cancel := context.WithTimeout(ctx, o.For+stuckAfter)
 	defer cancel()

@@ -1,22 +1,21 @@
-// Command mysql measures the cost of fencing on one real MariaDB or MySQL, which syncs every commit
-// to disk.
+// Command mysql measures the cost of fencing on a real MariaDB or MySQL server, which syncs every
+// commit to disk. The driver has its default options, so it prepares each UPDATE before running it.
 //
-// An operation updates one row, and every connection has its own row. All connections share the
-// same fences, which they get in a context like that of Locker.Do. The variants are:
+// The first benchmark compares the plain driver with fenced's wrapper (OpenSQL). Each connection
+// repeatedly updates its own row, and all connections use the same fences. The variants are:
 //
-//	update    one autocommit UPDATE on the unwrapped driver
-//	unfenced  the same through OpenSQL, without a fence
-//	single    the same with a fence
-//	tx        BEGIN, UPDATE, COMMIT on the unwrapped driver
-//	guarded   the same through OpenSQL, with a fence
-//	set       the same under a set of 100 fences
-//	claim     SQLStore.Claim with a new fence, every connection on its own resource
+//	update    plain driver: an autocommit UPDATE
+//	unfenced  wrapper: an autocommit UPDATE, without a fence
+//	single    wrapper: an autocommit UPDATE, with one fence
+//	tx        plain driver: BEGIN, UPDATE, COMMIT
+//	guarded   wrapper: BEGIN, UPDATE, COMMIT, with one fence
+//	set       wrapper: BEGIN, UPDATE, COMMIT, with 100 fences
+//	claim     no UPDATE: each connection records a new fence for its own resource
 //
-// Then one connection updates 1 and 1,000 rows of one account, with a fence, in these tables:
+// The second benchmark measures the triggers that reject writes without a fence. One connection
+// runs a fenced UPDATE of 1 row, and then of 1,000 rows, on each of these tables:
 //
-//	open      without triggers
-//	whole     with the triggers of Protect
-//	by        with the triggers of ProtectBy
-//
-// The driver has its default options, so it prepares each UPDATE before running it.
+//	open      no triggers
+//	whole     triggers that require one fence for the whole table (Protect)
+//	by        triggers that require the fence of each row's account (ProtectBy)
 package main

@@ -14,8 +14,8 @@ import (
 
 const manyRows = 1000
 
-// protectedTables measures how much the triggers of Protect and ProtectBy slow down a fenced
-// UPDATE.
+// protectedTables measures how much fenced's triggers, which reject writes without a fence, slow
+// down an UPDATE. It compares a table without triggers to tables set up by Protect and ProtectBy.
 func protectedTables(ctx context.Context, p *rounds.Program, b *bank) error {
 	tables := []string{"open", "whole", "by"}
 	for _, table := range tables {

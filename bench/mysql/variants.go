@@ -24,8 +24,8 @@ type bank struct {
 	lastID        atomic.Int64
 }
 
-// lease makes a fence look as if it came from a Locker, and never expires. For other fences the
-// store sets an idle timeout, which would add round trips to each measured transaction.
+// lease is a stub of the lease that a Locker attaches to its fences. It never expires. Without a
+// lease, the store would spend extra round trips on setting an idle timeout in each transaction.
 type lease struct{ stores []fencedstore.Claimer }
 
 func (*lease) Remaining() time.Duration        { return time.Hour }
@@ -46,7 +46,8 @@ func newBank(ctx context.Context, bare, wrapped *sql.DB) (*bank, error) {
 	return b, nil
 }
 
-// claim creates a new fence for resource and records it in the store, as a Locker does on acquire.
+// claim creates a fence for resource and records it in the database. It stands in for acquiring a
+// lock.
 func (b *bank) claim(ctx context.Context, resource string) (fencedstore.Tenure, error) {
 	t := fencedstore.Tenure{
 		Fence: fencedstore.Fence{Resource: resource, ID: b.lastID.Add(1), Holder: fencedstore.NewHolder()},
@@ -72,8 +73,8 @@ func (b *bank) variants() []rounds.Variant {
 	}
 }
 
-// variant returns a variant that runs op with the fences of tenures in its context. The context is
-// cancellable, like a Locker's, because that costs the driver extra time.
+// variant returns a benchmark variant that runs op with the given fences in its context. As in real
+// use under a Locker, the context is cancellable, which makes the driver slower.
 func variant(name string, op func(context.Context, *sql.DB, int) error, db *sql.DB, tenures []fencedstore.Tenure) rounds.Variant {
 	return rounds.Variant{Name: name, Do: func(ctx context.Context, worker int) error {
 		ctx, cancel := context.WithCancel(fencedstore.WithTenures(ctx, tenures...))

@@ -23,10 +23,11 @@ type footprint struct {
 	multixacts float64
 }
 
-// footprints prints the storage cost of several variants. Checking the fence should add none.
+// footprints prints how much storage a write takes in several variants. The goal is that checking
+// the fence adds nothing to a plain UPDATE.
 //
-// Background work and concurrent sessions add WAL bytes at random, so that figure is the minimum of
-// several rounds on a single connection.
+// Background work and concurrent sessions inflate the WAL at random. So WAL bytes are measured on a
+// single connection, and the lowest of several rounds counts.
 func footprints(ctx context.Context, p *rounds.Program, server *testenv.Postgres) error {
 	b, err := connect(ctx, server.DirectURL("postgres"), most, false)
 	if err != nil {
@@ -62,12 +63,13 @@ func footprints(ctx context.Context, p *rounds.Program, server *testenv.Postgres
 
 func exact(v float64) rounds.Spread { return rounds.Spread{Low: v, Mid: v, High: v} }
 
-// writes is the total number of writes that the workers make in one pass.
+// writes is the number of writes, by all workers together, over which a storage cost is averaged.
 const writes = 40 * most
 
-// leaves measures the storage cost per write of the operation do. After a checkpoint, the first
-// change to a page writes the whole page to the WAL. A warm-up pass over the same rows keeps that
-// cost out of the result.
+// leaves measures the storage cost of one call of do().
+//
+// It runs all writes twice, and takes the WAL size from the second pass. The first pass follows a
+// checkpoint, so Postgres logs whole pages, which would inflate the result.
 func (b *bank) leaves(ctx context.Context, do func(context.Context, int) error, workers int) (f footprint, err error) {
 	pool := b.pool
 	var multixacts, wal, versions [2]float64

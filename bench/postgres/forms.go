@@ -8,8 +8,8 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/postgres"
 )
 
-// This file has hand-written alternatives to fenced's guard function. Some are unsafe: see
-// docs/internals/design.md.
+// This file has other ways to check a fence in SQL, to compare their speed with fenced's. Some are
+// unsafe: see docs/internals/design.md.
 
 const (
 	upsertText = "INSERT INTO naive AS n VALUES ($1, $2) ON CONFLICT (resource)" +
@@ -22,9 +22,9 @@ const (
 	guardText = "SELECT fencedstore.guard($1::text, $2::int8, $3::bytea)"
 )
 
-// naiveTables creates the fence table and the guard function of the hand-written variants.
-// bare_guard is a minimal fencedstore.guard: it does not check the holder, set an idle timeout, or
-// use SECURITY DEFINER.
+// naiveTables creates a fence table and a check function for the hand-written variants. bare_guard
+// is a minimal version of fenced's own check, fencedstore.guard. It omits the holder comparison,
+// the idle timeout and SECURITY DEFINER.
 const naiveTables = `CREATE TABLE naive (resource text PRIMARY KEY, fence_id bigint NOT NULL) WITH (fillfactor = 50);
 	CREATE FUNCTION bare_guard(p_resource text, p_fence bigint) RETURNS void LANGUAGE plpgsql AS $$
 	BEGIN
@@ -79,7 +79,8 @@ func (b *bank) rowLevel(ctx context.Context, worker int) error {
 	return err
 }
 
-// separate checks the fence in a statement of its own, so the transaction takes four round trips.
+// separate sends the fence check as a statement of its own. That makes four round trips: BEGIN, the
+// check, UPDATE and COMMIT.
 func (b *bank) separate(ctx context.Context, worker int) error {
 	f := b.fenceFor(worker)
 	return pgx.BeginFunc(ctx, b.pool, func(tx pgx.Tx) error {

@@ -46,8 +46,8 @@ func run(ctx context.Context, p *rounds.Program) (err error) {
 	return latency(ctx, p, server)
 }
 
-// connect sets up the variants on a new pool of conns connections. If spread is true, each row has
-// its own fence.
+// connect opens a pool of conns connections, and prepares the benchmark on it. If spread is true,
+// each row has its own fence; otherwise all rows share one.
 func connect(ctx context.Context, url string, conns int, spread bool) (*bank, error) {
 	config, err := pgxpool.ParseConfig(url)
 	if err != nil {

@@ -8,9 +8,11 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 )
 
-// policyTables creates a copy of account whose row-level security policy checks the fence, once per
-// statement. The policy raises an error, because returning false would silently skip the rows.
-// Superusers bypass policies, so the benchmark connects as the role clerk.
+// policyTables creates a copy of the account table, with a row-level security policy that checks
+// the fence once per statement. On a stale fence the policy raises an error; returning false would
+// only skip the rows silently.
+//
+// It also creates the role clerk for the benchmark to use, because superusers bypass policies.
 const policyTables = `CREATE TABLE walled_account WITH (fillfactor = 50) AS SELECT id, balance FROM account;
 	ALTER TABLE walled_account ADD PRIMARY KEY (id);
 	CREATE FUNCTION wall() RETURNS boolean LANGUAGE plpgsql AS $$

@@ -8,7 +8,8 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// If Postgres skipped the row-level security policy, the "policy" benchmark would look too fast.
+// This checks that the "policy" benchmark really runs its row-level security policy. If Postgres
+// skipped the policy, the benchmark would look too fast.
 func TestPolicyRefusesAnOlderFence(t *testing.T) {
 	server := testenv.NewPostgres(t)
 	url := server.DirectURL("postgres")

@@ -11,9 +11,9 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// shieldedTables creates three copies of account for the trigger benchmark. open_account has no
-// triggers, one_account is fenced as a whole, and row_account is fenced per row, by its owner
-// column.
+// shieldedTables creates three copies of the account table for the trigger benchmark. open_account
+// gets no triggers. In one_account, one fence protects the whole table. In row_account, the owner
+// column selects each row's fence.
 const shieldedTables = `CREATE TABLE open_account WITH (fillfactor = 50) AS SELECT id, balance, 'bench'::text AS owner FROM account;
 	CREATE TABLE one_account WITH (fillfactor = 50) AS TABLE open_account;
 	CREATE TABLE row_account WITH (fillfactor = 50) AS TABLE open_account;
@@ -21,11 +21,10 @@ const shieldedTables = `CREATE TABLE open_account WITH (fillfactor = 50) AS SELE
 	ALTER TABLE one_account ADD PRIMARY KEY (id);
 	ALTER TABLE row_account ADD PRIMARY KEY (id);`
 
-// manyRows is the number of rows that a bulk UPDATE changes.
 const manyRows = 1000
 
-// protectTables installs the fencing triggers. It is the SQL equivalent of postgres.Protect and
-// postgres.ProtectBy.
+// protectTables installs triggers that reject writes without a valid fence. In Go, postgres.Protect
+// and postgres.ProtectBy do the same.
 const protectTables = `SELECT fencedstore.protect('one_account', 'bench');
 	SELECT fencedstore.protect_by('row_account', 'owner', '');`
 
@@ -36,15 +35,14 @@ func (b *bank) guarded(ctx context.Context, worker int) error {
 	return err
 }
 
-// shown measures the trigger alone. Instead of calling the guard function, it directly sets the
-// variable from which the trigger reads the fence.
+// shown measures the cost of the table's trigger alone. It skips the usual fence check, and only
+// sets fencedstore.shown, the setting from which the trigger reads the fence.
 func (b *bank) shown(ctx context.Context, worker int) error {
 	text := fmt.Sprintf("\n=%s\n:%d:%x;", b.fence.Resource, b.fence.ID, b.fence.Holder)
 	return b.oneWith(ctx, "SELECT set_config('fencedstore.shown', $1, true)", text, worker)
 }
 
-// enter checks the fence with the SQL function fencedstore.enter, which takes the fence as one
-// string.
+// enter measures an UPDATE whose fence is checked by the SQL function fencedstore.enter.
 func (b *bank) enter(ctx context.Context, worker int) error {
 	return b.oneWith(ctx, "SELECT fencedstore.enter($1)", b.fence.String(), worker)
 }

@@ -33,8 +33,8 @@ type bank struct {
 	claims [most]fencedstore.Fence // the fence that each worker claimed last
 }
 
-// newBank creates a bank and records its fence in the database. With spread, it records one fence
-// per row, all with the same ID.
+// newBank sets up the benchmark's state, and records a fence in the database for the variants to
+// check. If spread is true, it records a separate fence for each row.
 func newBank(ctx context.Context, pool *pgxpool.Pool, spread bool) (*bank, error) {
 	store, err := postgres.New(pool, nil)
 	if err != nil {
@@ -66,7 +66,6 @@ func fence(resource string) fencedstore.Fence {
 	return fencedstore.Fence{Resource: resource, ID: time.Now().UnixMicro(), Holder: fencedstore.NewHolder()}
 }
 
-// id advances the worker to its next row, and returns that row's ID.
 func (b *bank) id(worker int) int {
 	b.row[worker] = (b.row[worker] + 1) % rowsEach
 	return worker*rowsEach + b.row[worker]

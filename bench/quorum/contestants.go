@@ -22,7 +22,6 @@ var impatient = redis.Options{
 }
 
 type (
-	// acquire acquires the named lock, which must be free.
 	acquire func(ctx context.Context, name string) (release, error)
 	release func(ctx context.Context) error
 )
@@ -42,7 +41,8 @@ func fenced(clients []redis.UniversalClient) (acquire, func() error, error) {
 	return take, l.Close, nil
 }
 
-// voting retries until take succeeds. A quorum grants no locks for a while after its servers start.
+// voting waits until the quorum is ready, by retrying an acquire until it succeeds. Servers that
+// have just started grant no locks for a while.
 func voting(ctx context.Context, take acquire) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()

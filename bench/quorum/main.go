@@ -16,7 +16,7 @@ import (
 
 func main() { rounds.Main(run) }
 
-// nodes is the number of servers in the quorum, and most is the maximum number that are frozen.
+// The quorum has five servers, and up to two of them are made unresponsive.
 const nodes, most = 5, 2
 
 func run(ctx context.Context, p *rounds.Program) (err error) {
@@ -71,8 +71,8 @@ type contestant struct {
 	acquire acquire
 }
 
-// build starts a quorum of servers, freezes the given number of them, and connects each lock
-// variant to that quorum.
+// build starts a set of Redis servers, and connects each lock variant to them. frozen is how many
+// of the servers are suspended, so that they never reply.
 func (s *scene) build(frozen int) error {
 	var addrs []string
 	for i := range nodes {
@@ -144,7 +144,6 @@ func (s *scene) releases() []rounds.Variant {
 	return list
 }
 
-// timeSlow times a single acquire and release for each of the first n variants in s.slow.
 func (s *scene) timeSlow(ctx context.Context, n int) error {
 	_, _ = fmt.Fprintln(os.Stdout, "\nonce:")
 	for _, c := range s.slow[:n] {

@@ -24,8 +24,8 @@ type filled struct {
 
 func fileKey(i int) string { return fmt.Sprintf("file/%06d", i) }
 
-// fill creates a resource with the given number of keys. To save time, it uploads one value and
-// copies it. The store's index of keys gets as large as with separate uploads.
+// fill creates a resource with the given number of keys. To save time, it uploads only one value,
+// and copies it to the other keys.
 func fill(ctx context.Context, store *s3compat.Store, name string, keys int) (filled, error) {
 	r := filled{store, fence(name), keys}
 	if err := store.Claim(ctx, r.fence); err != nil {
@@ -52,7 +52,8 @@ func (r filled) get(ctx context.Context, reader *s3compat.Store) error {
 	return drain(o.Body)
 }
 
-// traffic returns the mean number of bytes transferred by a Put, and by an uncached Get.
+// traffic returns the mean number of bytes that one Put and one Get transfer. The Gets go through
+// reader, which has no cache.
 func (r filled) traffic(ctx context.Context, w *wire, reader *s3compat.Store) (put, get float64, err error) {
 	const calls = 110 // about as many Puts as the store buffers before it rewrites index pages
 	for range calls {

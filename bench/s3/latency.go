@@ -44,8 +44,8 @@ func concurrent(ctx context.Context, p *rounds.Program, server *testenv.S3) erro
 	return nil
 }
 
-// takeover reports the longest time that a new holder needs to claim a resource while the old
-// holder writes in a loop.
+// takeover measures how long a new lock holder needs to take over a resource while the old holder
+// keeps writing to it. It reports the worst of several tries.
 func takeover(ctx context.Context, p *rounds.Program, server *testenv.S3) error {
 	api, _ := connect(server, latency)
 	older, err := s3compat.Open(ctx, api, server.Bucket, nil)

@@ -19,9 +19,9 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// registerSize approximates the size in bytes of the metadata object that s3compat rewrites on each
-// write. It assumes one small value and a full history of write IDs. The baseline for a conditional
-// PUT uploads as many bytes.
+// registerSize is the size in bytes of the baseline's conditional PUT. For a fair comparison, it is
+// about the size of the metadata object that s3compat uploads on each write of one small value,
+// after many earlier writes.
 const registerSize = 2700
 
 type bucket struct {
@@ -43,8 +43,8 @@ func newBucket(ctx context.Context, server *testenv.S3) (*bucket, error) {
 	}
 	b.api, b.wire = connect(server, 0)
 	var err error
-	// A negative Grace lets Store.GC delete overwritten values at once, so that the benchmark does
-	// not fill the disk.
+	// Turn off the garbage collector's grace period, so that overwritten values can be deleted at
+	// once and do not fill the disk.
 	if b.store, err = s3compat.Open(ctx, b.api, b.name, &s3compat.Options{Grace: -1}); err != nil {
 		return nil, err
 	}
@@ -164,8 +164,8 @@ func (b *bucket) multipart(ctx context.Context, value []byte) error {
 	return err
 }
 
-// count reports the HTTP requests per operation for each variant that has a goal. It then calls
-// Store.GC to free the disk space of overwritten values.
+// count runs each variant named in goals once, and reports how many HTTP requests it made. It then
+// deletes overwritten values, to free disk space.
 func (b *bucket) count(ctx context.Context, p *rounds.Program, suffix string, goals map[string]float64, variants []rounds.Variant) error {
 	for _, v := range variants {
 		goal, ok := goals[v.Name]

@@ -21,8 +21,8 @@ type wire struct {
 }
 
 func (w *wire) RoundTrip(req *http.Request) (*http.Response, error) {
-	// The store polls the objects "claim" and "write" in the background, to detect competing
-	// writers. No call waits for these polls, so they are not counted.
+	// Count only the requests that a caller waits for. The keys "claim" and "write" are polled in
+	// the background, to detect competing writers.
 	if !strings.HasSuffix(req.URL.Path, "/claim") && !strings.HasSuffix(req.URL.Path, "/write") {
 		w.requests.Add(1)
 	}

@@ -11,8 +11,8 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/httpfence"
 )
 
-// compareHTTP measures the overhead of httpfence. The handler does nothing, which is the worst
-// case.
+// compareHTTP measures the overhead that httpfence adds to a request. The handler does nothing, so
+// that the overhead is as visible as possible.
 func compareHTTP(ctx context.Context, p *rounds.Program) error {
 	const callers = 16
 	empty := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusNoContent) })

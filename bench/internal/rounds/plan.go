@@ -45,7 +45,7 @@ type Plan struct {
 	Rounds int
 	// Slice is the length of a time slice. An operation that is running at its end still completes.
 	Slice time.Duration
-	// Workers is how many goroutines repeat the operation at once.
+	// Workers is the number of concurrent goroutines.
 	Workers int
 	// Rand shuffles the variants in each round.
 	Rand *rand.Rand

@@ -17,7 +17,8 @@ import (
 
 // Program holds the options and the output of a benchmark command.
 type Program struct {
-	// Report collects the results that have a target value. They are printed last.
+	// Report collects the results that have a goal, such as a maximum latency ratio. It is printed
+	// when the benchmark ends.
 	Report Report
 	// Quick asks for a run of less than a minute.
 	Quick bool
@@ -27,7 +28,7 @@ type Program struct {
 	rand *rand.Rand
 }
 
-// Pick returns quick in a quick run (QUICK=1), and full otherwise.
+// Pick chooses between two values of a benchmark setting, depending on whether QUICK=1 is set.
 func Pick[T any](p *Program, full, quick T) T {
 	if p.Quick {
 		return quick
@@ -44,7 +45,8 @@ func (p *Program) InQuick(variants []Variant, names ...string) []Variant {
 	return slices.DeleteFunc(slices.Clone(variants), func(v Variant) bool { return !slices.Contains(names, v.Name) })
 }
 
-// Compare is [Plan.Run] with the program's seed and ONCE setting. It also prints the result table.
+// Compare calls [Plan.Run] and prints the results as a table. If ONCE=1 is set, it measures only
+// one round.
 func (p *Program) Compare(ctx context.Context, plan Plan, variants ...Variant) (*Result, error) {
 	plan.Rand = p.rand
 	if p.once {
@@ -63,7 +65,7 @@ func (p *Program) Perm(n int) []int { return p.rand.Perm(n) }
 // Write implements [io.Writer], so that benchmarks can print their own tables to p.
 func (p *Program) Write(b []byte) (int, error) { return p.out.Write(b) }
 
-// Printf is [fmt.Fprintf] to p, ignoring write errors.
+// Printf adds text to the benchmark's output. It ignores write errors.
 func (p *Program) Printf(format string, args ...any) { _, _ = fmt.Fprintf(p.out, format, args...) }
 
 // timeout limits the whole benchmark, in case a lock hangs.

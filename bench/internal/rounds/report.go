@@ -27,7 +27,8 @@ func (r *Report) AtLeast(name string, value Spread, goal float64) {
 	r.lines = append(r.lines, line{name, value, ">=", goal})
 }
 
-// Missed returns how many results miss their goal. It compares the rounded values that are printed.
+// Missed returns how many results miss their goal. It rounds each result as the report does, so
+// that the count agrees with the printed values.
 func (r *Report) Missed() int {
 	n := 0
 	for _, l := range r.lines {

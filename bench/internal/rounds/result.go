@@ -10,9 +10,8 @@ import (
 
 // Sample holds the measurements of one variant in one round.
 type Sample struct {
-	// P50 and P99 are percentiles of the duration of an operation.
 	P50, P99 time.Duration
-	// PerSecond is the throughput of all workers together, in operations per second.
+	// PerSecond is the combined throughput of all workers.
 	PerSecond float64
 	// Allocs is the number of heap allocations per operation, counted over all goroutines.
 	Allocs float64
@@ -59,8 +58,8 @@ func (r *Result) of(m Metric, name string) []float64 {
 // Median returns the median and quartiles of m over the named variant's rounds.
 func (r *Result) Median(m Metric, name string) Spread { return spread(r.of(m, name)) }
 
-// Ratio compares two variants by the metric m. It computes name ÷ base in each round, and returns
-// the median and quartiles.
+// Ratio compares a variant with a baseline variant. For each round, it divides the variant's metric
+// m by the baseline's. It returns the median and quartiles of these ratios.
 func (r *Result) Ratio(m Metric, name, base string) Spread {
 	list, under := r.of(m, name), r.of(m, base)
 	for i := range list {
@@ -72,7 +71,7 @@ func (r *Result) Ratio(m Metric, name, base string) Spread {
 // Spread holds the lower quartile, median and upper quartile of a list of values.
 type Spread struct{ Low, Mid, High float64 }
 
-// SpreadOf returns the median and quartiles of list.
+// SpreadOf summarizes values that were measured without a [Plan].
 func SpreadOf(list []float64) Spread { return spread(list) }
 
 func spread(list []float64) Spread {
@@ -81,7 +80,6 @@ func spread(list []float64) Spread {
 	return Spread{Low: quantile(list, 0.25), Mid: quantile(list, 0.5), High: quantile(list, 0.75)}
 }
 
-// quantile returns the q-quantile of sorted, using linear interpolation.
 func quantile(sorted []float64, q float64) float64 {
 	at := q * float64(len(sorted)-1)
 	i := int(at)
@@ -91,9 +89,9 @@ func quantile(sorted []float64, q float64) float64 {
 	return sorted[i] + (at-float64(i))*(sorted[i+1]-sorted[i])
 }
 
-// Quiet returns name's p50 latency divided by base's, taking each from its fastest rounds (the 10th
-// percentile). Slower rounds include delays that both variants share, such as waking an idle CPU,
-// which pull the ratio towards 1.
+// Quiet returns the latency ratio of a variant to a baseline, using only their fastest rounds (the
+// 10th percentile of each variant's p50). In slower rounds, delays such as waking an idle CPU add
+// to both latencies, and hide the difference.
 func (r *Result) Quiet(name, base string) float64 { return r.quiet(name) / r.quiet(base) }
 
 func (r *Result) quiet(name string) float64 {
