@@ -247,8 +247,8 @@ func TestIndexListsEveryPage(t *testing.T) {
 	}
 }
 
-// The help texts and alerts of released versions refer users to these pages, so each page must keep
-// covering its topics.
+// Older versions of fenced link to these pages from their help texts and alerts. Those links cannot
+// be changed, so each page must keep covering its topics.
 func TestPagesThatReleasedProgramsNameStillLeadOn(t *testing.T) {
 	t.Parallel()
 	for page, topics := range map[string][]string{

@@ -312,7 +312,6 @@ func within(path, prefix string) bool {
 	return path == prefix || strings.HasPrefix(path, prefix+"/")
 }
 
-// ours lists the packages of the module, without their tests.
 func ours(g map[string]pkg) []string {
 	var paths []string
 	for path, p := range g {
@@ -336,8 +335,8 @@ func TestEveryPackageHasARule(t *testing.T) {
 		}
 	}
 	for _, path := range found {
-		// Packages under the internal/ folder of these three directories need no rule, because Go
-		// already keeps all other code from importing them.
+		// The internal packages of s3compat, the command and the billing example need no rule,
+		// because Go already keeps all other code from importing them.
 		owner, _, _ := strings.Cut(path[len(module):], "/internal/")
 		if !slices.Contains(known, path) && !slices.Contains([]string{"/fencedstore/s3compat", "/cmd/fenced", "/examples/billing"}, owner) {
 			t.Errorf("package %s has no rule: what may it import?", path)

@@ -62,8 +62,8 @@ func TestRunbookHasEveryWarning(t *testing.T) {
 	warnings := readProduct(t).warnings
 	for _, warning := range warnings {
 		isQuoted := slices.ContainsFunc(messages, func(message string) bool { return strings.Contains(warning, message) })
-		// A store logs the durability problems that it finds as "package: problem". They come with
-		// their own advice, so they need no runbook row.
+		// "…: …" matches the stores' durability warnings, whose text is built at run time. They
+		// include their own advice, so they need no runbook row.
 		isFinding := warning == "…: …"
 		if !isQuoted && !isFinding {
 			t.Errorf("%s has no row for the warning %q", runbook, warning)

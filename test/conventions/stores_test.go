@@ -12,7 +12,8 @@ import (
 	"testing"
 )
 
-// sharedRules maps each optional field of storetest.Harness to the test case that it enables.
+// sharedRules lists the optional fields of storetest.Harness, each with the conformance test that
+// it enables. Every store must either set the field or explicitly skip that test.
 var sharedRules = map[string]string{
 	"Reports":    "", // has no case of its own, so a store cannot skip it
 	"NilContext": "nil-context-is-invalid",
@@ -67,8 +68,8 @@ func TestMissingRulesAreFound(t *testing.T) {
 	}
 }
 
-// missingRules returns, for each declaration with a Harness in source, the fields of sharedRules
-// that are neither set nor listed in Skip.
+// missingRules finds each declaration in source that builds a storetest.Harness. For each, it
+// returns the fields in sharedRules that the Harness leaves unset without skipping their test.
 func missingRules(t *testing.T, source string) (all [][]string) {
 	t.Helper()
 	file, err := parser.ParseFile(token.NewFileSet(), "", source, 0)
@@ -92,7 +93,8 @@ func missingRules(t *testing.T, source string) (all [][]string) {
 	return all
 }
 
-// givenKeys returns the fields and map keys to which decl gives a value other than the zero value.
+// givenKeys returns the names of the struct fields and map keys that decl sets to a non-zero value.
+// hasHarness reports whether decl contains a storetest.Harness literal.
 func givenKeys(decl ast.Decl) (given map[string]bool, hasHarness bool) {
 	given = map[string]bool{}
 	give := func(key, value ast.Expr) {

@@ -15,8 +15,8 @@ import (
 const billAccount = "UPDATE account SET balance = balance + 1"
 
 // batch is a transaction over many items. Each item has its own savepoint and lock, and every
-// second item is rolled back. With usesRawConn, the batch first takes the driver's raw connection,
-// so fenced must allow for rollbacks that it cannot see.
+// second item is rolled back. If usesRawConn is set, the batch first accesses the driver's
+// connection directly, after which fenced cannot be sure that it sees every rollback.
 type batch struct {
 	client      *client
 	items       int
@@ -30,8 +30,8 @@ func (b batch) lockItem(t *testing.T, item int, run job) {
 	must(t, err)
 }
 
-// onPgx runs the batch on a pgx pool. endsUnderLock selects whether each item's nested transaction
-// ends before or after its lock is released.
+// onPgx runs the batch on a pgx pool. If endsUnderLock is true, each item's nested transaction ends
+// while the item's lock is still held. Otherwise it ends after the release.
 func (b batch) onPgx(t *testing.T, endsUnderLock bool) {
 	t.Helper()
 	repo := b.client.pgxStore.RepoWith(&postgres.RepoOptions{AllowUnfenced: true})
@@ -91,8 +91,8 @@ func (b batch) onSQL(t *testing.T) {
 	must(t, tx.Commit())
 }
 
-// The test counts bytes, not round trips, because one round trip can carry any number of fence
-// checks.
+// The cost per item must not grow with the size of the batch. Cost is measured in bytes sent,
+// because one round trip can carry any number of fence checks.
 func TestBatchGrowsNoFasterThanItsItems(t *testing.T) {
 	t.Parallel()
 	pg, my := newPostgres(t), newMySQL(t)

@@ -81,7 +81,6 @@ func openDB(t *testing.T, connector driver.Connector) *sql.DB {
 // queries are the statements of a job, in the syntax of one database.
 type queries struct{ read, write string }
 
-// sqlHandle is a *sql.DB or a *sql.Tx.
 type sqlHandle interface {
 	QueryRowContext(ctx context.Context, query string, args ...any) *sql.Row
 	ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error)

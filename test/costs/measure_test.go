@@ -37,7 +37,8 @@ func (c *client) measure(t *testing.T, run job) cost {
 	return lowest
 }
 
-// measureClaim measures an empty job, whose only database work is to record the lock's fence.
+// measureClaim measures the cost of taking the lock alone, by running an empty job. Taking the lock
+// writes its fence to the database.
 func (c *client) measureClaim(t *testing.T) cost {
 	t.Helper()
 	return c.measure(t, c.locked(func(context.Context) error { return nil }))

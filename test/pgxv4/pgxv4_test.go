@@ -76,8 +76,9 @@ func TestRefusalNamesTheStaleFenceAmongSeveral(t *testing.T) {
 	}
 }
 
-// Postgres reports a full lock table as out_of_memory, with a hint that names the setting. The
-// store must find that hint in pgx v4's error type, or it would report an unknown outcome.
+// Postgres reports a full lock table as out_of_memory, with a hint that names
+// max_locks_per_transaction. The store must be able to read that hint from a pgx v4 error.
+// Otherwise it could not tell that the write definitely failed.
 func TestFullLockTableIsACertainFailure(t *testing.T) {
 	t.Parallel()
 	db, store := open(t)

@@ -40,7 +40,6 @@ func TestRootModuleTypeChecks(t *testing.T) {
 	}
 }
 
-// listedPackage is the output of go list for one package.
 type listedPackage struct {
 	ImportPath string
 	Dir        string

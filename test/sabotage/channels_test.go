@@ -5,9 +5,9 @@ const (
 	httpPkg  = "./fencedstore/httpfence"
 )
 
-// channels are mutations of the links between packages that no signature shows ("Hidden channels"
-// in ARCHITECTURE.md). The go-redis hooks that avoid unresponsive servers have no mutation, because
-// testing them needs a newer go-redis.
+// channels are mutations that break implicit dependencies between packages, such as shared global
+// state. ARCHITECTURE.md lists these under "Hidden channels". The go-redis hooks that avoid
+// unresponsive servers have no mutation, because testing them needs a newer go-redis.
 var channels = []sabotage{
 	{
 		name:   "a store recognizes the lease of DoTx",

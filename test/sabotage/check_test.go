@@ -109,6 +109,7 @@ func TestMakeCheckRunsTheNestingTableForTheCodeThatItTests(t *testing.T) {
 	}
 }
 
+// After a file changes, "make check" must run a test that detects each mutation of that file.
 // Mutations that only test/faults detects are exempt, because "make check" skips that slow suite.
 func TestMakeCheckRunsAPackageThatCatchesEachSabotage(t *testing.T) {
 	t.Parallel()

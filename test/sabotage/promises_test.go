@@ -1,7 +1,7 @@
 package sabotage_test
 
-// promises are mutations that each break one of the five guarantees that test/programs checks. The
-// numbers refer to the list in test/programs/promises_test.go.
+// promises are mutations that test/programs must detect. "promise N" in a name is guarantee N of
+// the five listed in test/programs/promises_test.go.
 var promises = []sabotage{
 	{
 		name:   "promise 1: a dropped guard becomes pending",

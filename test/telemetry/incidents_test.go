@@ -46,8 +46,8 @@ func (s stage) runOnce(t *testing.T, job string, b behavior, r *testenv.Redis) *
 	return serviceRole.Start(t, service{Job: job, Behavior: b, Resource: job, Redis: r.DirectAddr(), Postgres: s.db, Pushgateway: s.monitor.pushgateway})
 }
 
-// The alert rules take minutes to fire, so all incidents run concurrently, each with its own "job"
-// label.
+// Each incident, such as a Redis outage or a hung lock holder, must fire the right alerts. Alerts
+// take minutes to fire, so the incidents run concurrently, each with its own "job" label.
 func TestIncidents(t *testing.T) {
 	requireIncidents(t)
 	m, db, healthy := newMonitor(t), database(t), testenv.NewRedis(t)
@@ -158,7 +158,8 @@ func checkFirstScrape(t *testing.T, m *monitor, s service) {
 	s.Job = "new pod"
 	m.deploy(t, s)
 	s.Job, s.Pushgateway = "cron", m.pushgateway
-	// The second run's push must not overwrite the metrics of the first.
+	// Run the CronJob twice. The first run has a write refused, and its alert must still fire after
+	// the second run has pushed its own metrics.
 	for _, s.Behavior = range []behavior{writeStale, tryOnce} {
 		must(t, serviceRole.Start(t, s).Wait(t, within))
 	}

@@ -165,8 +165,8 @@ func TestPackageWithAMissingPartIsNotUnpacked(t *testing.T) {
 	}
 }
 
-// Two runs of install.sh race. A stub of mv simulates the winner by creating each destination
-// directory just before the real move.
+// If another run of install.sh unpacks a package first, this run must use that copy. A stub of mv
+// simulates the other run, by creating each destination directory just before the real move.
 func TestRunUsesTheFolderOfAQuickerRun(t *testing.T) {
 	t.Parallel()
 	u := newUser(t)
@@ -181,7 +181,8 @@ func TestRunUsesTheFolderOfAQuickerRun(t *testing.T) {
 	wantInCache(t, u, allPackages...)
 }
 
-// The tests would fail on an outdated Redis from apt. Without it, they can fall back to Docker.
+// An outdated Redis from apt would make the tests fail. install.sh must leave it out, so that the
+// tests can fall back to Docker.
 func TestServerThatIsTooOldIsNotUnpacked(t *testing.T) {
 	t.Parallel()
 	u := newUser(t)
