@@ -31,7 +31,6 @@ func (s *shell) output(line string) string {
 
 type printedFinding struct{ Text, Remedy string }
 
-// remedies runs "fenced check", and returns the findings that have a remedy.
 func (s *shell) remedies() []printedFinding {
 	s.t.Helper()
 	var r struct{ Findings []printedFinding }
@@ -77,7 +76,6 @@ func (r *defaultRedis) restart() {
 // steps matches the commands in a remedy's text, and the INFO fields that it says to wait for.
 var steps = regexp.MustCompile(`CONFIG SET [\w-]+ \w+|CONFIG REWRITE|aof_\w+:\w+|fenced migrate up|ALTER ROLE .*?'5min'|SELECT fencedstore\.protect\(.*\)`)
 
-// follow runs the commands in a remedy's text, in order.
 func (r *defaultRedis) follow(remedy string) {
 	s := r.s
 	s.t.Helper()
@@ -117,8 +115,8 @@ func TestRemediesOfCheckClearTheirFindingsAndKeepTheData(t *testing.T) {
 	server.Kill(t)
 	server.Start(t)
 
-	// The remedy for an unprotected table turns on warn-only mode (a trial), which is itself a
-	// finding. No other finding may remain.
+	// The advice for the table stock protects it in warn-only mode ("on trial"). "fenced check"
+	// must now report that mode, and nothing else with a remedy.
 	if left := s.remedies(); len(left) != 1 || !strings.Contains(left[0].Text, "stock is on trial") {
 		t.Errorf("got the findings %+v, want only the trial", left)
 	}
@@ -145,7 +143,8 @@ func TestAdviceForASchemaOfAnotherRoleKeepsTheSchema(t *testing.T) {
 	s.env = append(s.env, "FENCED_POSTGRES="+as("rotated"))
 	s.want("fenced run billing --once night -- true", 0, "")
 
-	// A trap: the migration fails if it calls this function, which another role could have planted.
+	// Another role could plant a function like this one. The migration must not call it, and fails
+	// with a division by zero if it does.
 	server.Do(t, "postgres", "CREATE FUNCTION public.format(text, name) RETURNS text LANGUAGE sql AS 'SELECT (1 / 0)::text'")
 	const script = " | " + psql + "-q -v ON_ERROR_STOP=1 -v VERBOSITY=terse" // terse hides an error's hint, as pgx does
 	setRole := regexp.MustCompile(`SET ROLE .*?;`)

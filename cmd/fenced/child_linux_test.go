@@ -35,7 +35,8 @@ func TestShellHabitsWorkAsWithFlock(t *testing.T) {
 			code int
 			want string
 		}{
-			// In the first four cases, the job's background processes must keep the lock held.
+			// In the first four cases, the second command must wait for the first one's background
+			// process.
 			{`$LOCK bash -c 'seq 100000 > >(sleep .3; gzip >out.gz)'; $LOCK zcat out.gz | tail -1`, 0, "100000\n"},
 			{`$LOCK sh -c '(sleep .3; echo late >a) & exit 3'; echo $?; $LOCK cat a`, 0, "3\nlate\n"},
 			{`$LOCK sh -c 'timeout 1h sh -c "sleep .3; echo late >b" &'; $LOCK cat b`, 0, "late\n"},
@@ -168,7 +169,7 @@ func TestOrphansAreReapedInAContainer(t *testing.T) {
 }
 
 // A system shutdown signals all processes at once, so the job may exit with 0 before fenced sees
-// its own signal. That run must not count as a success. SIGSTOP forces this order.
+// its own signal. That run must not count as a success. The test pauses fenced until the job ends.
 func TestJobThatAShutdownHasEndedIsNoSuccess(t *testing.T) {
 	t.Parallel()
 	for _, sig := range []syscall.Signal{syscall.SIGTERM, syscall.SIGINT, syscall.SIGQUIT} {

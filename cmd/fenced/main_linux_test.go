@@ -118,7 +118,7 @@ func (s *shell) command(line string) *exec.Cmd {
 	return cmd
 }
 
-// start runs line in the background, and waits until its output contains ready.
+// start runs a command line in the background, and waits until it prints the given text.
 func (s *shell) start(line, ready string) *testenv.Process {
 	s.t.Helper()
 	p := testenv.Start(s.t, s.command("exec "+line))

@@ -64,7 +64,8 @@ func TestBackupOfTheManualKeepsAGoodFileIfTheDumpEndsHalfway(t *testing.T) {
 			t.Parallel()
 			s, job := newBackup(t)
 			s.withPostgres()
-			// An earlier run wrote a good backup, but died before it recorded its success.
+			// An earlier run left a good backup, but no record of success. The next run fails
+			// halfway, and must keep that backup.
 			s.want("echo good | gzip >backup/2001-02-03.sql.gz", 0, "^$")
 			s.write("pg_dump", "echo half; "+c.end)
 			s.want(job+"; exit $?", c.code, "")

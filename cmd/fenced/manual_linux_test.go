@@ -50,7 +50,7 @@ func (f cronForm) check(t *testing.T) string {
 	return line
 }
 
-// withBilling creates the manual's invoice table, protected by lock, and the jobs' SQL scripts.
+// withBilling creates the manual's invoice table and SQL scripts. Writes need the given lock.
 func (s *shell) withBilling(lock string) *shell {
 	s.sql(manualBlock(s.t, "CREATE TABLE invoice"))
 	s.sql("create table customer as select 1 id; select fencedstore.protect('invoice', '" + lock + "')")
@@ -213,8 +213,8 @@ func TestCrontabOfTheManual(t *testing.T) {
 				p := testenv.Start(t, s.command("PATH=$PATH:/usr/sbin exec unshare --mount --uts --pid --fork --kill-child --mount-proc sh host "+host))
 				defer func() { t.Logf("%s: %s", host, p.Output()) }()
 			}
-			// Count the calls of "fenced run": 3 jobs on each of 2 hosts, 2 nested calls, and a
-			// nested retry for each failure.
+			// Each "fenced run" sends one CLUSTER SLOTS. Expect 3 jobs on each of 2 hosts, 2 nested
+			// runs, and a nested retry for each failure.
 			runs := 6 + 2 + failures
 			testenv.Eventually(t, within, "both hosts have started all their runs", func() bool {
 				stats, _ := s.redis.Do(t, "INFO", "commandstats").(string)

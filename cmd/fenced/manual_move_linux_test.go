@@ -43,8 +43,8 @@ func (m *move) awaitCopy() {
 	})
 }
 
-// wantNothingLost checks that the new database has the --once keys and the fence marks. Without a
-// fence, a write to the table bill must fail, and a write to the warn-only table trial must pass.
+// wantNothingLost checks that the new database still refuses a stale fence, remembers the finished
+// job, and has the same table protection: enforced on "bill", and warn-only on "trial".
 func (m *move) wantNothingLost() {
 	m.t.Helper()
 	m.redis.Do(m.t, "FLUSHALL") // only the database may remember the finished job

@@ -49,7 +49,6 @@ func (s *shell) wantNothingLeft() {
 	}
 }
 
-// manualText returns the first match of pattern in a page of the manual.
 func manualText(t *testing.T, page, pattern string) string {
 	t.Helper()
 	text, err := os.ReadFile("../../docs/" + page)

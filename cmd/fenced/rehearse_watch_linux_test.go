@@ -163,8 +163,8 @@ func (p *promotion) failOver(stop func(*testenv.Postgres, testing.TB), code int,
 	p.await(p.watch, "outage: Postgres")
 	p.standby.Promote(p.t)
 	p.await(p.watch, "recovery: Postgres")
-	// Let the jobs claim on the new primary. That overwrites any evidence of a lost claim, so the
-	// rehearsal must notice a loss right away.
+	// Let the jobs make new claims, which overwrite the evidence of any claim lost in the failover.
+	// The rehearsal must have noticed such a loss before that.
 	awaitClaims(p.t, p.standby.Postgres, 3)
 	p.endWatch(p.watch, code, pattern+".*"+nothingIsLeft)
 	if marks := p.standby.Do(p.t, "", "table fencedstore.fence"); len(marks) > 0 {

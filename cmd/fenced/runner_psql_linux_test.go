@@ -41,8 +41,8 @@ func TestSuccessorEvictsAStoppedPsql(t *testing.T) {
 	}
 }
 
-// The first run is paused between its read and its write, while a second run bills. The test also
-// stops fenced's supervisor process, which would otherwise kill the first job in time.
+// The first run pauses between its read and its write, while a second run bills. The late write
+// must fail. Both fenced and its supervisor process are stopped, so that neither kills the job.
 func TestScriptOfAPausedRunCannotBillTwice(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()

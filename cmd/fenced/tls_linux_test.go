@@ -62,7 +62,8 @@ func TestByteOrderMarkHidesNoCertificate(t *testing.T) {
 	}
 }
 
-// The job replaces the certificates and their CA, and then forces fenced to reconnect.
+// The job changes the TLS files, and then cuts fenced's Redis connections. The run must still
+// succeed.
 func TestCertificatesMayChangeDuringAJob(t *testing.T) {
 	t.Parallel()
 	s := newShell(t)

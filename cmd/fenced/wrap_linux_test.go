@@ -18,7 +18,6 @@ func (s *shell) inPipe(line string) string {
 	return p.Output()
 }
 
-// onTerminal runs a command line on a pseudo-terminal of the given width, and returns its output.
 func (s *shell) onTerminal(columns int, line string) string {
 	s.t.Helper()
 	out := s.inPipe(fmt.Sprintf("script -qec 'stty cols %d; %s' /dev/null", columns, line))
@@ -28,7 +27,7 @@ func (s *shell) onTerminal(columns int, line string) string {
 func TestCheckHasTheSameWordsOnATerminalAndInAPipe(t *testing.T) {
 	t.Parallel()
 	s := newShell(t).withPostgres()
-	// Cause two findings whose remedies contain SQL, which must not be wrapped.
+	// Provoke two reports whose advice contains SQL. That SQL must stay on one line.
 	s.sql("drop table t; grant execute on function fencedstore.raise to public")
 	piped := s.inPipe("fenced check")
 	const asText = `jq -r '(.findings[] | "\((.severity + "   ")[:8]) \(.name) (\(.server // "Redis")): \(.text)",
@@ -64,7 +63,7 @@ func TestRehearseHasTheSameWordsOnATerminalAndInAPipe(t *testing.T) {
 	timeOrName := regexp.MustCompile(`(?m)^\d\d:\S+|rehearsal-\w+`)
 	words := func(out string) []string { return strings.Fields(timeOrName.ReplaceAllString(out, "")) }
 	for _, flags := range []string{"", " --watch 1s"} {
-		// Use a bad login, whose output has no durations that differ between runs.
+		// Fail at login, because a full rehearsal prints durations, which differ between runs.
 		line := "fenced rehearse --redis nobody:sesame@$FENCED_REDIS" + flags
 		piped := s.inPipe(line)
 		wantWidth(t, line, piped, 100)
