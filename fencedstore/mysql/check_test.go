@@ -91,14 +91,14 @@ func TestCheckNamesUnsafeSettings(t *testing.T) {
 	if strings.Count(s.log.String(), "advice=") != 3 {
 		t.Errorf("got the log %q, want three findings", s.log)
 	}
-	// Despite the findings, writes, claims and Raise still work.
+	// These settings only cause warnings: writes, claims and Raise still work.
 	check(t, errors.Join(pay(s.hold("r", 1), s.db, 1), s.takeOver("r", 1), s.takeOver("r", 2), errorOf(s.store.Raise(t.Context(), 3))))
 
 	s.admin("ALTER TABLE fenced_marks ENGINE=MyISAM")
 	wantAdvice(t, s.store.Check(t.Context()), mysql.ErrUnsafe, "ALTER TABLE fenced_marks ENGINE=InnoDB")
 }
 
-// Applications may refuse to start on any finding, so the defaults must cause none.
+// Applications may refuse to start if CheckDurability reports anything, so the defaults must pass.
 func TestDefaultServerAndOptionsHaveNoFindings(t *testing.T) {
 	t.Parallel()
 	if findings := must(newService(t).store.CheckDurability(t.Context()))(t); len(findings) > 0 {
@@ -183,7 +183,7 @@ func TestReadOnlyServerIsRefusedUntilThePoolFindsThePrimary(t *testing.T) {
 	for _, call := range []func(*sql.DB) error{
 		func(db *sql.DB) error { return must(mysql.NewSQL(db, nil))(t).Claim(t.Context(), fence("r", 1)) },
 		func(db *sql.DB) error { return pay(ctx, db, 1) },
-		// An open transaction is stuck on the read-only server, and fails. The next transaction
+		// A transaction that began on the read-only server cannot move, and must fail. The next one
 		// must reach the primary.
 		func(db *sql.DB) error {
 			wantClass(t, "a late fence", payWithLateFence(db), mysql.ErrReadOnly)
@@ -214,8 +214,8 @@ func TestCheckDurabilityFindsAReplica(t *testing.T) {
 	})
 }
 
-// clusterNode fakes a server variable. If a query mentions n.variable, it runs the query n.rows
-// instead.
+// clusterNode fakes a server variable: it replaces each query that mentions the variable with the
+// SQL in the rows field.
 type clusterNode struct {
 	driver.Connector
 	variable, rows string

@@ -37,8 +37,8 @@ func TestSuccessorEvictsAPausedHolderAndNobodyElse(t *testing.T) {
 	var evictions []mysql.Eviction
 	s := newService(t).asAccount(mysql.Options{Hooks: &mysql.Hooks{Evicted: func(_ context.Context, e mysql.Eviction) { evictions = append(evictions, e) }}})
 	old := s.hold("r", 1)
-	// This idle session must not be evicted. It connects first, because eviction goes in order of
-	// connection ID, and might otherwise finish before reaching it.
+	// This idle session must not be evicted. Eviction goes in order of connection ID, so connect it
+	// first: a wrong eviction then reaches it before the claim can succeed.
 	finished := must(s.db.Conn(t.Context()))(t)
 	defer func() { _ = finished.Close() }()
 	check(t, exec(old, finished, "SELECT 1"))

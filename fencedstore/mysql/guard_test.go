@@ -78,7 +78,8 @@ func TestSetLocksItsMarksAndNoOthers(t *testing.T) {
 	})
 }
 
-// Two guards that lock the same marks in opposite orders could deadlock with waiting claims.
+// Guards must lock their rows in name order. Two guards with opposite orders could deadlock when
+// claims wait for the same rows.
 func TestSetsAreGuardedInOneOrder(t *testing.T) {
 	t.Parallel()
 	s := newService(t)
@@ -102,8 +103,8 @@ func TestOuterFenceAppliesOnlyIfItWasClaimedHere(t *testing.T) {
 		s.hold("z", 1)
 		nested := s.leased(fencedstore.NewContext(t.Context(), fence("leader", 5)), fence("z", 1))
 		tx := s.begin(nested, level)
-		// "leader" has no row in fenced_marks. Locking the missing row would take a gap lock, and
-		// block this claim of the neighboring name "m".
+		// "leader" has no row in fenced_marks. If the guard tried to lock that row, InnoDB would
+		// lock the gap around it, and block this claim of "m".
 		check(t, s.store.Claim(t.Context(), fence("m", 1)))
 		check(t, tx.Commit())
 
@@ -170,8 +171,8 @@ func TestSnapshotOlderThanTheLockFailsTheCommit(t *testing.T) {
 	s.wantBalances("100 100 100")
 }
 
-// Applications may lock a row and then read, expecting current data. A guard added after BEGIN must
-// therefore not start the transaction's snapshot.
+// Applications may lock a row and then read, expecting current data. If a guard added after BEGIN
+// took the REPEATABLE READ snapshot, that read would return older data.
 func TestLateGuardDoesNotTakeTheSnapshot(t *testing.T) {
 	t.Parallel()
 	s := newService(t)
@@ -244,8 +245,8 @@ func TestGuardDoesNotTakeTheSnapshot(t *testing.T) {
 	s.wantBalances("6 100 100")
 }
 
-// If a savepoint is the transaction's first statement, rolling back to it releases all row locks,
-// including the guard's. The wrapper must then guard again.
+// On InnoDB, rolling back to a savepoint that was the transaction's first statement releases all
+// row locks. The wrapper must then take the guard's lock again.
 func TestGuardReturnsAfterARollbackToASavepoint(t *testing.T) {
 	t.Parallel()
 	s := newService(t).withParams("multiStatements=true")
@@ -396,8 +397,8 @@ func TestStatementWithArgumentsIsGuardedOnce(t *testing.T) {
 	}
 }
 
-// The wrapper commits a single statement by sending COMMIT as SQL. A tracing driver needs its
-// Commit method called as well, but the plain driver must be spared that extra round trip.
+// The wrapper sends COMMIT as SQL text. With a tracing driver it also calls Commit, so that the
+// tracer sees it. The plain driver must be spared that second COMMIT.
 func TestStatementOnThePlainDriverCommitsOnce(t *testing.T) {
 	t.Parallel()
 	s := newService(t).withParams("")

@@ -13,8 +13,8 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// A transaction that guards hundreds of new resources can hold an InnoDB gap lock that blocks
-// claims. A blocked claim's error must say how to avoid that. The test takes the gap lock directly.
+// If an InnoDB gap lock blocks a claim, the error must say how to avoid such locks. A transaction
+// that guards hundreds of new resources can take one by accident; the test takes it directly.
 func TestClaimBehindAGapLockNamesTheRemedies(t *testing.T) {
 	t.Parallel()
 	s := newService(t)

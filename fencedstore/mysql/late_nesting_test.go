@@ -51,7 +51,7 @@ func under(ctx context.Context, locks ...fencedstore.Tenure) context.Context {
 
 // A transaction that reads before its last lock is acquired has an outdated snapshot. Its write
 // must be refused, however the locks are nested in the context.
-// Not parallel, because Claim calls in other tests could make it pass for the wrong reason.
+// Not parallel: other tests' Claim calls could make the guard check every fence, and hide a bug.
 func TestOldSnapshotIsRefusedInEveryNesting(t *testing.T) {
 	s := newService(t)
 	stores := map[string]fencedstore.Claimer{
@@ -98,8 +98,8 @@ func TestLateLockOfAnotherDatabaseBlocksNoClaimBesideAClaimHandle(t *testing.T) 
 	check(t, tx.Commit())
 }
 
-// Not parallel: other tests could overflow the process-wide list of direct Claim calls. The guard
-// would then look up every fence, which this test forbids.
+// Not parallel: the process remembers a limited number of direct Claim calls. If other tests
+// exceeded that limit, the guard would look up every fence, and this test would fail.
 func TestLateLockWithoutAMySQLStoreCostsNoSecondRead(t *testing.T) {
 	cases := map[string][]fencedstore.Claimer{
 		"no store":     nil,
@@ -116,8 +116,8 @@ func TestLateLockWithoutAMySQLStoreCostsNoSecondRead(t *testing.T) {
 			tx := limited.begin(outer, sql.LevelDefault)
 			newLock(t, "unrelated", s.store)
 			check(t, payByReading(under(outer, newLock(t, "inner", stores...)), tx))
-			// The guard must not have looked "inner" up again. With only one connection, that would
-			// take a gap lock, and block this claim.
+			// This claim blocks if the guard has looked "inner" up again: without a second
+			// connection, that lookup is a locking read.
 			check(t, s.store.Claim(t.Context(), fence("new", 1)))
 			check(t, tx.Commit())
 		})
@@ -134,13 +134,14 @@ func TestLockOlderThanItsTransactionCostsNoSecondRead(t *testing.T) {
 	here := under(t.Context(), newLock(t, "here", limited.store))
 	tx := limited.begin(here, sql.LevelDefault)
 	check(t, payByReading(under(here, elsewhere), tx))
-	// With only one connection, an extra query would take a gap lock, and block this claim.
+	// This claim blocks if the guard has made the extra query: without a second connection, that
+	// query is a locking read.
 	check(t, s.store.Claim(t.Context(), fence("elsewhere", 1)))
 	check(t, tx.Commit())
 }
 
-// Not parallel: other tests could overflow the process-wide list of direct Claim calls. The guard
-// would then check every fence, and this test would pass for the wrong reason.
+// Not parallel: the process remembers a limited number of direct Claim calls. If other tests
+// exceeded that limit, the guard would check every fence, and this test would prove nothing.
 func TestOldSnapshotIsRefusedAfterAClaimByHand(t *testing.T) {
 	s := newService(t)
 	first := newLock(t, "first", s.store)
@@ -167,7 +168,7 @@ func TestOldSnapshotIsRefusedAfterAClaimByHand(t *testing.T) {
 }
 
 // A plain UPDATE of fenced_marks simulates the other process's claim.
-// Not parallel, because Claim calls in other tests could make it pass for the wrong reason.
+// Not parallel: other tests' Claim calls could make the guard check every fence, and hide a bug.
 func TestOldSnapshotIsRefusedAfterAClaimOfAnotherProcess(t *testing.T) {
 	s := newService(t)
 	first := newLock(t, "first", s.store)

@@ -23,7 +23,7 @@ func payByReading(ctx context.Context, tx *sql.Tx) error {
 	return exec(ctx, tx, "UPDATE account SET balance = ? WHERE id = 1", balance-1)
 }
 
-// A transaction reads, and only then locks a resource that has been claimed before. Its snapshot
+// A transaction reads, and only then acquires a lock that others have held before. Its snapshot
 // misses the previous holder's payment, so its write must be refused.
 func TestLateLockOfAKnownNameIsRefusedThroughEveryStoreOfTheDatabase(t *testing.T) {
 	t.Parallel()

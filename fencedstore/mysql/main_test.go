@@ -139,7 +139,6 @@ func (s *service) hold(resource string, id int64) context.Context {
 	return s.leased(s.tb.Context(), fence(resource, id))
 }
 
-// begin returns a transaction that is rolled back when the test ends.
 func (s *service) begin(ctx context.Context, level sql.IsolationLevel) *sql.Tx {
 	s.tb.Helper()
 	return begin(ctx, s.tb, s.db, level)
@@ -184,7 +183,6 @@ func (s *service) running(text string) int {
 	return len(s.connectionsRunning(text))
 }
 
-// connectionsRunning returns the IDs of the database's connections whose statement contains text.
 func (s *service) connectionsRunning(text string) (ids []string) {
 	s.tb.Helper()
 	for _, row := range s.admin("SHOW FULL PROCESSLIST") {

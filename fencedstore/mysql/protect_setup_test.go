@@ -155,8 +155,8 @@ func TestProtectByRefusesAColumnThatNamesNoLock(t *testing.T) {
 	}
 }
 
-// Before it creates triggers, ProtectBy looks for obstacles in information_schema. That query must
-// name one database, or it opens every table on the server. The test checks this only on MariaDB.
+// ProtectBy's precondition query must restrict information_schema to one database, or it opens
+// every table on the server. The test checks this only on MariaDB.
 func TestObstaclesScanOnlyTheirDatabase(t *testing.T) {
 	t.Parallel()
 	s := newService(t)
