@@ -39,7 +39,6 @@ func compileIn(t *testing.T, text string) {
 	}
 }
 
-// reflectClaimService starts a server, and fetches the claim service's descriptors by reflection.
 func reflectClaimService(t *testing.T) *protoregistry.Files {
 	t.Helper()
 	server := grpc.NewServer(grpc.WaitForHandlers(true))

@@ -153,8 +153,8 @@ func TestConformance(t *testing.T) {
 			p.lost.Store(&meanwhile)
 			return p
 		},
-		// ReadOnly needs calls that fail with a known outcome. Over gRPC, an unreachable service
-		// provides that.
+		// The suite only needs writes that certainly fail, so an unreachable service stands in for
+		// a read-only one.
 		ReadOnly: func(tb testing.TB, s fencedstore.Store) (fencedstore.Store, func()) {
 			tb.Helper()
 			return newReplica(tb, s, unreachable), func() {}

@@ -113,7 +113,6 @@ func returning(err error) func(context.Context) error {
 	return func(context.Context) error { return err }
 }
 
-// failingOnce returns a handler that returns one error on its first call, and another afterwards.
 func failingOnce(first, later error) func(context.Context) error {
 	var failed atomic.Bool
 	return func(context.Context) error {

@@ -39,9 +39,8 @@ func rateQueries(t *testing.T) (queries []dashboardQuery) {
 	return queries
 }
 
-// rate() needs two samples in its window. Grafana makes that window at least four times the query's
-// interval. With one scrape a minute, the default interval of 15s is too short. Each query must set
-// 1m itself, because the panel's setting is not enough.
+// rate() needs two scrapes in its window. At Grafana's default interval of 15s, that window is only
+// a minute long. So each query must set an interval of 1m; the panel's setting is not enough.
 func TestDashboardsRatesAllowOneScrapeAMinute(t *testing.T) {
 	for _, query := range rateQueries(t) {
 		if query.Interval != "1m" {
@@ -50,7 +49,8 @@ func TestDashboardsRatesAllowOneScrapeAMinute(t *testing.T) {
 	}
 }
 
-// A histogram's series appears only with its first event, so rate() alone would miss that event.
+// A histogram's series appears only with its first event, which rate() alone misses. The
+// dashboard's queries must count that event too.
 func TestDashboardCountsTheFirstSampleOfASeries(t *testing.T) {
 	var tests []object
 	for _, target := range rateQueries(t) {

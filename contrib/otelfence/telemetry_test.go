@@ -95,7 +95,6 @@ func (s *service) instruments(t *testing.T) []metricdata.Metrics {
 	return all.ScopeMetrics[0].Metrics
 }
 
-// positive matches a value above zero.
 const positive = `[\d.]*[1-9].*`
 
 func (s *service) wantMetrics(t *testing.T, patterns ...string) {

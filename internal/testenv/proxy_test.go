@@ -165,7 +165,6 @@ func TestProxyResetsClientsOfADeadServer(t *testing.T) {
 	}
 }
 
-// echo starts a TCP echo server, and returns its address.
 func echo(t *testing.T) string {
 	t.Helper()
 	var c net.ListenConfig

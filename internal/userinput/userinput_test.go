@@ -81,8 +81,8 @@ func FuzzPassword(f *testing.F) {
 		r.Learn(text)
 		config, err := userinput.Postgres(text, pgconn.ParseConfig)
 		shown := r.Redact(fmt.Sprintf("%s %q", text, text)) + fmt.Sprint(err)
-		// Skip the parsed fields if the password has ? and =. The URL may then validly put the
-		// secret in a query parameter.
+		// After "?" and "=", the secret may validly be parsed as a query parameter. Check the
+		// parsed fields only in the other cases.
 		if err == nil && (!strings.Contains(before+start, "?") || !strings.Contains(start, "=")) {
 			shown += fmt.Sprint(config.Host, config.User, config.Database, config.RuntimeParams)
 		}

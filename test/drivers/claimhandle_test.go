@@ -53,7 +53,8 @@ func TestClaimHandleGetsPastAFullPgBouncer(t *testing.T) {
 		own := newLocker(withClaimHandle(w, direct.URL), redis)
 		shared := newLocker(w, redis)
 		sharedDone := make(chan error, 1)
-		// This transaction occupies PgBouncer's only server connection.
+		// This transaction occupies PgBouncer's only server connection, so only a claim that
+		// bypasses PgBouncer can finish.
 		check(w.T, w.InTx(ctx, func(tx wrappertest.Handle) error {
 			go func() {
 				sharedDone <- shared.Do(ctx, "acct/8", nil, func(context.Context, fencedstore.Fence) error { return nil })
@@ -75,7 +76,7 @@ func TestClaimHandleGetsPastAFullPgBouncer(t *testing.T) {
 	})
 }
 
-// The test slows claims down by locking the marks table.
+// The test blocks claims by locking their table. They must not occupy the application's pool.
 func TestSlowClaimsOnTheirOwnHandleLeaveThePoolFree(t *testing.T) {
 	t.Parallel()
 	w := wrappertest.Open(t, wrappertest.Pgx, database(t), false)

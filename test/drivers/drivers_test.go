@@ -19,7 +19,8 @@ type way struct {
 	// nest begins a transaction that f guards. In it, nest rolls back two nested payments, calls
 	// meanwhile, and then pays.
 	nest func(ctx context.Context, f fencedstore.Fence, amount int64, meanwhile func()) error
-	// guardInside guards only a nested transaction. It is nil if the library cannot nest.
+	// guardInside calls the guard inside a nested transaction, which must fail. It is nil if the
+	// library cannot nest.
 	guardInside func(ctx context.Context, f fencedstore.Fence) error
 }
 
@@ -47,7 +48,6 @@ var ways = map[string]func(tb testing.TB, url string) way{
 	"ent with lib/pq": func(tb testing.TB, url string) way { tb.Helper(); return entWay(openSQL(tb, "postgres", url)) },
 }
 
-// env is a test's fixture for one driver or ORM.
 type env struct {
 	way
 	pool  *pgxpool.Pool     // for setup and assertions

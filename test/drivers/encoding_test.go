@@ -20,14 +20,14 @@ func newLatin1Database(t *testing.T) string {
 	return url
 }
 
-// lib/pq always sends UTF-8, which the server must convert to the database's encoding.
+// The schema script must install although the server converts it from lib/pq's UTF-8 to LATIN1.
 func TestLibpqInstallsTheSchemaInALatin1Database(t *testing.T) {
 	t.Parallel()
 	check(t, newStore(t, openPool(t, newLatin1Database(t)), nil).Check(t.Context()))
 }
 
-// pgx and lib/pq encode "é" differently here, so the first case wrongly accepts a stale fence.
-// docs/guarantees.md lists this limit, and the other two cases as workarounds.
+// In a LATIN1 database, pgx and lib/pq store "café" as two different names, so a stale fence is
+// accepted. docs/guarantees.md lists this limit, and its workarounds: UTF8 clients or ASCII names.
 func TestDriversShareAMarkInALatin1DatabaseOnlyInOneEncoding(t *testing.T) {
 	t.Parallel()
 	url := newLatin1Database(t)

@@ -14,8 +14,8 @@ import (
 	fencedpg "github.com/fenced-go/fenced/fencedstore/postgres"
 )
 
-// The guard needs one round trip only if its statement stays prepared. For that, the wrapper reads
-// an unexported field of lib/pq, which an upgrade could break.
+// The wrapper keeps the guard's statement prepared only after it has ruled out a pooler. That check
+// reads an unexported field of lib/pq, which an upgrade could break.
 func TestGuardOnLibpqTakesOneRoundTrip(t *testing.T) {
 	t.Parallel()
 	url := database(t)

@@ -46,7 +46,6 @@ func database(tb testing.TB) string {
 	return accounts.Database(tb)
 }
 
-// openSQL opens a database with a driver: "pgx", or "postgres" for lib/pq.
 func openSQL(tb testing.TB, driver, url string) *sql.DB {
 	tb.Helper()
 	db, err := sql.Open(driver, url)

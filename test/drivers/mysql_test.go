@@ -301,7 +301,6 @@ type (
 	}
 )
 
-// runShop runs typical GORM operations, and returns a log of their results.
 func runShop(g *gorm.DB) (seen []string) {
 	note := func(what string, result *gorm.DB) {
 		seen = append(seen, fmt.Sprint(what, ": ", result.Error, " ", result.RowsAffected))

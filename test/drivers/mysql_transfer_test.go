@@ -268,7 +268,7 @@ func runMySQLBranch(t *testing.T, wrapped bool) {
 			certain bool // without fencing, the incident always corrupts the total
 		}{
 			{"a pause after the read", b.pauseAfterRead, true},
-			// At SERIALIZABLE, MariaDB 11.8 may detect this conflict itself.
+			// At SERIALIZABLE, MariaDB 11.8 may keep the total right even without fencing.
 			{"a pause in the transaction", b.pauseInTransaction, b.level != sql.LevelSerializable},
 			{"a deadlock", b.deadlock, true},
 			{"a pause anywhere", b.pauseAnywhere, false},

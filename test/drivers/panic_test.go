@@ -85,7 +85,7 @@ func TestPanicBelowDatabaseSQLEndsTheCallAndSparesTheNext(t *testing.T) {
 				"Forget": func() error { return errorOf(store.Forget(ctx, time.Hour, nil)) },
 				"Evict":  func() error { return errorOf(store.Evict(ctx, "r")) },
 			}
-			// Warm up the store, so that DoTx takes its fast path.
+			// Use the store once first. Only then does DoTx send its claim together with BEGIN.
 			check(t, calls["Do"]())
 
 			tracer.armed.Store(true)

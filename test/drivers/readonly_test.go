@@ -81,8 +81,8 @@ func (d demotion) run(t *testing.T, name string, newJob func(*testing.T, *sql.DB
 			}
 			group.Wait()
 			took := time.Since(began)
-			// Allow workers+1 connections. Each is opened, replaced at once, and then replaced once
-			// a second.
+			// The pool may hold workers+1 connections. Each counts once when it is opened, once for
+			// an immediate reconnect, and once more per second.
 			limit := int64(workers+1) * (2 + int64(took/time.Second))
 			t.Logf("%d jobs in %v opened %d connections", jobs, took, inner.opened.Load())
 			if got := inner.opened.Load(); got > limit {
@@ -204,9 +204,8 @@ func poolOfReadOnlySessions(t *testing.T, size int) *pgxpool.Pool {
 	return pool
 }
 
-// Reconnects are rate-limited by pool size, but the store cannot see the pgx pool behind an
-// unwrapped sql.DB. It must then skip the limit, so that a few claims replace all read-only
-// sessions.
+// Behind an unwrapped sql.DB, the store cannot see the pgx pool's size, which its rate limit for
+// reconnects needs. It must skip that limit, so that a few claims replace all read-only sessions.
 func TestClaimsDrainAPgxPoolBelowABareHandle(t *testing.T) {
 	t.Parallel()
 	const size = 8

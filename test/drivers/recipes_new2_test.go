@@ -16,7 +16,7 @@ import (
 
 func TestRecipeForNew2NoticesACancelledWaitForTheStandby(t *testing.T) {
 	t.Parallel()
-	// Name a standby that does not exist, so that claims hang. Other commits do not wait for it.
+	// The standby does not exist. Claims wait for it despite synchronous_commit=local, and so hang.
 	server := testenv.NewPostgres(t, "-c", "synchronous_standby_names=absent", "-c", "synchronous_commit=local")
 	url := server.DirectURL("postgres")
 	check(t, testdb.MigrateAndRun(url, time.Minute, "SELECT 1"))

@@ -26,8 +26,8 @@ import (
 	"github.com/fenced-go/fenced/test/drivers/sqlc/stddb"
 )
 
-// These tests check that a program behaves the same whether its library is opened as usual or as
-// the manual says.
+// These tests check that the manual's recipes for opening an SQL library, such as sqlx or GORM, do
+// not change its behavior.
 
 // Each inline code recipe in docs/postgres.md and docs/mysql.md must appear in a test.
 // TestDocumentedCodeIsWhatRuns checks only code blocks.

@@ -14,8 +14,7 @@ import (
 	"github.com/fenced-go/fenced/test/drivers/sqlc/stddb"
 )
 
-// withdrawRepo needs a q that is built on store.RepoWith(nil). That wrapper guards each query with
-// the fence in ctx.
+// withdrawRepo expects q to use store.RepoWith(nil), which guards each query with the fence in ctx.
 func withdrawRepo(ctx context.Context, q *pgxdb.Queries, f fencedstore.Fence, id, amount int64) error {
 	// Add the fence by hand, because no Locker has put it in ctx.
 	ctx = fencedstore.NewContext(ctx, f)
@@ -23,7 +22,6 @@ func withdrawRepo(ctx context.Context, q *pgxdb.Queries, f fencedstore.Fence, id
 	return err
 }
 
-// withdrawQueries guards several queries together.
 func withdrawQueries(ctx context.Context, store *fencedpg.Store, q *pgxdb.Queries, f fencedstore.Fence, id, amount int64) error {
 	return store.InTx(ctx, f, func(tx pgx.Tx) error {
 		_, err := q.WithTx(tx).Withdraw(ctx, pgxdb.WithdrawParams{ID: id, Amount: amount})
@@ -31,7 +29,6 @@ func withdrawQueries(ctx context.Context, store *fencedpg.Store, q *pgxdb.Querie
 	})
 }
 
-// withdrawStandard guards queries that sqlc generated for database/sql.
 func withdrawStandard(ctx context.Context, db *sql.DB, q *stddb.Queries, f fencedstore.Fence, id, amount int64) error {
 	tx, err := db.BeginTx(ctx, nil)
 	if err != nil {
