@@ -87,7 +87,6 @@ func build(ctx context.Context, binary string) error {
 	return run(ctx, 10*time.Minute, "go", append(args, "github.com/fenced-go/fenced")...)
 }
 
-// getImage pulls the image of a service, unless the engine has it.
 func getImage(ctx context.Context, service string) error {
 	has := func(image string) bool { return run(ctx, time.Minute, "docker", "image", "inspect", image) == nil }
 	image := testenv.Image(service, has)

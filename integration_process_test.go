@@ -38,7 +38,6 @@ func newEnv(t *testing.T) env {
 	return newEnvOn(t, testenv.NewRedis(t), testenv.SharedPostgres(t))
 }
 
-// newEnvOn makes a database with the workers' tables on the given servers.
 func newEnvOn(t *testing.T, r *testenv.Redis, p *testenv.Postgres) env {
 	t.Helper()
 	e := env{r, p, testdb.New(t, p)}
@@ -249,8 +248,9 @@ func TestRedisThatLostItsDataGoesOn(t *testing.T) {
 	takeOverAfterDataLoss(t, newEnv(t))
 }
 
-// Redis loses its counter, and the successor's clock is a day behind the fences in use. Postgres
-// refuses the successor's first fence, so the successor must retry with a higher one.
+// The fences in use are a day ahead of the clock when Redis loses its counter. The next holder
+// takes its fence from the clock, so Postgres refuses it. That holder must retry with a higher
+// fence.
 func TestFloorHealsAfterDataLossWithAClockFarBehind(t *testing.T) {
 	t.Parallel()
 	e := newEnv(t)

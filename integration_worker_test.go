@@ -96,7 +96,6 @@ func (w *worker) send(tb testing.TB, req request) {
 	w.Send(tb, req)
 }
 
-// receive waits for the result of the oldest unanswered request.
 func (w *worker) receive(tb testing.TB) (r result) {
 	tb.Helper()
 	w.Receive(tb, &r)
@@ -118,7 +117,6 @@ func (w *worker) mustCall(tb testing.TB, req request) result {
 	return r
 }
 
-// runWorker is the main function of a worker process.
 func runWorker(t *testing.T, s workerConfig, parent *testenv.Parent) {
 	t.Helper()
 	h, err := newHolder(s)
@@ -137,7 +135,6 @@ func runWorker(t *testing.T, s workerConfig, parent *testenv.Parent) {
 	}
 }
 
-// holder is the state inside a worker process.
 type holder struct {
 	workerConfig
 	locker        *fencedlock.Locker
@@ -152,7 +149,6 @@ type holder struct {
 	leaseEnd time.Time // the latest known end of the lease in Redis
 }
 
-// recordLease records a lease that began at the given time, unless a later lease is known.
 func (h *holder) recordLease(at time.Time) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

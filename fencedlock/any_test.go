@@ -27,8 +27,8 @@ func holdSlots(t *testing.T, d deployment, slots []string) []*Lock {
 	return locks
 }
 
-// wantIdle checks that n locks and no waiters are left. It ignores the current holders, which a
-// slow quorum node may list as waiters until they release.
+// wantIdle checks that n locks and no waiters are left. A slow quorum node may still list a lock's
+// holder as a waiter, so holders do not count as waiters.
 func wantIdle(t *testing.T, d deployment, n int) {
 	t.Helper()
 	pass(50 * time.Millisecond)
@@ -59,8 +59,8 @@ func wantIdle(t *testing.T, d deployment, n int) {
 	})
 }
 
-// loopSlots runs DoAny in a loop on callers goroutines until ctx ends. It returns the number of
-// jobs that each goroutine ran.
+// loopSlots starts one goroutine per caller, which runs DoAny in a loop until ctx ends. It returns
+// the number of jobs that each goroutine ran.
 func loopSlots(ctx context.Context, t *testing.T, lockers []*Locker, callers int, slots []string, opts *AcquireOptions, job time.Duration) []int {
 	t.Helper()
 	counts := make([]int, callers)

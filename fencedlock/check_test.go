@@ -15,7 +15,8 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// worst runs Check, and returns the highest severity of the findings with this name, or 0.
+// worst runs Check, and returns the highest severity that it reports for the named check, such as
+// "rights". It returns 0 if that check reports nothing.
 func worst(t *testing.T, l *fencedlock.Locker, name string) fencedlock.Severity {
 	t.Helper()
 	r, err := l.Check(t.Context())
@@ -190,7 +191,8 @@ func TestCheckNoticesEveryMissingRight(t *testing.T) {
 		}
 		prefix := "no-" + command + ":"
 		l := locker(t, client(t, srv.Addr(), minimal(t, srv, prefix, prefix+"*", command)), &fencedlock.Options{Prefix: prefix})
-		// Retry: on a stalled machine, Check's self-test may never reach the denied command.
+		// Retry, because on a stalled machine Check may give up before it tries the denied
+		// command.
 		testenv.Eventually(t, patience, "Check finds that "+command+" is missing", func() bool {
 			return worst(t, l, "rights") == fencedlock.Critical
 		})
@@ -211,8 +213,8 @@ func TestCheckWarnsOfAPlainClientOnAClusterNode(t *testing.T) {
 func TestCheckWarnsOfAQuorumWithOtherNodes(t *testing.T) {
 	t.Parallel()
 	servers, clients := several(t, 5)
-	// Check compares the node lists that Lockers store in Redis. Use a long timeout, because a
-	// failed write of that list is retried only minutes later.
+	// Each Locker writes its list of nodes to Redis, and Check compares those lists. The long
+	// timeout keeps that write from failing: its retry would come only minutes later.
 	opts := &fencedlock.Options{NodesPersist: true, CommandTimeout: patience}
 	first := quorum(t, clients[:3], opts)
 	for name, l := range map[string]*fencedlock.Locker{

@@ -314,8 +314,8 @@ func TestLeaseThatEndsDuringAClaimIsALoss(t *testing.T) {
 	})
 }
 
-// ForceRelease takes the lock in order to claim a new fence. Here another holder steals the lock
-// during that claim.
+// ForceRelease holds the lock itself while it claims a new fence at the stores. If it loses the
+// lock during that claim, it must return ErrLost.
 func TestForcedReleaseThatLosesItsOwnLockSaysSo(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -15,8 +15,8 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// lateWire simulates a slow network or server: some requests time out, and are applied later. The
-// delay stays below RecheckAfter, after which the Locker repeats its cleanup.
+// lateWire simulates a slow network or server: some requests time out, and are applied later. They
+// arrive within RecheckAfter, so that the Locker's second release can still undo them.
 type lateWire struct {
 	mu   sync.Mutex
 	rand *rand.Rand
@@ -35,7 +35,6 @@ func (w *lateWire) draw() (takes, heard time.Duration) {
 	return takes, 1 + time.Duration(w.rand.Int64N(int64(100*time.Millisecond)))
 }
 
-// between makes some requests to m time out, and applies them later.
 func (w *lateWire) between(m *backendtest.Memory) {
 	m.Fault(func(_ context.Context, c *backendtest.Call) error {
 		takes, heard := w.draw()

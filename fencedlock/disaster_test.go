@@ -50,8 +50,8 @@ func TestEvictedLockIsLostAndTheNextFenceIsHigher(t *testing.T) {
 	}
 }
 
-// worstAnyway runs Check, and returns the severity of the named finding. It tolerates
-// ErrUnavailable, which a full Redis causes.
+// worstAnyway runs Check, and returns the severity that it reports for the named check, or 0. It
+// tolerates ErrUnavailable, which a full Redis causes.
 func worstAnyway(t *testing.T, l *fencedlock.Locker, name string) fencedlock.Severity {
 	t.Helper()
 	r, err := l.Check(t.Context())
@@ -153,8 +153,8 @@ func TestRestoredStoreIsRaisedByOneAcquisition(t *testing.T) {
 	if err := newer.Release(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	// A store restored from this backup wrongly accepts the older holder. One more acquisition must
-	// make it refuse both holders.
+	// The backup knows only the older claim, so it wrongly accepts the older holder's write. After
+	// one more acquisition has claimed there, it must refuse both holders.
 	if err := backup.Write(t.Context(), older.Fence(), "k", nil); err != nil {
 		t.Errorf("the risk is gone, change the document: %v", err)
 	}
@@ -221,7 +221,7 @@ func TestManyConnectionsToADemotedPrimaryCostNoTries(t *testing.T) {
 	target := make(chan string, 1)
 	target <- old.DirectAddr()
 	const many = 64
-	// With a separate pool for pipelines, renewals would never meet the stale connections.
+	// Use a single pool, so that renewals run into the stale connections that fill creates.
 	rdb := client(t, old.DirectAddr(), switched(target), singlePool(many))
 	l := locker(t, rdb, &fencedlock.Options{TTL: 20 * time.Second, RenewEvery: time.Second})
 	held := acquire(t, l, "held")

@@ -47,7 +47,6 @@ func TestEveryExportedFunctionHasAnExampleWithItsOutput(t *testing.T) {
 	}
 }
 
-// documentation parses the docs and examples of the package in dir.
 func documentation(t *testing.T, dir string) *doc.Package {
 	t.Helper()
 	names, err := filepath.Glob(filepath.Join(dir, "*.go"))

@@ -34,7 +34,7 @@ func onEachTicket(t *testing.T, test func(t *testing.T, d deployment, names []st
 	}
 }
 
-// wantTicket checks that a ticket holds each lock in names, with a TTL close to left.
+// wantTicket checks that a ticket holds each named lock, and that the remaining TTL is as given.
 func wantTicket(t *testing.T, l *Locker, left time.Duration, names ...string) {
 	t.Helper()
 	synctest.Wait()
@@ -285,8 +285,8 @@ func TestJobThatFailsInAnOutageKeepsItsLockWhileTheLeaseLasts(t *testing.T) {
 	})
 }
 
-// loopHandOvers starts three senders that repeatedly lock names and hand them over. A worker
-// accepts each ticket a second later. done counts the accepted tickets.
+// loopHandOvers starts three senders that repeatedly acquire the named locks and hand them over. A
+// worker accepts each ticket a second later. done counts the accepted tickets.
 func loopHandOvers(t *testing.T, d deployment, names []string) (done *atomic.Int64, stop func()) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
@@ -364,8 +364,8 @@ func TestLoneWorkerYieldsToALaterTicket(t *testing.T) {
 		if !ok || held.Resource != last || errors.Is(err, context.Canceled) || waited < maxBlockingTicketAge || waited > 2*maxBlockingTicketAge {
 			t.Fatalf("got %v after %v, want %q to be held", err, waited, last)
 		}
-		// A retry of the job must fail at once. If it waited, it would block the only worker, which
-		// must run the job that now has the lock.
+		// A retry of the first job must fail at once. The lock now belongs to a later job, which
+		// cannot run while the retry occupies the only worker.
 		began = time.Now()
 		if err := l.DoTicket(t.Context(), expired, nil, failJob); !errors.Is(err, ErrHeld) || time.Since(began) > time.Second {
 			t.Errorf("again: got %v after %v, want ErrHeld at once", err, time.Since(began))

@@ -46,8 +46,8 @@ func ticketFor(t *testing.T, l *Locker, resources ...string) Ticket {
 func (d deployment) wantLive(t *testing.T, want int) {
 	t.Helper()
 	synctest.Wait()
-	// A slow quorum node may apply a hand-over after the release, and so keep the lock. The Locker
-	// repeats the release after RecheckAfter, so wait for that.
+	// A slow quorum node may apply a hand-over after the release, and so still have the lock. Wait
+	// for the Locker's second release, which comes after RecheckAfter.
 	if behind := slices.DeleteFunc(slices.Clone(d), func(m *backendtest.Memory) bool { return m.Live() <= want }); len(behind) > 0 && 2*len(behind) < len(d) {
 		<-time.After(backend.RecheckAfter)
 		synctest.Wait()
@@ -57,7 +57,7 @@ func (d deployment) wantLive(t *testing.T, want int) {
 	}
 }
 
-// losePassReplies makes each server lose its next n replies to requests that pass a lock.
+// losePassReplies makes each server lose its next n replies to hand-over requests.
 func (d deployment) losePassReplies(n int32) {
 	d.each(func(m *backendtest.Memory) {
 		var lost atomic.Int32

@@ -36,7 +36,6 @@ func (s *skewed) now() clock.Instant {
 
 func (s *skewed) step(d time.Duration) { s.wall.Add(int64(d)) }
 
-// testLocker returns a Locker on backend m with clock s, and closes it when the test ends.
 func testLocker(t *testing.T, m backend.Backend, s *skewed, opts *Options) *Locker {
 	t.Helper()
 	o, err := opts.complete()
@@ -56,7 +55,7 @@ func testLocker(t *testing.T, m backend.Backend, s *skewed, opts *Options) *Lock
 // that fire on two goroutines at once crash the race detector.
 func pass(d time.Duration) { retry.Sleep(d, nil, nil) }
 
-// closeTimeout is how long the releases of Close may take.
+// closeTimeout is how long Close may take to release its locks.
 const closeTimeout = cleanup.ReleaseAttempts * DefaultCommandTimeout
 
 func fakeQuorum(n int) []*backendtest.Memory {
@@ -67,7 +66,6 @@ func fakeQuorum(n int) []*backendtest.Memory {
 	return nodes
 }
 
-// quorumLocker is like testLocker, but uses a quorum of nodes.
 func quorumLocker[V backend.Voter](t *testing.T, nodes []V, s *skewed, opts *Options) *Locker {
 	t.Helper()
 	o, err := opts.complete()
@@ -156,5 +154,4 @@ func numbered(n int) []string {
 
 func noWork(context.Context, fencedstore.Fence) error { return nil }
 
-// hang is a fault that blocks each request, like a frozen server.
 func hang(ctx context.Context, _ *backendtest.Call) error { return backendtest.Hang(ctx) }

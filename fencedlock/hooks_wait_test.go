@@ -16,7 +16,6 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// waitGauge counts waiters through Hooks.Waiting.
 type waitGauge struct {
 	mu    sync.Mutex
 	waits map[Wait]int

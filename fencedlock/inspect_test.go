@@ -73,7 +73,6 @@ func TestInspectTellsWhoHolds(t *testing.T) {
 
 var odd = []string{"a", "user:1", "{x}", "a}b{c", "é✓", "100%", "%25", "*", "[a]?\\", " "}
 
-// listed returns the sorted resource names that List yields.
 func listed(t *testing.T, l *fencedlock.Locker, start string) []string {
 	t.Helper()
 	var names []string

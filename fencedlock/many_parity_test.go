@@ -34,7 +34,6 @@ type behaviour struct {
 	took   time.Duration // the call's duration within 0.5 s, if not 0
 }
 
-// scene is the state of one running test case.
 type scene struct {
 	*testing.T
 	deployment
@@ -50,7 +49,7 @@ func (s *scene) holdFor(d time.Duration) {
 	}
 }
 
-// failR makes op requests for "r" fail with err, until d has passed.
+// failR makes requests of type op for the resource "r" fail with err, until d has passed.
 func (s *scene) failR(op backendtest.Op, d time.Duration, err error) {
 	end := time.Now().Add(d)
 	atNode := map[backendtest.Op]backendtest.Op{backendtest.Acquire: backendtest.Propose, backendtest.Release: backendtest.Withdraw}

@@ -54,8 +54,9 @@ func TestLockerKeepsItsLegacyPrefix(t *testing.T) {
 	}
 }
 
-// A Locker passes a lock between its own waiters in memory, while Redis keeps the first waiter's
-// label. The second waiter must keep the lock when that label's memory is overwritten.
+// A Locker passes a lock between its own waiters in memory, so the second waiter renews it under
+// the first waiter's label. That must work even after the first caller has reused the label's
+// bytes.
 func TestNextWaiterInheritsNoReusedLabel(t *testing.T) {
 	t.Parallel()
 	server := testenv.NewRedis(t)
@@ -87,7 +88,8 @@ func TestNextWaiterInheritsNoReusedLabel(t *testing.T) {
 	}
 }
 
-// pooledContext counts the calls of its methods. Like the contexts of gin and Fiber, it never ends.
+// pooledContext mimics a context of gin or Fiber, which never ends and is reused for later
+// requests. It counts the calls of its methods.
 type pooledContext struct{ reads atomic.Int32 }
 
 func (c *pooledContext) read() context.Context {
@@ -108,8 +110,8 @@ func TestNoTimerReadsAPooledContextAfterTheCall(t *testing.T) {
 		ctx := &pooledContext{}
 		for range 2 {
 			err := l.DoAny(ctx, []string{"a", "b"}, nil, noWork)
-			// Make the next request reload its script. Only a request with a second command starts
-			// the deadline timer that this test is about.
+			// The timer under test starts only if a request needs a second command. Flush the
+			// scripts, so that the next request has to load its script again.
 			if err = errors.Join(err, server.Client(t).ScriptFlush(t.Context()).Err()); err != nil {
 				t.Fatal(err)
 			}

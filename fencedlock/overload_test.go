@@ -135,8 +135,8 @@ func TestWarningsHaveSeparateQuotas(t *testing.T) {
 	})
 }
 
-// stallUntil makes the servers hang until end. As on a real socket, a request times out slightly
-// before its context's deadline; early says by how much.
+// stallUntil makes the servers hang until the given time. As on a real socket, a request times out
+// slightly before its context's deadline. The last argument sets that margin.
 func (d deployment) stallUntil(end time.Time, early time.Duration) {
 	d.fault(func(ctx context.Context, _ *backendtest.Call) error {
 		if limit, ok := ctx.Deadline(); ok && limit.Before(end) {

@@ -40,9 +40,9 @@ func TestCallersDeadlineBlamesNoHealthyNode(t *testing.T) {
 					return nil
 				})
 				for range 20 {
-					// Three calls time out only because their deadline is too short. The idle
-					// minutes between them must not trigger the warning that a node does not
-					// answer.
+					// Three calls time out only because their deadline is too short. No node
+					// replies for minutes, but that must not trigger the warning about a silent
+					// node.
 					for range 3 {
 						call(expiringIn(t, 60*time.Millisecond), l)
 						pass(time.Minute)

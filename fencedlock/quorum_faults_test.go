@@ -19,7 +19,6 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// harms maps each kind of node failure to the functions that cause it and undo it.
 var harms = map[string]struct {
 	do, undo func(*testing.T, *testenv.Redis)
 }{
@@ -57,7 +56,8 @@ func TestTwoOfFiveNodesDoNotMatter(t *testing.T) {
 				last = next.Fence().ID
 				release(t, next)
 			}
-			// The TTL also limits how long a node may take to reply, so it must not be too short.
+			// The test waits out this TTL. A much shorter one could fail the acquire, because the
+			// TTL also limits how long a node may take to reply.
 			k, err := l.Acquire(t.Context(), "r", &fencedlock.AcquireOptions{TTL: 3 * time.Second})
 			if err != nil {
 				t.Fatal(err)
@@ -172,9 +172,9 @@ func TestCountersOfFailedAttemptsDoNotLeadBack(t *testing.T) {
 	release(t, second)
 }
 
-// A node of the holder's majority restarts empty, and votes at once because NodesPersist is set
-// wrongly. A second holder then gets the lock, and must have a higher fence. The first holder is
-// cut off, so that its renewals cannot restore the node's lock.
+// A node of the holder's majority restarts empty and votes at once, which lets a second holder in.
+// The second holder must have a higher fence. The test cuts off the first holder, whose renewals
+// would otherwise restore its lock on that node.
 func TestASecondMajorityHasAHigherFence(t *testing.T) {
 	t.Parallel()
 	servers, clients := several(t, 5)
@@ -223,8 +223,8 @@ func TestRestartedNodesDoNotVoteAtOnce(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
 	began := time.Now()
-	// young reports whether the servers are certainly too new to vote. They wait 6 s (TTL plus 2 s
-	// for clock skew), but Redis may overstate its uptime by 1 s.
+	// young reports whether the servers are certainly too new to vote. They may vote after 6 s of
+	// uptime (TTL plus 2 s for clock skew). Redis may overstate its uptime by 1 s, hence 5 s.
 	young := func() bool { return time.Since(began) < 5*time.Second }
 	servers, clients := several(t, 5)
 	opts := &fencedlock.Options{TTL: 4 * time.Second}
@@ -399,7 +399,7 @@ func TestClocksOfNodesThatStepDoNotMatter(t *testing.T) {
 			t.Errorf("fence %d after %d", k.Fence().ID, last)
 		}
 		testenv.Eventually(t, patience, "all nodes have the lock", func() bool {
-			// A node that still had the previous lock gets this one from a renewal.
+			// This may take a renewal, if a node still had the previous lock during the acquire.
 			return holders(servers, k.Fence()) == len(servers)
 		})
 		clocks[0].Set(t, ahead)

@@ -12,8 +12,8 @@ import (
 	"github.com/fenced-go/fenced/fencedlock/internal/clock"
 )
 
-// holdWithAReplyOwed acquires a lock on three of five nodes, after a failed attempt. Node 0 replies
-// to that attempt only when answer is closed.
+// holdWithAReplyOwed acquires a lock on three of five nodes, after a failed attempt. Node 0 delays
+// its reply to the failed attempt until the answer channel is closed.
 func holdWithAReplyOwed(t *testing.T, nodes []*backendtest.Memory, s *skewed, queued bool, answer <-chan struct{}) *Lock {
 	t.Helper()
 	var armed atomic.Bool
@@ -57,8 +57,8 @@ func TestLateReplyDuringAReleaseIsNoLoss(t *testing.T) {
 	}
 }
 
-// releaseBesideALateReply delivers a late reply while Release is reading the clock. The parameter
-// reading says at which of those reads, counted from 0.
+// releaseBesideALateReply delivers a late reply in the middle of a Release. Release reads the clock
+// several times, and the last argument picks the read (from 0) at which the reply arrives.
 func releaseBesideALateReply(t *testing.T, queued bool, reading int64) {
 	t.Helper()
 	var countdown atomic.Int64
@@ -82,7 +82,8 @@ func releaseBesideALateReply(t *testing.T, queued bool, reading int64) {
 	}
 }
 
-// yieldRepeatedly lets other goroutines run. Unlike a sleep in a bubble, it works while a mutex is held.
+// yieldRepeatedly lets other goroutines run. Under synctest, a sleep would never end while one of
+// them is blocked on a mutex.
 func yieldRepeatedly() {
 	for range 1000 {
 		runtime.Gosched()

@@ -12,8 +12,9 @@ import (
 	"github.com/fenced-go/fenced/fencedlock/internal/quorum"
 )
 
-// A waiter's proposal reserves extra fence IDs, which raises the counter of each node that accepts
-// it. Its next proposal must exceed those IDs too, or its own reservations could defeat it forever.
+// A waiter reserves extra fence IDs above the one that it proposes, and a node that accepts raises
+// its counter past them. A retry must propose an ID above that range, or the node would refuse it,
+// possibly in every round.
 func TestACallerIsNotOvertakenByWhatItReservedItself(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

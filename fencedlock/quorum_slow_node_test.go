@@ -14,8 +14,8 @@ import (
 	"github.com/fenced-go/fenced/fencedlock/internal/backendtest"
 )
 
-// holdBesideASlowNode returns a lock that only nodes 1 and 2 have. Node 1 is slow, and has been
-// silent for so long that the Locker would normally skip it.
+// holdBesideASlowNode returns a lock whose majority depends on the slow node 1, because node 0 has
+// lost its data. Node 1 has been silent for so long that the Locker would normally skip it.
 func holdBesideASlowNode(t *testing.T) (*Locker, *Lock) {
 	t.Helper()
 	nodes := fakeQuorum(3)

@@ -278,8 +278,8 @@ func TestQuorumInspectsAndForcesByMajority(t *testing.T) {
 func TestForceReleaseNamesWhatAMajorityHolds(t *testing.T) {
 	t.Parallel()
 	servers, clients := several(t, 5)
-	// Avoid timeouts: after one, ForceRelease may assume that it has freed the lock itself, and
-	// reports no mismatch.
+	// The test expects mismatch errors, so avoid timeouts. After a timeout, ForceRelease may assume
+	// that its own earlier request has freed the lock.
 	l := quorum(t, clients, &fencedlock.Options{NodesPersist: true, CommandTimeout: patience})
 	for i, srv := range servers[:2] {
 		srv.Do(t, "SET", lockKey, fmt.Sprintf("gone%d:%d:gone", i, 7), "PX", "600000")
@@ -322,8 +322,8 @@ func TestQuorumKeepsForAtAMajority(t *testing.T) {
 	wantKept(t, other, k.Fence(), 0)
 }
 
-// wantKept checks that TryAcquire and Inspect report "r" as kept by KeepFor, with fence f and a TTL
-// of at least longer.
+// wantKept checks that TryAcquire and Inspect report "r" as kept by KeepFor, with fence f. The last
+// argument is the minimum TTL.
 func wantKept(t *testing.T, l *fencedlock.Locker, f fencedstore.Fence, longer time.Duration) {
 	t.Helper()
 	_, err := l.TryAcquire(t.Context(), "r", nil)

@@ -83,8 +83,8 @@ func TestAProposalIsCountedForItselfAlone(t *testing.T) {
 	})
 }
 
-// One node's counter is at the highest possible fence. The Locker must use the other two nodes, and
-// keep its fences low.
+// One node's counter has no higher fence left below MaxFence. The Locker must use the other two
+// nodes, and keep its fences low.
 func TestOneNodeCannotUseUpTheFences(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -295,8 +295,8 @@ func TestANodeThatMissesTheReleaseIsFreeAfterKeepFor(t *testing.T) {
 	})
 }
 
-// ForceRelease sends each node a force, a proposal and a release. One node receives them out of
-// order, and must still end up without a lock.
+// ForceRelease sends each node three requests: remove the holder's lock (Force), take the lock with
+// a new fence (Propose), and release it. A node that gets them out of order must still end up free.
 func TestNothingIsLeftAtANodeThatMixesUpTheOrder(t *testing.T) {
 	t.Parallel()
 	const soon, late = 20 * time.Millisecond, 50 * time.Millisecond
@@ -470,8 +470,9 @@ func TestAReleaseThatNobodyAnswersCanBeRepeated(t *testing.T) {
 	})
 }
 
-// Each retry of a waiter must propose new fence IDs, even if its clock is too far behind to supply
-// them. Otherwise a late withdrawal of the previous proposal could remove the new vote.
+// Fence IDs normally come from the clock, but this waiter's clock is behind. Each of its retries
+// must still propose new IDs. Otherwise a late withdrawal of an earlier proposal could remove the
+// new vote.
 func TestNoHolderProposesAFenceTwice(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -554,8 +555,8 @@ func (d *lazyDialer) Identify(ctx context.Context) (backend.Identity, error) {
 	return d.Memory.Identify(ctx)
 }
 
-// The locks are held too briefly to be renewed, so the Locker must notice both restarts without the
-// help of renewals.
+// A node restarts twice, and must vote again once it has been up long enough. The locks are held
+// too briefly to be renewed, so the Locker must notice the restarts without renewals.
 func TestNodeThatRestartsTwiceVotesWhenItHasBeenUpForLongEnough(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := fakeQuorum(3)
@@ -590,8 +591,8 @@ func TestNodeThatRestartsTwiceVotesWhenItHasBeenUpForLongEnough(t *testing.T) {
 	})
 }
 
-// Two of three nodes briefly fail during Release, so a background cleanup races with Release's
-// retry. If the cleanup removes the lock first, Release must not report the lock as lost.
+// Two of three nodes briefly fail during Release. Both Release's retry and a background cleanup
+// then try to remove the lock. If the cleanup wins, Release must not report the lock as lost.
 func TestRepeatedReleaseDoesNotTakeItsOwnWithdrawalForALoss(t *testing.T) {
 	for range 50 { // the order is random
 		synctest.Test(t, func(t *testing.T) {

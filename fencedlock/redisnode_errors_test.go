@@ -242,8 +242,8 @@ func TestTemporaryRefusalsAreUnavailable(t *testing.T) {
 				}
 				return bulk("granted 42")
 			})
-			// Use a long timeout. The server might count a timed-out attempt too late, and the test
-			// needs the exact number of attempts.
+			// The test counts attempts at the server, so avoid timeouts: a timed-out attempt might
+			// arrive after the count.
 			l := locker(t, client(t, f.addr), &fencedlock.Options{CommandTimeout: patience})
 			k := acquire(t, l, "r")
 			mu.Lock()
@@ -270,8 +270,10 @@ func TestTemporaryRefusalsAreUnavailable(t *testing.T) {
 }
 
 // Redis 6.2 wraps READONLY in a script error. After a failover, each pooled connection may fail
-// that way once, which must not use up a call's retries. The fake fails a fixed number of calls
-// instead, because go-redis before 9.19 would keep reusing a failed connection.
+// that way once, which must not use up a call's retries.
+//
+// The fake server fails a fixed number of calls instead of particular connections, because go-redis
+// before 9.19 keeps reusing a failed connection.
 func TestReadOnlyOfRedis62CostsNoTries(t *testing.T) {
 	t.Parallel()
 	const (
@@ -356,8 +358,8 @@ func TestMinimalRightsAreEnough(t *testing.T) {
 	}
 }
 
-// Redis does not roll back a failed script. The script must therefore write the fence counter
-// before the lock, so that a failure at the counter leaves no lock.
+// Redis does not roll back a failed script. Here the acquire script fails at the fence counter,
+// because PEXPIRE is denied. It must not have written the lock by then.
 func TestScriptThatFailsHalfWayLeavesNoLock(t *testing.T) {
 	t.Parallel()
 	srv := testenv.NewRedis(t)

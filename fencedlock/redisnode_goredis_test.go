@@ -104,7 +104,6 @@ func TestNewKeepsTheHooksOfOtherClones(t *testing.T) {
 	}
 }
 
-// seen is a go-redis hook that counts commands.
 type seen struct {
 	mu                sync.Mutex
 	single, pipelined int

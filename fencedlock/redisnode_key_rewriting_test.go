@@ -513,7 +513,6 @@ func TestWaitForASlotWorksUnderAFixedKeyPrefix(t *testing.T) {
 	}
 }
 
-// scriptTrips counts the round trips that carry scripts.
 type scriptTrips struct{ atomic.Int64 }
 
 func (*scriptTrips) DialHook(next redis.DialHook) redis.DialHook { return next }

@@ -36,7 +36,6 @@ const (
 	briefHold  = 4 * time.Second  // short enough to wait out, but longer than a slow acquire
 )
 
-// client returns a go-redis client with default options, as callers make it.
 func client(tb testing.TB, addr string, with ...func(*redis.Options)) *redis.Client {
 	tb.Helper()
 	o := &redis.Options{Addr: addr}
@@ -830,7 +829,6 @@ func TestFullRedisPassesLocksOn(t *testing.T) {
 	}
 }
 
-// breaker is a redis.Limiter that rejects commands while open is true.
 type breaker struct{ open atomic.Bool }
 
 func (b *breaker) Allow() error {

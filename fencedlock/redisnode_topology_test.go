@@ -382,8 +382,8 @@ func TestLocksWorkOverTLS(t *testing.T) {
 	}
 }
 
-// documented returns the "ACL SETUSER" command that docs/redis.md gives for user, with name,
-// password and the key pattern substituted.
+// documented returns the "ACL SETUSER" command that docs/redis.md gives for user. The remaining
+// arguments replace the command's user name, password and key pattern.
 func documented(t *testing.T, user, name, password, pattern string) []string {
 	t.Helper()
 	args := testenv.PrintedUser(t, user)

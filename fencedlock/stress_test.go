@@ -60,7 +60,6 @@ func TestThousandsOfLocksAreHeldUnderLoad(t *testing.T) {
 	}
 }
 
-// acquireMany acquires r0 to r<n-1>, some at a time.
 func acquireMany(t *testing.T, l *fencedlock.Locker, n int) []*fencedlock.Lock {
 	t.Helper()
 	locks, errs := make([]*fencedlock.Lock, n), make([]error, n)

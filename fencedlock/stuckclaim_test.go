@@ -42,8 +42,8 @@ func (*deafStore) ClaimAndBegin(context.Context) onetx.Run[int] {
 	return nil
 }
 
-// hangingCalls returns Locker calls that hang in a deafStore's claim. Do locks "r", and the other
-// calls lock names.
+// hangingCalls returns Locker calls that hang in a deafStore's claim. Do acquires "r", and the
+// other calls acquire the given names.
 func hangingCalls(names []string) map[string]func(context.Context, *Locker, *deafStore) error {
 	return map[string]func(context.Context, *Locker, *deafStore) error{
 		"Do": func(ctx context.Context, l *Locker, _ *deafStore) error {

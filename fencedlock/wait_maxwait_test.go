@@ -44,7 +44,7 @@ func onEachWait(t *testing.T, test func(t *testing.T, d deployment, opts Options
 	}
 }
 
-// checkOverdue checks that call returns only ErrHeld, and takes about as long as want.
+// checkOverdue checks that the call fails after about the wanted duration, and only with ErrHeld.
 func checkOverdue(t *testing.T, want time.Duration, call func() error) {
 	t.Helper()
 	began := time.Now()

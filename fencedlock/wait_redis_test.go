@@ -273,8 +273,8 @@ func TestGrantToAWaiterIsAFirstLease(t *testing.T) {
 	}
 }
 
-// A lock that was passed in memory between waiters of one Locker has a higher fence than Redis
-// shows. After ForceRelease, the store must refuse that higher fence too.
+// When a Locker passes a lock between its own waiters, the new holder gets a higher fence without
+// telling Redis. After ForceRelease, the store must refuse that higher fence too.
 func TestForcedReleaseRefusesATurn(t *testing.T) {
 	t.Parallel()
 	srv := testenv.NewRedis(t)

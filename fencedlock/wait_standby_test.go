@@ -157,8 +157,8 @@ func TestLockOfAVanishedProcessEndsAtMaxHold(t *testing.T) {
 	})
 }
 
-// With AcquireOptions.MaxHold, renewals extend the lease only until about MaxHold, so little of it
-// is left here. A waiter of the same Locker that gets the lock next must not assume a full TTL.
+// Renewals extend a lease only until about AcquireOptions.MaxHold. The holder releases just before
+// then, so the lease is nearly over. The next waiter of the same Locker must not assume a full TTL.
 func TestTurnDoesNotInheritALeaseThatEndsAtMaxHold(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

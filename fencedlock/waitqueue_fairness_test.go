@@ -15,7 +15,7 @@ import (
 
 const (
 	trafficLength = 30 * time.Second
-	// trafficCapacity is how many calls a second the names can serve together.
+	// trafficCapacity is how many calls a second the locks can serve in total.
 	trafficCapacity = 20
 )
 
@@ -25,8 +25,8 @@ type traffic struct {
 	perSecond float64 // of all replicas together
 }
 
-// run sends the traffic as DoAny calls on names. It returns the number and the fraction of calls
-// that got a lock.
+// run sends the traffic as DoAny calls for the named resources. It returns the number and the
+// fraction of calls that got a lock.
 func (c traffic) run(t *testing.T, d deployment, job time.Duration, names ...string) (served, share float64) {
 	t.Helper()
 	random := rand.New(rand.NewPCG(1, uint64(c.perSecond)))
@@ -95,8 +95,9 @@ func TestMaxWaitStarvesNoQuietReplica(t *testing.T) {
 	}
 }
 
-// The waiters of an overloaded Locker take turns in Redis' queue, each with little MaxWait left. If
-// each started at the back of that queue, none would reach the front.
+// A Locker has one place in Redis' queue. Under overload, each of its waiters gets that place with
+// little MaxWait left. If the place moved to the back with each new waiter, the Locker would
+// starve.
 func TestMaxWaitStarvesNoBusyReplica(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -141,8 +142,8 @@ func TestMaxWaitServesHandlersBesideWorkersWithoutALimit(t *testing.T) {
 	}
 }
 
-// This test checks the rule in docs/runbook.md: MaxWait must be longer than one round, in which
-// each waiting Locker gets the lock once.
+// A round is the time in which each waiting Locker gets the lock once. As docs/runbook.md says,
+// callers can starve if their MaxWait is shorter than a round.
 func TestQuietHandlersAreServedIfMaxWaitOutlastsARound(t *testing.T) {
 	t.Parallel()
 	const ms = time.Millisecond

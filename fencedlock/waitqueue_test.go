@@ -191,8 +191,8 @@ func TestProcessHasAtMostEightTurnsInARow(t *testing.T) {
 			}
 		}
 		wg.Wait()
-		// A Locker may hold the lock 8 times in a row for each place in Redis' queue. The very
-		// first acquire does not queue, which adds 1.
+		// A Locker that has waited in Redis' queue may hold the lock 8 times in a row. The very
+		// first acquire of the test does not wait, and can add one more turn.
 		if most > 1+8 || len(turns) != 3 {
 			t.Errorf("%d turns in a row, %d Lockers were served", most, len(turns))
 		}

@@ -79,9 +79,8 @@ func TestListenerAtAReplicaHearsNoFence(t *testing.T) {
 	}
 }
 
-// Redis normally checks that a waiter is subscribed before it publishes a grant. Without that
-// check, the lock may have gone to another waiter. So the waiter must confirm such a grant with
-// Redis.
+// Redis publishes a presence check before each real grant. A grant message without that check is no
+// proof that the waiter has the lock, so the waiter must ask Redis.
 func TestGrantWithoutAQuestionIsAReasonToAsk(t *testing.T) {
 	t.Parallel()
 	srv := testenv.NewRedis(t)

@@ -17,8 +17,8 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/leader"
 )
 
-// markStore is a fake store for one resource. A test can change its mark, the newest claimed fence,
-// as an operator would.
+// markStore is a fake store for one resource. Its mark is the newest claimed fence. A test can
+// change the mark, as an operator would.
 type markStore struct {
 	mu     sync.Mutex
 	mark   fencedstore.Fence // without a holder, only higher IDs are accepted
@@ -48,8 +48,8 @@ func (s *markStore) compare(f fencedstore.Fence) error {
 	return &fencedstore.StaleError{Fence: f, Newest: s.mark.ID}
 }
 
-// write checks f against the newest claim. It reports a refusal without the lock's context, so
-// Elect must recognize its fence from the error alone.
+// write checks f against the newest claim. It passes a refusal to ReportWrite without the lock's
+// context, so only the error itself can tell Elect whose fence was refused.
 func (s *markStore) write(f fencedstore.Fence) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -175,8 +175,8 @@ func TestLeaderKeepsItsTermWhileItsStoresAcceptIt(t *testing.T) {
 	})
 }
 
-// A leader takes an inner lock, and a write under that lock is refused. The leader's term must end
-// only once the leader's own fence is stale too.
+// A leader acquires a second lock, "inner", and a write under that lock is refused. The leader's
+// term must end only once the leader's own fence is stale too.
 func TestRefusalUnderANestedLockEndsOnlyARefusedTerm(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -202,8 +202,8 @@ func TestRefusalUnderANestedLockEndsOnlyARefusedTerm(t *testing.T) {
 	})
 }
 
-// After a refused write, Elect probes its store with a claim. This store ignores the leader's
-// resource, and returns nil for any fence. The leader must keep its term.
+// Writes under a second lock are refused, so Elect checks the leader's own fence at the store. This
+// store ignores the leader's resource, which must not cost the leader its term.
 func TestLeaderThatAClaimerIgnoresKeepsItsTerm(t *testing.T) {
 	t.Parallel()
 	onEachRefusal(t, func(t *testing.T, change markChange) { //nolint:thelper // it is the test
@@ -276,8 +276,8 @@ func TestLeadersOnTwoRedisServersAreToldWhyTheyDeposeEachOther(t *testing.T) {
 	})
 }
 
-// One Claimer wraps two stores, and returns only the error with the higher fence ID. The leader's
-// term must end even if only one store refuses it.
+// One Claimer wraps two stores, so Elect sees only one of their errors: the one that reports the
+// higher fence ID. The leader's term must end even if only one store refuses it.
 func TestLeaderIsReplacedIfOneStoreOfAServiceRefusesIt(t *testing.T) {
 	t.Parallel()
 	onEachRefusal(t, func(t *testing.T, change markChange) { //nolint:thelper // it is the test
@@ -337,8 +337,8 @@ func TestLeaderThatReturnsItsRefusalResigns(t *testing.T) {
 	})
 }
 
-// The leader returns a store's refusal, which normally means that it resigns. But it has also lost
-// the lock in Redis, so Elect must campaign again.
+// If the leader's function returns the error of a refused write, Elect normally returns too. Here
+// the leader has also lost the lock in Redis, so Elect must campaign again.
 func TestReplacedLeaderThatReturnsItsRefusalCampaignsAgain(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -14,8 +14,8 @@ import (
 	"github.com/fenced-go/fenced/internal/bridge"
 )
 
-// reportingStore is a stand-in for a Postgres or MySQL store. test/droppedcontext tests the real
-// stores.
+// reportingStore is a stand-in for a Postgres or MySQL store. For tests with the real stores, see
+// test/droppedcontext.
 type reportingStore struct {
 	bridge.GuardReporter
 	*memstore.Store

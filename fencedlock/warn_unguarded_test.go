@@ -32,8 +32,8 @@ type program struct {
 	lost chan struct{} // gets the calls of Hooks.Lost
 }
 
-// runProgram uses a memstore. Unlike with a SQL store, the Locker cannot see whether a write used
-// the fence.
+// runProgram uses a memstore, which does not tell the Locker whether a write used the fence. The
+// SQL stores do.
 func runProgram(t *testing.T, run func(program)) []string {
 	t.Helper()
 	return runProgramOn(t, memstore.New(), run)

@@ -19,7 +19,6 @@ import (
 
 const resource = "invoices"
 
-// names are resource names, including some that need escaping in a Redis key.
 var names = []string{resource, "a{b}c", "100%", "{", "a:lock", "x y\n\x00\xff", strings.Repeat("r", fencedstore.MaxResource)}
 
 func acquire(tb testing.TB, l *fencedlock.Locker, resource string) *fencedlock.Lock {
@@ -31,7 +30,6 @@ func acquire(tb testing.TB, l *fencedlock.Locker, resource string) *fencedlock.L
 	return k
 }
 
-// eventually polls ok, and fails the test if it is still false after ten seconds.
 func eventually(tb testing.TB, what string, ok func() bool) {
 	tb.Helper()
 	ctx, cancel := context.WithTimeout(tb.Context(), 10*time.Second)
@@ -47,7 +45,6 @@ func eventually(tb testing.TB, what string, ok func() bool) {
 	}
 }
 
-// receive waits for a value, and fails the test after ten seconds.
 func receive[T any](tb testing.TB, what string, from <-chan T) {
 	tb.Helper()
 	ctx, cancel := context.WithTimeout(tb.Context(), 10*time.Second)

@@ -25,7 +25,6 @@ func releaseAndWait(r *Releaser, o Orphan) bool {
 	return receipt.Wait(Grace, nil) == nil
 }
 
-// orphanOn locks resource in m, and returns that lock as an Orphan.
 func orphanOn(t *testing.T, m *backendtest.Memory, resource string) Orphan {
 	t.Helper()
 	c := &backendtest.Call{Op: backendtest.Acquire, Keys: backendtest.Keys(resource), Holder: "h", TTL: time.Minute, Proposal: 1}

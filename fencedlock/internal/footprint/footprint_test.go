@@ -35,8 +35,8 @@ func TestWhatAHolderLeavesBehind(t *testing.T) {
 	}
 }
 
-// A missing entry in the transitions table would yield the zero state, Nothing. A failed acquire
-// would then skip its cleanup, and leave a lock in Redis.
+// The state says whether a failed acquire may have left a lock in Redis, which needs cleanup. A
+// missing entry in the transitions table would reset the state to Nothing, and skip that cleanup.
 func TestOnlyProofForgetsALock(t *testing.T) {
 	t.Parallel()
 	for from := range State(len(transitions)) {

@@ -38,7 +38,7 @@ func newTestScheduler(t *testing.T) (*Scheduler, *backendtest.Memory) {
 
 func termsFor(ttl time.Duration) Terms { return Terms{TTL: ttl, RenewEvery: ttl / 3} }
 
-// grant returns a Granted lease on a new resource.
+// grant acquires a new resource, and returns its lease in the state Granted.
 func grant(t *testing.T, s *Scheduler, terms Terms) *Lease {
 	t.Helper()
 	owner := backend.NewOwner("", fencedstore.NewHolder())

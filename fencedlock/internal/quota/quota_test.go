@@ -27,7 +27,6 @@ func TestEachNameIsAllowedOnceADay(t *testing.T) {
 	}
 }
 
-// letters encodes i with letters instead of digits.
 func letters(i int) string {
 	text := []byte(fmt.Sprint(i))
 	for j := range text {

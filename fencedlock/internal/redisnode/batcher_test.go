@@ -128,8 +128,8 @@ func TestDeadlineOfOneDoesNotFailOthers(t *testing.T) {
 		})
 	}
 	awaitQueue(60 - maxInFlight)
-	// Send this command last. Once it has timed out, new commands bypass the queue, so awaitQueue
-	// would never see them.
+	// Send the command that times out last. After a timeout, the Node stops batching, so later
+	// commands would never join the queue that awaitQueue watches.
 	impatient := acquireCall(100)
 	impatient.Send(deadline.Within(t.Context(), 50*time.Millisecond), &Voter{Node: b})
 	left <- impatient.Err
@@ -147,8 +147,8 @@ func TestDeadlineOfOneDoesNotFailOthers(t *testing.T) {
 	}
 }
 
-// A caller is signaled to send a batch just as its deadline expires. It must consume the signal.
-// Otherwise the next caller to reuse the pendingCommand would take it for a reply.
+// A caller is woken through r.ready to send a batch, just as its deadline expires. It must drain
+// that channel, because r is reused: the next caller would think that its reply had arrived.
 func TestSenderWhoseTimeIsOverLeavesNoSignalBehind(t *testing.T) {
 	t.Parallel()
 	for range 100 { // select picks the signal or the timer at random
@@ -188,8 +188,6 @@ func TestSlotsComeBackFromASilentServer(t *testing.T) {
 	}
 }
 
-// inCluster starts a three-node Cluster. It returns a Node for it, the servers, and a counter of
-// round trips.
 func inCluster(t *testing.T) (*Node, []*testenv.Redis, *trips) {
 	t.Helper()
 	nodes := testenv.NewRedisCluster(t, 3)
@@ -277,8 +275,8 @@ func TestSilentNodeHoldsUpNobodyElse(t *testing.T) {
 	testenv.Eventually(t, time.Minute, "the slots are free again", func() bool { return busy(b) == 0 })
 }
 
-// go-redis 9.14.0 copies the error of a pipeline's first command to all other commands. That is why
-// this module requires a newer version.
+// An error of a pipeline's first command must not fail the second. go-redis 9.14.0 has that bug,
+// which is why this module requires a newer version.
 func TestRefusedCommandDoesNotFailItsPipeline(t *testing.T) {
 	t.Parallel()
 	srv := testenv.NewRedis(t)
@@ -294,8 +292,8 @@ func TestRefusedCommandDoesNotFailItsPipeline(t *testing.T) {
 	}
 }
 
-// Nodes must not share a sync.Pool of channels: using a channel from one synctest bubble in another
-// crashes the runtime.
+// Each Node needs its own sync.Pool of channels. A global pool would carry a channel from one
+// synctest bubble to the next, which crashes the runtime.
 func TestNodesInTwoBubblesShareNoChannel(t *testing.T) {
 	t.Parallel()
 	for range 2 {

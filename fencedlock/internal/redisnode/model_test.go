@@ -119,17 +119,17 @@ func (w *walk) compareReply(n int, c *backendtest.Call) {
 	}
 }
 
-// BothRoles serves the requests of both a quorum node and a single Redis. Its Release is the single
-// Redis's, which grants the lock to the next waiter.
+// BothRoles acts as both a quorum node and a single Redis. It releases as a single Redis does, by
+// granting the lock to the next waiter.
 type BothRoles struct{ *Voter }
 
 func (b BothRoles) Release(ctx context.Context, reqs []backend.ReleaseRequest) statusResults {
 	return b.Node.Release(ctx, reqs)
 }
 
-// pausingClient keeps real time from affecting the test. Before each command, it sets how long the
-// free lock has been reserved for the first waiter (offerAge). Afterwards, it saves the lock's TTL
-// in c.left, and removes the expiry.
+// pausingClient keeps real time from affecting the test. Before each command, it resets the age of
+// the first waiter's reservation to c.offerAge. After the command, it saves the lock's TTL in
+// c.left, and removes the lock's expiry.
 type pausingClient struct {
 	*redis.Client
 	keys     backend.Keys
@@ -240,7 +240,7 @@ func (w *walk) question(key backend.Keys) *backendtest.Call {
 	return c
 }
 
-// enqueue gives c a queue entry. If changed is true, the entry replaces an earlier one, as when the
+// enqueue gives c a queue entry. The changed flag makes it replace an earlier entry, as when the
 // waiter has just subscribed or unsubscribed.
 func (w *walk) enqueue(c *backendtest.Call, changed bool) {
 	now, before := wakers[c.Holder], ""
@@ -253,8 +253,8 @@ func (w *walk) enqueue(c *backendtest.Call, changed bool) {
 	c.Entry = c.Entry.Update(now, c.TTL)
 }
 
-// wakers maps holders to their wake-up channels. Only "alive" has a subscriber. The prefix "!" or
-// "#" tells Redis to treat a waiter without a subscriber as dead.
+// wakers maps holders to their wake-up channels. Only the channel "alive" has a subscriber. If a
+// channel is marked with "!" or "#" and has no subscriber, Redis treats its waiter as dead.
 var wakers = map[string]string{"a": "!alive", "b": "!dead", "c": "dead", "d": "alive", "e": "#alive", "f": "!alive", "g": "#dead", "h": "!alive"}
 
 func (w *walk) compare(n int, key backend.Keys) {

@@ -28,8 +28,8 @@ import (
 
 const testdata = "../../testdata"
 
-// release is one version of this library. ask sends c as that version would, and returns the
-// reply's status word and fence ID, or 0 if there is no fence.
+// A release is one version of this library. Its ask method sends c as that version would, and
+// returns the reply's status word and fence ID (0 if there is none).
 type release interface {
 	ask(t *testing.T, c backendtest.Call) (word string, fence int64)
 }
@@ -139,8 +139,8 @@ func meetSince(t *testing.T, first int, scene func(m *meeting, one, other releas
 	}
 }
 
-// want sends c through r, and checks that the reply is answer. "granted" must come with a new,
-// higher fence. Any other fence in a reply must equal m.fence.
+// want sends c as version r would, and checks the reply's status word. A "granted" reply must have
+// a fence above m.fence. Any other reply must have m.fence, or no fence.
 func (m *meeting) want(answer string, r release, c backendtest.Call) {
 	m.Helper()
 	c.TTL, c.Label, c.FenceID = time.Minute, "job of "+c.Holder, m.fence

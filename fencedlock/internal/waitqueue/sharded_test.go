@@ -52,8 +52,9 @@ func TestTopicBelievesAGrantAfterAQuestion(t *testing.T) {
 	})
 }
 
-// Redis publishes a presence check before each grant. Two checks in a row mean that the primary saw
-// no subscriber, as after a failover. The listener must then resubscribe on the new primary.
+// Redis publishes a presence check, and then the grant if it saw a subscriber. So two checks
+// without a grant mean that the subscription is not on the primary, as after a failover. The
+// listener must then resubscribe on the new primary.
 func TestTopicThatIsPassedOverTwiceIsOpenedElsewhere(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
