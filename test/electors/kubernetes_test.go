@@ -165,7 +165,8 @@ func TestLeaseRecipeOutlastsA500AndReleases(t *testing.T) {
 	var reads atomic.Int32
 	api := leaseHandler()
 	lock := newLeaseLock(t, serve(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		// Fail the second GET, which is confirmLease's. client-go only reads the Lease once.
+		// The first GET is client-go's, and the second is confirmLease's. Fail the second: the
+		// recipe must still succeed.
 		if r.Method == http.MethodGet && reads.Add(1) == 2 {
 			w.WriteHeader(http.StatusInternalServerError)
 			return

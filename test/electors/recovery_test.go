@@ -131,9 +131,9 @@ func (s *scene) fencer(t *testing.T, before func() error) *leader.Fencer {
 	return fencer
 }
 
-// recovers checks that some candidate leads again after each of the failures. If the failed
-// candidate is alone, it campaigns again. If it has a rival, it stays idle with its client open, so
-// a recipe that failed to resign would block the rival.
+// recovers checks that some candidate leads again after each of the failures. Without a rival, the
+// failed candidate campaigns again. With a rival, the failed candidate stays idle but keeps its
+// client open, so a recipe that failed to resign would block the rival.
 func recovers(t *testing.T, elector func(*testing.T) string, candidate func(t *testing.T, addr, name string) recipe) {
 	t.Helper()
 	// The subtests mostly wait, so run them all at once, regardless of -parallel.

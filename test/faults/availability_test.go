@@ -10,8 +10,9 @@ import (
 func TestRenewableForCountsOnlyUnbrokenStretches(t *testing.T) {
 	t.Parallel()
 	at := func(second int) time.Time { return time.Unix(int64(second), 0) }
-	// Each character is one second: '+' is a probe that found the lock renewable, '-' a probe that
-	// did not, and ' ' no probe.
+	// Character i is second i: '+' is a probe that found the lock renewable, '-' a probe that did
+	// not, and ' ' no probe. Only seconds 1 to 8 count. The result is the time from the first to
+	// the last probe of the longest run of '+'.
 	for line, want := range map[string]int{"": 0, "----------": 0, "++++++++++": 7, "+++-++++--": 3, "+++ +++ ++": 2, "-+-+-+-+-+": 0} {
 		var probes []faults.Probe
 		for i, c := range line {

@@ -40,7 +40,6 @@ func newCommand(t *testing.T, flags ...string) command {
 	return command{path, flags}
 }
 
-// run runs the binary and returns its stdout. On failure, the error includes stdout and stderr.
 func (c command) run(ctx context.Context, args ...string) (string, error) {
 	cmd := exec.CommandContext(ctx, c.path, slices.Concat(c.flags, args)...)
 	cmd.Env = []string{} // ignore the developer's environment, which may point to other servers

@@ -10,8 +10,8 @@ import (
 
 // calls returns the ways in which a worker takes its locks.
 func (s faultSetup) calls() []faults.Call {
-	// With database/sql, a separate handle for claims restricts DoTx and nested locks (see
-	// postgres.NewSQL). So use only single locks.
+	// On database/sql, DoTx and nested locks need extra setup if claims use a separate handle (see
+	// postgres.NewSQL). So such a worker uses only Acquire and Do.
 	if s.ClaimHandle {
 		return []faults.Call{faults.CallAcquire, faults.CallDo}
 	}
@@ -100,7 +100,6 @@ func (r *faultRun) wantCoverage() {
 	}
 }
 
-// tellLastWrites logs the last finished write on each of paths.
 func (r *faultRun) tellLastWrites(paths []faults.Path) {
 	r.Helper()
 	last := make(map[faults.Path]*faults.Op)

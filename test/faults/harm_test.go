@@ -22,7 +22,6 @@ type harmed interface {
 // long is a fault duration that outlasts a lock's TTL.
 const long = 3 * faultTTL
 
-// processFaults returns faults that pause a server, or kill and restart it.
 func processFaults(t *testing.T, lane string, s harmed) []faults.Fault {
 	t.Helper()
 	return []faults.Fault{

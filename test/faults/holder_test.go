@@ -73,7 +73,6 @@ func (w *faultWorker) writeWithoutLock(ctx context.Context, r *rand.Rand) error 
 	return err
 }
 
-// work reads, and then writes a few times. It ends at the first error.
 func (w *faultWorker) work(ctx context.Context, r *rand.Rand, call faults.Call, f fencedstore.Fence) {
 	o := w.begin(opUnder(faults.Read, f))
 	within, cancel := context.WithTimeout(ctx, writeWithin)
@@ -109,8 +108,9 @@ func (w *faultWorker) write(ctx context.Context, f fencedstore.Fence, o *faults.
 		}
 		unknown = true
 		hopeless := result == faults.Refused || time.Now().After(giveUp)
-		// A leader must not give up. Its next write has the same fence, so the store could not stop
-		// this write from arriving late and overwriting that one.
+		// A leader must keep retrying, because all its writes have the same fence. If it moved on,
+		// this write could arrive late and overwrite the next one, and the store could not refuse
+		// it.
 		mayGiveUp := o.Path.Call != faults.CallElect
 		if (hopeless && mayGiveUp) || !testenv.Backoff(ctx) {
 			return &fencedstore.UnknownOutcomeError{Op: "write", Fence: f, Err: err}

@@ -11,7 +11,6 @@ import (
 	"github.com/fenced-go/fenced/test/faults"
 )
 
-// jobDeadline is the timeout for one attempt of a job.
 const jobDeadline = 500 * time.Millisecond
 
 // job writes one value to a resource that no other job uses at the same time. It is idempotent: a

@@ -17,7 +17,8 @@ import (
 )
 
 // With a SQL store, the table "register" has the current values, and the table "journal" logs each
-// accepted write. The row lock in "register" orders the log.
+// accepted write. A write locks its resource's row in "register", so that resource's writes are
+// logged in commit order.
 
 // Settings of the SQL stores. The timeouts are short, to match the short TTLs and faults.
 const (

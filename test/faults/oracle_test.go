@@ -222,8 +222,8 @@ func TestChainIsTheAccountOfAStoreThatKeepsNone(t *testing.T) {
 	}
 }
 
-// A standby that lacks the write "b" is promoted. The old holder of fence 1 may write there until
-// fence 3 is claimed, but not afterwards.
+// A standby is promoted that knows nothing of fence 2 or its write "b". So a write there with the
+// old fence 1 is no violation, until fence 3 has been claimed.
 func TestStoreThatForgotIsJudgedByThoseWhoCameAfterwards(t *testing.T) {
 	t.Parallel()
 	var s story

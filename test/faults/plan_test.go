@@ -84,8 +84,8 @@ func kinds(steps []faults.Step) map[string]int {
 	return n
 }
 
-// alike returns n kinds of faults for each lane (a target, such as a server). Lanes whose names
-// differ only in a digit get the same kinds.
+// alike returns n dummy faults, named "a", "b" and so on, for each lane. A lane is the target of a
+// fault, such as a server.
 func alike(n int, longest time.Duration, lanes ...string) (all []faults.Fault) {
 	for _, lane := range lanes {
 		for i := range n {
@@ -99,8 +99,8 @@ func TestPlanHasEveryKindThatThereIsTimeFor(t *testing.T) {
 	t.Parallel()
 	const long = 1200 * time.Millisecond
 	all := slices.Concat(
-		// A lane (a target of faults) usually gets four faults. So the plan must spread these eight
-		// kinds over the three lanes.
+		// In 10 s, a lane (a target of faults) usually gets only four faults. To include all eight
+		// kinds, the plan must give these three lanes different ones.
 		alike(8, long, "way 1", "way 2", "way 3"),
 		alike(2, long, "worker 1", "worker 2", "worker 3"),
 		// The "redis" lane alone has these ten kinds, so the plan must give it more than four

@@ -171,7 +171,6 @@ func (r *faultRun) protectPostgres(p *testenv.Postgres, db string) {
 	r.setup.Protected = true
 }
 
-// atAddr returns the database URL with its host and port replaced by addr.
 func atAddr(t *testing.T, database, addr string) string {
 	t.Helper()
 	u, err := url.Parse(database)

@@ -78,7 +78,6 @@ func (r *faultRun) names() []string { return append(slices.Clone(r.resources), l
 
 func (r *faultRun) harm(list ...faults.Fault) { r.faults = append(r.faults, list...) }
 
-// start starts a worker process. If change is not nil, it adjusts the worker's setup.
 func (r *faultRun) start(name string, change func(*faultSetup)) *faultProcess {
 	r.Helper()
 	s := r.setup
@@ -240,7 +239,6 @@ func (r *faultRun) wantWrites(since time.Time, what string, workers []string) {
 	}
 }
 
-// tellLast logs the last operations of each idle worker or resource.
 func (r *faultRun) tellLast(idle []string) {
 	r.Helper()
 	const most = 10
@@ -270,7 +268,6 @@ func (r *faultRun) judge(account faults.Account) {
 	r.judgeOps(r.history.Ops(), account)
 }
 
-// judgeOps is like judge, but checks only ops.
 func (r *faultRun) judgeOps(ops []*faults.Op, account faults.Account) {
 	r.Helper()
 	const most = 3

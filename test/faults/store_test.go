@@ -18,7 +18,7 @@ type register interface {
 	write(ctx context.Context, f fencedstore.Fence, o *faults.Op) error
 }
 
-// txRegister is a register whose store works with fencedlock.DoTx.
+// txRegister is implemented by the test stores that also support fencedlock.DoTx.
 type txRegister interface {
 	register
 	doTx(ctx context.Context, l *fencedlock.Locker, resources []string, fn txFunc) error
@@ -26,7 +26,7 @@ type txRegister interface {
 
 type txFunc func(ctx context.Context, tx registerTx) error
 
-// registerTx is a register within one transaction.
+// registerTx reads and writes a resource's value within one transaction.
 type registerTx interface {
 	read(ctx context.Context, f fencedstore.Fence) (string, error)
 	write(ctx context.Context, o *faults.Op) error

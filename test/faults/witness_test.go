@@ -24,7 +24,7 @@ const (
 )
 
 // witness holds a lock with a long TTL, to check that no lock is lost while Redis could renew it.
-// On a Cluster, its lock is in the same slot as the run's last resource.
+// On a Cluster, it shares the slot of the run's last resource, whose node is the one to fail over.
 type witness struct {
 	run      *faultRun
 	setup    faultSetup
@@ -85,8 +85,8 @@ func (w *witness) hold(ctx context.Context, _ fencedstore.Fence) error {
 }
 
 // awaitSuccess waits until the witness acquires or renews its lock after the given time, and
-// returns how long that took. If Redis restarted with old data, an old lock may have to expire
-// first.
+// returns how long that took. The timeout includes witnessTTL, because a Redis that restarts with
+// old data can bring back an old lock, which must expire first.
 func (w *witness) awaitSuccess(since time.Time) (took time.Duration) {
 	testenv.Eventually(w.run, witnessTTL+recoverWithin, "the witness has its lock confirmed", func() bool {
 		w.mu.Lock()

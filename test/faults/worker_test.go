@@ -32,7 +32,6 @@ const (
 	settleWithin  = 6 * time.Second // all attempts of a write
 )
 
-// faultSetup configures a worker process.
 type faultSetup struct {
 	Name string
 	Seed uint64
@@ -110,7 +109,6 @@ func runFaultWorker(t *testing.T, s faultSetup, parent *testenv.Parent) {
 	running.Wait()
 }
 
-// takeLocks repeatedly takes locks and works briefly under them, until ctx ends.
 func (w *faultWorker) takeLocks(ctx context.Context) error {
 	var loops sync.WaitGroup
 	for i := range w.Loops {

@@ -94,7 +94,6 @@ func (r recorder) Claim(ctx context.Context, f fencedstore.Fence) error {
 	return r.h.record(r.client, input{op: "claim", fence: f}, func() (int64, error) { return 0, r.variable.Claim(ctx, f) })
 }
 
-// contender is one of the clients that compete for a lock.
 type contender struct {
 	h      *history
 	client int
@@ -132,7 +131,6 @@ func (c *contender) write(ctx context.Context, f fencedstore.Fence) {
 	}
 }
 
-// contest is a group of contenders that compete for one resource.
 type contest struct {
 	*history
 	any    *contender

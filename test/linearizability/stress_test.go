@@ -139,7 +139,7 @@ func episodes(t *testing.T, f func(resource string)) {
 	}
 }
 
-// rounds is how many times faults are injected in one episode.
+// rounds is how many times faults are injected while clients compete for one resource.
 const rounds = 5
 
 // The lock has no store here. A store would refuse a duplicate or low fence, and so hide the bug.
@@ -154,8 +154,8 @@ func TestFencesOfAQuorumAreUniqueAndRiseWhileAMinorityFails(t *testing.T) {
 func TestFencesOfAQuorumAreUniqueAndRiseWithClocksFarBehind(t *testing.T) {
 	t.Parallel()
 	s := newServers(t, 5)
-	// Leave out data loss: fences only recover from it if the clocks are ahead of the lost
-	// counters.
+	// Inject no data loss. After a loss, new fences can depend on the clocks, which here are an
+	// hour behind the fences already issued.
 	s.faults = keepingFaults
 	contest := s.contestFences(t)
 	episodes(t, func(resource string) {
@@ -167,7 +167,8 @@ func TestFencesOfAQuorumAreUniqueAndRiseWithClocksFarBehind(t *testing.T) {
 	})
 }
 
-// contestFences returns an episode that checks the fences of a lock without a store.
+// contestFences returns a function that lets clients compete for a lock during faults, without a
+// store. It then checks that their fences were unique and increasing.
 func (s *servers) contestFences(t *testing.T) func(resource string) {
 	t.Helper()
 	return func(resource string) {

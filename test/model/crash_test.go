@@ -36,8 +36,9 @@ func TestAsyncClaimsLoseUpdates(t *testing.T) {
 	}
 }
 
-// Claims that are not flushed to disk lose no update if each fence is claimed once, no write uses
-// the fence of an enclosing lock, and all writes are flushed. But a store cannot enforce that.
+// A crash can undo a claim that is not yet flushed to disk. That loses no update under three
+// conditions: each fence is claimed only once, no write uses the fence of an enclosing lock, and
+// all writes are flushed. A store cannot enforce this combination.
 func TestAsyncClaimsLoseNoUpdateWithOneClaimInnerFencesAndDurableWrites(t *testing.T) {
 	t.Parallel()
 	m := model.Store{Tenures: 3, Arbitrary: true, Highest: 3, Claims: true, Holders: true, Crashes: 2, AsyncClaims: true}

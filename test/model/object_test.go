@@ -41,8 +41,9 @@ func TestRejectedWaysToFenceAnObject(t *testing.T) {
 }
 
 // A new holder waits only a limited time for the previous holder's upload, so a slow upload can
-// still change the object afterwards. That must lose no acknowledged write if S3 honours If-Match,
-// and writers remove their upload's record before they report success.
+// still change the object afterwards. Two things are needed so that this loses no acknowledged
+// write: S3 honours If-Match (Conditions), and a writer reports success only after it has removed
+// the record of its pending upload (KeepsRecord is false).
 func TestCompletionThatOutlastsTheWait(t *testing.T) {
 	t.Parallel()
 	stalls := model.Object{Tenures: 3, Loses: true, Stalls: true}

@@ -10,8 +10,8 @@ import (
 func TestProposedFencesAreUniqueAndRise(t *testing.T) {
 	t.Parallel()
 	for name, q := range map[string]model.Quorum{
-		// A case without Locks is the stronger test, because its nodes accept requests in any
-		// order.
+		// With Locks set, a node serves one attempt at a time. The cases without it are stronger,
+		// because their nodes accept requests in any order.
 		"3 nodes, 4 attempts, any proposals":    {Nodes: 3, Majority: 2, Attempts: 4, Highest: 4, Repeats: true},
 		"3 nodes, locks that go at any time":    {Nodes: 3, Majority: 2, Attempts: 3, Highest: 3, Locks: true, Expiry: true},
 		"3 nodes, the same, requests repeated":  {Nodes: 3, Majority: 2, Attempts: 3, Highest: 3, Locks: true, Expiry: true, Repeats: true},

@@ -27,7 +27,8 @@ const (
 	withOwnLock        // DoTx
 )
 
-// call is one API for writing. It inserts the entry id, and f is one of the fences in ctx.
+// call is one API for writing. Its write function inserts an entry with the given id. The argument
+// f is one of the fences in ctx.
 type call struct {
 	name  string
 	style style

@@ -22,9 +22,10 @@ func (s *site) useClaimDB(t *testing.T, db, claimDB postgres.DB) {
 	s.transactions = pgxTransactions(s.locker, s.pgx)
 }
 
-// wantLookups takes locks inside repeatable-read transactions, which cannot see the new claims. The
-// store must look for them on a second connection. It must allow a write under a lock that was
-// claimed in another database, and refuse one under a lock that was claimed in this database.
+// wantLookups takes locks inside repeatable-read transactions, whose snapshots hide the new claims.
+// So the store must look up each claim on a second connection. If the claim is in another database,
+// the write must succeed. If it is in this database, the write must fail, because the snapshot may
+// also hide what the previous holder wrote.
 func (s *site) wantLookups(t *testing.T) {
 	t.Helper()
 	s.inEachTx(t, sql.LevelRepeatableRead, nil, s.writeUnder(s.otherDatabase))

@@ -35,7 +35,8 @@ func TestMain(m *testing.M) { testenv.Main(m) }
 // site is a test fixture: one database and a client for it. Each write inserts a unique entry.
 type site struct {
 	locker *fencedlock.Locker
-	// store uses the same database handle as the writes. embedded is a struct that embeds store.
+	// These are the stores at which a lock can be claimed. The first uses the same database handle
+	// as the writes. The second is a struct that embeds the first.
 	store, embedded, otherPool, otherDatabase fencedstore.Claimer
 
 	calls        []call
@@ -143,7 +144,6 @@ func (s *site) setUpPostgres(t *testing.T) {
 	s.exec(t, tables+"SELECT fencedstore.fence_rows('entry')")
 }
 
-// usePgx makes the site's store, calls and transactions use db.
 func (s *site) usePgx(t *testing.T, db postgres.DB) {
 	t.Helper()
 	s.pgx = must(postgres.New(db, nil))(t)
@@ -153,7 +153,6 @@ func (s *site) usePgx(t *testing.T, db postgres.DB) {
 	s.transactions = pgxTransactions(s.locker, s.pgx)
 }
 
-// useSQL is like usePgx, for a wrapped sql.DB.
 func (s *site) useSQL(t *testing.T, db *sql.DB) {
 	t.Helper()
 	s.db = closeLater(t, db)

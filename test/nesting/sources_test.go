@@ -17,7 +17,8 @@ import (
 
 type work = func(ctx context.Context, f fencedstore.Fence) error
 
-// source is one way to get a fence. hold claims a new resource's fence at store, and calls fn.
+// source is one way to get a fence. Its hold function gets a fence for a new resource, claims the
+// fence at the given store, and calls fn.
 type source struct {
 	name       string
 	hold       func(s *site, ctx context.Context, store fencedstore.Claimer, fn work) error

@@ -13,8 +13,8 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// Each case writes under two locks. The "anchor" is valid, and lists the store that is written to.
-// The "subject" is the lock under test, which a store might wrongly skip.
+// Each case writes under two locks. The "anchor" is valid, and is claimed at the store that is
+// written to. The "subject" is the lock under test, which that store might wrongly skip.
 
 // route is the kind of Claimer through which the lock under test is claimed.
 type route string
@@ -73,8 +73,8 @@ type cell struct {
 
 func (c cell) inTx() bool { return c.place == afterRead || c.place == afterPrepare }
 
-// isRequired reports whether the lock under test must be claimed in this database. If it need not
-// be, a write skips the lock when the database has no claim for it.
+// isRequired reports whether the write must fail if this database has no claim for the lock under
+// test. Otherwise the write ignores a lock without a claim.
 func (c cell) isRequired() bool {
 	if c.route == direct && c.source.listsStore {
 		return c.style != withoutStore
@@ -143,7 +143,8 @@ func TestExceptionsAreDocumented(t *testing.T) {
 
 func TestEveryLockGuardsEveryWrite(t *testing.T) {
 	clients := allClients
-	// The other database/sql drivers use the same wrapper code as "pgx".
+	// Only a full run includes the other Postgres drivers for database/sql, because they use the
+	// same wrapper code as "pgx".
 	if !testenv.Full() {
 		clients = []string{"redis", "mysql", "pgxpool", "pgx"}
 	}

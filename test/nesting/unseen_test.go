@@ -53,9 +53,9 @@ func TestFenceIsRefusedAfterABeginWhoseRowsAreOpen(t *testing.T) {
 	})
 }
 
-// writeAfterUnseenRollback returns a transaction body that writes under a lock, and sends a
-// ROLLBACK TO through unseen, which bypasses the wrapper. The body then writes again, and lets a
-// newer holder claim. The commit must fail, because the second write is stale.
+// writeAfterUnseenRollback returns a transaction body that writes under a lock, and then calls
+// unseen() to send a ROLLBACK TO that the wrapper cannot see. That also undoes the fence check, so
+// a newer holder can claim after the body's second write. The commit must then fail.
 func (s *site) writeAfterUnseenRollback(t *testing.T, id int64, unseen func(query string) error) body {
 	t.Helper()
 	return func(ctx context.Context, tx openTx) error {
@@ -125,8 +125,9 @@ func TestReleasedLockStillGuardsAHandleAfterUnseenSQL(t *testing.T) {
 	})
 }
 
-// A nested transaction writes under a lock and is rolled back, so a newer claim on that lock must
-// not fail the outer commit. That holds even after tx.Conn, which lets SQL bypass the wrapper.
+// A nested transaction writes under a lock and is rolled back. The write is gone, so a newer claim
+// on that lock must not fail the outer commit. The wrapper must trust this rollback although
+// tx.Conn was called, which lets SQL bypass the wrapper.
 func TestLockOfARolledBackNestedTransactionIsLetGoAfterUnseenSQL(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, "pgxpool")
@@ -163,9 +164,11 @@ func TestLockThatOutlastsItsNestedTransactionStillGuardsUnseenSQL(t *testing.T) 
 	})
 }
 
-// dropResentGuard leaves tx with a write whose lock is released, and whose guard (the query that
-// blocks newer claims) is rolled back. The wrapper resends the guard only after the first "ROLLBACK
-// TO b", so the second drops it. The returned context still carries the lock.
+// dropResentGuard writes in tx under a lock, and releases the lock. It then makes tx lose its
+// guard, the query that blocks newer claims. That takes two rollbacks to savepoint b: the wrapper
+// sends the guard again after the first, but not after the second.
+//
+// The returned context still carries the lock.
 func (s *site) dropResentGuard(ctx context.Context, t *testing.T, tx pgx.Tx, id int64) (locked context.Context, fence fencedstore.Fence) {
 	t.Helper()
 	must(tx.Exec(ctx, "SAVEPOINT a"))(t)
@@ -220,9 +223,10 @@ func TestGuardThatIsNoLongerResentIsStillChecked(t *testing.T) {
 	})
 }
 
-// A transaction writes under three locks in turn, and undoes each write with ROLLBACK TO. After
-// tx.Conn, the wrapper cannot be sure that the writes are gone, so the commit checks all three
-// locks. A newer claim on the first lock would thus fail the commit, and must stay blocked.
+// A transaction writes under three locks in turn, and undoes each write with ROLLBACK TO. It has
+// called tx.Conn, which lets SQL bypass the wrapper, so the commit still checks all three locks.
+// The transaction must therefore keep blocking a newer claim on the first lock, or its commit would
+// fail.
 func TestResentGuardOutlastsTheRollbacksOfLaterItems(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, "pgxpool")

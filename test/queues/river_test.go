@@ -42,7 +42,6 @@ func must(t *testing.T, err error) {
 	}
 }
 
-// servers are the addresses that all processes of a test share.
 type servers struct{ Redis, Postgres string }
 
 func startServers(t *testing.T) servers {

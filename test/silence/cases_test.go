@@ -68,7 +68,6 @@ func cancelAt(t *testing.T, began <-chan struct{}, call func(context.Context) er
 	return result
 }
 
-// wantRunning fails if a call returns within d.
 func wantRunning(t *testing.T, result <-chan error, d time.Duration) {
 	t.Helper()
 	select {

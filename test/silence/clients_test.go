@@ -49,7 +49,8 @@ type client struct {
 	store  fencedstore.Claimer
 	// param is the SQL placeholder: "$1" or "?".
 	param string
-	// spared is true while a job's requests must not be counted or silenced.
+	// While spared is true, the test neither counts the client's requests nor picks one of them to
+	// go unanswered.
 	spared atomic.Bool
 
 	pool    *pgxpool.Pool
@@ -85,7 +86,6 @@ func (k kind) connect(t *testing.T, r route) *client {
 	return c
 }
 
-// inUse counts the connections that have not returned to their pools.
 func (c *client) inUse() int {
 	if c.pool != nil {
 		return int(c.pool.Stat().AcquiredConns())

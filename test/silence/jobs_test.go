@@ -12,7 +12,8 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/postgres"
 )
 
-// job locks name, and inserts one row with that name. run returns nil if the row is committed.
+// job is a workload under test. Its run function takes the lock with the given name, inserts one
+// row with that name, and returns nil if the row is committed.
 type job struct {
 	name string
 	run  func(ctx context.Context, c *client, name string) error
@@ -101,7 +102,6 @@ func rollback(ctx context.Context, c *client, name string) error {
 	return c.inTx(ctx, name, errChangedMind)
 }
 
-// inTx writes in a transaction. It commits if failure is nil, and otherwise rolls back.
 func (c *client) inTx(ctx context.Context, name string, failure error) error {
 	if c.pool != nil {
 		return pgx.BeginFunc(ctx, c.pgxStore().RepoWith(nil), func(tx pgx.Tx) error {
@@ -127,7 +127,6 @@ func withoutContext(ctx context.Context, c *client, name string) error {
 	return c.inSQLTx(ctx, func(tx *sql.Tx) error { return c.writeSQL(context.Background(), tx, name) })
 }
 
-// prepared uses two prepared statements: one on the sql.DB, and one on a transaction.
 func prepared(ctx context.Context, c *client, name string) error {
 	read, err := c.db.PrepareContext(ctx, c.selectSQL())
 	if err != nil {

@@ -35,7 +35,6 @@ func start(call func() error) <-chan error {
 	return result
 }
 
-// await returns the result of a call, and fails the test if the call hangs.
 func await(t *testing.T, result <-chan error) error {
 	t.Helper()
 	select {

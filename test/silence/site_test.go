@@ -68,7 +68,6 @@ func newMySQLSiteOn(t *testing.T, server *testenv.MySQL) site {
 	}
 }
 
-// enableTLS gives the server a self-signed certificate.
 func enableTLS(t *testing.T, server *testenv.Postgres) {
 	t.Helper()
 	public, private, err := ed25519.GenerateKey(nil)
@@ -81,7 +80,6 @@ func enableTLS(t *testing.T, server *testenv.Postgres) {
 	server.EnableTLS(t, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: cert}), pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key}))
 }
 
-// route has the addresses through which a client connects to Redis and the database.
 type route struct{ redis, database string }
 
 func (s site) direct() route { return route{s.redis.DirectAddr(), s.address} }

@@ -53,9 +53,9 @@ func TestFinishedCallsLeaveTheirConnectionAlone(t *testing.T) {
 				must(t, err)
 			}
 		}
-		// The library closes a connection if a cancelled call is still running after grace. The
-		// calls above have finished, so keep every connection busy for longer, and check that none
-		// is closed.
+		// The library closes the connection of a call that is still running one grace period after
+		// its cancellation. The calls above finished first, so their connections must stay open. To
+		// check that, run a query that outlasts the grace period on each connection.
 		var sleepers []<-chan error
 		for range c.db.Stats().Idle {
 			tx, err := c.db.BeginTx(t.Context(), nil)

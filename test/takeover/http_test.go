@@ -109,8 +109,9 @@ func TestStalledReplicaNeitherWritesNorBlocks(t *testing.T) {
 			must(t, claimer.Claim(t.Context(), old))
 			go func() { result <- write(t.Context(), old, "stale", func() {}) }()
 			<-stalled
-			// The successor's lease always has 100 ms left, which is less than the store waits
-			// before it evicts the stalled transaction. The claim must succeed anyway.
+			// The successor's lease always has 100 ms left, as if it were being renewed. The store
+			// waits longer than that before it evicts a stalled transaction, and must not treat the
+			// lease as expired by then.
 			ctx, cancel := context.WithTimeout(fencedstore.NewLeaseContext(t.Context(), next, func() time.Duration { return 100 * time.Millisecond }), within/2)
 			defer cancel()
 			must(t, errors.Join(claimer.Claim(ctx, next), write(ctx, next, "successor", func() {})))

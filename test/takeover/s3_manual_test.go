@@ -112,8 +112,8 @@ func TestFirstSamplesOfTheS3Page(t *testing.T) {
 	wantEachLineClosedOnce(t, locker, store)
 }
 
-// wantEachLineClosedOnce adds lines to the draft while calls of closeMonth compete for the lock.
-// Each line must end up in the total exactly once.
+// wantEachLineClosedOnce appends lines to draft.csv, while concurrent calls of closeMonth move them
+// to total.csv. Each line must end up there exactly once.
 func wantEachLineClosedOnce(t *testing.T, locker *fencedlock.Locker, store *s3compat.Store) {
 	t.Helper()
 	var closers sync.WaitGroup

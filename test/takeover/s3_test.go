@@ -81,7 +81,8 @@ const (
 	indexerAdded   = "added"
 )
 
-// stallingTransport calls stall before the nth request, where stallAt sets n.
+// stallingTransport pauses one HTTP request, by calling its stall function before it sends the
+// request. The stallAt method chooses which request.
 type stallingTransport struct {
 	mu    sync.Mutex
 	left  int

@@ -162,8 +162,9 @@ func TestDoManyClaimsInAFewCommits(t *testing.T) {
 		names = append(names, fmt.Sprint(i))
 	}
 	addr := testenv.NewRedis(t).Addr()
-	// Claims on a single connection cannot be batched, but must still work. The pool runs last and
-	// rewrites every row, so the query below counts only the pool's commits.
+	// The store on a single connection cannot batch its claims, but must still work. The pooled
+	// store runs last and rewrites every row, so the distinct xmin values below count only its
+	// commits.
 	for _, s := range []*postgres.Store{single, pooled} {
 		must(t, newLocker(t, addr, s, fencedlock.Options{}).DoMany(t.Context(), names, nil, func(ctx context.Context, fs []fencedstore.Fence) error {
 			return s.InTxMany(ctx, fs, func(pgx.Tx) error { return nil })
