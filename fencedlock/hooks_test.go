@@ -358,8 +358,9 @@ func TestAcquireThatArrivesAfterItsReleaseIsFound(t *testing.T) {
 	})
 }
 
-// An acquire request times out, and its retry gets the lock. The first request reaches Redis only
-// after the release. The lock must still be free soon after KeepFor, not after a full TTL.
+// An acquire request times out, and its retry gets the lock. The first request reaches Redis after
+// the release, and may take the lock again. The Locker must free that stray lock soon after
+// KeepFor, not leave it for a full TTL.
 func TestAcquireThatArrivesAfterItsLockWasKeptIsFound(t *testing.T) {
 	t.Parallel()
 	const keep = 5 * time.Second

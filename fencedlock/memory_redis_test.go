@@ -54,9 +54,9 @@ func TestLockerKeepsItsLegacyPrefix(t *testing.T) {
 	}
 }
 
-// A Locker passes a lock between its own waiters in memory, so the second waiter renews it under
-// the first waiter's label. That must work even after the first caller has reused the label's
-// bytes.
+// A waiter that gets the lock from another waiter of its Locker renews under that waiter's label.
+// Here the label is a string that aliases a buffer, which the first caller then overwrites. The
+// renewal must still work.
 func TestNextWaiterInheritsNoReusedLabel(t *testing.T) {
 	t.Parallel()
 	server := testenv.NewRedis(t)

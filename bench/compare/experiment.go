@@ -10,7 +10,6 @@ import (
 	"time"
 )
 
-// workers is the number of processes that compete for the accounts.
 const workers = 8
 
 type row struct {

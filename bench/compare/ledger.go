@@ -39,7 +39,6 @@ SELECT value FROM c`
 // errRefused means that the database rejected a write because of its fence.
 var errRefused = errors.New("refused")
 
-// entry is one write to an account.
 type entry struct {
 	account int
 	tenure  int64 // identifies the lock acquisition

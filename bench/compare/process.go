@@ -17,7 +17,6 @@ import (
 // endWithin is how long a worker may take to exit after it is told to stop.
 const endWithin = 30 * time.Second
 
-// process is the parent's handle on a worker process.
 type process struct {
 	cmd    *exec.Cmd
 	in     io.WriteCloser

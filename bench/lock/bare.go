@@ -93,7 +93,6 @@ func bareBoxed(rdb *redis.Client) pair {
 	}
 }
 
-// load loads the scripts into Redis, so that EVALSHA finds them.
 func load(ctx context.Context, rdb *redis.Client) error {
 	return errors.Join(
 		incrAcquire.Load(ctx, rdb).Err(), bareAcquire.Load(ctx, rdb).Err(), bareRelease.Load(ctx, rdb).Err())

@@ -81,8 +81,8 @@ func writeHeld(p *rounds.Program, ways []string, found map[string][]heldReport) 
 }
 
 // heldCPU returns the CPU seconds that the client and Redis together spend per renewal command.
-// Total CPU time would be a noisier measure, because a run catches a varying number of renewal
-// bursts.
+// Total CPU time would be noisier: renewals come in bursts, and the number of bursts varies between
+// runs.
 func heldCPU(r heldReport) float64 { return (r.CPU + r.Server).Seconds() / float64(r.Commands) }
 
 func holdIn(ctx context.Context, addr, way string, length time.Duration) (h heldReport, err error) {

@@ -42,7 +42,6 @@ func (b *bank) shown(ctx context.Context, worker int) error {
 	return b.oneWith(ctx, "SELECT set_config('fencedstore.shown', $1, true)", text, worker)
 }
 
-// enter measures an UPDATE whose fence is checked by the SQL function fencedstore.enter.
 func (b *bank) enter(ctx context.Context, worker int) error {
 	return b.oneWith(ctx, "SELECT fencedstore.enter($1)", b.fence.String(), worker)
 }

@@ -116,8 +116,8 @@ func TestLateLockWithoutAMySQLStoreCostsNoSecondRead(t *testing.T) {
 			tx := limited.begin(outer, sql.LevelDefault)
 			newLock(t, "unrelated", s.store)
 			check(t, payByReading(under(outer, newLock(t, "inner", stores...)), tx))
-			// This claim blocks if the guard has looked "inner" up again: without a second
-			// connection, that lookup is a locking read.
+			// This claim must not block. It would if the guard had queried the fence table for
+			// "inner" again: on a single connection, that query takes a gap lock.
 			check(t, s.store.Claim(t.Context(), fence("new", 1)))
 			check(t, tx.Commit())
 		})
@@ -198,7 +198,7 @@ func TestOldMarkOfALockThatIsNowElsewhereRefusesNothing(t *testing.T) {
 	tx := s.begin(under(t.Context(), first), sql.LevelDefault)
 	check(t, exec(t.Context(), tx, readBalance))
 	check(t, payByReading(under(t.Context(), newLock(t, "moved", memstore.New()), first), tx))
-	// This claim would block if the transaction had locked the mark's row.
+	// This claim would block if the transaction had locked the fence table's row for "moved".
 	check(t, s.store.Claim(t.Context(), fence("moved", 2)))
 	check(t, tx.Commit())
 }

@@ -73,7 +73,7 @@ func TestLateLockOfAnotherDatabaseIsIgnored(t *testing.T) {
 			other.hold(resource, 5)
 			check(t, other.db.Close()) // the transaction must not depend on the other database
 			check(t, payByReading(other.leased(outer, fence(resource, 5)), tx))
-			// This claim would block if the transaction held a row or gap lock on the mark.
+			// This claim would block if the transaction held a row or gap lock in the fence table.
 			check(t, s.store.Claim(t.Context(), fence(resource, 2)))
 			check(t, tx.Commit())
 		}

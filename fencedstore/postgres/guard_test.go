@@ -138,8 +138,8 @@ func TestRefusalOfAnotherFenceBehindTheGuardIsNotTheLocks(t *testing.T) {
 		read := s.Repo().SendBatch(ctx, pgtest.BatchOf(sql, "select 1"))
 		_, result := read.Exec()
 		if when == "at commit" {
-			// read.Exec returns before the commit and cannot see this error. To skip its check
-			// below, substitute the error of s.Exec.
+			// A single result of a batch arrives before the commit, and so cannot have a commit
+			// error. Replace it with another error that passes the loop below.
 			result = exec
 		}
 		for what, err := range map[string]error{

@@ -60,8 +60,8 @@ func (c *lossyConn) Read(p []byte) (int, error) {
 	return 0, io.EOF
 }
 
-// Not parallel: Redis saves one reply per request ID, and the test counts these replies. It assumes
-// that all calls reuse one ID from the global pool.
+// Not parallel: the test expects one saved reply in Redis, so its calls must all reuse one request
+// ID. The IDs come from a process-wide pool, which parallel tests would share.
 func TestRetryAppliesOnce(t *testing.T) {
 	server, ctx := testenv.NewRedis(t), t.Context()
 	wantErr(t, incr(ctx, claimed(t, server), fence(1), "n"), nil)

@@ -309,7 +309,8 @@ func TestClaimOutwaitsAnUploadThatALifecycleRuleHasAborted(t *testing.T) {
 }
 
 // whileJoining returns a Store whose CompleteMultipartUpload requests for s.key report success but
-// do nothing. versitygw behaves so while another completion runs, or after a gateway died in one.
+// do nothing. The server versitygw does that while an earlier request is still joining the parts,
+// or has crashed while joining them.
 func (s *site) whileJoining() *s3compat.Store {
 	return s3test.Open(s.t, s3test.Front(s.t, s.srv, func(w http.ResponseWriter, r *http.Request, next http.Handler) {
 		if r.Method == http.MethodPost && r.URL.Query().Has("uploadId") && strings.HasSuffix(r.URL.Path, s.key) {

@@ -122,8 +122,9 @@ func TestStalledStandby(t *testing.T) {
 	})
 }
 
-// repeatedJobWaits checks that a retry does not succeed while the standby lacks the first attempt's
-// row. The retry writes nothing, so only its claim can wait for the standby.
+// repeatedJobWaits checks that a retried job does not succeed while the standby lacks the first
+// attempt's row. The retry finds that row and inserts nothing, so its commit does not wait for the
+// standby. The commit of its claim must wait instead.
 func (p pair) repeatedJobWaits(t *testing.T, w way) {
 	t.Helper()
 	p.forEachCall(t, p.open(t, w, config{}), func(t *testing.T, call call, names []string) {

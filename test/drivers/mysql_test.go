@@ -27,8 +27,8 @@ import (
 	mysqlmigrations "github.com/fenced-go/fenced/migrations/mysql"
 )
 
-// mysqlService has a wrapped handle on a database in which account 7 has 100, and the Lockers of
-// two processes.
+// mysqlService holds a guarded database handle, and the Lockers of two processes. Account 7 starts
+// with a balance of 100.
 type mysqlService struct {
 	t             *testing.T
 	server        *testenv.MySQL

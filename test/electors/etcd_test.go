@@ -45,7 +45,7 @@ func leadWithEtcd(ctx context.Context, client *clientv3.Client, name string, fen
 func confirmEtcd(client *clientv3.Client, election *concurrency.Election) leader.ConfirmFunc {
 	owned := clientv3.Compare(clientv3.CreateRevision(election.Key()), "=", election.Rev())
 	return func(ctx context.Context) (bool, error) {
-		// Keep the Get: etcd answers a transaction without operations from local state.
+		// Keep the Get: without it, etcd may answer from one member's outdated state.
 		resp, err := client.Txn(ctx).If(owned).Then(clientv3.OpGet(election.Key())).Commit()
 		return err == nil && resp.Succeeded, err
 	}

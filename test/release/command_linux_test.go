@@ -127,7 +127,6 @@ func newShell(t *testing.T, server *testenv.Postgres) shell {
 	}}
 }
 
-// command returns a bash command that runs line, with the given fenced binary first in PATH.
 func (s shell) command(t *testing.T, fenced, line string) *exec.Cmd {
 	t.Helper()
 	cmd := exec.CommandContext(t.Context(), "bash", "-c", line)

@@ -158,7 +158,8 @@ func (s site) prepare(t *testing.T, k kind, j job) (*testenv.Proxy, *client) {
 	return proxy, c
 }
 
-// try runs the job of p, and ends its context soon after the silence has begun.
+// try runs p.job, makes the server stop answering at request number p.request, and cancels the
+// job's context. The job must return, and release its lock.
 func (s site) try(t *testing.T, p point) {
 	t.Helper()
 	proxy, c := s.prepare(t, p.kind, p.job)

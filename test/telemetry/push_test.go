@@ -44,8 +44,8 @@ func startPushing(gateway, job string, registry *prometheus.Registry) (stop func
 	}
 }
 
-// deleteOldRuns deletes from the gateway the metrics of each run of job that last pushed before
-// limit, even if the run was killed.
+// deleteOldRuns cleans up the Pushgateway, also after killed runs. It deletes the metrics of the
+// job's runs whose last push is older than limit.
 func deleteOldRuns(client *http.Client, gateway, job string, limit time.Time) error {
 	resp, err := client.Get(gateway + "/api/v1/metrics") //nolint:noctx // the client has a timeout
 	if err != nil {

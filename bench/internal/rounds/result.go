@@ -17,7 +17,7 @@ type Sample struct {
 	Allocs float64
 }
 
-// Metric extracts one value from a Sample.
+// Metric selects the figure by which variants are compared, such as [P50].
 type Metric func(Sample) float64
 
 // Metrics for [Result.Median] and [Result.Ratio]. P50 and P99 are in nanoseconds.

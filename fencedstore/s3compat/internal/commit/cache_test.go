@@ -26,7 +26,6 @@ func registerWith(t *testing.T, size int) *register.Register {
 	return c.Register
 }
 
-// lockResource locks a resource's cache entry. The returned function caches a register and unlocks.
 func lockResource(t *testing.T, s *registerCache, resource string) (end func()) {
 	t.Helper()
 	entry, err := s.lock(t.Context(), resource)
