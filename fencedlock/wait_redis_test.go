@@ -281,7 +281,9 @@ func TestForcedReleaseRefusesATurn(t *testing.T) {
 	store := memstore.New()
 	opts := &fencedlock.Options{Stores: []fencedstore.Claimer{store}}
 	first := acquire(t, locker(t, client(t, srv.Addr()), opts), "r")
-	l := locker(t, client(t, srv.Addr()), opts)
+	var waiting atomic.Int32
+	hooks := &fencedlock.Hooks{Contended: func(context.Context, *fencedlock.HeldError) { waiting.Add(1) }}
+	l := locker(t, client(t, srv.Addr()), &fencedlock.Options{Stores: opts.Stores, Hooks: hooks})
 	got := make(chan *fencedlock.Lock, 2)
 	for range 2 {
 		go func() {
@@ -293,6 +295,7 @@ func TestForcedReleaseRefusesATurn(t *testing.T) {
 		}()
 	}
 	testenv.Eventually(t, patience, "the Locker queues", func() bool { return queued(t, srv) == 1 })
+	testenv.Eventually(t, patience, "both calls wait", func() bool { return waiting.Load() == 2 })
 	release(t, first)
 	head := <-got
 	release(t, head)
