@@ -146,7 +146,7 @@ func profiled(cpu, mem string, f func() error) (err error) {
 	return errors.Join(f(), pprof.Lookup("allocs").WriteTo(file, 0), file.Close())
 }
 
-// CloseAll calls closers in reverse, so that each client is closed before the server that it uses.
+// CloseAll calls closers in reverse, so that a Locker is closed before the clients that it uses.
 func CloseAll(closers []func() error) error {
 	var errs []error
 	for _, c := range slices.Backward(closers) {
