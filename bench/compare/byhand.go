@@ -13,7 +13,6 @@ import (
 
 // This file implements the Redis locks that people write without a library.
 
-// giveBack releases a lock: it deletes the key only if the key still holds the caller's token.
 var giveBack = redis.NewScript(`
 if redis.call('GET', KEYS[1]) == ARGV[1] then return redis.call('DEL', KEYS[1]) end
 return 0`)
@@ -70,7 +69,7 @@ func giveBackOn(rdb *redis.Client) func(ctx context.Context, key, token string) 
 	}
 }
 
-// polled builds a blocking lock by retrying try, which returns a positive fence ID on success and 0
+// polled builds a lock that calls try() until it succeeds. try() returns a positive fence ID, or 0
 // if the lock is taken.
 func polled(
 	rdb *redis.Client,

@@ -26,7 +26,6 @@ const (
 	safeColour  = "#2da44e"
 )
 
-// chart renders rows as an SVG bar chart of lost updates and accepted stale writes.
 func chart(rows []row) string {
 	most := 1
 	for _, r := range rows {

@@ -26,13 +26,11 @@ type tenure struct {
 // acquirer blocks until it has acquired the lock on resource, or ctx is done.
 type acquirer func(ctx context.Context, resource string) (*tenure, error)
 
-// opened is one worker's client for a lock implementation.
 type opened struct {
 	acquire acquirer
 	close   func() error
 }
 
-// contender is a lock implementation to compare, with its way of writing to the database.
 type contender struct {
 	name string
 	// how is a short description, printed after the name in the results table.

@@ -91,7 +91,6 @@ func prepare(ctx context.Context, url string) error {
 	return database.Prepare(ctx, url, fmt.Sprintf(schema, accounts))
 }
 
-// verdict holds the counts that verdictSQL computes from the database after a run.
 type verdict struct{ Committed, Lost, Stale, Duplicates int }
 
 // verdictSQL counts the committed, lost, stale and duplicate writes. Each worker reads a counter

@@ -27,7 +27,7 @@ func main() {
 	}
 }
 
-// The default plan, and a plan of under a minute that QUICK=1 selects.
+// QUICK=1 selects the quick plan, which takes under a minute.
 var (
 	full  = plan{Pauses: 120, Within: 90 * time.Second}
 	quick = plan{Pauses: 20, Within: 5 * time.Second}

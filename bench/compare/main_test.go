@@ -11,7 +11,6 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// TestMain runs the worker's main function if the experiment started this test binary as a worker.
 func TestMain(m *testing.M) {
 	if os.Getenv(workerEnv) != "" {
 		hangUnlessFirst()
@@ -20,13 +19,11 @@ func TestMain(m *testing.M) {
 	testenv.Main(m)
 }
 
-// oneFails is a marker for the test of a failing worker. If the name of the lock under test begins
-// with it, one worker process fails and the others hang.
+// oneFails is a prefix for world.Contender. It makes one worker process fail and the others hang.
 const oneFails = "one fails:"
 
-// hangUnlessFirst lets only one worker process continue, and blocks the others until stdin is
-// closed. The workers race to create a directory, whose path follows the prefix oneFails in
-// w.Contender. Without that prefix, it does nothing.
+// hangUnlessFirst blocks every worker process but the first until stdin is closed. It does nothing
+// unless w.Contender begins with oneFails.
 func hangUnlessFirst() {
 	var w world
 	_ = json.Unmarshal([]byte(os.Getenv(workerEnv)), &w) // main reports invalid JSON
@@ -34,6 +31,7 @@ func hangUnlessFirst() {
 	if !ok {
 		return
 	}
+	// Only the first worker can create the directory.
 	err := os.Mkdir(path, 0o700)
 	if err != nil {
 		_, _ = io.Copy(io.Discard, os.Stdin)

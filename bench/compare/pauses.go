@@ -7,8 +7,8 @@ import (
 )
 
 const (
-	// The probability, in percent, that a worker is paused before (chanceWorking) or after
-	// (chanceWriting) it checks that it still holds the lock.
+	// The chance, in percent, of pausing a worker. chanceWorking applies just before the worker
+	// checks its lock. chanceWriting applies between that check and the write.
 	chanceWorking, chanceWriting = 8, 12
 	// A pause lasts for the TTL plus a random time in this range, so that it ends while the next
 	// holder is working.

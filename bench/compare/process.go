@@ -68,7 +68,6 @@ func (p *process) wait() error {
 	return nil
 }
 
-// pause suspends the process, calls before(), and resumes the process after d.
 func (p *process) pause(ctx context.Context, d time.Duration, before func() error) error {
 	if err := stop(ctx, p.cmd.Process); err != nil {
 		return err

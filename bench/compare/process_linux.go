@@ -45,7 +45,6 @@ func stop(ctx context.Context, p *os.Process) error {
 	return nil
 }
 
-// stopped reports whether every thread of the process has stopped or exited.
 func stopped(pid int) bool {
 	threads, err := os.ReadDir(fmt.Sprintf("/proc/%d/task", pid))
 	if err != nil {

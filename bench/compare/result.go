@@ -23,8 +23,8 @@ type result struct {
 	rows     []row
 }
 
-// note is a footnote of the results table. It explains that one row only imitates redislock's
-// FenceKey option, which the benchmarked version of redislock lacks.
+// note is a footnote of the results table. The benchmarked version of redislock has no FenceKey
+// option, so one row imitates it.
 const note = "¹ newer than the version compared: the row runs the same commands, SET NX PX and INCR in one script."
 
 func (r result) markdown() string {

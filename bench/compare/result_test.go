@@ -123,7 +123,6 @@ func TestPageShowsOneRun(t *testing.T) {
 
 var rowOf = regexp.MustCompile(`^\| ([^|:]+): ([^|]+) \| (\d+) \| (\d+) \((\d+)\) \| (\d+) \| (\d+) \| (\d+) \| (\d+) \| \*\*(\d+)\*\* \|$`)
 
-// published parses the results table in docs/internals/benchmarks.md.
 func published(t *testing.T) (rows []row) {
 	t.Helper()
 	b, err := os.ReadFile("../../docs/internals/benchmarks.md")

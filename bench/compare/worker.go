@@ -47,7 +47,6 @@ const (
 // errBusy means that an acquire failed, but can be retried.
 var errBusy = errors.New("busy")
 
-// world holds a worker's configuration and its database handles.
 type world struct {
 	Contender, Redis, Postgres string
 
@@ -104,8 +103,7 @@ func (w *world) run(ctx context.Context, to *line) (err error) {
 	}
 }
 
-// section acquires a lock, increments a counter and releases the lock. To simulate a worker that
-// does not notice losing its lock, the write uses a context that the loss does not cancel.
+// section acquires a lock, increments a counter and releases the lock.
 func (w *world) section(ctx context.Context, to *line, c contender, acquire acquirer) (result string, err error) {
 	account := 1 + rand.IntN(accounts)
 	waiting, cancel := context.WithTimeout(ctx, acquireWithin)
@@ -136,6 +134,7 @@ func (w *world) section(ctx context.Context, to *line, c contender, acquire acqu
 	if err := to.ask(sayWriting); err != nil {
 		return "", err
 	}
+	// Losing the lock does not cancel ctx. That simulates a worker that does not notice the loss.
 	return outcome(c.write(ctx, w, t, e))
 }
 

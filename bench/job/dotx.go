@@ -33,7 +33,6 @@ type txJobs struct {
 	done          atomic.Int64
 }
 
-// withTxJobs sets up the jobs, passes them to compare, and then checks that no update was lost.
 func withTxJobs(ctx context.Context, rdb *redis.Client, pool *pgxpool.Pool, compare func(*txJobs) error) (err error) {
 	if _, err := pool.Exec(ctx, "UPDATE account SET balance = 0"); err != nil {
 		return err
@@ -95,14 +94,12 @@ func (j *txJobs) doTxSQL(ctx context.Context, row int) error {
 	})
 }
 
-// spread returns a variant in which each worker runs job on its own rows, without contention.
 func (j *txJobs) spread(name string, job work) rounds.Variant {
 	return rounds.Variant{Name: name, Do: func(ctx context.Context, worker int) error {
 		return job(ctx, worker*rowsEach+int(j.done.Add(1)%rowsEach))
 	}}
 }
 
-// hot returns a variant in which all workers run job on the same row.
 func (j *txJobs) hot(name string, job work) rounds.Variant {
 	return rounds.Variant{Name: name, Do: func(ctx context.Context, _ int) error {
 		j.done.Add(1)

@@ -197,16 +197,15 @@ func (o overload) compareWithQuiet(ctx context.Context, p *rounds.Program) {
 	p.Report.AtLeast("overload_vs_redsync_quiet", rounds.SpreadOf(versus), 1)
 }
 
-// shares holds the results of one overload run, as fractions.
 type shares struct {
 	capacity    float64 // fraction of the measured time that was spent on successful jobs
 	busy, quiet float64 // fraction of requests served, on the busy replicas and the quiet one
 }
 
-// serve sends the scenario's requests to the given handler, and measures how many succeed. The
-// first second (requestTimeout) is a warm-up, in which the queue for the lock fills.
+// serve sends the scenario's requests to handle(), and measures how many succeed.
 func (o overload) serve(ctx context.Context, seed uint64, handle handler) shares {
 	name := fmt.Sprint("hot/", rand.Uint64())
+	// Start measuring after a warm-up, in which the queue for the lock fills.
 	from := time.Now().Add(requestTimeout)
 	end := from.Add(o.window + o.job)
 	var useful atomic.Int64
@@ -234,7 +233,6 @@ func (o overload) serve(ctx context.Context, seed uint64, handle handler) shares
 	return result
 }
 
-// arrivals generates requests at random times, each on a random replica.
 type arrivals struct {
 	replicas  []*replica
 	from, end time.Time
@@ -242,8 +240,8 @@ type arrivals struct {
 	seed      uint64
 }
 
-// send starts a request at random intervals until a.end, and waits for all of them. It returns the
-// fraction that were served.
+// send returns the fraction of its requests that were served. Requests overlap: a slow one does not
+// delay the next.
 func (a arrivals) send(ctx context.Context, request func(*replica) (served bool)) float64 {
 	random := rand.New(rand.NewPCG(a.seed, 0))
 	sent := 0

@@ -81,8 +81,7 @@ func (j *remoteJobs) addRepo(ctx context.Context, config *pgxpool.Config) (err e
 	return j.addPair("repo", store, pgxWork(j.pool), pgxWork(store.RepoWith(nil)))
 }
 
-// addPair adds a variant that runs guarded() under a fenced lock. It also adds a baseline, named
-// with the prefix "setnx_", that runs bare() under a plain SET NX lock.
+// addPair adds a fenced variant and its baseline. The baseline uses a plain SET NX lock.
 func (j *remoteJobs) addPair(name string, store fencedstore.Claimer, bare, guarded work) error {
 	locker, err := fencedlock.New(j.rdb, &fencedlock.Options{Stores: []fencedstore.Claimer{store}})
 	if err != nil {
@@ -105,7 +104,6 @@ func (j *remoteJobs) add(name string, job func(ctx context.Context, row int) err
 	}})
 }
 
-// close runs the closers in reverse, so that each Locker is closed before its database handle.
 func (j *remoteJobs) close() error { return rounds.CloseAll(j.closers) }
 
 func pgxWork(db postgres.DBTX) work {

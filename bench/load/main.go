@@ -55,7 +55,7 @@ func program(ctx context.Context, out io.Writer, args []string) (err error) {
 }
 
 const (
-	// The warm-up lasts a tenth as long as the run. It finds the maximum rate.
+	// The warm-up finds the maximum rate. It lasts 1/warmUp as long as the measured phase.
 	warmUp = 10
 	// share is the fraction of the maximum rate at which the measured phase runs.
 	share = 0.6
@@ -68,8 +68,8 @@ var (
 )
 
 func run(ctx context.Context, out io.Writer, redisAddr, url string, d time.Duration) (err error) {
-	// The timeout is much longer than d, because a run that falls behind schedule continues until
-	// it has done every overdue operation.
+	// A run that falls behind schedule still does all its operations, so it can take much longer
+	// than d.
 	ctx, cancel := context.WithTimeout(ctx, 5*d+time.Minute)
 	defer cancel()
 	l := &load{}

@@ -167,5 +167,4 @@ func (l *load) settle(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// close runs the closers in reverse, so that each Locker is closed before its Redis client.
 func (l *load) close() error { return rounds.CloseAll(l.closers) }

@@ -34,8 +34,6 @@ return redis.call('DEL', KEYS[1])`)
 
 var errNotHeld = errors.New("the lock is not where it was expected")
 
-// incr returns a minimal lock that uses incrAcquire. It has no renewal, expiry check, retry or
-// recovery from data loss.
 func incr(rdb *redis.Client) pair {
 	return scripted(rdb, incrAcquire, func() []any { return []any{rand.Text(), ttl.Milliseconds()} })
 }
@@ -61,7 +59,7 @@ func scripted(rdb *redis.Client, acquire *redis.Script, args func() []any) pair 
 	}
 }
 
-// boxed holds all script arguments of bareBoxed in one struct, to minimize allocations.
+// boxed lets the variant "bare-boxed" allocate its script arguments all at once.
 type boxed struct {
 	name, counter, token string
 	fence                int64

@@ -19,7 +19,6 @@ import (
 
 const heldLocks = 10_000
 
-// heldReport records what it cost a worker to keep its locks renewed.
 type heldReport struct {
 	CPU        time.Duration // CPU time of the worker
 	Server     time.Duration // CPU time of Redis
@@ -80,9 +79,8 @@ func writeHeld(p *rounds.Program, ways []string, found map[string][]heldReport) 
 	return t.Flush()
 }
 
-// heldCPU returns the CPU seconds that the client and Redis together spend per renewal command.
-// Total CPU time would be noisier: renewals come in bursts, and the number of bursts varies between
-// runs.
+// heldCPU returns the CPU seconds per renewal command, for the client and Redis together. Total CPU
+// time would be noisier, because the number of renewals varies between runs.
 func heldCPU(r heldReport) float64 { return (r.CPU + r.Server).Seconds() / float64(r.Commands) }
 
 func holdIn(ctx context.Context, addr, way string, length time.Duration) (h heldReport, err error) {
@@ -98,8 +96,7 @@ func holdIn(ctx context.Context, addr, way string, length time.Duration) (h held
 	return r[0].Held, nil
 }
 
-// holdMany runs in a worker process. It acquires o.Waiters locks, and measures the cost of holding
-// them for o.For.
+// holdMany runs in a worker process. Here o.Waiters is the number of locks to hold.
 func holdMany(ctx context.Context, o order) (report, error) {
 	w := &wire{}
 	rdb := counted(o.Addr, w)
@@ -153,8 +150,8 @@ func takeAll(ctx context.Context, o order, take func(context.Context, string) er
 	return errors.Join(errs...)
 }
 
-// holdEach is the baseline with one renewal goroutine per lock. The returned take() acquires a lock
-// and starts its goroutine, and end() stops all the goroutines and empties Redis.
+// holdEach is the baseline with one renewal goroutine per lock. take() acquires a lock. end() stops
+// all renewals and empties Redis.
 func holdEach(ctx context.Context, rdb *redis.Client, lost *atomic.Int64) (take func(context.Context, string) error, end func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup

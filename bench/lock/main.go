@@ -59,7 +59,6 @@ func run(ctx context.Context, p *rounds.Program) (err error) {
 	return held(ctx, p, s.addr)
 }
 
-// lone measures the latency of an uncontended acquire and release on a single goroutine.
 func lone(ctx context.Context, p *rounds.Program, s *scene) error {
 	r, err := p.Compare(ctx, rounds.Plan{
 		Name:   "acquire and release a free name",
@@ -76,7 +75,6 @@ func lone(ctx context.Context, p *rounds.Program, s *scene) error {
 	return nil
 }
 
-// crowd measures the throughput of many goroutines, each with its own lock.
 func crowd(ctx context.Context, p *rounds.Program, s *scene) error {
 	r, err := p.Compare(ctx, rounds.Plan{
 		Name:   "the same, each goroutine with a name of its own",
@@ -127,7 +125,6 @@ func (s *scene) client() *redis.Client {
 	return rdb
 }
 
-// add registers do as a variant. Each worker gets its own lock name.
 func (s *scene) add(variant string, do pair) {
 	names := make([]string, many)
 	for i := range names {
@@ -139,5 +136,4 @@ func (s *scene) add(variant string, do pair) {
 	})
 }
 
-// close runs the closers in reverse, so that the Locker is closed before its Redis client.
 func (s *scene) close() error { return rounds.CloseAll(s.closers) }

@@ -66,8 +66,8 @@ var errStuck = errors.New("rueidislock waits for a lock that is free")
 
 // rueidisPair sets up rueidislock in its fastest configuration.
 //
-// rueidislock can hang on a free lock if Redis takes longer than TryNextAfter to reply. A long
-// TryNextAfter makes that rare. If it still happens, the wait lasts until the given context ends.
+// If Redis takes longer than TryNextAfter to reply, rueidislock can hang on a free lock until the
+// given context ends. A long TryNextAfter makes that rare.
 func rueidisPair(bound context.Context, addr string) (pair, func() error, error) {
 	l, err := rueidislock.NewLocker(rueidislock.LockerOption{
 		KeyMajority: 1, NoLoopTracking: true,

@@ -95,8 +95,7 @@ func judgeSlots(reports []report, job order) (outcome, error) {
 	return o, nil
 }
 
-// workInSlots runs in a worker process. Until the measured period ends, o.Waiters goroutines each
-// repeatedly lock any free slot and run a job.
+// workInSlots is the worker process's side of the semaphore benchmark.
 func workInSlots(ctx context.Context, o order) (r report, err error) {
 	w := &wire{}
 	rdb := counted(o.Addr, w)

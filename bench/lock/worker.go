@@ -20,14 +20,14 @@ const workerEnv = "FENCED_BENCH_WORKER"
 type order struct {
 	// Op selects the operation: "ping", "loop", "drain", "hold" or "slots".
 	Op string
-	// Lock names the lock implementation, and Addr is the address of Redis.
+	// Lock names the lock implementation, such as "redsync".
 	Lock, Addr string
 	// Name is the lock's name. The operations "hold" and "slots" use it as a prefix.
 	Name string
 	// Waiters is the number of competing goroutines or, for "hold", the number of locks.
 	Waiters int
 	For     time.Duration
-	// From is when the measured period of "slots" begins.
+	// From is when measuring begins. Only the operation "slots" uses it.
 	From time.Time
 }
 
@@ -53,7 +53,7 @@ type report struct {
 }
 
 // hold is how long a waiter keeps the lock in the contention benchmark. It is short, so that the
-// time that a polling lock wastes between its retries stands out.
+// delay between two holders dominates the result.
 const hold = time.Millisecond
 
 func work(in io.Reader, out io.Writer) error {

@@ -18,7 +18,6 @@ func main() { rounds.Main(run) }
 
 const mostConns = 8
 
-// accounts creates the account table, with one row per connection.
 var accounts = "CREATE TABLE account (id INT PRIMARY KEY AUTO_INCREMENT, balance BIGINT NOT NULL);" +
 	strings.Repeat("INSERT INTO account (balance) VALUES (0);", mostConns)
 

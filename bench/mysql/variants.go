@@ -24,8 +24,8 @@ type bank struct {
 	lastID        atomic.Int64
 }
 
-// lease is a stub of the lease that a Locker attaches to its fences. It never expires. Without a
-// lease, the store would spend extra round trips on setting an idle timeout in each transaction.
+// lease is a stub of a Locker's lease. It never expires. If a fence had no lease, the store would
+// spend extra round trips to set an idle timeout in each transaction.
 type lease struct{ stores []fencedstore.Claimer }
 
 func (*lease) Remaining() time.Duration        { return time.Hour }
@@ -73,10 +73,9 @@ func (b *bank) variants() []rounds.Variant {
 	}
 }
 
-// variant returns a benchmark variant that runs op with the given fences in its context. As in real
-// use under a Locker, the context is cancellable, which makes the driver slower.
 func variant(name string, op func(context.Context, *sql.DB, int) error, db *sql.DB, tenures []fencedstore.Tenure) rounds.Variant {
 	return rounds.Variant{Name: name, Do: func(ctx context.Context, worker int) error {
+		// A real Locker passes a cancellable context, which makes the driver slower.
 		ctx, cancel := context.WithCancel(fencedstore.WithTenures(ctx, tenures...))
 		defer cancel()
 		return op(ctx, db, 1+worker)

@@ -23,11 +23,8 @@ type footprint struct {
 	multixacts float64
 }
 
-// footprints prints how much storage a write takes in several variants. The goal is that checking
-// the fence adds nothing to a plain UPDATE.
-//
-// Background work and concurrent sessions inflate the WAL at random. So WAL bytes are measured on a
-// single connection, and the lowest of several rounds counts.
+// footprints prints the storage cost of a write. Checking the fence should add nothing to the cost
+// of a plain UPDATE.
 func footprints(ctx context.Context, p *rounds.Program, server *testenv.Postgres) error {
 	b, err := connect(ctx, server.DirectURL("postgres"), most, false)
 	if err != nil {
@@ -46,6 +43,8 @@ func footprints(ctx context.Context, p *rounds.Program, server *testenv.Postgres
 			if err := errors.Join(aloneErr, err); err != nil {
 				return fmt.Errorf("footprint of %s: %w", name, err)
 			}
+			// Concurrent sessions and background work inflate the WAL at random. So use the figure
+			// from a single connection, and keep the lowest of all rounds.
 			got.wal = alone.wal
 			if before, ok := least[name]; ok {
 				got.wal = math.Min(got.wal, before.wal)
@@ -66,16 +65,15 @@ func exact(v float64) rounds.Spread { return rounds.Spread{Low: v, Mid: v, High:
 // writes is the number of writes, by all workers together, over which a storage cost is averaged.
 const writes = 40 * most
 
-// leaves measures the storage cost of one call of do().
-//
-// It runs all writes twice, and takes the WAL size from the second pass. The first pass follows a
-// checkpoint, so Postgres logs whole pages, which would inflate the result.
+// leaves measures the average storage cost of one call of do().
 func (b *bank) leaves(ctx context.Context, do func(context.Context, int) error, workers int) (f footprint, err error) {
 	pool := b.pool
 	var multixacts, wal, versions [2]float64
 	if multixacts[0], err = nextMultixact(ctx, pool); err != nil {
 		return f, err
 	}
+	// Only the second pass counts for the WAL size. The first follows a checkpoint, so Postgres
+	// logs whole pages.
 	for i := range 2 {
 		b.row = [most]int{}
 		if err := together(ctx, do, workers); err != nil {

@@ -22,9 +22,8 @@ const (
 	guardText = "SELECT fencedstore.guard($1::text, $2::int8, $3::bytea)"
 )
 
-// naiveTables creates a fence table and a check function for the hand-written variants. bare_guard
-// is a minimal version of fenced's own check, fencedstore.guard. It omits the holder comparison,
-// the idle timeout and SECURITY DEFINER.
+// naiveTables is the schema for the hand-written fence checks. The function bare_guard is a
+// stripped-down fencedstore.guard: no holder comparison, idle timeout or SECURITY DEFINER.
 const naiveTables = `CREATE TABLE naive (resource text PRIMARY KEY, fence_id bigint NOT NULL) WITH (fillfactor = 50);
 	CREATE FUNCTION bare_guard(p_resource text, p_fence bigint) RETURNS void LANGUAGE plpgsql AS $$
 	BEGIN

@@ -118,7 +118,6 @@ func manyResources(ctx context.Context, p *rounds.Program, server *testenv.Postg
 // oneWay is the simulated network delay in each direction.
 const oneWay = 500 * time.Microsecond
 
-// latency compares the variants' latency for a single caller over a simulated network.
 func latency(ctx context.Context, p *rounds.Program, server *testenv.Postgres) error {
 	b, err := connect(ctx, server.URL("postgres"), 1, false)
 	if err != nil {

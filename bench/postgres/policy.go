@@ -26,15 +26,12 @@ const policyTables = `CREATE TABLE walled_account WITH (fillfactor = 50) AS SELE
 	GRANT SELECT, UPDATE ON walled_account TO clerk;
 	GRANT SELECT ON naive TO clerk;`
 
-// clerks returns a pool that connects as the role clerk, to which row-level security applies.
 func clerks(ctx context.Context, config *pgxpool.Config) (*pgxpool.Pool, error) {
 	config = config.Copy()
 	config.ConnConfig.User, config.ConnConfig.Password = "clerk", ""
 	return pgxpool.NewWithConfig(ctx, config)
 }
 
-// policy passes the fence with set_config, and updates a table whose row-level security policy
-// checks it.
 func (b *bank) policy(ctx context.Context, worker int) error {
 	f := b.fenceFor(worker)
 	var batch pgx.Batch

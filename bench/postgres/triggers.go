@@ -35,8 +35,8 @@ func (b *bank) guarded(ctx context.Context, worker int) error {
 	return err
 }
 
-// shown measures the cost of the table's trigger alone. It skips the usual fence check, and only
-// sets fencedstore.shown, the setting from which the trigger reads the fence.
+// shown measures the cost of the table's trigger alone, without the usual fence check. The trigger
+// reads the fence from the setting fencedstore.shown.
 func (b *bank) shown(ctx context.Context, worker int) error {
 	text := fmt.Sprintf("\n=%s\n:%d:%x;", b.fence.Resource, b.fence.ID, b.fence.Holder)
 	return b.oneWith(ctx, "SELECT set_config('fencedstore.shown', $1, true)", text, worker)

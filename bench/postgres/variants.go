@@ -107,7 +107,6 @@ func (b *bank) claim(ctx context.Context, worker int) error {
 	return b.store.Claim(ctx, b.claims[worker])
 }
 
-// ping measures an empty round trip, as a baseline.
 func (b *bank) ping(ctx context.Context, _ int) error {
 	_, err := b.pool.Exec(ctx, "SELECT 1")
 	return err

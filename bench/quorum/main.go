@@ -163,6 +163,4 @@ func (s *scene) timeSlow(ctx context.Context, n int) error {
 	return nil
 }
 
-// close runs the closers in reverse: Lockers before their clients, and clients before their
-// servers.
 func (s *scene) close() error { return rounds.CloseAll(s.closers) }

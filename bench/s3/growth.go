@@ -15,7 +15,6 @@ import (
 
 var tenKiB = bytes.Repeat([]byte("v"), 10<<10)
 
-// filled is a fenced resource that is prefilled with values of 10 KiB.
 type filled struct {
 	store *s3compat.Store
 	fence fencedstore.Fence
@@ -52,8 +51,8 @@ func (r filled) get(ctx context.Context, reader *s3compat.Store) error {
 	return drain(o.Body)
 }
 
-// traffic returns the mean number of bytes that one Put and one Get transfer. The Gets go through
-// reader, which has no cache.
+// traffic returns the mean number of bytes transferred per Put and per Get. The parameter reader
+// must be a store with no cache.
 func (r filled) traffic(ctx context.Context, w *wire, reader *s3compat.Store) (put, get float64, err error) {
 	const calls = 110 // about as many Puts as the store buffers before it rewrites index pages
 	for range calls {

@@ -63,8 +63,8 @@ func large(ctx context.Context, p *rounds.Program, b *bucket) error {
 		requests   float64
 	}{
 		{"1MiB", "put", 1 << 20, 1.5, 2},
-		// The expected requests are one to begin the multipart upload, one per part, one to
-		// complete it, and one to update the store's metadata.
+		// The multipart upload takes one request per part, plus one to begin and one to complete.
+		// One more request updates the store's metadata.
 		{"32MiB", "multipart", 32 << 20, 1.2, 1 + 32<<20/s3compat.DefaultPartSize + 2},
 	} {
 		variants := b.large(c.size)

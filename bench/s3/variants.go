@@ -19,9 +19,8 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// registerSize is the size in bytes of the baseline's conditional PUT. For a fair comparison, it is
-// about the size of the metadata object that s3compat uploads on each write of one small value,
-// after many earlier writes.
+// registerSize is the size in bytes of the baseline's conditional PUT. It roughly matches the S3
+// metadata object that s3compat uploads with each small write, after many writes.
 const registerSize = 2700
 
 type bucket struct {

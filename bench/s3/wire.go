@@ -21,8 +21,8 @@ type wire struct {
 }
 
 func (w *wire) RoundTrip(req *http.Request) (*http.Response, error) {
-	// Count only the requests that a caller waits for. The keys "claim" and "write" are polled in
-	// the background, to detect competing writers.
+	// The store polls the keys "claim" and "write" in the background. No caller waits for those
+	// requests, so do not count them.
 	if !strings.HasSuffix(req.URL.Path, "/claim") && !strings.HasSuffix(req.URL.Path, "/write") {
 		w.requests.Add(1)
 	}
@@ -41,7 +41,6 @@ func (w *wire) travel() {
 	}
 }
 
-// connect returns an S3 client that adds latency to each round trip, and the client's transport.
 func connect(server *testenv.S3, latency time.Duration) (*s3.Client, *wire) {
 	w := &wire{latency: latency, next: &http.Transport{MaxIdleConnsPerHost: 64}}
 	return s3.New(s3.Options{

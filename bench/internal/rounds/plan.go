@@ -13,9 +13,10 @@ import (
 type Variant struct {
 	// Name identifies the variant in tables, ratios and profiles.
 	Name string
-	// Do runs the operation once. worker is the calling goroutine's index, from 0. ctx has no
-	// cancellation or deadline, because watching for them would slow some variants down. An error
-	// aborts the comparison.
+	// Do runs the operation once. worker is the calling goroutine's index, from 0. An error aborts
+	// the comparison.
+	//
+	// ctx is never cancelled, because a cancellable context slows some variants down.
 	Do func(ctx context.Context, worker int) error
 	// Before and After, if not nil, run around each call of Do. They do not count towards its
 	// latency.

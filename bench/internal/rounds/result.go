@@ -89,9 +89,10 @@ func quantile(sorted []float64, q float64) float64 {
 	return sorted[i] + (at-float64(i))*(sorted[i+1]-sorted[i])
 }
 
-// Quiet returns the latency ratio of a variant to a baseline, using only their fastest rounds (the
-// 10th percentile of each variant's p50). In slower rounds, delays such as waking an idle CPU add
-// to both latencies, and hide the difference.
+// Quiet returns the latency ratio of a variant to a baseline in their fastest rounds. It compares
+// the 10th percentiles of their p50 values.
+//
+// Slower rounds can hide a difference, because noise adds to both latencies.
 func (r *Result) Quiet(name, base string) float64 { return r.quiet(name) / r.quiet(base) }
 
 func (r *Result) quiet(name string) float64 {

@@ -23,7 +23,7 @@ func newWorkers(n int) *workers {
 	return w
 }
 
-// run makes all workers call v in a loop until the deadline. Each makes at least one call.
+// run calls v at least once on each worker, even if the deadline has passed.
 func (w *workers) run(ctx context.Context, deadline time.Time, v Variant) error {
 	if len(w.lat) == 1 {
 		return w.repeat(ctx, 0, deadline, v)
