@@ -20,8 +20,6 @@ func isProduct(dir string) bool {
 	return !slices.Contains(forTestsOnly, path.Base(dir))
 }
 
-// mappedPackages returns the directories linked in the "Packages" section of ARCHITECTURE.md, in
-// order.
 func mappedPackages(t *testing.T) (dirs []string) {
 	t.Helper()
 	_, section, _ := strings.Cut(text(t, "ARCHITECTURE.md"), "\n## Packages\n")

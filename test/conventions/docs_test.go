@@ -16,7 +16,6 @@ import (
 	"testing"
 )
 
-// filesWith returns the repository's files that end with one of the suffixes, outside testdata.
 func filesWith(t *testing.T, suffixes ...string) (names []string) {
 	t.Helper()
 	err := fs.WalkDir(os.DirFS(root), ".", func(name string, d fs.DirEntry, err error) error {
@@ -79,8 +78,8 @@ func TestGoSamplesCompile(t *testing.T) {
 	}
 }
 
-// The request handler in docs/locks.md is also an Example, which needs Postgres and never runs.
-// test/rollout runs a copy instead. The page, the Example and the copy must match.
+// docs/locks.md shows a request handler. One copy of it is an Example that never runs, and another
+// is tested in test/rollout. Both copies must match the page.
 func TestRequestHandlerIsTheSameInItsExampleAndItsTest(t *testing.T) {
 	t.Parallel()
 	_, section, _ := strings.Cut(text(t, "docs/locks.md"), "## Locks in request handlers")

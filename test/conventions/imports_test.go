@@ -47,8 +47,8 @@ type layer struct {
 
 const lockParts = "fencedlock/internal/"
 
-// parts returns the import paths of the named internal packages of fencedlock, plus the basic
-// packages that all of them may import.
+// parts returns the imports allowed to fencedlock's internal packages: a common set, plus the named
+// packages under lockParts.
 func parts(names ...string) []string {
 	paths := []string{module + "/fencedstore", module + "/internal/lockerr"}
 	for _, name := range append(names, "clock", "deadline", "retry", "task") {
@@ -57,8 +57,8 @@ func parts(names ...string) []string {
 	return paths
 }
 
-// overContract returns the import paths of fencedstore, its internal/storekit, and the named
-// subpackages.
+// overContract returns the imports allowed to a store: a common set, plus the named packages under
+// fencedstore/.
 func overContract(names ...string) []string {
 	paths := []string{module + "/fencedstore"}
 	for _, name := range append(names, "internal/storekit") {
@@ -69,8 +69,7 @@ func overContract(names ...string) []string {
 
 const pgParts = "fencedstore/postgres/internal/"
 
-// sqlParts returns the import paths that all SQL stores share, plus the named internal packages of
-// postgres.
+// sqlParts returns the imports allowed to every SQL store, plus the named packages under pgParts.
 func sqlParts(names ...string) []string {
 	paths := overContract("internal/claimpool", "internal/group", "internal/sqldriver", "internal/sqltext", "internal/sqlwrap", "internal/takeover", "internal/txguard")
 	paths = append(paths, module+"/internal/unguarded", module+"/internal/pgwarn")
@@ -242,8 +241,8 @@ var layers = []layer{
 	},
 }
 
-// pkg is one entry in the output of "go list -json". The import path of a test binary ends in
-// ".test". A package compiled for a test binary has the suffix " [binary.test]".
+// pkg is one entry in the output of "go list -json". With -test, ImportPath can also be a test
+// binary ("p.test") or a package compiled for one ("q [p.test]").
 type pkg struct {
 	ImportPath string
 	Doc        string
@@ -253,8 +252,8 @@ type pkg struct {
 	Imports    []string
 }
 
-// list runs "go list" once, and returns our packages, their tests and all dependencies by import
-// path.
+// list caches the output of "go list": our packages, their tests and all their dependencies. The
+// key is the import path.
 var list = sync.OnceValues(func() (map[string]pkg, error) {
 	g := make(map[string]pkg)
 	return g, errors.Join(
@@ -306,7 +305,6 @@ func below(g map[string]pkg, root string) []string {
 	return paths[1:]
 }
 
-// within reports whether the import path is prefix or one of its subpackages.
 func within(path, prefix string) bool {
 	path, _, _ = strings.Cut(path, " ") // drop the suffix " [binary.test]"
 	return path == prefix || strings.HasPrefix(path, prefix+"/")
@@ -335,8 +333,8 @@ func TestEveryPackageHasARule(t *testing.T) {
 		}
 	}
 	for _, path := range found {
-		// The internal packages of s3compat, the command and the billing example need no rule,
-		// because Go already keeps all other code from importing them.
+		// The internal packages of the three directories below need no rule. Go already forbids
+		// importing them from elsewhere.
 		owner, _, _ := strings.Cut(path[len(module):], "/internal/")
 		if !slices.Contains(known, path) && !slices.Contains([]string{"/fencedstore/s3compat", "/cmd/fenced", "/examples/billing"}, owner) {
 			t.Errorf("package %s has no rule: what may it import?", path)
@@ -375,8 +373,8 @@ func TestImportsPointDownwards(t *testing.T) {
 	}
 }
 
-// clientsOf returns the third-party packages that are imported directly by root, or by its
-// dependencies in this module.
+// clientsOf returns the third-party packages that our own code imports directly. It looks at root
+// and all its dependencies in this module.
 func clientsOf(g map[string]pkg, root string) (clients []string) {
 	for _, path := range append(below(g, root), root) {
 		if !within(path, module) {

@@ -10,8 +10,8 @@ import (
 // with 0.
 func TestPrintedPsqlCommandsIgnorePsqlrc(t *testing.T) {
 	t.Parallel()
-	// To tell a command from prose, match "psql" only after a pipe or "--", or before an option, a
-	// quote, a variable, a redirection or a URL.
+	// Match "psql" as a command, not as a word in prose. A command follows a pipe or "--", or is
+	// followed by something that looks like a shell argument.
 	command := regexp.MustCompile(`(?:(?:\S \||\S --) psql\b|\bpsql (?:\w+ )?(?:-+\w|["'$<]|postgres\w*://))[^|&;\n` + "`]*")
 	ignoresPsqlrc := regexp.MustCompile(` -[a-zA-Z]*X`)
 	continuation := regexp.MustCompile(`\s*\\\n\s*`)

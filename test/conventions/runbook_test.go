@@ -19,7 +19,6 @@ const (
 	alerts  = "contrib/otelfence/alerts.yaml"
 )
 
-// runbookRows returns the rows of the runbook's first table.
 func runbookRows(t *testing.T) []string {
 	t.Helper()
 	opening, _, _ := strings.Cut(text(t, runbook), "\n## ")
@@ -62,8 +61,8 @@ func TestRunbookHasEveryWarning(t *testing.T) {
 	warnings := readProduct(t).warnings
 	for _, warning := range warnings {
 		isQuoted := slices.ContainsFunc(messages, func(message string) bool { return strings.Contains(warning, message) })
-		// "…: …" matches the stores' durability warnings, whose text is built at run time. They
-		// include their own advice, so they need no runbook row.
+		// The stores build their durability warnings at run time, so this test sees only "…: …".
+		// Those warnings include their own advice, and need no runbook row.
 		isFinding := warning == "…: …"
 		if !isQuoted && !isFinding {
 			t.Errorf("%s has no row for the warning %q", runbook, warning)
@@ -92,7 +91,8 @@ func TestEveryAlertNamesTheSectionOfItsRow(t *testing.T) {
 	}
 }
 
-// productTexts holds the strings found in non-test code. "…" replaces a part that is not constant.
+// productTexts holds the strings found in non-test code. Text that is only known at run time
+// appears as "…".
 type productTexts struct {
 	literals []string
 	warnings []string // messages logged at the level Warn or Error

@@ -12,8 +12,8 @@ import (
 	"testing"
 )
 
-// sharedRules lists the optional fields of storetest.Harness, each with the conformance test that
-// it enables. Every store must either set the field or explicitly skip that test.
+// sharedRules maps optional fields of storetest.Harness to the conformance test that each enables.
+// Every store must set the field or explicitly skip the test.
 var sharedRules = map[string]string{
 	"Reports":    "", // has no case of its own, so a store cannot skip it
 	"NilContext": "nil-context-is-invalid",
@@ -68,8 +68,8 @@ func TestMissingRulesAreFound(t *testing.T) {
 	}
 }
 
-// missingRules finds each declaration in source that builds a storetest.Harness. For each, it
-// returns the fields in sharedRules that the Harness leaves unset without skipping their test.
+// missingRules returns one list for each declaration in source that builds a storetest.Harness. A
+// field of sharedRules is in the list if it is unset and its test is not skipped.
 func missingRules(t *testing.T, source string) (all [][]string) {
 	t.Helper()
 	file, err := parser.ParseFile(token.NewFileSet(), "", source, 0)
@@ -93,8 +93,8 @@ func missingRules(t *testing.T, source string) (all [][]string) {
 	return all
 }
 
-// givenKeys returns the names of the struct fields and map keys that decl sets to a non-zero value.
-// hasHarness reports whether decl contains a storetest.Harness literal.
+// givenKeys returns the struct fields and map keys that decl sets. A value of nil, false or ""
+// counts as unset.
 func givenKeys(decl ast.Decl) (given map[string]bool, hasHarness bool) {
 	given = map[string]bool{}
 	give := func(key, value ast.Expr) {

@@ -14,12 +14,13 @@ import (
 
 const billAccount = "UPDATE account SET balance = balance + 1"
 
-// batch is a transaction over many items. Each item has its own savepoint and lock, and every
-// second item is rolled back. If usesRawConn is set, the batch first accesses the driver's
-// connection directly, after which fenced cannot be sure that it sees every rollback.
+// batch is one transaction over many items. Each item has its own savepoint and lock. Every second
+// item is rolled back.
 type batch struct {
-	client      *client
-	items       int
+	client *client
+	items  int
+	// usesRawConn makes the batch access the driver's connection first. After that, fenced cannot
+	// be sure that it sees every rollback.
 	usesRawConn bool
 }
 
@@ -30,8 +31,8 @@ func (b batch) lockItem(t *testing.T, item int, run job) {
 	must(t, err)
 }
 
-// onPgx runs the batch on a pgx pool. If endsUnderLock is true, each item's nested transaction ends
-// while the item's lock is still held. Otherwise it ends after the release.
+// onPgx runs the batch on a pgx pool. Each item gets a nested transaction. If endsUnderLock is
+// true, that transaction ends before the item's lock is released, and otherwise after.
 func (b batch) onPgx(t *testing.T, endsUnderLock bool) {
 	t.Helper()
 	repo := b.client.pgxStore.RepoWith(&postgres.RepoOptions{AllowUnfenced: true})

@@ -22,8 +22,8 @@ const (
 	insertRow   = "INSERT INTO account VALUES (1, 0)"
 )
 
-// site is a Redis server and a database with one account. Its clients share counters, so they must
-// not run concurrently.
+// site is a Redis server and a database with one account. All clients of a site share its counts of
+// round trips and commits, so run one client at a time.
 type site struct {
 	redis   *testenv.Redis
 	address string // the database's URL or DSN

@@ -37,8 +37,8 @@ func (c *client) measure(t *testing.T, run job) cost {
 	return lowest
 }
 
-// measureClaim measures the cost of taking the lock alone, by running an empty job. Taking the lock
-// writes its fence to the database.
+// measureClaim measures a job that does nothing. Even that has a cost, because taking a lock writes
+// its fence to the database.
 func (c *client) measureClaim(t *testing.T) cost {
 	t.Helper()
 	return c.measure(t, c.locked(func(context.Context) error { return nil }))
@@ -49,8 +49,8 @@ func (c *client) total(t *testing.T) cost {
 	return cost{trips: c.site.dialer.trips.Load(), commits: c.site.commits(t), redisTrips: c.redisDialer.trips.Load()}
 }
 
-// countingDialer counts the round trips of its connections. A round trip is a read that follows a
-// write, so a request without a reply, such as MySQL's closing of a statement, is free.
+// countingDialer counts the round trips of its connections. A round trip is a write followed by a
+// read, so a request that gets no reply does not count.
 type countingDialer struct {
 	trips atomic.Int64
 	sent  atomic.Int64 // bytes

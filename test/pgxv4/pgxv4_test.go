@@ -76,9 +76,8 @@ func TestRefusalNamesTheStaleFenceAmongSeveral(t *testing.T) {
 	}
 }
 
-// Postgres reports a full lock table as out_of_memory, with a hint that names
-// max_locks_per_transaction. The store must be able to read that hint from a pgx v4 error.
-// Otherwise it could not tell that the write definitely failed.
+// Postgres reports a full lock table as out_of_memory, and only the error's hint gives the cause.
+// The store must read that hint from a pgx v4 error too, to know that the write failed.
 func TestFullLockTableIsACertainFailure(t *testing.T) {
 	t.Parallel()
 	db, store := open(t)

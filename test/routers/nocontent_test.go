@@ -17,8 +17,6 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/httpfence"
 )
 
-// newCommittingEcho returns an echo router whose middleware simulates a commit after handler
-// succeeds.
 func newCommittingEcho(handler echo.HandlerFunc, commits *atomic.Int32) http.Handler {
 	router := echo.New()
 	router.Logger.SetOutput(io.Discard)

@@ -5,9 +5,11 @@ const (
 	httpPkg  = "./fencedstore/httpfence"
 )
 
-// channels are mutations that break implicit dependencies between packages, such as shared global
-// state. ARCHITECTURE.md lists these under "Hidden channels". The go-redis hooks that avoid
-// unresponsive servers have no mutation, because testing them needs a newer go-redis.
+// channels are mutations that break hidden dependencies between packages, such as shared global
+// state. See "Hidden channels" in ARCHITECTURE.md.
+//
+// The go-redis hooks listed there for unresponsive servers have no mutation: their tests need a
+// newer go-redis.
 var channels = []sabotage{
 	{
 		name:   "a store recognizes the lease of DoTx",

@@ -29,7 +29,6 @@ func testedBy(t *testing.T, files ...string) map[string][]string {
 	return folders
 }
 
-// productFiles returns the Go, Lua and SQL files of the libraries and the command.
 func productFiles(t *testing.T) []string {
 	t.Helper()
 	var files []string
@@ -109,8 +108,8 @@ func TestMakeCheckRunsTheNestingTableForTheCodeThatItTests(t *testing.T) {
 	}
 }
 
-// After a file changes, "make check" must run a test that detects each mutation of that file.
-// Mutations that only test/faults detects are exempt, because "make check" skips that slow suite.
+// "make check" picks its tests by which files changed. For each mutation, it must pick a test that
+// detects it. Mutations that only the slow test/faults detects are exempt.
 func TestMakeCheckRunsAPackageThatCatchesEachSabotage(t *testing.T) {
 	t.Parallel()
 	files := make([]string, len(sabotages))

@@ -1,7 +1,7 @@
 package sabotage_test
 
-// promises are mutations that test/programs must detect. "promise N" in a name is guarantee N of
-// the five listed in test/programs/promises_test.go.
+// promises are mutations that test/programs must detect. Each breaks one of the five numbered
+// guarantees in test/programs/promises_test.go.
 var promises = []sabotage{
 	{
 		name:   "promise 1: a dropped guard becomes pending",

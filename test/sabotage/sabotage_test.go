@@ -74,8 +74,8 @@ func (s sabotage) overlay(t *testing.T) string {
 	return overlay
 }
 
-// goTest runs c's test with "go test", and reports whether it failed. A build error or a missing
-// test fails t, and a skipped test skips t.
+// goTest reports whether the test c.test fails. If that test is missing or does not build, t fails.
+// If it skips, t skips too.
 func goTest(t *testing.T, c catch, args ...string) bool {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)

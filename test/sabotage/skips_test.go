@@ -1,7 +1,7 @@
 package sabotage_test
 
-// skips are mutations of the rules for when a store may omit a fence check. Each makes the store
-// omit a check that is needed.
+// A store may skip a fence check if the check is redundant. These mutations make it skip a check
+// that is needed.
 var skips = []sabotage{
 	{
 		name:   "a store of an unknown type may lead here",

@@ -2,8 +2,8 @@ package sabotage_test
 
 import "slices"
 
-// sabotage is a mutation that disables one safeguard. In each file that matches the glob "file", it
-// replaces every occurrence of "text" with "by".
+// sabotage is a mutation that disables one safeguard. It replaces every s.text with s.by, in all
+// files that match the glob s.file.
 type sabotage struct {
 	name string // names the safeguard
 	file string

@@ -40,7 +40,6 @@ func (s stage) deploy(t *testing.T, job string, b behavior, resource string, r *
 	return s.monitor.deploy(t, service{Job: job, Behavior: b, Resource: resource, Redis: r.DirectAddr(), Postgres: s.db})
 }
 
-// runOnce starts a one-off job that pushes its metrics to the Pushgateway.
 func (s stage) runOnce(t *testing.T, job string, b behavior, r *testenv.Redis) *testenv.Child {
 	t.Helper()
 	return serviceRole.Start(t, service{Job: job, Behavior: b, Resource: job, Redis: r.DirectAddr(), Postgres: s.db, Pushgateway: s.monitor.pushgateway})
@@ -143,7 +142,6 @@ func (s stage) beginRestarts(t *testing.T) (check func(*testing.T)) {
 	}
 }
 
-// restartRedis kills r, and starts it again once the job "restarts" has reported a failed request.
 func restartRedis(t *testing.T, m *monitor, r *testenv.Redis) {
 	t.Helper()
 	r.Kill(t)
@@ -151,15 +149,15 @@ func restartRedis(t *testing.T, m *monitor, r *testenv.Redis) {
 	r.Start(t)
 }
 
-// checkFirstScrape checks that a write refused before the first scrape still fires an alert. It
-// runs s both as a new pod and as a CronJob that pushes its metrics.
+// checkFirstScrape causes a refused write before Prometheus first scrapes the process. The alert
+// must still fire, both for a new pod and for a CronJob that pushes its metrics.
 func checkFirstScrape(t *testing.T, m *monitor, s service) {
 	t.Helper()
 	s.Job = "new pod"
 	m.deploy(t, s)
 	s.Job, s.Pushgateway = "cron", m.pushgateway
-	// Run the CronJob twice. The first run has a write refused, and its alert must still fire after
-	// the second run has pushed its own metrics.
+	// Run the CronJob twice. Only the first run has a write refused. The second run's metrics must
+	// not clear the alert.
 	for _, s.Behavior = range []behavior{writeStale, tryOnce} {
 		must(t, serviceRole.Start(t, s).Wait(t, within))
 	}

@@ -39,7 +39,6 @@ scrape_configs:
 	return m
 }
 
-// deploy starts s, and registers it as a scrape target.
 func (m *monitor) deploy(t *testing.T, s service) *testenv.Child {
 	t.Helper()
 	p := serviceRole.Start(t, s)

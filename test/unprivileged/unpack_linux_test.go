@@ -13,8 +13,6 @@ import (
 
 var allPackages = []string{"mariadb-client", "mariadb-server-core", "pgbouncer", "postgresql", "redis-server"}
 
-// wantUnpacked runs install.sh, and checks that it provides exactly the given packages. It returns
-// the script's stderr.
 func wantUnpacked(t *testing.T, u *user, want ...string) string {
 	t.Helper()
 	folders, messages := u.install(t)
@@ -153,8 +151,8 @@ func TestPackageThatHasStoppedWorkingIsUnpackedAgain(t *testing.T) {
 	}
 }
 
-// The installed Postgres client is newer than the mirror's, so apt skips its download without an
-// error. install.sh must report that, and not unpack Postgres without its client.
+// The installed Postgres client is newer than the mirror's, so apt silently downloads no client.
+// install.sh must report that, and must not unpack Postgres.
 func TestPackageWithAMissingPartIsNotUnpacked(t *testing.T) {
 	t.Parallel()
 	u := newUser(t)
@@ -165,12 +163,12 @@ func TestPackageWithAMissingPartIsNotUnpacked(t *testing.T) {
 	}
 }
 
-// If another run of install.sh unpacks a package first, this run must use that copy. A stub of mv
-// simulates the other run, by creating each destination directory just before the real move.
+// Two runs of install.sh unpack the same package. The slower run must use the faster run's copy.
 func TestRunUsesTheFolderOfAQuickerRun(t *testing.T) {
 	t.Parallel()
 	u := newUser(t)
 	newMirror(t, u)
+	// This stub of mv plays the faster run: it creates the destination just before the real move.
 	stub := filepath.Join(u.home, "mv")
 	if err := os.WriteFile(stub, []byte("#!/bin/sh\ncp -a \"$@\" && exec /bin/mv \"$@\"\n"), 0o600); err != nil {
 		t.Fatal(err)

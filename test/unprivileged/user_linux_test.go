@@ -41,7 +41,6 @@ func newUser(t *testing.T) *user {
 	return u
 }
 
-// command returns a command that runs as the user, in the folder internal/testenv.
 func (u *user) command(t *testing.T, args ...string) *exec.Cmd {
 	t.Helper()
 	script := filepath.Join(u.clone, "test/unprivileged/testdata/as-nobody.sh")
@@ -65,8 +64,6 @@ func (u *user) install(t *testing.T) (folders []string, messages string) {
 	return strings.FieldsFunc(string(stdout), func(r rune) bool { return r == '\n' }), stderr.String()
 }
 
-// runTestenv runs the short tests of internal/testenv as the user, requires them to pass, and
-// returns their output.
 func (u *user) runTestenv(t *testing.T, timeout time.Duration) string {
 	t.Helper()
 	binary := filepath.Join(u.clone, "testenv.test")
@@ -88,8 +85,8 @@ func run(t *testing.T, program string, args ...string) {
 	}
 }
 
-// Some tests of testenv start a child process that needs a server. If the server is missing, the
-// child skips, and the parent test must not hang waiting for it.
+// The tests of internal/testenv must skip, not hang, if a server is missing. That includes tests in
+// which only a child process needs the server.
 func TestTestsSkipIfTheirServerIsMissing(t *testing.T) {
 	output := newUser(t).runTestenv(t, 45*time.Second)
 	for _, service := range []string{"redis", "postgres", "mysql"} {
