@@ -163,8 +163,8 @@ func withEmptySchema(t *testing.T) *pgxpool.Pool {
 	return pool
 }
 
-// pgx may prepare the caller's statements before the guard runs. A missing object or privilege in
-// those statements must not be reported as ErrSchema or ErrRights.
+// The caller's SQL uses a missing object or lacks a privilege. The store must not blame its own
+// setup by returning ErrSchema or ErrRights.
 func TestWhatTheCallersStatementsLackIsNotTheStores(t *testing.T) {
 	t.Parallel()
 	_, admin := pgtest.SetUp(t)

@@ -55,9 +55,8 @@ func TestDurabilityFindingsAreValuesAndWarnings(t *testing.T) {
 	wantWarningOfLostJobs(t, url, "name=standbys")
 }
 
-// wantWarningOfLostJobs asserts that Check and CheckDurability each log the warning once.
-// CheckDurability must not also return it, because a service may refuse to start on any returned
-// problem.
+// wantWarningOfLostJobs checks that Check and CheckDurability each log the warning once. The
+// warning must not be among the findings, because any finding may stop a service from starting.
 func wantWarningOfLostJobs(t *testing.T, url, warning string) {
 	t.Helper()
 	var log strings.Builder

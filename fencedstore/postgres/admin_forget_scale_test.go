@@ -9,8 +9,8 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// pagesPerForgottenMark inserts total marks, forgets the half that match the SQL condition old, and
-// returns the number of pages accessed per forgotten mark.
+// pagesPerForgottenMark stores total fences, and lets fencedstore.forget delete half of them. It
+// returns the pages accessed per deleted fence. The SQL condition in old selects that half.
 func pagesPerForgottenMark(t *testing.T, total int, old string) float64 {
 	t.Helper()
 	const batch = 100

@@ -35,8 +35,8 @@ func forget(tb testing.TB, s *postgres.Store, opts *postgres.ForgetOptions) int6
 	return n
 }
 
-// A slow holder claims an old fence after the resource's mark was removed. The claim succeeds if a
-// plain DELETE removed the mark, but must be refused if Forget did.
+// After a plain DELETE of the stored fence, an older holder can claim the resource again. After
+// Forget, that claim must still be refused.
 func TestForgottenResourceStillRefusesItsOlderHolders(t *testing.T) {
 	t.Parallel()
 	s, pool := pgtest.SetUp(t)
@@ -67,7 +67,6 @@ func TestForgottenResourceStillRefusesItsOlderHolders(t *testing.T) {
 			t.Errorf("%s: got %v, want stale by %d", name, err, last.ID)
 		}
 	}
-	// A new holder can still use the resource.
 	f := pgtest.Claim(t, s, "r", ago(0))
 	if _, err := s.Exec(t.Context(), f, "select 1"); err != nil {
 		t.Error(err)
@@ -124,8 +123,8 @@ func TestResourceWithAnOpenTransactionIsNotForgotten(t *testing.T) {
 	}
 }
 
-// A claim waits while Forget deletes the resource's mark (its highest fence ID). The claim must
-// still be refused, because its ID is not above the highest forgotten ID.
+// A claim of an old fence waits while Forget deletes the stored fence. The claim then finds no row
+// to compare with, but must still be refused as stale.
 func TestClaimThatMeetsForgettingIsHeldToTheFloor(t *testing.T) {
 	t.Parallel()
 	s, pool := pgtest.SetUp(t)
@@ -235,8 +234,8 @@ func TestForgetFillsItsBatchPastMarksInUse(t *testing.T) {
 	var inUse []fencedstore.Fence
 	for i := range 14 {
 		f := pgtest.Claim(t, s, fmt.Sprint(i), ago(50*time.Hour))
-		// These seven marks will be in use. Forget, which works in batches of three here, must go
-		// on past them.
+		// An open transaction will guard these seven fences. Forget must skip them and still fill
+		// its batches of three.
 		if 2 <= i && i < 9 {
 			inUse = append(inUse, f)
 		}
@@ -268,8 +267,8 @@ func TestForgetWorksWhereLocksAreHidden(t *testing.T) {
 	}
 }
 
-// If no mark is old, each of Forget's batches scans the whole table and deletes nothing. Forget
-// must stop after a few slow batches. A trigger counts the batches and slows them down.
+// No fence is old enough to delete, so each batch of Forget scans the whole table in vain. Forget
+// must give up after a few slow batches.
 func TestForgetReadsALargeTableAFewTimesBesideManyLocks(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)
@@ -278,6 +277,7 @@ func TestForgetReadsALargeTableAFewTimesBesideManyLocks(t *testing.T) {
 	for i := range 20 {
 		pgtest.Must(t, postgres.Guard(t.Context(), tx, pgtest.Claim(t, s, fmt.Sprint(i), ago(0))))
 	}
+	// This trigger counts the batches and slows them down.
 	pgtest.Exec(t, pool, `create sequence batches;
 		create function slow() returns trigger language plpgsql as
 			$$ begin perform nextval('public.batches'), pg_sleep(0.5); return null; end $$;

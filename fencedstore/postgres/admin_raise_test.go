@@ -86,7 +86,7 @@ func TestRestoredRowsAreRaisedByAStatementOfTheirOwn(t *testing.T) {
 	t.Parallel()
 	rows, pool := pgtest.SetUpAccounts(t)
 	now := time.Now().UnixMicro()
-	// The fence named lost was used only after the backup, so the restored row has never seen it.
+	// Pretend that the database was restored from a backup that has only the older of these fences.
 	old, lost := pgtest.NewFence("account/1", now-2e6), pgtest.NewFence("account/1", now-1e6)
 	if err := rows.Claim(t.Context(), old, 1); err != nil {
 		t.Fatal(err)
@@ -125,7 +125,7 @@ func TestRaiseIsAboveMarksThatAreAheadOfTheClock(t *testing.T) {
 				t.Errorf("%v: got %v, want stale", f, err)
 			}
 		}
-		// A resource without a mark must refuse the fence too.
+		// The claim must also be refused if the resource has no stored fence.
 		pgtest.Exec(t, pool, "delete from fencedstore.fence")
 		if err := s.Claim(t.Context(), lost); !errors.Is(err, fencedstore.ErrStale) {
 			t.Errorf("%v, without a mark: got %v, want stale", lost, err)
@@ -134,8 +134,8 @@ func TestRaiseIsAboveMarksThatAreAheadOfTheClock(t *testing.T) {
 	}
 }
 
-// Without an argument, raise lifts all marks above the current time. A service that counts its
-// fences from 1 could never claim again, so raise must refuse such marks (ZF006).
+// raise() lifts every stored fence ID to a timestamp. That would lock out a service that counts its
+// IDs from 1. So raise() must fail (ZF006) if it finds such a small ID.
 func TestRaiseOfMarksThatNoClockMadeNeedsAFence(t *testing.T) {
 	t.Parallel()
 	s, pool := pgtest.SetUp(t)
@@ -153,8 +153,8 @@ func TestRaiseOfMarksThatNoClockMadeNeedsAFence(t *testing.T) {
 	pgtest.Exec(t, pool, "update fencedstore.floor set fence_id = 0; select fencedstore.raise()")
 }
 
-// Some resources have timestamps as fence IDs, and others a counter. raise() must fail (ZF006),
-// because a counter could never catch up with a mark that was lifted to the current time.
+// One resource uses timestamps as fence IDs, and another uses a counter. raise() must fail (ZF006),
+// because the counter could never catch up with a timestamp.
 func TestRaiseLeavesCountersAloneThatAreAmongClocks(t *testing.T) {
 	t.Parallel()
 	s, pool := pgtest.SetUp(t)
@@ -245,7 +245,8 @@ func TestRaiseMakesAFloor(t *testing.T) {
 	}
 }
 
-// One mark is MaxInt64. If raise lifted the other marks that high, no fence could be claimed again.
+// One resource has the fence ID MaxInt64. raise() must not lift the other resources that high, or
+// nobody could claim them again.
 func TestOneHugeMarkDoesNotShutOutEverybody(t *testing.T) {
 	t.Parallel()
 	s, pool := pgtest.SetUp(t)

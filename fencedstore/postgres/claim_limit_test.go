@@ -24,8 +24,8 @@ func (h lockHolder) Claim(ctx context.Context, f fencedstore.Fence) error {
 	return h.Claimer.Claim(pgtest.LeaseContext(ctx, f), f)
 }
 
-// onPoolOfFour runs test with pgx and with database/sql, each limited to four connections. ping
-// uses the same pool as s.
+// onPoolOfFour runs test on a pgx pool and on a database/sql pool, each with four connections. The
+// arguments s and ping share that pool.
 func onPoolOfFour(t *testing.T, opts postgres.Options, test func(t *testing.T, admin *pgxpool.Pool, s lockHolder, ping func(context.Context) error)) {
 	t.Helper()
 	opts.Logger = slog.New(slog.DiscardHandler)
@@ -72,8 +72,8 @@ func TestWaitingClaimsLeaveHalfOfThePool(t *testing.T) {
 				ctx, cancel := context.WithTimeout(t.Context(), pgtest.Within)
 				defer cancel()
 				for _, free := range numbered("free", 30, 2) {
-					// A claim's first attempt may briefly exceed the limit of two waiting
-					// connections, so take the lower of two counts.
+					// At most two connections may wait for a lock. A new claim can briefly exceed
+					// that, so count twice and take the lower number.
 					if n := min(pgtest.CountLocks(t, admin, false), pgtest.CountLocks(t, admin, false)); n > 2 {
 						t.Fatalf("claims wait on %d connections, want at most 2", n)
 					}
@@ -110,7 +110,7 @@ func TestClaimsThatCannotEvictHoldUpNoTakeover(t *testing.T) {
 	})
 }
 
-// leaseOver is a Claimer whose lease has expired, which forbids its claims to evict anyone.
+// leaseOver is a Claimer whose lease has expired. Such a claimer must not evict anyone.
 type leaseOver struct{ fencedstore.Claimer }
 
 func (l leaseOver) Claim(ctx context.Context, f fencedstore.Fence) error {

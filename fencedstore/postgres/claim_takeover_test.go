@@ -84,8 +84,8 @@ func TestTakeoverTellsResourcesWithOneHashApart(t *testing.T) {
 	t.Parallel()
 	first, pool := pgtest.SetUp(t)
 	names := pgtest.FindTwins(t, pool, 1)[0]
-	// guarding opens a transaction that guards size resources, including name. With more than 32,
-	// it locks only 32-bit hashes of the names, which can collide.
+	// guarding() opens a transaction that guards the named resource and size-1 others. Above 32
+	// resources, GuardMany locks only 32-bit hashes of their names, which can collide.
 	guarding := func(name string, id int64, size int) pgx.Tx {
 		fs := []fencedstore.Fence{{Resource: name, ID: id, Holder: "h"}}
 		for i := 1; i < size; i++ {
@@ -118,8 +118,8 @@ func TestTakeoverBehindAPoolerSparesASessionThatMovedOn(t *testing.T) {
 	second := pgtest.NewFence("r", 2)
 	pgtest.Must(t, s.TakeOver(t.Context(), second))
 
-	// A takeover lists the blocking sessions, and then terminates them. If the pooler gives a
-	// session to a newer holder in between, that session must survive.
+	// A takeover first lists the blocking sessions and then terminates them. In between, the pooler
+	// gives a listed session to a newer holder. That session must survive.
 	listed := pgtest.BeginGuarded(t, clients, second)
 	pgtest.Exec(t, admin, "create table listed as select * from fencedstore.transactions('r')")
 	pgtest.Must(t, listed.Commit(t.Context()))

@@ -94,8 +94,8 @@ func TestClaimThatIsRefusedDoesNotWait(t *testing.T) {
 	}
 }
 
-// Three holders claim the same fence ID, which is still free when they begin to wait for an older
-// holder. Only one of the claims may succeed.
+// Three holders claim the same fence ID, and all wait for an open transaction. When it ends,
+// exactly one claim must succeed.
 func TestClaimsOfOneFenceThatWaitTogetherAreToldApart(t *testing.T) {
 	t.Parallel()
 	const twins = 3
@@ -170,14 +170,13 @@ func TestClaimRunsAtReadCommittedWhateverTheDefault(t *testing.T) {
 	}
 }
 
-// A repeated claim must be as durable as the first. Postgres only waits for the flush and the
-// standby if the transaction wrote something.
+// A repeated claim must be as durable as the first. So it must write, because Postgres waits for
+// the disk and the standby only after a write.
 func TestRepeatedClaimWritesAgain(t *testing.T) {
 	t.Parallel()
 	s, pool := pgtest.SetUp(t)
 	f := pgtest.Claim(t, s, "r", 1)
-	// written returns the row's xmin and xmax, which show whether a claim wrote to it. Locking the
-	// row is enough of a write, and changes xmax.
+	// A claim that updates or locks the row changes xmin or xmax. Either counts as a write.
 	written := func() (by string) {
 		err := pool.QueryRow(t.Context(), "select xmin::text || ' ' || xmax::text from fencedstore.fence where resource = 'r'").Scan(&by)
 		if err != nil {
@@ -193,8 +192,8 @@ func TestRepeatedClaimWritesAgain(t *testing.T) {
 	}
 }
 
-// After a failover, each goroutine of a holder repeats the claim while the others have transactions
-// open. The claim must neither wait for those transactions nor evict them.
+// A holder repeats its claim while it has a transaction open, as can happen after a failover. The
+// claim must not wait for that transaction or evict it.
 func TestRepeatedClaimWaitsForNoWorkOfItsHolder(t *testing.T) {
 	t.Parallel()
 	s, pool := pgtest.SetUp(t)
@@ -240,8 +239,6 @@ func TestClaimSurvivesACrashWithSynchronousCommitOff(t *testing.T) {
 	}
 }
 
-// RowTable.Claim and Queue.Take store their marks in the user's tables, and must also commit
-// durably.
 func TestMarksOfRowsAndJobsSurviveACrashWithSynchronousCommitOff(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)

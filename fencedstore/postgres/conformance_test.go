@@ -99,15 +99,15 @@ func conform(t *testing.T, v variant, dbs *databases) {
 			return openKV(tb, v, withParam(tb, asKV(tb, s).url, "default_transaction_read_only", "on")), func() {}
 		},
 	}
-	// Forget needs timestamps as fence IDs, but the "many" variant also claims a fence with ID 1.
+	// Forget needs every fence ID to be a timestamp. With v.many, writes also use the ID 1.
 	if !v.many {
 		h.Forget = forgetAll
 	}
 	if v.checks {
 		h.Check = checkFsync
 	}
-	// LoseReply and Interrupt must drop the reply to a write. In describe_exec mode, they would
-	// drop the earlier reply to Describe instead.
+	// These hooks drop the server's next reply, which must be the reply to a write. That rules out
+	// DescribeExec mode, where the reply to Describe comes first.
 	if !v.single && !v.keepsReply && v.mode != pgx.QueryExecModeDescribeExec {
 		h.LoseReply = func(tb testing.TB, s fencedstore.Store) fencedstore.Store {
 			tb.Helper()
@@ -363,7 +363,6 @@ func (d *databases) get(tb testing.TB) loan {
 	return l
 }
 
-// empty terminates the database's busy sessions, and deletes all marks and values.
 func (l loan) empty(tb testing.TB) {
 	tb.Helper()
 	ctx := context.WithoutCancel(tb.Context())
@@ -384,7 +383,8 @@ type stores struct {
 	free    []*kept
 }
 
-// kept is a cached store with its database. reopen sets the field second on first use.
+// kept is a cache entry: a database and up to two stores on it. The second store is opened only
+// when a test calls reopen().
 type kept struct {
 	loan
 	first, second *kv

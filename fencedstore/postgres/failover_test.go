@@ -44,9 +44,8 @@ func TestCommitWhoseAnswerIsLostIsUnknownAndARetryConverges(t *testing.T) {
 	}
 }
 
-// A standby is promoted before it has received the last claim. That claim's holder gets
-// ErrNotClaimed and claims again. Until then the previous holder can write, which only synchronous
-// replication prevents.
+// A standby is promoted before it has received the newest claim. The new holder must get
+// ErrNotClaimed, so that it claims again. Until then, the old holder can still write.
 func TestPromotedStandbyThatLostAClaimSaysSo(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)
@@ -208,12 +207,14 @@ func TestCancelledWaitOfRowsAndJobsIsUnknownEachTime(t *testing.T) {
 	}
 }
 
-// commits returns calls that each commit a write, keyed by the operation's name in error messages.
+// commits returns several calls that each commit a write. Each key is the name that the call has in
+// error messages.
 func commits(tb testing.TB, s *postgres.Store, f fencedstore.Fence) map[string]func() error {
 	tb.Helper()
 	const insert = "insert into kv values (gen_random_uuid()::text::bytea, 'v')"
 	ctx := fencedstore.NewContext(tb.Context(), f)
-	// Insert an old mark for each of the two calls of Forget, without waiting for the standby.
+	// Insert two old fences, so that Forget has something to delete. This setup must not wait for
+	// the standby.
 	err := s.InTx(ctx, f, func(tx pgx.Tx) error {
 		return pgtest.ExecTx(tb, tx, "set local synchronous_commit = local; insert into fencedstore.fence"+
 			" select 'old' || i, 1, sha256('x'), now() - interval '1 day' from generate_series(1, 2) i")

@@ -56,8 +56,8 @@ func TestCheckWarnsOfRemoteData(t *testing.T) {
 			if added != len(step.want) || slices.ContainsFunc(step.want, isMissing) {
 				t.Errorf("%T after %q: got the log %q, want the new warnings %v", s, step.sql, log.String(), step.want)
 			}
-			// CheckDurability must not return these warnings: a service may refuse to start on any
-			// problem that it returns.
+			// The warnings must not become findings, because any finding may stop a service from
+			// starting.
 			if got, err := s.CheckDurability(t.Context()); err != nil || !slices.Equal(got, before) {
 				t.Errorf("%T after %q: got the findings %v, %v, want %v", s, step.sql, got, err, before)
 			}
@@ -86,8 +86,8 @@ const remoteAccountSQL = `
 	create constraint trigger delay after insert or update on account initially deferred
 		for each row execute function delay()`
 
-// foreignAccount is a fixture that reaches account 7 in a remote database through a foreign table.
-// The marks are in the local database.
+// foreignAccount is a fixture with two databases. The remote one stores account 7. The local one
+// stores the fences, and reaches the account through a foreign table.
 type foreignAccount struct {
 	t      *testing.T
 	store  *pgtest.Successor
@@ -123,8 +123,8 @@ func (a *foreignAccount) takeOver(id int64) context.Context {
 	return pgtest.LeaseContext(ctx, f)
 }
 
-// commitLate starts write, and returns once its commit is blocked in the remote database. Call
-// finish after the writer was evicted: finish unblocks that commit and waits for it.
+// commitLate starts write() and blocks its commit in the remote database. The caller must evict the
+// writer and then call finish(), which lets the remote commit complete.
 func (a *foreignAccount) commitLate(write func() error) (finish func()) {
 	t := a.t
 	t.Helper()

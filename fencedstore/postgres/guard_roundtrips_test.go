@@ -75,8 +75,8 @@ func TestOneConnectionIsEnough(t *testing.T) {
 	}
 }
 
-// useEverything makes each kind of guarded call once. It first holds a transaction until all n
-// callers have one, so that the pool is exhausted.
+// useEverything makes each kind of guarded call once. Its first transaction stays open until all n
+// callers are inside theirs, which exhausts the pool.
 func useEverything(ctx context.Context, s *postgres.Store, f fencedstore.Fence, inside chan struct{}, n int) error {
 	err := s.InTx(ctx, f, func(tx pgx.Tx) error {
 		inside <- struct{}{}

@@ -113,8 +113,8 @@ func TestIntegerColumnIsTooNarrowForAFence(t *testing.T) {
 	}
 }
 
-// The lock's guard passes, and then a statement is refused for a different fence, that of a row.
-// The error must not be ErrStale, or the caller would give up a lock that is still valid.
+// The caller's lock is valid, but its SQL fails the separate fence check of a row. The error must
+// not be ErrStale, or the caller would give up its lock.
 func TestRefusalOfAnotherFenceBehindTheGuardIsNotTheLocks(t *testing.T) {
 	t.Parallel()
 	_, pool := pgtest.SetUpAccounts(t)
@@ -138,8 +138,8 @@ func TestRefusalOfAnotherFenceBehindTheGuardIsNotTheLocks(t *testing.T) {
 		read := s.Repo().SendBatch(ctx, pgtest.BatchOf(sql, "select 1"))
 		_, result := read.Exec()
 		if when == "at commit" {
-			// A single result of a batch arrives before the commit, and so cannot have a commit
-			// error. Replace it with another error that passes the loop below.
+			// read.Exec returns before the commit, so it cannot see this error. Substitute an error
+			// that passes the check below.
 			result = exec
 		}
 		for what, err := range map[string]error{

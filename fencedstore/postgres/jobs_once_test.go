@@ -151,8 +151,8 @@ func TestWaitForAnotherCallerEndsInTime(t *testing.T) {
 	}
 }
 
-// If several callers hold the key in turn, a waiter's lock_timeout restarts each time. Its wait can
-// then end by statement_timeout, with query_canceled (57014). That must give ErrInProgress too.
+// The server cancels RunOnce (57014) while it waits for another caller, as statement_timeout would.
+// RunOnce must return ErrInProgress, as it does after a lock timeout.
 func TestWaitThatTheServerCancelsIsInProgress(t *testing.T) {
 	t.Parallel()
 	pool := pgtest.OpenPool(t, pgtest.Database(t))

@@ -100,8 +100,8 @@ func TestGuardsOneByOneInOppositeOrdersWaitForEachOther(t *testing.T) {
 	}
 }
 
-// blockedByRunning counts the sessions that are blocked by a session which is not itself waiting.
-// The count is zero if all waits form a deadlock.
+// blockedByRunning counts the sessions that wait for a running session. In a deadlock the count is
+// zero, because every blocker is waiting too.
 func blockedByRunning(tb testing.TB, pool *pgxpool.Pool) (n int) {
 	tb.Helper()
 	const query = "with w as (select pid, pg_blocking_pids(pid) by from pg_locks where not granted)" +

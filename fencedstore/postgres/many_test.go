@@ -90,8 +90,8 @@ func TestSeveralResourcesAreGuardedTogether(t *testing.T) {
 	}
 }
 
-// refusedMany calls work with fs[i] replaced by bad, and expects the error want and no write. The
-// error must name bad, or blamed[0] if it is given.
+// refusedMany replaces fs[i] with the fence bad, and checks that work() fails and writes nothing.
+// The error must name the bad fence, unless blamed gives another one.
 func refusedMany(tb testing.TB, work many, pool *pgxpool.Pool, key string, fs []fencedstore.Fence, i int, bad fencedstore.Fence, want error, blamed ...fencedstore.Fence) {
 	tb.Helper()
 	fs = slices.Clone(fs)

@@ -116,8 +116,8 @@ func TestMergeThatMovesRowsToAnotherPartitionIsRefused(t *testing.T) {
 	}
 }
 
-// tryMoves runs each SET clause in moves as an UPDATE and as a MERGE, under f. The map's value is
-// true if the change must be refused.
+// tryMoves runs each key of moves as the SET clause of an UPDATE and of a MERGE. A value of true
+// means that both must be refused.
 func tryMoves(t *testing.T, s *postgres.Store, f fencedstore.Fence, table string, moves map[string]bool) {
 	t.Helper()
 	for set, refused := range moves {
@@ -137,8 +137,8 @@ func tryMoves(t *testing.T, s *postgres.Store, f fencedstore.Fence, table string
 	}
 }
 
-// The row's resource comes from a generated column, which a BEFORE trigger cannot read yet. A move
-// to another partition must still be refused without that resource's fence.
+// The table is protected by a generated column, which BEFORE triggers cannot read. Moving a row to
+// another partition must still require that row's fence.
 func TestRowsMoveBetweenPartitionsByAGeneratedColumn(t *testing.T) {
 	t.Parallel()
 	s, pool := pgtest.SetUp(t)
@@ -179,8 +179,8 @@ func TestMovesByValuesThatACollationTakesForEqualAreSeen(t *testing.T) {
 	})
 }
 
-// The partition key has a user-defined type, whose equality operator may be outside the triggers'
-// search_path. The triggers must still check a row that moves between partitions.
+// The partition key has a custom type, so the triggers may not find its = operator on their
+// search_path. They must still check rows that move between partitions.
 func TestPartitionsByATypeOfTheOwner(t *testing.T) {
 	t.Parallel()
 	s, pool := pgtest.SetUp(t)
@@ -208,8 +208,8 @@ func TestPartitionsByATypeOfTheOwner(t *testing.T) {
 	}
 }
 
-// Protect documents this gap: a MERGE can move rows unchecked if a user's trigger changes the
-// partition key after our trigger has run.
+// A user's trigger runs after ours and changes the partition key. A MERGE then moves the row
+// unchecked. Protect documents this gap.
 func TestMergeMovesRowsWhereATriggerComesAfterOurs(t *testing.T) {
 	t.Parallel()
 	_, pool := pgtest.SetUp(t)

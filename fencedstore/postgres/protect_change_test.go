@@ -45,8 +45,8 @@ func TestProtectReplacesWhatWasSaidBefore(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		// The table "split" may gain triggers, because some of its partitions were created after it
-		// was first protected.
+		// Only "split" may have more triggers than before. It has a partition that was created
+		// after the first ProtectBy.
 		if got := triggers(t, s.admin, table); got < by || table == "tenanted" && got != by {
 			t.Errorf("%s: %d triggers, there were %d", table, got, by)
 		}
@@ -119,8 +119,8 @@ func TestProtectWaitsForALimitedTimeAndRestoresTheSettings(t *testing.T) {
 	}
 }
 
-// Both tables share one trigger function, which ProtectBy locks until its transaction ends. So the
-// second ProtectBy must wait, and then fail with a lock timeout (55P03).
+// Two ProtectBy calls for the same column name share one trigger function. The first call locks it
+// until commit, so the second must fail with a lock timeout (55P03).
 func TestProtectByWaitsForAnotherForALimitedTime(t *testing.T) {
 	t.Parallel()
 	_, pool := pgtest.SetUp(t)

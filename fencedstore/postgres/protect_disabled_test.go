@@ -34,8 +34,8 @@ func TestDisabledTriggerShowsInTheTablesAboveIt(t *testing.T) {
 		protectPart  = "protect('part', 'part')"
 		protectSplit = "protect_by('split', 'tenant', 'tenant/')"
 	)
-	// The part3 cases must come first: they need part3 to have no statement triggers, and the later
-	// cases add such triggers by running protectPart.
+	// Keep the part3 cases first. They need part3 without statement triggers, and protectPart adds
+	// those.
 	for _, c := range []struct{ change, want, remedy string }{
 		{"alter table part3 disable trigger all", "part", ""},
 		{"alter table part3 enable replica trigger a_fence_row", "part", ""},

@@ -50,8 +50,8 @@ func TestProtectAgainClosesWhatCameLater(t *testing.T) {
 	})
 }
 
-// A partition that is added after Protect has no statement triggers. A role with rights only on the
-// parent cannot exploit that: direct access to the partition is denied (42501).
+// A partition created after Protect lacks the statement triggers. That is harmless if a role has
+// rights only on the parent, because Postgres denies it direct access (42501).
 func TestPartitionWithoutRightsOfItsOwnIsOutOfReach(t *testing.T) {
 	t.Parallel()
 	s := openShop(t, nil)
@@ -73,8 +73,8 @@ func TestAlwaysHoldsForReplicaSessionsToo(t *testing.T) {
 		{"partition", "set session_replication_role = replica; update part21 set v = 1", "ZF004"},
 		{"rows of tenants", "set session_replication_role = replica; update tenanted set v = 1", "ZF004"},
 		{"rows of tenants, TRUNCATE", "set session_replication_role = replica; truncate tenanted", "ZF004"},
-		// This write passes. A partition added after Protect has only a row trigger. That trigger
-		// ignores ProtectOptions.Always, so that replicated rows are accepted.
+		// part3 was created after Protect, so it has only a row trigger. That trigger lets replica
+		// sessions write even with Always, so that replication works.
 		{"partition that came later", "set session_replication_role = replica; begin; insert into part3 values (1, 3)", ""},
 	})
 	// ENABLE TRIGGER resets an ALWAYS trigger to an ordinary one. Replica sessions can then write,

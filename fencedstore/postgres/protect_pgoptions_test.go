@@ -17,8 +17,8 @@ func TestPGOptionsRefusesWhatNoServerAccepts(t *testing.T) {
 	if _, ok := errors.AsType[*fencedstore.InvalidFenceError](err); !ok || text != "" || !strings.Contains(err.Error(), "at most 10000") {
 		t.Fatalf("got %d bytes and %v, want an InvalidFenceError that states the limit", len(text), err)
 	}
-	// MaxPGOptions must match the server's limit for the start-up message. The accepted size leaves
-	// 200 bytes for the rest of that message.
+	// MaxPGOptions must match the server's size limit for a startup message. The test leaves 200
+	// bytes for the message's other fields.
 	text, err = postgres.PGOptions(fs[:100]...)
 	pgtest.Must(t, err)
 	url := pgtest.Database(t)

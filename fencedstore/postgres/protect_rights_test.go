@@ -133,8 +133,8 @@ func TestTypeOfTheOwnerRunsNoCode(t *testing.T) {
 	}
 }
 
-// A table's owner can attach our trigger function to other tables, and fake its transition tables.
-// The function is SECURITY DEFINER, so it must not run any code that it finds there.
+// Our trigger function is SECURITY DEFINER. An attacker attaches it to another table, and fakes its
+// inputs, such as new_rows. The function must not run the attacker's code.
 func TestTriggersOfOthersRunNoCode(t *testing.T) {
 	t.Parallel()
 	_, admin := pgtest.SetUp(t)
@@ -162,8 +162,8 @@ func TestTriggersOfOthersRunNoCode(t *testing.T) {
 	})
 }
 
-// The owner changes the column to a type with a malicious cast. A transaction with an older
-// snapshot still sees the harmless type in the catalog, but its trigger must not run the cast.
+// During a repeatable read transaction, the owner changes a column to a type with a malicious cast.
+// The trigger still sees the old type in the catalog, but must not run the cast.
 func TestTypeThatChangesMeanwhileRunsNoCode(t *testing.T) {
 	t.Parallel()
 	_, admin := pgtest.SetUp(t)
@@ -245,8 +245,8 @@ func TestProtectRefusesBadArguments(t *testing.T) {
 	}
 }
 
-// ALTER DEFAULT PRIVILEGES must not give a role rights on fenced's tables. The role could lower
-// marks, or run code as the schema's owner.
+// ALTER DEFAULT PRIVILEGES must not give a role rights on fenced's tables. The role could lower the
+// stored fences, or run code as the schema's owner.
 func TestDefaultPrivilegesGiveNothingAway(t *testing.T) {
 	t.Parallel()
 	_, admin := pgtest.SetUp(t)

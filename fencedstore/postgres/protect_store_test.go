@@ -156,8 +156,8 @@ func TestWorkWithoutALockIsRefusedOnAProtectedTable(t *testing.T) {
 	}
 }
 
-// Even without a call of the guard, the trigger takes the guard's lock and checks the fence. So a
-// claim waits for the transaction, and later writes are refused.
+// The transaction never calls Guard, so the trigger must do the same job. It must make a newer
+// claim wait, and refuse the old fence afterwards.
 func TestTriggerIsAGuardByItself(t *testing.T) {
 	t.Parallel()
 	s := openShop(t, nil)

@@ -132,8 +132,8 @@ func TestWarnOnlyMakesNobodyWait(t *testing.T) {
 	}
 }
 
-// Recording warnings must not cause a serialization conflict between otherwise
-// unrelated transactions.
+// Two serializable transactions write to different tables, and each records a warning. The warnings
+// must not make them conflict.
 func TestWarnOnlyAbortsNoSerializableTransaction(t *testing.T) {
 	t.Parallel()
 	_, pool := pgtest.SetUp(t)
@@ -145,8 +145,8 @@ func TestWarnOnlyAbortsNoSerializableTransaction(t *testing.T) {
 		}
 	}
 	pgtest.Exec(t, pool, "insert into stock values (1)")
-	// After ANALYZE, Postgres reads this tiny table by a full scan. If the triggers read it, the
-	// two transactions below would conflict.
+	// ANALYZE makes Postgres prefer a full scan of this tiny table. Any read of it by the triggers
+	// would then make the two transactions conflict.
 	pgtest.Exec(t, pool, "analyze fencedstore.warned")
 	var txs []pgx.Tx
 	for _, table := range tables {

@@ -77,8 +77,8 @@ func TestSelectThatTimesOutRaisesNoAlert(t *testing.T) {
 			ctx, cancel := context.WithTimeout(held, 500*time.Millisecond)
 			err := call(ctx, 3)
 			cancel()
-			// The SELECT must not be reported to the observer. Its outcome is still unknown,
-			// because it could call a function that writes.
+			// Both statements have an unknown outcome, because even a SELECT can call a function
+			// that writes. But only the INSERT must raise an alert.
 			if got := alerts.Swap(0); got != want || !errors.Is(err, fencedstore.ErrUnknownOutcome) {
 				t.Errorf("%s of %s: got %v and %d alerts, want an unknown outcome and %d", name, sql, err, got, want)
 			}

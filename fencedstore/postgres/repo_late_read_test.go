@@ -15,9 +15,9 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgtest"
 )
 
-// A write's result is read after its context was cancelled. By default, that read must succeed. If
-// the pool is set to send cancel requests, it must return ErrUnknownOutcome, because the request
-// may have ended the commit's wait for a standby.
+// The caller sends a write, cancels the context, and then reads the result. Normally that succeeds.
+// If the pool sends cancel requests, the result must be ErrUnknownOutcome, because a cancel can
+// interrupt the wait for a standby.
 func TestWrappedPoolJudgesALateReadAsTheBarePool(t *testing.T) {
 	t.Parallel()
 	pgtest.EachConstructor(t, testWrappedPoolJudgesALateReadAsTheBarePool)

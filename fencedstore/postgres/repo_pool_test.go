@@ -15,8 +15,8 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// poolCalls makes calls that a Repo cannot simply batch with its guard, such as CALL and COPY. It
-// returns their results as text, to compare a Repo with a plain pool.
+// poolCalls runs statements that need special handling in a Repo, such as CALL and COPY. It returns
+// the results as text, so that a test can compare a Repo with a plain pool.
 func poolCalls(ctx context.Context, db postgres.DBTX) (results []string, errs []error) {
 	note := func(result any, err error) { results, errs = append(results, fmt.Sprint(result)), append(errs, err) }
 	for _, sql := range []string{"delete from kv; insert into kv values ('a'), ('b')", "call add('c')", "do 'begin end'", "analyze kv", "reindex table kv", "-- nothing"} {

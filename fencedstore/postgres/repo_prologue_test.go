@@ -38,8 +38,8 @@ func TestBatchThatBeginsSeesWhatItsTableLockHasWaitedFor(t *testing.T) {
 		b := &pgx.Batch{}
 		b.BeginTx(pgx.TxOptions{IsoLevel: pgx.RepeatableRead, AccessMode: c.access})
 		b.Queue("lock table kv in share mode")
-		// The unique text forces pgx to prepare this query. Preparing takes the snapshot, so it
-		// must not happen before LOCK TABLE has finished waiting.
+		// Preparing a query takes the snapshot, so that must happen after LOCK TABLE. Appending the
+		// name makes the SQL unique, which forces pgx to prepare it.
 		query := b.Queue("select count(*), current_setting('transaction_read_only')::bool from kv -- " + name)
 		query.QueryRow(func(row pgx.Row) error { return row.Scan(&got, &readOnly) })
 		done := make(chan error, 1)

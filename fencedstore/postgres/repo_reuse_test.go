@@ -33,8 +33,8 @@ func TestPreparedCommitIsRefusedAfterItsStringsAreReused(t *testing.T) {
 	}
 }
 
-// Scan after a cancel request succeeds only for a read-only query. The store must recognize the
-// query as read-only even if the caller has since overwritten the memory of its SQL string.
+// After the context is cancelled, Scan succeeds only if the query is read-only. The store must
+// decide that from the original SQL, although the caller has overwritten the string's memory.
 func TestLateReadSucceedsAfterItsSQLIsReused(t *testing.T) {
 	t.Parallel()
 	pool := pgtest.OpenPool(t, pgtest.Database(t), func(c *pgxpool.Config) {

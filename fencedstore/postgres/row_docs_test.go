@@ -183,8 +183,8 @@ func TestAdoptionFiresNoTriggerAndFailsAsAWhole(t *testing.T) {
 
 func TestTriggersAloneFenceAJoinOrASubquery(t *testing.T) {
 	t.Parallel()
-	// Without the index, the UPDATE also scans account 2, which has a newer fence. row_guard in the
-	// WHERE clause then wrongly refuses the write, but the triggers do not.
+	// Without a primary key, the UPDATE of account 1 also scans account 2, which has a newer fence.
+	// So row_guard in the WHERE clause wrongly refuses the write. The triggers alone accept it.
 	rows, pool := pgtest.SetUpAccounts(t)
 	pgtest.MustScript(t, pool, "alter table account drop constraint account_pkey; create table due as select 1 as account_id")
 	pgtest.Must(t, rows.Claim(t.Context(), pgtest.NewFence("account/2", 9), 2))

@@ -185,7 +185,7 @@ func TestFirstWritesOfARowMeet(t *testing.T) {
 	}
 }
 
-// The triggers must stop plain SQL from lowering or deleting a row's mark.
+// The triggers must stop plain SQL from lowering or deleting the fence stored in a row.
 func TestMarksOfRowsNeverFall(t *testing.T) {
 	t.Parallel()
 	rows, pool := pgtest.SetUpAccounts(t)
@@ -312,8 +312,8 @@ func TestPartitionsAreInRowMode(t *testing.T) {
 	})
 }
 
-// ATTACH PARTITION copies the parent's triggers to the partition, and fails if their names are
-// taken. fence_rows must therefore avoid such name clashes.
+// ATTACH PARTITION copies the parent's triggers to the partition. That must work even if fence_rows
+// has already given the partition its own triggers.
 func TestTableInRowModeBecomesAPartition(t *testing.T) {
 	t.Parallel()
 	_, pool := pgtest.SetUpAccounts(t)

@@ -64,8 +64,8 @@ var scanDestinations = append([]any{
 	new(pgtype.Range[int32]), new(pgtype.Range[time.Time]), new([]pgtype.Range[int32]),
 }, parity.Destinations...)
 
-// byteDestinations maps an SQL value to extra scan targets for it: byte slice types that
-// pgx fills itself.
+// byteDestinations lists extra scan targets for two SQL values. The targets are byte slice types
+// that pgx fills itself.
 var byteDestinations = map[string][]any{
 	`'\x00ff'::bytea`:       {new(pgtype.PreallocBytes)},
 	`'[0:1]={1,2}'::int2[]`: {new(pgtype.FlatArray[byte])},
@@ -187,9 +187,8 @@ func TestParityOfScans(t *testing.T) {
 			want := maps.Clone(converted)
 			maps.Copy(want, scan(t.Context(), h.bare, valueThenNull))
 			wantBuffered := want
-			// With a fence but no transaction, the wrapper buffers the result and knows column
-			// types only by name. "pair" names two types, so database/sql converts it instead of
-			// pgx.
+			// The wrapper looks up the types of a buffered result by name. Two schemas have a type
+			// "pair", so it leaves that conversion to database/sql.
 			if h.registers && strings.Contains(value, "::pair") {
 				wantBuffered = converted
 			}
@@ -202,8 +201,8 @@ func TestParityOfScans(t *testing.T) {
 	})
 }
 
-// The result exceeds the buffer of fenced's driver wrapper. The first row must scan correctly
-// although the connection is still busy with the rest.
+// The result is too large for the driver wrapper to buffer. The first row must scan correctly while
+// the rest is still arriving.
 func TestParityOfScansBeyondTheBuffer(t *testing.T) {
 	testenv.SkipIfShort(t)
 	forScanSetups(t, func(held context.Context, t *testing.T, h scanHandles) { //nolint:thelper // it is the test
@@ -241,8 +240,8 @@ func TestParityOfRareScansNeedsATransaction(t *testing.T) {
 func TestParityOfScansIntoNil(t *testing.T) {
 	forScanSetups(t, func(held context.Context, t *testing.T, h scanHandles) { //nolint:thelper // it is the test
 		if h.bare.QueryRowContext(t.Context(), "SELECT '{a}'::text[]").Scan(new([]string)) != nil {
-			// The failed scan shows that database/sql scans here, not pgx. Skip this setup, because
-			// database/sql panics on a nil Scanner.
+			// Skip setups in which database/sql does the scanning instead of pgx. database/sql
+			// panics on a nil Scanner.
 			return
 		}
 		destinations := []any{nil}

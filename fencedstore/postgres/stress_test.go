@@ -280,7 +280,7 @@ func (w lateWork) write(ctx context.Context, f fencedstore.Fence, saw, wrote int
 	})
 }
 
-// naiveWork reads the mark without a lock, and compares it in Go before it writes.
+// naiveWork checks the stored fence in Go, without a lock, and then writes.
 type naiveWork struct{ pool *pgxpool.Pool }
 
 var errNaiveStale = errors.New("stale")

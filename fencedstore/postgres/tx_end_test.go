@@ -125,8 +125,8 @@ func TestTransactionCannotBeUsedAfterItsCallback(t *testing.T) {
 	}
 }
 
-// apart is a faulty pool wrapper: Tx returns nil on its batch results. It saves the real
-// transaction in tx, so that the test can roll it back.
+// apart is a faulty pool wrapper whose batch results return nil from Tx(). It saves the real
+// transaction, so that the test can roll it back.
 type apart struct {
 	*pgxpool.Pool
 	tx *pgx.Tx

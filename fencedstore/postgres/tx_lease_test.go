@@ -58,8 +58,7 @@ func (i *idleAtCommit) TraceQueryStart(ctx context.Context, conn *pgx.Conn, quer
 func (*idleAtCommit) TraceQueryEnd(context.Context, *pgx.Conn, pgx.TraceQueryEndData) {}
 
 // Every transaction needs an idle timeout, or a client that pauses before COMMIT blocks others
-// forever. Claim normally uses autocommit, so the test sets serializable to make it send BEGIN and
-// COMMIT.
+// forever.
 func TestNoTransactionIsLeftOpenByAPausedClient(t *testing.T) {
 	t.Parallel()
 	admin := pgtest.OpenPool(t, pgtest.Database(t))
@@ -73,6 +72,7 @@ func TestNoTransactionIsLeftOpenByAPausedClient(t *testing.T) {
 			return new;
 		end $$;
 		create trigger busy before update on jobs for each row execute function busy()`)
+	// Claim normally uses autocommit. At serializable, it sends BEGIN and COMMIT.
 	var seen idleAtCommit
 	pool := pgtest.OpenPool(t, admin.Config().ConnString(), pgtest.MaxConns(1), pgtest.Setting("default_transaction_isolation", "serializable"),
 		func(c *pgxpool.Config) { c.ConnConfig.Tracer = &seen })

@@ -176,8 +176,6 @@ func TestPausedHolderIsEndedByTheServer(t *testing.T) {
 	}
 }
 
-// Some cases set the idle timeout to 1 ms. Each case is sent as one batch, so that the session is
-// never idle and survives.
 func TestGuardLowersTheIdleTimeoutAndNeverRaisesIt(t *testing.T) {
 	t.Parallel()
 	pool := pgtest.OpenPool(t, pgtest.Database(t), pgtest.MaxConns(1))
@@ -204,6 +202,7 @@ func TestGuardLowersTheIdleTimeoutAndNeverRaisesIt(t *testing.T) {
 		{"1d", 2 * 86_400_000, "1d"},
 	} {
 		for _, style := range []string{"postgres", "postgres_verbose", "sql_standard", "iso_8601"} {
+			// Use one batch, or the session could go idle and hit a timeout of 1 ms.
 			b := &pgx.Batch{}
 			b.Queue("set local intervalstyle = " + style)
 			b.Queue("select set_config('idle_in_transaction_session_timeout', $1, true)", c.session)

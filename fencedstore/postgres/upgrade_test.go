@@ -50,8 +50,7 @@ func TestFreeze(t *testing.T) {
 	}
 }
 
-// sent returns this version's schema-dependent SQL statements, by name. RowTable's SQL is built for
-// a sample table, account.
+// sent returns the SQL statements of the current version that depend on the schema, by name.
 func sent() map[string]string {
 	var f fencedstore.Fence
 	guard := func(fences, optional int) []pgsql.Statement {
@@ -80,8 +79,8 @@ func sent() map[string]string {
 	return texts
 }
 
-// release abstracts over versions of fenced, past and current. Both methods report refusals
-// as fencedstore errors.
+// release is a client of one version of fenced, older or current. Both methods report refusals as
+// fencedstore errors.
 type release interface {
 	claim(ctx context.Context, f fencedstore.Fence) error
 	work(ctx context.Context, f fencedstore.Fence, fn func(tx pgx.Tx) error) error
@@ -210,8 +209,8 @@ func excludeHolders(t *testing.T, texts testenv.Release) {
 	}
 }
 
-// refuses checks that r accepts the newest fence, next, and returns the right error for a stale,
-// reused or unclaimed fence.
+// refuses checks that r rejects stale, reused and unclaimed fences, each with the right error. Only
+// the newest fence must pass.
 func refuses(t *testing.T, what string, r release, old, next fencedstore.Fence) {
 	t.Helper()
 	for _, err := range []error{r.claim(t.Context(), old), r.work(t.Context(), old, pgtest.Noop)} {
@@ -484,8 +483,8 @@ func seeAndEvict(t *testing.T, texts testenv.Release) {
 	refuses(t, "after a takeover", today{s}, first, next)
 }
 
-// To skip unclaimed fences, older versions of fenced catch the errors of fencedstore.guard in a DO
-// block. The SQLSTATEs and the one error message that they look for must never change.
+// Older versions skip an unclaimed fence by catching the error of fencedstore.guard. They match on
+// SQLSTATEs and on one error message, so those must never change.
 func TestOptionalGuardOfEachReleaseSkipsOnlyUnclaimedFences(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)

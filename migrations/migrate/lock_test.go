@@ -113,8 +113,8 @@ func TestStepThatCannotLockIsRefused(t *testing.T) {
 	}
 }
 
-// After it has the lock, a step checks which migrations were applied. Above read committed, its
-// snapshot would predate the lock, and it could apply a migration twice.
+// A step takes the migration lock, and then checks which migrations are applied. It must run at
+// read committed, or an old snapshot could make it apply a migration twice.
 func TestStepsRunAtReadCommittedAndAreNotLeftIdle(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct{ name, value, want string }{
@@ -135,8 +135,8 @@ func TestStepsRunAtReadCommittedAndAreNotLeftIdle(t *testing.T) {
 	}
 }
 
-// Up must poll for the migration lock, also when it only records installed versions. A blocking
-// wait would keep a transaction open, and ignore LockTimeout.
+// The schema is installed but the version table is empty, so Up refills the table. Up must poll for
+// the lock here too. A blocking wait would keep a transaction open and ignore LockTimeout.
 func TestRecordingInstalledVersionsPollsForTheLock(t *testing.T) {
 	t.Parallel()
 	address := testenv.Database(t)

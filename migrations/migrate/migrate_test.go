@@ -297,7 +297,7 @@ func TestUpgradeKeepsGrantsAndMarks(t *testing.T) {
 	}
 }
 
-// The grant to PUBLIC is safe, because forget_scratch refuses callers that have no right to claim.
+// Everyone may execute forget_scratch, because that function checks the caller's rights itself.
 func TestOnlyForgetScratchIsGrantedToPublic(t *testing.T) {
 	t.Parallel()
 	db := open(t, testenv.Database(t))
@@ -334,8 +334,8 @@ func TestMissingArgumentIsAnError(t *testing.T) {
 	}
 }
 
-// outdatedCache simulates a stale catalog cache: it makes to_regnamespace miss the schema in a
-// plain SELECT. Postgres does so briefly after another session has created the schema.
+// Just after another session creates a schema, Postgres's catalog cache can still miss it.
+// outdatedCache simulates that: in a plain SELECT, to_regnamespace finds nothing.
 const outdatedCache = `CREATE FUNCTION public.to_regnamespace(text) RETURNS regnamespace LANGUAGE sql
 	AS $$ SELECT pg_catalog.to_regnamespace($1) WHERE current_query() NOT LIKE 'SELECT%' $$`
 

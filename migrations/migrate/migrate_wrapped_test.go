@@ -85,12 +85,11 @@ func TestInstalledVersionsAreRecordedWithPreparedStatements(t *testing.T) {
 	}
 }
 
-// Up must be able to record already installed versions inside an open transaction. Test drivers
-// such as go-txdb run all statements in one transaction.
+// Up must be able to refill an empty version table inside an open transaction. Test drivers such as
+// go-txdb run all statements in one transaction.
 func TestInstalledVersionsAreRecordedInsideATransaction(t *testing.T) {
 	t.Parallel()
-	// openPreparing's connector hides ResetSession, in which pgx would discard the
-	// open transaction.
+	// This handle never calls pgx's ResetSession, which would discard the open transaction.
 	db := openPreparing(t)
 	db.SetMaxOpenConns(1)
 	const recorded = "SELECT count(*) FROM fencedstore.goose_version"

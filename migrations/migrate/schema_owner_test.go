@@ -84,8 +84,8 @@ func TestSchemaOfAnotherRoleIsRefused(t *testing.T) {
 	}
 }
 
-// pg_repack adds a trigger and drops it again, but relhastriggers stays set until a VACUUM. That
-// leftover flag must not get the table refused.
+// Up must accept the version table again once its trigger is dropped, as happens with pg_repack. So
+// Up cannot rely on relhastriggers, which stays set until a VACUUM.
 func TestVersionTableIsRefusedOnlyForWhatItHasNow(t *testing.T) {
 	t.Parallel()
 	for what, create := range map[string]string{

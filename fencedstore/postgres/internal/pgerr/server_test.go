@@ -15,8 +15,8 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgtest"
 )
 
-// StaleError.Newest is parsed from the server error's detail. A malformed detail must give 0,
-// because a Locker would pick its next fence above a bogus value.
+// The Detail of a server error carries the newest fence ID. If it is malformed, Newest must be 0. A
+// bogus value would mislead a Locker, which picks its next ID above Newest.
 func TestRefusalWithAStrangeDetailNamesNoMark(t *testing.T) {
 	t.Parallel()
 	f := pgtest.NewFence("r", 5)

@@ -11,13 +11,14 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// These designs have no separate claim. They raise the mark in the transaction that does the work.
+// These designs have no separate claim. They update the stored fence in the transaction that does
+// the work.
 
 const upsertGuard = "insert into naive as n values ($1, $2) on conflict (resource)" +
 	" do update set fence_id = excluded.fence_id where n.fence_id <= excluded.fence_id"
 
-// The new holder raises the mark, reads a value, and rolls back, which also undoes the mark. The
-// old holder can then change the value, and the new holder overwrites that change.
+// The new holder, b, stores its fence and reads x. It then rolls back, which restores the old
+// fence. So the old holder, a, can still change x, and b later overwrites that change.
 func TestMarkThatRollsBackLosesAnUpdate(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)
@@ -59,7 +60,7 @@ func TestMarkThatRollsBackLosesAnUpdate(t *testing.T) {
 }
 
 // At repeatable read, the new holder takes its snapshot before it waits for the old holder. So it
-// raises the mark, but misses the old holder's last write.
+// never sees the old holder's last write.
 func TestRaisingAtRepeatableReadWorksOnOldData(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)
@@ -122,8 +123,8 @@ func TestRaisingTwoResourcesInOppositeOrderDeadlocks(t *testing.T) {
 	b.guard(r)
 }
 
-// If every write updates the mark's row, one holder's concurrent transactions block each other, or
-// fail to serialize.
+// In this design, every write also updates the stored fence. Two transactions of the same holder
+// then block each other or fail to serialize.
 func TestRaisingEachTimeSerializesTheHolder(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)

@@ -18,13 +18,13 @@ import (
 
 const setBalance = "update account set balance = $1"
 
-// In this unsafe design, a claim returns before it is flushed. A crash loses the claim, so the old
-// holder can write again. The new holder then overwrites that write, using a value that it read
-// before the crash. The cases are two ways in which the new holder can write although its claim was
-// lost.
+// In this unsafe design, a claim returns before it is on disk. The new holder claims and reads the
+// balance, and then a crash loses the claim. The old holder can now write again, and the new holder
+// overwrites that update.
 func TestClaimThatTheFirstWriteFlushesLosesAnUpdate(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)
+	// The new holder has two ways to write although its claim was lost.
 	for name, write := range map[string]func(*crashScene, int64){
 		"the claim is repeated":                  (*crashScene).claimAgainAndWrite,
 		"the fence is an outer one at a service": (*crashScene).writeAtService,
@@ -126,8 +126,8 @@ func (sc *crashScene) claimAgainAndWrite(balance int64) {
 	pgtest.Must(sc.tb, sc.write(sc.newer, balance))
 }
 
-// writeAtService nests a second lock inside sc.newer, and sends both fences to an HTTP service,
-// which writes the balance.
+// writeAtService writes the balance through an HTTP service. The request carries two fences:
+// sc.newer as the outer lock, and a fresh inner lock.
 func (sc *crashScene) writeAtService(balance int64) {
 	sc.tb.Helper()
 	written := make(chan error, 1)

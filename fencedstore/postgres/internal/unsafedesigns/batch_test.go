@@ -62,8 +62,8 @@ func TestGuardInACTEThatNobodyReadsStopsNothing(t *testing.T) {
 	}
 }
 
-// A write that depends on a locking CTE is safe. But "0 rows" can then mean a stale fence
-// or a missing row.
+// Checking the fence in a CTE with FOR SHARE is safe. But if the UPDATE affects no row, the caller
+// cannot tell a stale fence from a missing row.
 func TestCheckInACTECannotTellStaleFromAbsent(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)
@@ -170,8 +170,8 @@ func TestLastResultOfABatchIsNotItsOutcome(t *testing.T) {
 	}
 }
 
-// Before version 18, Postgres plans a LANGUAGE sql function again on every call. The test times
-// both guards alternately inside the server, and compares their fastest runs.
+// A guard written in LANGUAGE sql is slower than the real one. Before version 18, Postgres plans
+// such a function again on every call.
 func TestGuardInLanguageSQLCostsMoreThanTheGuard(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)

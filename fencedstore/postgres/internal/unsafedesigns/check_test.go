@@ -10,8 +10,8 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// The program reads the mark with a plain SELECT, so a claim can commit between the check and the
-// write. Even serializable allows this: it treats the stale write as if it came before the claim.
+// The program checks the fence with a plain SELECT, so a claim can commit between the check and the
+// write. Even serializable isolation allows this, by ordering the write before the claim.
 func TestComparingInTheProgramLetsAStaleWriteThrough(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)
@@ -68,8 +68,8 @@ func TestKeyShareLockDoesNotStopAClaim(t *testing.T) {
 	}
 }
 
-// If one statement both takes the lock and reads the mark, its snapshot predates the wait for the
-// lock. It then misses the claim that it waited for.
+// A single statement waits for a claim's lock and then reads the stored fence. It still sees the
+// old fence, because it took its snapshot before the wait.
 func TestCheckInTheStatementThatLocksSeesTheWorldBeforeTheClaim(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)

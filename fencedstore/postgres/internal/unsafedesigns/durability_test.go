@@ -36,8 +36,8 @@ func TestClaimWithSynchronousCommitOffIsTakenBackByACrash(t *testing.T) {
 	}
 }
 
-// A claim whose wait for the standby was cancelled exists only on the primary. A retry must wait
-// again, but Postgres waits only if the transaction wrote something.
+// A claim commits on the primary, but its wait for the standby is cancelled. The naive retry has
+// nothing to write, so it reports success without waiting for the standby.
 func TestRepeatedClaimThatDoesNotWriteDoesNotWaitForTheStandby(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)

@@ -13,8 +13,8 @@ import (
 
 const shareRow = "select fence_id from naive where resource = 'r' and fence_id <= $1 for share"
 
-// Two transactions of the new holder lock the mark's row FOR SHARE. When both then update it, each
-// waits for the other's lock.
+// Two transactions lock the same row FOR SHARE, and then both update it. Each waits for the other's
+// lock.
 func TestShareThenRaiseDeadlocks(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)
@@ -82,8 +82,8 @@ func TestRefusedShareLockStaysOnTheRow(t *testing.T) {
 	}
 }
 
-// Rolling back to a savepoint releases the advisory and row locks taken since, while the
-// transaction continues. InTx is safe because it guards before any savepoint.
+// ROLLBACK TO releases every lock taken after the savepoint, so the transaction continues
+// unguarded. InTx is safe because it takes its lock before any savepoint.
 func TestGuardInsideASavepointIsGivenUp(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)

@@ -13,7 +13,7 @@ import (
 
 const (
 	items = "create table item (id int primary key, value bigint not null, fence_id bigint not null)"
-	// putItem upserts an item, unless the row has a newer fence than $3.
+	// putItem takes an item's ID, a value and a fence ID. It skips a row with a newer fence.
 	putItem = "insert into item as i values ($1, $2, $3) on conflict (id)" +
 		" do update set value = excluded.value, fence_id = excluded.fence_id where i.fence_id <= excluded.fence_id"
 )

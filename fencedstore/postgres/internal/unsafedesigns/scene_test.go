@@ -15,8 +15,8 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// scene is a test database in which fence 4 is the mark of resource "r". The mark is stored twice:
-// for the real guard, and in the table naive for the unsafe designs.
+// scene is a test database in which resource "r" is claimed with fence 4. The unsafe designs keep
+// their own copy of that fence in the table "naive".
 type scene struct {
 	tb         testing.TB
 	url        string
