@@ -401,12 +401,12 @@ func readThenDeposit(ctx context.Context, tx handle) error {
 	return tx.exec(ctx, "UPDATE account SET balance = $1 WHERE id = 1", n+1)
 }
 
-// The inner lock is released before the commit. Its guard must block the next holder until the
-// commit, or that holder reads an old balance.
+// Each transaction takes a second lock, and releases it before committing. The lock's next holder
+// must still wait for that commit, or it would read an old balance.
 func TestLockTakenInsideGuardsTheTransaction(t *testing.T) {
 	forEach(t, allWays, func(t *testing.T, w way) {
-		// Use a unique lock name. fenced tracks locks taken inside a transaction by name, across
-		// the process. A parallel test with the same name could fail to evict a transaction.
+		// Use a unique lock name, because fenced tracks nested locks by name for the whole process.
+		// Sharing a name could break eviction in a parallel test.
 		s, wallet := newSite(t), "wallet/"+string(w)
 		var wg sync.WaitGroup
 		for i := range 4 {

@@ -116,7 +116,6 @@ func TestCrashThatUndoesTheClaimAlsoEndsTheJob(t *testing.T) {
 	})
 }
 
-// proxied starts a proxy in front of Postgres, and returns a database URL that uses it.
 func (s site) proxied(t *testing.T) (string, *testenv.Proxy) {
 	t.Helper()
 	u, err := url.Parse(s.url())

@@ -132,8 +132,8 @@ type client struct {
 	sqlDB    *sql.DB
 }
 
-// open returns a client that has run one DoTx, because a store sends its claim together with BEGIN
-// only from the second call on.
+// open returns a warmed-up client. A store's first DoTx cannot send its claim together with BEGIN,
+// so open gets that call out of the way.
 func (s site) open(t *testing.T, w way, c config) *client {
 	t.Helper()
 	if c.url == "" {
@@ -320,8 +320,8 @@ func (h sqlHandle) scan(ctx context.Context, dest any, query string, args ...any
 func (h sqlHandle) commit(context.Context) error   { return h.tx.Commit() }
 func (h sqlHandle) rollback(context.Context) error { return h.tx.Rollback() }
 
-// olderHolder acquires and releases name. It returns a context that still carries the fence, like
-// that of a holder that has not noticed its loss.
+// olderHolder simulates a holder that has lost its lock without noticing. It returns a context with
+// the fence of an already released lock.
 func (c *client) olderHolder(t *testing.T, name string) context.Context {
 	t.Helper()
 	lock, err := c.locker.Acquire(t.Context(), name, nil)

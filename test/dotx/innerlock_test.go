@@ -60,8 +60,8 @@ func (c *client) overtake(t *testing.T, lock *fencedlock.Lock) {
 	must(t, c.store.Claim(t.Context(), f))
 }
 
-// The inner lock is released before the commit. Its guard must block the next holder until the
-// commit, or that holder reads an old balance.
+// Each transaction takes a second lock, and releases it before committing. The lock's next holder
+// must still wait for that commit, or it would read an old balance.
 func TestLockTakenInsideInTxLosesNoUpdate(t *testing.T) {
 	t.Parallel()
 	for form, inTx := range formsOfInTx {
@@ -117,8 +117,8 @@ func TestOvertakenLockInsideInTxRollsItBack(t *testing.T) {
 	s.wantBalance(t, "100")
 }
 
-// In each case, the statement's context has a stale or unclaimed fence that InTx must ignore. If
-// InTx checked that fence, the write would fail.
+// Each case runs a write with a stale or unclaimed fence in its context. InTx must ignore that
+// fence, so the write must succeed.
 func TestInTxIgnoresOtherLocksOfAStatementsContext(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
@@ -156,8 +156,8 @@ func TestInTxIgnoresOtherLocksOfAStatementsContext(t *testing.T) {
 	s.wantBalance(t, "106")
 }
 
-// One transaction takes and releases the same lock twice. Normally the first fence guards the
-// transaction until its end, so the second acquire fails. WithoutFences must avoid that.
+// A transaction takes the same lock twice in a row. The second acquire normally fails, because the
+// open transaction still uses the first fence. With WithoutFences, it must succeed.
 func TestWithoutFencesKeepsAnInnerLockOutOfInTx(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)

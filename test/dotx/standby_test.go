@@ -88,7 +88,7 @@ func sendCancelRequests(c *pgx.ConnConfig) {
 	}
 }
 
-// call is the method do or doTx of a client.
+// call is either client.do or client.doTx.
 type call func(ctx context.Context, names []string, fn work) error
 
 // forEachCall runs test with Do, with DoTx on one lock, and with DoTx on two. It reconnects the
@@ -114,17 +114,16 @@ func TestStalledStandby(t *testing.T) {
 		t.Run("a repeated job waits", func(t *testing.T) { p.repeatedJobWaits(t, w) })
 		t.Run("a cancelled commit is unknown", func(t *testing.T) { p.cancelledCommitIsUnknown(t, w) })
 		t.Run("a cancelled claim fails", func(t *testing.T) { p.cancelledClaimFails(t, w) })
-		// This subtest expects exactly one blocked claim, so it runs only where DoTx sends all
-		// claims in one batch.
+		// This subtest needs all claims in one batch, because it expects exactly one blocked
+		// commit.
 		if slices.Contains(quickWays, w) {
 			t.Run("a claim that an operator cancels is repeated", func(t *testing.T) { p.claimIsRepeatedAfterAnOperator(t, w) })
 		}
 	})
 }
 
-// repeatedJobWaits checks that a retried job does not succeed while the standby lacks the first
-// attempt's row. The retry finds that row and inserts nothing, so its commit does not wait for the
-// standby. The commit of its claim must wait instead.
+// repeatedJobWaits retries a job whose first commit has not reached the standby. The retry must
+// wait for the standby too, even though it writes no row.
 func (p pair) repeatedJobWaits(t *testing.T, w way) {
 	t.Helper()
 	p.forEachCall(t, p.open(t, w, config{}), func(t *testing.T, call call, names []string) {
@@ -139,6 +138,7 @@ func (p pair) repeatedJobWaits(t *testing.T, w way) {
 		if err := p.cancelWhenStuck(t, job); !errors.Is(err, fencedstore.ErrUnknownOutcome) {
 			t.Fatalf("the first call: got %v, want ErrUnknownOutcome", err)
 		}
+		// The retry inserts nothing, so only the commit of its claim can make it wait.
 		if err := p.cancelWhenStuck(t, job); !errors.Is(err, context.Canceled) {
 			t.Errorf("the second call: got %v, want a wait until context.Canceled", err)
 		}

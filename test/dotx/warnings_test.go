@@ -136,8 +136,8 @@ func TestEarlyReturnsHideNoOtherWarningWithoutALogger(t *testing.T) {
 	wantWarnings(t, "then Do without a guarded query", log, 11, 1)
 }
 
-// A write that bypassed tx stays committed when DoTx fails, and a retry would repeat it. So DoTx
-// must still log its warning.
+// The job writes outside tx, and then DoTx fails. DoTx must still warn, because that write stays
+// committed and a retry would repeat it.
 func TestFailedCommitDoesNotHideABypassedTx(t *testing.T) {
 	forEach(t, allWays, func(t *testing.T, w way) {
 		s := newSite(t)
@@ -236,7 +236,8 @@ func TestQueryOfAnOuterConnectorDoesNotChangeTheWarning(t *testing.T) {
 	for want, fn := range []work{statements(deposit), bypass} {
 		log := c.newLog(t, s)
 		must(t, c.doTx(t.Context(), one, fn))
-		// Run again: only from its second claim on does a store send the claim with BEGIN.
+		// Run twice: a store's first DoTx sends its claim before BEGIN, and its second together
+		// with BEGIN.
 		must(t, c.doTx(t.Context(), one, fn))
 		wantWarnings(t, "below a connector that sets the tenant", log, want, 0)
 	}

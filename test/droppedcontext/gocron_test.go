@@ -16,8 +16,8 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
-// leadScheduler runs a gocron scheduler only while this process is the leader. It is the sample in
-// docs/locks.md that replaces gocron's Elector.
+// leadScheduler runs a gocron scheduler only while this process is the leader. docs/locks.md shows
+// it as a replacement for gocron's Elector.
 func leadScheduler(ctx context.Context, locker *fencedlock.Locker, schedule gocron.JobDefinition, task func(context.Context) error) error {
 	return locker.Elect(ctx, "scheduler", nil, func(ctx context.Context, _ fencedstore.Fence) error {
 		s, err := gocron.NewScheduler()

@@ -85,8 +85,8 @@ func saveInvoice(ctx context.Context, db *sql.DB) error {
 	return err
 }
 
-// lockContext takes fence IDs from the clock. They must rise even if the clock stands still between
-// ticks, as on Windows. synctest's fake clock imitates that.
+// lockContext uses the time as the fence ID. Two calls must get rising IDs even on Windows, whose
+// clock may tick only every 15.6 ms.
 func TestLockContextsRiseOnACoarseClock(t *testing.T) {
 	t.Parallel()
 	const microsecondsPerTick = 15_625

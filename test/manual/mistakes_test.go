@@ -45,8 +45,8 @@ func TestClaimThroughARepoAsksForThePool(t *testing.T) {
 
 	f := fencedstore.Fence{Resource: "by hand", ID: 1, Holder: fencedstore.NewHolder()}
 	wantAdvice("by hand", newStore(strict, nil).Claim(ctx, f), fencedstore.ErrNoFence)
-	// A direct Claim through an AllowUnfenced Repo works. That is why New cannot simply reject
-	// every Repo in place of a pool.
+	// Claim works through a Repo with AllowUnfenced. So fencedpg.New must keep accepting a Repo as
+	// its pool.
 	must(t, newStore(lenient, nil).Claim(ctx, f))
 }
 

@@ -28,7 +28,7 @@ func (r *run) isIncomparable(w, b *event) bool {
 	case b.busy && class(b.err) == clientError:
 	// pgx refuses a call while rows are open, in either run.
 	case (b.busy || w.busy) && r.isRepo() && isCall:
-	// After a canceled context, the driver may close a pinned connection.
+	// If a call's context is canceled, the driver may close the sql.Conn.
 	case w.life == endedBefore && w.tx.depth == 0 && !r.isRepo():
 	// After a failed batch, pgx may prepare a statement that the server already has (42P05).
 	case class(w.err) == "42P05" || class(b.err) == "42P05":
@@ -44,12 +44,12 @@ func (r *run) isIncomparable(w, b *event) bool {
 	// pgdriver closes its connection after a division by zero (22012) in a row that QueryRow
 	// discards.
 	case isLone && r.name == "pgdriver" && w.variant == asQueryRow && class(b.err) == "22012":
-	// After a syntax error (42601), the bare driver has run none of the statements, but the wrapper
-	// may have run the first ones.
+	// One of several statements has a syntax error (42601). The bare driver then runs none of them,
+	// but the wrapper may run the first ones.
 	case w.fences != "" && len(w.sql) > 1 && w.err != nil && class(b.err) == "42601":
 	case isLone && r.isRepo() && w.variant == leftOpen && w.has(commitsLate):
-	// If one statement of the string fails, the wrapper undoes the earlier ones. The driver does
-	// not.
+	// If one of several statements fails, the wrapper undoes the earlier ones. The bare driver
+	// keeps them.
 	case isLone && r.isMySQL() && len(w.sql) > 1 && w.err != nil:
 	default:
 		return false
@@ -73,11 +73,11 @@ func (r *run) isDocumented(w, b *event) bool {
 	switch {
 	// A protected table refuses a write without its fence.
 	case noFence && w.has(protected) && !strings.Contains(w.fences, "A"):
-	// RESET ALL, or a ROLLBACK TO on the raw connection, has cleared the Postgres setting that
-	// shows the fence to the protected table.
+	// A protected table reads the fence from a Postgres setting. RESET ALL can clear that setting,
+	// and so can a ROLLBACK TO that bypasses the wrapper.
 	case noFence && w.has(protected) && (w.has(resets) || hidesGuardsEnd):
-	// On MySQL, if the Stores of the outer lock A lack this handle's store, A guards the
-	// transaction only after a delay. Until then, the protected table refuses writes.
+	// MySQL delays the check of an outer lock whose Options.Stores lacks this store. Until that
+	// check, a protected table refuses writes.
 	case noFence && r.isMySQL() && w.tx.depth > 0 && r.kinds[0] != sameHandle && len(r.held) > 1:
 	// The wrapper's Rollback succeeds on a lost connection, because the server has rolled back.
 	case w.op == rollback && w.err == nil && (r.isRepo() || w.tx.touched):
@@ -93,43 +93,43 @@ func (r *run) isDocumented(w, b *event) bool {
 	case w.err != nil && w.tx.sent&endsTx != 0:
 	// ROLLBACK TO is refused if it is sent together with other statements.
 	case savepoint && len(w.sql) > 1 && w.has(undoes):
-	// The savepoint was set on the raw connection, so the wrapper does not know it.
+	// The wrapper cannot roll back to a savepoint that was set directly on the connection.
 	case savepoint && w.tx.hidden&saves != 0:
-	// The wrapper refuses a call if its innermost lock (B) was not claimed in this database.
+	// The wrapper refuses a call if the innermost lock was never claimed in this database.
 	case (invalid || notClaimed) && slices.ContainsFunc(r.events, r.hasUnrelatedInnerLock):
-	// A lock taken after the transaction's snapshot is refused, because reads could miss the
-	// previous holder's writes.
+	// The transaction took a lock after its snapshot. The wrapper refuses that, because reads could
+	// miss the previous holder's writes.
 	case (invalid || notClaimed || got == "40001") && w.tx.takenInside != "" && r.keepsSnapshot(w):
-	// The wrapper's fence check can start the snapshot earlier than in the bare run, so reads may
-	// return different rows.
+	// The fence check can make the transaction take its snapshot earlier. Reads may then return
+	// different rows than on the bare driver.
 	case w.err == nil && b.err == nil && w.tx.takenInside != "" && r.keepsSnapshot(w):
-	// On Postgres, the first use of a fence in an open read-only transaction can be refused, except
-	// at read committed.
+	// On Postgres, the wrapper may refuse to add a fence to an open read-only transaction. At read
+	// committed, it must accept the fence.
 	case invalid && isReadOnly && !r.isMySQL() && (r.keepsSnapshot(w) || level == sql.LevelReadUncommitted):
-	// SET TRANSACTION must precede all queries, including the fence check. If the wrapper cannot
-	// restart the transaction to ensure that, the statement fails as too late (25001).
+	// SET TRANSACTION fails after any query (25001), and the fence check is a query. The wrapper
+	// avoids that by restarting the transaction, but cannot in these cases.
 	case got == "25001" && w.has(setsMode) && (w.variant == onConn || w.tx.failed || w.tx.hasHidden || w.tx.sent&saves != 0):
-	// If a multi-statement string has SET TRANSACTION, the wrapper may run the SETs at its start
-	// twice. That can change the result, or fail as too late (25001).
+	// If SET TRANSACTION follows other statements in one string, the wrapper may run the leading
+	// SETs twice. The result may then differ, or be error 25001.
 	case (w.err == nil || got == "25001") && setsModeLater:
-	// On the bare driver, SET TRANSACTION after a Prepare is too late (25001). The wrapper restarts
-	// the transaction, so it can succeed.
+	// The bare driver rejects SET TRANSACTION after a Prepare (25001). The wrapper may accept it,
+	// because it restarts the transaction.
 	case w.has(setsMode) && class(b.err) == "25001":
-	// READ ONLY was set on the raw connection. A later fence check must lock a row, and fails with
-	// 25006, "read-only transaction".
+	// The transaction was made read-only without the wrapper's knowledge. A later fence check then
+	// cannot lock its row (25006).
 	case got == "25006" && w.tx.hidden&readOnly != 0:
-	// Above read committed, InTxOptions locks a row to check the fence. That fails with 25006,
-	// "read-only transaction".
+	// At repeatable read or higher, InTxOptions locks a row to check the fence. A read-only
+	// transaction forbids that (25006).
 	case got == "25006" && w.variant == inTx && w.opts.ReadOnly:
 
 	// Committing a failed transaction fails in both runs, but the errors may differ.
 	case w.op == commit && w.err != nil && w.tx.failed && b.err != nil:
 	// pgdriver closes the connection if the wrapper's own statement hits an aborted transaction.
 	case w.err != nil && w.tx.failed && r.name == "pgdriver":
-	// The wrapper can mistake RESET ALL, or a ROLLBACK TO on the raw connection, for a COMMIT. It
-	// then reports an unknown outcome.
+	// The wrapper can mistake RESET ALL or a ROLLBACK TO on tx.Conn() for a COMMIT. It then returns
+	// ErrUnknownOutcome.
 	case errors.Is(w.err, fencedstore.ErrUnknownOutcome) && hidesGuardsEnd && (w.tx.hasHidden || r.hasReleased()):
-	// Both calls fail on a canceled context, but the wrapper wraps the error.
+	// The context is already canceled, so both runs fail. Their errors may differ.
 	case w.life == endedBefore && w.err != nil && b.err != nil && !invalid:
 	default:
 		return false

@@ -7,12 +7,12 @@ import (
 	"strings"
 )
 
-// generator generates one random program. It first picks a small set of features, because most bugs
-// need a few features combined, which fully random steps would seldom do.
+// generator generates one random program from a few randomly chosen features. Most bugs need
+// several features together, and fully random steps would seldom combine them.
 //
-// Two programs in three are deep: one transaction with few kinds of statement, which takes locks
-// one after another. The others mix single statements and transactions. If you change the weights,
-// check with test/sabotage that this package still finds the planted bugs.
+// Two programs in three are "deep": a single transaction that takes several locks in turn. The
+// others mix single statements and transactions. If you change the probabilities, check that this
+// package still finds the bugs that test/sabotage plants.
 type generator struct {
 	dice
 	client     client
@@ -64,7 +64,7 @@ func (g *generator) program() program {
 	for range 2 + g.IntN(8) {
 		p.steps = append(p.steps, g.step())
 	}
-	// A last write shows whether the steps have damaged the guard.
+	// End with a write, to test whether the fence is still enforced.
 	p.steps = append(p.steps, step{op: send, locks: pick(g, g.contexts...), sql: []*statement{write}}, step{op: commit})
 	if g.oneIn(6) {
 		at := pick(g, g.IntN(len(p.steps)), g.IntN(len(p.steps)), len(p.steps)-1)
@@ -76,9 +76,9 @@ func (g *generator) program() program {
 	return p
 }
 
-// withTakeover inserts a step in which a successor claims one of the locks. It often goes right
-// after the holder's first call: the claim then blocks, and exposes any step that drops the guard
-// too early.
+// withTakeover inserts a step in which a new holder claims one of the locks. That step often comes
+// right after the lock's first use. The claim then waits for the transaction, and gets through if a
+// bug unblocks it too early.
 func (g *generator) withTakeover(steps []step) []step {
 	victim := pick(g, "A", "A", "B")
 	at := slices.IndexFunc(steps, func(s step) bool { return (s.op == send || s.op == begin) && strings.Contains(s.locks, victim) })

@@ -31,13 +31,12 @@ func (h *sqlHandle) supports(s step) bool {
 	case afterSet:
 		return h.client.isMySQL() && h.conn != nil
 	case leftOpen:
-		// Leave rows open only where that is safe without fenced. On a sql.Conn, database/sql hangs
-		// if the connection breaks. In a transaction, pgdriver mistakes the rows for the next
-		// statement's result.
+		// Skip two cases in which open rows break even without fenced. database/sql hangs if a
+		// sql.Conn loses its connection. In a transaction, pgdriver mistakes the rows for the next
+		// result.
 		return (h.tx != nil && h.client.name != "pgdriver") || (h.tx == nil && h.conn == nil)
 	default:
-		// onConn is unsupported, because database/sql hangs if a sql.Conn breaks during a
-		// transaction.
+		// Exclude onConn, because database/sql hangs if a sql.Conn breaks during a transaction.
 		return s.variant != inBatch && s.variant != inTx && s.variant != onConn
 	}
 }

@@ -72,8 +72,8 @@ func firstRow(row interface{ Scan(dest ...any) error }) reply {
 	return reply{values: []string{fmt.Sprint(value)}}
 }
 
-// callback is a call of InTx or DoTx that is suspended inside its callback, so that later steps can
-// use tx.
+// callback is a paused call of InTx or DoTx. Its transaction stays open for the program's later
+// steps.
 type callback[T any] struct {
 	ctx    context.Context
 	tx     T
@@ -83,8 +83,8 @@ type callback[T any] struct {
 
 var errRollback = errors.New("the program rolls back")
 
-// suspend runs call, and pauses it inside its callback. If call fails before that, its error is in
-// callback.result.
+// suspend starts call, and returns once call has entered fn. If call fails earlier, the field
+// result holds its error.
 func suspend[T any](call func(fn func(context.Context, T) error) error) *callback[T] {
 	c := &callback[T]{}
 	next, stop := iter.Pull2(func(yield func(context.Context, T) bool) {

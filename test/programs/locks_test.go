@@ -11,8 +11,8 @@ import (
 	"github.com/fenced-go/fenced/internal/bridge"
 )
 
-// heldLock is a fake lock that also implements its own lease. Losing it does not cancel its
-// context, which simulates a paused holder.
+// heldLock is a fake lock and lease. Its context stays alive when the lock is lost, as if the
+// holder were paused.
 type heldLock struct {
 	fencedstore.Tenure
 	kind           lockKind
@@ -42,7 +42,8 @@ func (r *run) resource(name rune) string {
 	return fmt.Sprintf("lock/%s/%c", r.name, name)
 }
 
-// newLock registers a lock, and inserts a row that stands for the previous holder's last write.
+// newLock adds a lock to the run. It also inserts a row, to simulate the last write of the lock's
+// previous holder.
 func (r *run) newLock(name rune) *heldLock {
 	l := &heldLock{}
 	r.held[name] = l
@@ -54,7 +55,6 @@ func (r *run) newLock(name rune) *heldLock {
 	return l
 }
 
-// take returns the named lock, and acquires it on first use.
 func (r *run) take(name rune) *heldLock {
 	if l := r.held[name]; l != nil {
 		return l
@@ -89,8 +89,8 @@ func (r *run) take(name rune) *heldLock {
 	return l
 }
 
-// context returns a context with the locks of a step. Steps with the same locks share their context,
-// as the calls in one function do.
+// context returns a context that carries the named locks. Steps with the same locks get the same
+// context.
 func (r *run) context(names string) context.Context {
 	if ctx, ok := r.contexts[names]; ok {
 		return ctx
@@ -144,8 +144,8 @@ func (r *run) startTakeover(st step) {
 	r.successor = s
 	f := fencedstore.Fence{Resource: victim.Fence.Resource, ID: victim.Fence.ID + 1, Holder: fencedstore.NewHolder()}
 	ctx, cancel := context.WithTimeout(background, patience)
-	// Do not wait for an eviction if the victim's lock is released. A claim can then refuse to
-	// evict its own process's transaction, and the wait would hang.
+	// Wait for an eviction only if the victim still holds its lock. After a release, fenced may
+	// refuse to evict a transaction of the same process.
 	evicts := st.variant != plain && !victim.Released()
 	if evicts {
 		victim.over.Store(st.variant == evictingLate)

@@ -39,8 +39,8 @@ const (
 type step struct {
 	op      op
 	variant variant
-	// locks names the locks in the call's context: "AB" is B nested in A, and "A+B" is both
-	// acquired together. A lock is taken just before the first step that names it.
+	// locks lists the locks in the call's context. "AB" means that B is nested in A, and "A+B" that
+	// both were acquired together. Each lock is acquired on first use.
 	locks string
 	life  life
 	fault fault

@@ -101,8 +101,8 @@ func (r *run) difference(bare *run) string {
 	}
 	for i, w := range r.events {
 		b := bare.events[i]
-		// Open rows that a later step has closed may report different errors in the two runs.
-		// Ignore that, because the later step is compared too.
+		// If a later step closes this step's rows, their error may differ between the runs. Ignore
+		// that difference.
 		cutOff := w.tx.depth > 0 && w.hadRows && b.hadRows && (class(w.err) == clientError || class(b.err) == clientError)
 		switch {
 		case r.isIncomparable(w, b):

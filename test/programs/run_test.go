@@ -138,8 +138,8 @@ func (r *run) applies(s step) bool {
 func (r *run) canVary(s step) bool {
 	switch s.variant {
 	case onConn:
-		// tx.Conn() bypasses the wrapper, so do not end the transaction there. After an error,
-		// avoid it altogether: the connection may be back in the pool.
+		// tx.Conn() bypasses the wrapper, so it must not end the transaction. It is also unsafe
+		// after an error, when the connection may be back in the pool.
 		return !s.has(endsTx) && r.tx != nil && !r.tx.failed
 	case leftOpen: // pgx keeps the error of open rows only until its next call
 		return s.life != endedBefore
@@ -181,8 +181,8 @@ func (r *run) runStep(index int, s step) {
 	case lock:
 	case release:
 		r.take(rune(s.locks[0])).released.Store(true)
-		// Stop expecting this lock to guard the transaction. A ROLLBACK TO can drop its guard, and
-		// the wrapper need not restore the guard of a released lock.
+		// A released lock may stop protecting the transaction after a ROLLBACK TO, so stop
+		// expecting its protection.
 		if r.tx != nil {
 			r.tx.joined = strings.ReplaceAll(r.tx.joined, s.locks, "")
 		}
@@ -194,7 +194,7 @@ func (r *run) runStep(index int, s step) {
 	}
 }
 
-// withLife returns the step's context, which is canceled as s.life says.
+// withLife returns the context for step s. s.life decides when that context is canceled.
 func (r *run) withLife(s step) (context.Context, func()) {
 	ctx := r.context(s.locks)
 	endsTx := (s.op == commit || s.op == rollback) && r.tx.depth == 1
@@ -290,8 +290,8 @@ func (r *run) noteInTx(e *event) {
 			tx.hasHidden = true
 		}
 	}
-	// Record the statement's fences as guarding the rest of the transaction. Skip that if the
-	// statement failed, left rows open or was a ROLLBACK TO.
+	// From now on, this statement's fences must protect the whole transaction. That does not apply
+	// after an error, open rows or a ROLLBACK TO.
 	if e.err != nil || e.close != nil || e.has(undoes) {
 		return
 	}

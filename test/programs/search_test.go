@@ -80,7 +80,7 @@ func shrink[P any](p P, f failure, check func(P) failure, simpler func(P) []P) f
 	return f
 }
 
-// shorter returns copies of list, each with one run of adjacent elements removed.
+// shorter returns shortened copies of list. Each copy lacks a different range of elements.
 func shorter[T any](list []T) (all [][]T) {
 	for n := len(list) / 2; n > 0; n /= 2 {
 		for i := len(list) - n; i >= 0; i -= n {

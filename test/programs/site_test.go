@@ -65,9 +65,8 @@ type dialect struct {
 	waitingClaims string
 }
 
-// claimTimeout makes a blocked claim give up and retry. Without it, a program could deadlock: a
-// claim waits for the program's transaction, while the program's second connection waits behind
-// that claim.
+// claimTimeout makes a blocked claim give up and retry. That breaks a deadlock: the claim waits for
+// one connection of a program, and blocks another.
 const claimTimeout = 200 * time.Millisecond
 
 func newSite(t *testing.T, c client) *site {
@@ -115,8 +114,8 @@ func (s *site) openPostgres(t *testing.T) {
 	t.Helper()
 	s.dialect = dialect{
 		placeholder: "$1",
-		// This query sets programs.open for the current transaction only. If a second query still
-		// sees the setting, the connection has leaked a transaction.
+		// The setting programs.open lasts for one transaction. If this query sees it from an
+		// earlier query, the connection has leaked a transaction.
 		session: `select concat(current_setting('programs.open', true), set_config('programs.open', 'open,', true), current_setting('fencedstore.shown', true),
 			current_setting('transaction_isolation'), current_setting('transaction_read_only'), current_setting('role'),
 			current_setting('idle_in_transaction_session_timeout'), current_setting('lock_timeout'), current_setting('work_mem'))`,

@@ -111,8 +111,8 @@ var mysqlTopics = []topic{
 		{text: "call adds(?)", traits: writes | refused},
 	},
 	{
-		// Another session locks this row, so the server rolls the transaction back, as after a
-		// deadlock.
+		// Another session has locked this row. The resulting error rolls back the whole
+		// transaction, as a deadlock would.
 		{text: "select id from locked for update nowait", traits: endsTx},
 		{text: "drop table if exists missing", traits: endsTx | refused},
 		{text: "begin", traits: endsTx | refused | needsTx},
@@ -126,7 +126,7 @@ var mysqlTopics = []topic{
 	},
 }
 
-// The table "protected" refuses writes without a fence, so the bare driver uses "unprotected".
+// The bare driver sends no fence, so it writes to the table "unprotected" instead of "protected".
 const (
 	commonSchema = `
 create table entry (id bigint primary key);

@@ -136,7 +136,7 @@ func checkSecondSignal(t *testing.T, redis *testenv.Redis, pg *testenv.Postgres,
 	check(t, err)
 	defer func() { _ = conn.Close(t.Context()) }()
 	pg.Do(t, db, "DELETE FROM invoices")
-	// The trigger makes the INSERT wait for the row lock, regardless of the service's lock_timeout.
+	// Make each new invoice wait for a row lock on accounts, without a timeout.
 	pg.Do(t, db, `CREATE FUNCTION wait() RETURNS trigger LANGUAGE plpgsql SET lock_timeout = 0
 		AS 'BEGIN PERFORM FROM accounts FOR UPDATE; RETURN NEW; END';
 		CREATE TRIGGER wait BEFORE INSERT ON invoices FOR EACH ROW EXECUTE FUNCTION wait()`)

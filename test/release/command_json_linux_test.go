@@ -36,12 +36,12 @@ var queries = []struct {
 	{line: `fenced runs daily --json --max-age 1h`, code: 1, since: 4},
 }
 
-// unshownFields are JSON fields that no command in this test prints. The test only checks that the
-// source still declares them.
+// unshownFields are JSON fields that this test cannot make any command print. It only checks that
+// they still exist in the source.
 var unshownFields = []string{"kill_after_ms", "took_ms", "enough_ttl_ms"}
 
-// compareJSON checks that the current binary (today) prints all JSON fields that the binary of
-// release r (old) prints.
+// compareJSON checks that the current binary still prints every JSON field that the old binary
+// prints.
 func compareJSON(t *testing.T, r release, old, today string) {
 	t.Helper()
 	s := newShell(t, testenv.NewPostgres(t, "-c", "max_prepared_transactions=1"))
@@ -109,9 +109,9 @@ func decodeLines(t *testing.T, text string) (objects []any) {
 
 type comparison struct{ seen map[string]bool }
 
-// keeps reports whether got is compatible with the old version's JSON output, which was taken both
-// before and after got. Durations must lie between those two values. Objects and lists may gain
-// entries, and messages may be reworded.
+// keeps reports whether got is compatible with the old version's JSON. The old version ran twice,
+// giving the values before and after. A duration must lie between the two. Objects and lists may
+// gain entries, and messages may be reworded.
 func (c comparison) keeps(field string, got, before, after any) bool {
 	c.seen[field] = true
 	switch before := before.(type) {

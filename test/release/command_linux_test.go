@@ -134,7 +134,6 @@ func (s shell) command(t *testing.T, fenced, line string) *exec.Cmd {
 	return cmd
 }
 
-// run returns the standard output of line, and fails the test unless the exit code is wantCode.
 func (s shell) run(t *testing.T, fenced, line string, wantCode int) string {
 	t.Helper()
 	var stderr strings.Builder
@@ -180,7 +179,8 @@ var steps = []shellStep{
 	{`touch plain; fenced run job -- ./plain`, 126, ``},
 	{`fenced run job -- ./missing`, 127, ``},
 
-	// The environment of the job. Its PGOPTIONS must satisfy the triggers of the current schema.
+	// The job's environment variables. With its PGOPTIONS, the job must be able to write to
+	// protected tables.
 	{`fenced run 'a b' -- sh -c 'echo $FENCED_FENCE | sed "s/^$FENCED_FENCE_ID:/ID:/"'`, 0, `ID:[^:]+:a%20b`},
 	{`fenced run a -- fenced run b -- printenv FENCED_FENCES`, 0, `\d+:[^:]+:a \d+:[^:]+:b`},
 	{`fenced run job -- fenced run $'a b\\\n' -- bash -c 'sql "insert into t values (1) returning v"'`, 0, `1`},

@@ -12,8 +12,8 @@ import (
 	"github.com/fenced-go/fenced/migrations/mysql/migrate"
 )
 
-// lastRunSteps checks that "fenced status" shows a run of the other version that ended, failed to
-// start or was killed. See mixedSteps for $OTHER.
+// lastRunSteps run jobs with one version ($OTHER), and check "fenced status" with the other. The
+// jobs exit, fail to start or are killed.
 func lastRunSteps(r release) []shellStep {
 	var host, inPostgres string
 	if r.number >= 4 {
@@ -34,10 +34,10 @@ func lastRunSteps(r release) []shellStep {
 	}
 }
 
-// mixedSteps test the features of 0.3.0 across versions. They run twice: with "fenced" as the
-// release and $OTHER as the current binary, and the reverse. $TODAY is always the current binary.
+// mixedSteps test the features of 0.3.0 with an old and the current binary. "fenced" is one binary
+// and $OTHER is the other; a second pass swaps them. $TODAY is always the current binary.
 var mixedSteps = []shellStep{
-	// Each version must understand the other's Redis records for --once and for stopping a job.
+	// Each version must understand what the other stores in Redis for --once and "fenced release".
 	{`$OTHER run 'a/b c' --once 'k/1 %' -- echo first; fenced run 'a/b c' --once 'k/1 %' -- echo second`, 0, `first`},
 	{`export FENCED_POSTGRES=; $OTHER run 'a/b c' --once 'k/2 %' -- echo first; fenced run 'a/b c' --once 'k/2 %' -- echo second`, 0, `first`},
 	{`$OTHER run mixed --once k -- echo first; FENCED_POSTGRES= $TODAY run mixed --once k -- echo second`, 0, `first`},
@@ -63,8 +63,8 @@ var mixedSteps = []shellStep{
 
 // mixedStepsSince4 are like mixedSteps, for the features added in 0.4.0.
 var mixedStepsSince4 = []shellStep{
-	// "fenced runs" must still list the first run's failure after the second run. By then, only the
-	// record "tried/KEY" has it.
+	// A run fails, and then a run with another key succeeds. "fenced runs" must still list the
+	// failure.
 	{`$OTHER run daily --label me --once 'k/1 %' -- sh -c 'exit 3'`, 3, ``},
 	{`$OTHER run daily --label me --once k2 -- true`, 0, ``},
 	{
@@ -74,8 +74,8 @@ var mixedStepsSince4 = []shellStep{
 	},
 	{`fenced runs daily --max-age 1h >/dev/null`, 1, ``},
 
-	// A host without Postgres skips a --once key that succeeded. It refuses a key whose failed run
-	// used Postgres, because only Postgres knows whether that job committed.
+	// Without Postgres, the command still skips a key that succeeded. It refuses to retry a failed
+	// key, because only Postgres knows whether that job committed.
 	{`FENCED_POSTGRES= fenced run daily --once k2 -- echo again`, 0, ``},
 	{`FENCED_POSTGRES= fenced run daily --once 'k/1 %' -- echo again`, 125, ``},
 	{`fenced run daily --once 'k/1 %' -- echo again && $OTHER runs daily --max-age 1h >/dev/null`, 0, `again`},
@@ -85,8 +85,7 @@ var mixedStepsSince4 = []shellStep{
 	{`$OTHER run keyless -- true; $OTHER run keyless -- sh -c 'exit 4'; $OTHER run keyless --once k -- sh -c 'exit 5'`, 5, ``},
 	{`fenced runs keyless --json`, 0, `.*"last_success":\{[^}]*"done":true[^}]*\},.*"failures":\[\{[^}]*"exit_code":4,[^}]*\},\{[^}]*"exit_code":5,.*`},
 
-	// A job that records its success in Postgres under FENCED_ONCE_KEY, and then fails, must not
-	// rerun.
+	// A job marks its FENCED_ONCE_KEY as done in Postgres, and then fails. It must not run again.
 	{`fenced run 'a/b c' --once 'k/3 %' -- printenv FENCED_ONCE_KEY`, 0, `run/a%2Fb%20c/once/k%2F3%20%25`},
 	{`$OTHER run 'a/b c' --once 'k/4 %' -- bash -c 'sql "select fencedstore.once(\$\$$FENCED_ONCE_KEY\$\$)"; exit 3'`, 3, `t`},
 	{`fenced run 'a/b c' --once 'k/4 %' -- echo again`, 0, ``},
@@ -105,8 +104,8 @@ var mixedStepsSince5 = []shellStep{
 	{`FENCED_POSTGRES= fenced run bytes --once $'\xfe' -- echo other`, 0, `other`},
 }
 
-// mysqlSteps run on the current MySQL schema, while the test keeps a guarded transaction open on
-// the resource "held".
+// mysqlSteps test the commands on MySQL. While they run, the test keeps a transaction open under
+// the lock "held".
 var mysqlSteps = []shellStep{
 	{`fenced migrate up >/dev/null && fenced migrate status --json`, 0, `\{"version":1,"file":"00001_fences.sql","state":"applied"\}.*`},
 	{`fenced migrate sql`, 0, `.*CREATE TABLE IF NOT EXISTS fenced_marks.*`},
@@ -131,8 +130,8 @@ var triggerSteps = []shellStep{
 	{`mysql -e "` + admit("order/7") + `INSERT INTO orders VALUES (7)"`, 0, ``},
 	{`mysql -e "` + admit("order/7") + `INSERT INTO orders VALUES (8)" 2>&1`, 1, refusal},
 
-	// Simulate an interrupted script, which leaves three temporary *_next triggers beside the three
-	// real ones. The other version's script must replace them all.
+	// Simulate an interrupted trigger script by leaving its temporary *_next triggers in place. The
+	// other version's script must clean them up.
 	{`$OTHER triggers stock inventory | grep -v '^DROP .*_next' | mysql; fenced check --json`, 1, `.*` + tableFinding("critical", "stock") + `.*`},
 	{`fenced triggers stock depot | mysql && $OTHER check --json`, 0, `.*` + tableFinding("notice", "stock") + `.*`},
 	{`mysql -e "` + admit("inventory") + `DELETE FROM stock" 2>&1`, 1, refusal},
@@ -153,8 +152,8 @@ func tableFinding(severity, table string) string {
 	return `\{"severity":"` + severity + `","name":"tables","server":"MySQL","text":"[^"]*\b` + table + `\b`
 }
 
-// admit returns the SQL, from the manual, that lets a session write to the tables that resource
-// protects.
+// admit returns SQL that lets a session write to the tables protected by resource. The SQL comes
+// from the manual.
 func admit(resource string) string {
 	return `DO GET_LOCK(CONCAT('fenced:', LEFT(SHA2(CONCAT(HEX(DATABASE()), ':', '` + resource + `'), 256), 32), ':', CONNECTION_ID()), 0); `
 }
@@ -163,12 +162,12 @@ func admit(resource string) string {
 var nestedSteps = []shellStep{
 	{`$OTHER run 'a b' -- fenced run c -- $OTHER run d -- printenv FENCED_FENCES`, 0, `\d+:[^: ]+:a%20b \d+:[^: ]+:c \d+:[^: ]+:d`},
 
-	// The innermost run must see that an outer run holds the lock (exit 125), not just find it held
-	// (75).
+	// The innermost run asks for a lock that the outermost run holds. It must report that mistake
+	// (exit 125), not an ordinary busy lock (exit 75).
 	{`$OTHER run 'a b' -- $OTHER run c -- fenced run 'a b' --no-wait -- echo ran`, 125, ``},
 
-	// The table requires the outer run's fence, but only the inner run sets PGOPTIONS. So the inner
-	// run must pass that fence on.
+	// The INSERT needs the fence of the outer run, which sets no PGOPTIONS. So the inner run must
+	// put that fence into its own PGOPTIONS.
 	{`$OTHER run job --no-pgoptions -- fenced run inner -- bash -c 'sql "insert into t values (1) returning v"'`, 0, `1`},
 }
 

@@ -22,7 +22,8 @@ var tableWrites = []string{
 
 // tableUser operates on the tables stock and orders, through an old version or the current code.
 type tableUser interface {
-	// protect assigns stock to the resource prefix+"7", and each row of orders to prefix+id.
+	// protect makes the table stock require the lock prefix+"7". Each row of orders requires the
+	// lock prefix+id.
 	protect(t *testing.T, prefix string)
 	unprotect(t *testing.T)
 	// write runs tableWrites under f, which may be nil, and returns "accepted" or "refused" for each.

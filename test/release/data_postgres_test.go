@@ -69,8 +69,8 @@ func checkExemptInserts(t *testing.T, pool *pgxpool.Pool, store *postgres.Store)
 	wantUnguarded(t, pool, "UPDATE signup SET n = 8")
 }
 
-// checkScratchMark deletes the test claim that "fenced rehearse" left behind. Unlike deleting a
-// real claim, that must not raise the ID that new claims have to exceed.
+// checkScratchMark makes Forget delete the dummy fence of "fenced rehearse". Deleting a real fence
+// raises the minimum ID for new claims, but deleting this one must not.
 func checkScratchMark(t *testing.T, store *postgres.Store, forgotten fencedstore.Fence) {
 	t.Helper()
 	if n, err := store.Forget(t.Context(), time.Hour, nil); n != 1 {
@@ -105,8 +105,8 @@ func checkProtection(t *testing.T, pool *pgxpool.Pool, store *postgres.Store, fe
 	})
 }
 
-// schemaSQL lists the definitions of all objects that the migrations create. The rows_by_*
-// functions come from ProtectBy instead, so it skips them.
+// schemaSQL lists the definitions of all objects that the migrations create. It skips the rows_by_*
+// functions, which ProtectBy creates.
 const schemaSQL = `
 SELECT concat(pg_get_functiondef(oid), proacl) FROM pg_proc
  WHERE pronamespace = 'fencedstore'::regnamespace AND proname NOT LIKE 'rows\_by\_%'

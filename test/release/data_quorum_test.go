@@ -34,8 +34,8 @@ func checkQuorum(t *testing.T, w writer) {
 	waiter := w.start(t, "hold", list, "r")
 	awaitKey(t, members, "fenced:{r}:waiters")
 	awaitKey(t, members, "fenced:quorums")
-	// Check that the old version has stored the quorum's member list. Do so now, because the
-	// current code writes the same list later.
+	// The old version must have stored the quorum's member list. Check that before the current code
+	// stores the same list.
 	checkRegistration(t, nodes[1:], addrs[:3])
 
 	holder.Kill(t)
@@ -55,9 +55,9 @@ func checkQuorum(t *testing.T, w writer) {
 	wantRising(t, id, waiter.finish(t))
 }
 
-// checkUsedTicket hands a lock over on three Redis nodes. Node 0 misses that and keeps the ticket,
-// and node 2 then dies. TryAcquire must still succeed, because the ":passed" key on node 1 proves
-// that the ticket was used.
+// checkUsedTicket has an old version hand a lock over and release it. Node 0 misses this and still
+// shows the lock as held. Then node 2 dies. TryAcquire must succeed, because node 1 has recorded
+// the hand-over.
 func checkUsedTicket(t *testing.T, w writer) {
 	t.Helper()
 	servers := []*testenv.Redis{testenv.NewRedis(t), testenv.NewRedis(t), testenv.NewRedis(t)}
@@ -79,8 +79,8 @@ func checkUsedTicket(t *testing.T, w writer) {
 	wantRising(t, receiver.ID, lock.Fence().ID)
 }
 
-// checkRegistration checks that a quorum of nodes warns about sharing servers with the existing
-// quorum at addrs.
+// checkRegistration creates a quorum on nodes, which overlap with the existing quorum at addrs.
+// Check must warn about the overlap.
 func checkRegistration(t *testing.T, nodes []redis.UniversalClient, addrs []string) {
 	t.Helper()
 	report, err := newQuorum(t, nodes).Check(t.Context())

@@ -13,7 +13,7 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// dyingClient simulates a writer that crashes just before it completes the upload of "index".
+// dyingClient simulates a crash just before an upload to the S3 key "index" is completed.
 type dyingClient struct {
 	*s3.Client
 
@@ -27,9 +27,9 @@ func (c dyingClient) CompleteMultipartUpload(ctx context.Context, in *s3.Complet
 	return c.Client.CompleteMultipartUpload(ctx, in, opts...)
 }
 
-// checkUnfinishedPublish crashes a Publish just before it completes its upload, and then runs an
-// old version. If that version knows storage format 4, it must complete the upload. Otherwise it
-// must fail until the current code has done so.
+// checkUnfinishedPublish leaves an upload unfinished, as after a crash. An old version that knows
+// storage format 4 must complete the upload. Earlier versions must return errors until the current
+// code has completed it.
 func checkUnfinishedPublish(t *testing.T, w writer) {
 	t.Helper()
 	server := testenv.NewS3(t)

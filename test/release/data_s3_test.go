@@ -33,8 +33,7 @@ func checkS3(t *testing.T, w writer) {
 	client := newS3Client(server)
 	store, err := s3compat.Open(t.Context(), client, server.Bucket, nil)
 	check(t, err)
-	// The loop covers storage formats 1 to 3. Format 4 is stored only while a Publish is in
-	// progress, so checkReleasedPublish tests it.
+	// The loop covers storage formats 1 to 3. checkReleasedPublish covers format 4.
 	for i, entries := range []int{3, 6500, 6500}[:min(w.register, 3)] {
 		version := strconv.Itoa(i + 1)
 		key := "fenced/tenant%2F%7B%C3%BC%7D%3A%20100%25%20%5C" + version + "/register"
@@ -54,9 +53,8 @@ func checkS3(t *testing.T, w writer) {
 	checkReleaseOnLaterFormat(t, w, server, client, fences["2"])
 }
 
-// checkLineage has an old version lose a key, by deleting or rolling back the resource's key index.
-// The current code must detect that from the stored field "origin" or "takeovers": GC must refuse
-// to run, and Repair must find the lost value.
+// checkLineage has an old version lose a value by deleting or rolling back the S3 metadata object.
+// The current code must notice: GC must refuse to run, and Repair must find the value.
 func checkLineage(t *testing.T, w writer) {
 	t.Helper()
 	server := testenv.NewS3(t)
@@ -73,9 +71,8 @@ func checkLineage(t *testing.T, w writer) {
 	}
 }
 
-// checkDoubt starts with an S3 object that was missing during an old version's Repair, and was then
-// restored. Repair has stored the field "doubt", so GC must keep the object, even after a new
-// claim.
+// checkDoubt restores an S3 object after an old version's Repair has found it missing. GC must keep
+// that object, even after a new claim.
 func checkDoubt(t *testing.T, w writer) {
 	t.Helper()
 	ctx, server := t.Context(), testenv.NewS3(t)
@@ -92,8 +89,8 @@ func checkDoubt(t *testing.T, w writer) {
 	}
 }
 
-// checkLog checks that GC deletes 300 objects that an old version has discarded. With that many,
-// the garbage list overflows into extra pages (the log), which GC must read too.
+// checkLog checks that GC deletes 300 objects that an old version has discarded. That many overflow
+// the garbage list, so GC must also read the list's extra pages.
 func checkLog(t *testing.T, client *s3.Client, bucket string, f fencedstore.Fence) {
 	t.Helper()
 	store, err := s3compat.Open(t.Context(), client, bucket, &s3compat.Options{Grace: -1})
@@ -103,8 +100,8 @@ func checkLog(t *testing.T, client *s3.Client, bucket string, f fencedstore.Fenc
 	}
 }
 
-// checkReleaseOnLaterFormat rewrites a resource in storage format 3, and then 2. An old version
-// must work on a format that it knows, and otherwise fail without changing anything.
+// checkReleaseOnLaterFormat runs an old version on data in storage formats 3 and 2. If that version
+// does not know the format, it must fail without changing anything. Otherwise it must work.
 func checkReleaseOnLaterFormat(t *testing.T, w writer, server *testenv.S3, client *s3.Client, written fencedstore.Fence) {
 	t.Helper()
 	f := fencedstore.Fence{Resource: written.Resource, ID: written.ID + 10, Holder: fencedstore.NewHolder()}

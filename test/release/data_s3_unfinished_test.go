@@ -52,8 +52,8 @@ func checkReleasedPublish(t *testing.T, w writer) {
 	fences := w.write(t, "s3-publish", server.DirectURL(), server.Bucket, server.AccessKey, server.SecretKey)
 	u := openUnfinishedWrites(t, server)
 
-	// Skip the takeover for "aborted": its claim would wait for minutes, in case S3 is still
-	// assembling the object.
+	// Do not claim "aborted". The claim would wait for minutes to see whether S3 still finishes the
+	// upload.
 	u.checkRecordIsKept(t, fences["aborted"], []string{"conditional", "fence", "over", "parts", "size", "until", "upload", "write"})
 	u.checkTakeover(t, fences["announced"], "old", 0)
 	u.checkTakeover(t, fences["committed"], "new", 1)

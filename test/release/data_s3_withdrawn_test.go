@@ -35,9 +35,9 @@ func (c refusedClient) AbortMultipartUpload(ctx context.Context, in *s3.AbortMul
 	return c.Client.AbortMultipartUpload(ctx, in, opts...)
 }
 
-// checkWithdrawnPublish marks an upload as "withdrawn", and lets an old version take over before
-// the upload is aborted. That version ignores the flag and completes the upload, so Publish must
-// report an unknown outcome.
+// checkWithdrawnPublish makes a Publish fail and flag its upload as "withdrawn". An old version
+// that ignores the flag then takes over and completes the upload. So Publish must report an unknown
+// outcome.
 func checkWithdrawnPublish(t *testing.T, w writer) {
 	t.Helper()
 	server := testenv.NewS3(t)
@@ -83,8 +83,9 @@ func checkWithdrawnByRelease(t *testing.T, w writer) {
 	u.checkTakeover(t, f, "unfenced", 0)
 }
 
-// checkWithdrawnByToday marks an upload as "withdrawn", and lets an old version take over before
-// the upload is aborted. That version knows the flag, so it must not complete the upload.
+// checkWithdrawnByToday makes a Publish fail and flag its upload as "withdrawn". Before Publish can
+// abort the upload, an old version takes over. That version knows the flag, so it must not complete
+// the upload.
 func checkWithdrawnByToday(t *testing.T, w writer) {
 	t.Helper()
 	server := testenv.NewS3(t)
@@ -109,8 +110,8 @@ func checkWithdrawnByToday(t *testing.T, w writer) {
 	}
 }
 
-// replaceIndex overwrites the object "index" without a fence. While the object is unchanged, a
-// claim waits for minutes, in case S3 still completes the aborted upload.
+// replaceIndex overwrites the S3 object "index", so that the next claim is fast. Otherwise the
+// claim would wait for minutes to see whether an aborted upload still changes the object.
 func replaceIndex(t *testing.T, client *s3.Client, bucket string) {
 	t.Helper()
 	_, err := client.PutObject(t.Context(), &s3.PutObjectInput{Bucket: &bucket, Key: new("index"), Body: strings.NewReader("unfenced")})

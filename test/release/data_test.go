@@ -34,7 +34,6 @@ func buildWriter(t *testing.T, r release) writer {
 	return writer{r, build(t, dir, "writer", "-tags="+strings.Join(tags, ","), "./writer")}
 }
 
-// write runs the writer, which stores test data, and returns the fences that it used.
 func (w writer) write(t *testing.T, args ...string) map[string]fencedstore.Fence {
 	t.Helper()
 	var fences map[string]fencedstore.Fence
@@ -92,8 +91,8 @@ func TestDataOfEachReleaseOpens(t *testing.T) {
 	})
 }
 
-// checkMark checks that the store honors an old version's claim of the current fence. It must
-// refuse the stale fence, and accept the current one until a successor claims.
+// checkMark expects that an old version has claimed the fence named current. The store must refuse
+// older fences, and accept that one until a newer claim arrives.
 func checkMark(t *testing.T, store fencedstore.Claimer, stale, current fencedstore.Fence, write func(fencedstore.Fence) error) {
 	t.Helper()
 	wantError(t, "claim of the stale fence", store.Claim(t.Context(), stale), fencedstore.ErrStale)
@@ -108,8 +107,8 @@ func checkMark(t *testing.T, store fencedstore.Claimer, stale, current fencedsto
 	wantError(t, "write after a successor's", write(current), fencedstore.ErrStale)
 }
 
-// checkFloor checks that the store refuses a fence as stale even after an old version has deleted
-// its claim with Forget. The next ID must be accepted.
+// checkFloor takes a fence that an old version has deleted with Forget. The store must still refuse
+// that fence as stale, and accept the next ID.
 func checkFloor(t *testing.T, store fencedstore.Claimer, forgotten fencedstore.Fence) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)

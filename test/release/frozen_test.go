@@ -34,8 +34,8 @@ func TestReleasedTestdataIsFrozen(t *testing.T) {
 	}
 }
 
-// checkTextsAreInherited checks that a version without a testdata folder needs none: its Lua
-// scripts and SQL must equal those saved for earlier versions.
+// checkTextsAreInherited checks a version that has no testdata folder of its own. Its Lua scripts
+// and SQL must equal the copies saved for earlier versions.
 func checkTextsAreInherited(t *testing.T, r release) {
 	t.Helper()
 	r.skipIfInBetween(t, releases)
@@ -62,8 +62,8 @@ func checkTextsAreInherited(t *testing.T, r release) {
 	}
 }
 
-// inheritedTexts returns the latest version of each file that releases before r have in
-// pkg/testdata.
+// inheritedTexts returns the files that versions before r saved in pkg/testdata. If several saved
+// the same file, the newest wins.
 func (r release) inheritedTexts(t *testing.T, pkg string) map[string]string {
 	t.Helper()
 	texts := make(map[string]string)
@@ -112,8 +112,8 @@ func TestReleasedMigrationsAreFrozen(t *testing.T) {
 	}
 }
 
-// ownerRefusal matches the only text in a released migration that may be reworded. It is an error
-// message that databases do not store, so a later migration could not correct it.
+// ownerRefusal matches one error message, which may be reworded even in a released migration.
+// Postgres raises it while that migration runs, so no later migration could correct it.
 var ownerRefusal = regexp.MustCompile(`(?s)RAISE EXCEPTION 'the schema fencedstore must belong to .*?';\n`)
 
 func withoutOwnerRefusal(migration string) string {

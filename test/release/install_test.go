@@ -102,8 +102,8 @@ func publish(t *testing.T) {
 	t.Setenv("GIT_CONFIG_GLOBAL", filepath.Join(config, "git"))
 	t.Setenv("GIT_ALLOW_PROTOCOL", "file")
 
-	// Use a temporary module cache, to keep this version out of the user's. The user's cache only
-	// acts as a proxy for dependencies.
+	// Use a temporary module cache, so that this test version of fenced stays out of the real one.
+	// Dependencies are still copied from the real cache.
 	downloads := filepath.Join(run(t, ".", "go", "env", "GOMODCACHE"), "cache", "download")
 	t.Setenv("GOPROXY", "file://"+downloads+","+run(t, ".", "go", "env", "GOPROXY"))
 	t.Setenv("GOMODCACHE", t.TempDir())
@@ -133,8 +133,8 @@ func checkInstalledBilling(t *testing.T) {
 	}
 }
 
-// checkInstalledContrib installs each contrib module. Importers ignore its replace directive, so
-// the version of fenced that it requires must exist and be new enough.
+// checkInstalledContrib installs each contrib module as a user would. Go then ignores the module's
+// replace directive, so its go.mod must require a real, recent enough version of fenced.
 func checkInstalledContrib(t *testing.T) {
 	files, err := filepath.Glob(root + "/contrib/*/go.mod")
 	if err != nil || len(files) == 0 {

@@ -104,8 +104,8 @@ func (f mixedFleet) checkSlots(t *testing.T) {
 		t.Errorf("got %s, want %s", got, slots[1])
 	}
 	wantRising(t, before, lock.Fence().ID)
-	// AcquireAny got slot 1, so it must have left slot 0's queue. Otherwise the next waiter there
-	// ("behind") would stay blocked.
+	// AcquireAny got slot 1, so it must have left the queue of slot 0. Otherwise it would block the
+	// next waiter in that queue.
 	wantRising(t, stays.finish(t), behind.finish(t))
 }
 

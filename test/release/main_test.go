@@ -24,10 +24,10 @@ type release struct {
 	version string
 	// commit is the release's Git hash. The tests check it out, so they fail in a shallow clone.
 	commit string
-	// number is the N in the release's testdata/vN folders and in the writer's build tag vN.
+	// number is the N in this version's testdata/vN folders and build tag vN.
 	number int
-	// schema is the newest Postgres schema that this version writes, and register its newest S3
-	// storage format.
+	// schema and register are the newest formats that this version writes to Postgres and S3,
+	// respectively.
 	schema, register int
 }
 
@@ -51,7 +51,6 @@ var releases = []release{
 
 func TestMain(m *testing.M) { testenv.Main(withSharedDir{m}) }
 
-// run runs a program in dir and returns its standard output. A failure ends the test.
 func run(t *testing.T, dir, program string, args ...string) string {
 	t.Helper()
 	var stderr strings.Builder
@@ -90,8 +89,8 @@ func eachRelease(t *testing.T, path string, test func(t *testing.T, r release)) 
 	}
 }
 
-// skipIfInBetween skips the test unless r is the first or last of all, or "make test-full" is
-// running.
+// skipIfInBetween skips every version except the oldest and the newest. Under "make test-full", it
+// skips none.
 func (r release) skipIfInBetween(t *testing.T, all []release) {
 	t.Helper()
 	if r != all[0] && r != all[len(all)-1] {

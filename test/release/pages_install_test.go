@@ -45,16 +45,16 @@ func newModule(t *testing.T) string {
 		importing("lock.go", "fencedlock")
 }
 
-// followInstalling runs the recipes of docs/install.md. A module that vendors fenced, or gets it
-// from a Git mirror, must still build after the clone of fenced is gone.
+// followInstalling runs the commands in docs/install.md. With vendoring or a Git mirror, the user's
+// module must build even after the local clone of fenced is gone.
 func (n newcomer) followInstalling(t *testing.T) {
 	page := readInstallPage(t)
 	importContrib := importing("otel.go", "contrib/otelfence") + importing("grpc.go", "contrib/grpcfence")
 	removeClone := shellBlock("clone='"+n.clone+"'", `mv "$clone" "$clone.gone"`, `trap 'mv "$clone.gone" "$clone"' EXIT`)
 	runProgram := shellBlock("go run .", "# built")
 
-	// Run these recipes first, to download the dependencies that withGitHost later serves offline.
-	// Both are needed, because they select different versions.
+	// Run these two first: they download the dependencies that the offline subtests below need.
+	// Each downloads different versions.
 	n.follow(t, page.inClone+newModule(t)+page.inModule+importContrib+page.contrib+page.vendor+removeClone+runProgram)
 	n.follow(t, page.inClone+newModule(t)+page.inModule+page.addTool+runProgram)
 
@@ -81,8 +81,8 @@ func (n newcomer) followInstalling(t *testing.T) {
 	})
 }
 
-// withGitHost returns a copy of n in which git redirects the URL mirror to an empty local
-// repository. Nothing uses the network: other modules come from the user's module cache.
+// withGitHost returns a copy of n that works offline. Git redirects the mirror's URL to an empty
+// local repository, and other modules come from the user's module cache.
 func (n newcomer) withGitHost(t *testing.T, mirror string) newcomer {
 	t.Helper()
 	dir := t.TempDir()

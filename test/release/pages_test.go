@@ -102,7 +102,7 @@ func newNewcomer(t *testing.T) newcomer {
 	}
 }
 
-// follow executes pages in the clone, with the addresses of the test servers substituted.
+// follow runs the commands in the Markdown text pages against the test's own servers.
 func (n newcomer) follow(t *testing.T, pages string) {
 	t.Helper()
 	other := strings.NewReplacer(redisAddr, "", postgresAddr, "").Replace(pages)

@@ -10,8 +10,8 @@ func TestShardsPageWorksFromAClone(t *testing.T) {
 	bill := lineOf(t, "docs/shards.md", "sh examples/shards/bill.sh")
 	page := readPage(t, "docs/shards.md")
 	n.follow(t, shellBlock("date() { echo 2026-03-01; }")+page+shellBlock(
-		// Simulate a move that crashed before it updated the table "directory": move a billed
-		// tenant, then revert its row.
+		// Simulate a tenant move that crashed before its last step: move the tenant, then undo the
+		// update of the table "directory".
 		"shards move south A",
 		`psql "$DIRECTORY" -c "UPDATE directory SET shard = 'B', version = 0 WHERE tenant = 'south'"`,
 		bill,

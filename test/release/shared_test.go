@@ -14,7 +14,6 @@ var shared struct {
 	created sync.Map // a *sync.Once for each name
 }
 
-// withSharedDir wraps testing.M to create shared.dir before the tests, and remove it afterwards.
 type withSharedDir struct{ *testing.M }
 
 func (m withSharedDir) Run() int {
@@ -53,7 +52,6 @@ func (r release) cloneTo(t *testing.T, dir string) {
 	run(t, dir, "git", "checkout", "--quiet", r.commit)
 }
 
-// program builds a package of the release once, and returns the path of the program.
 func (r release) program(t *testing.T, pkg string) string {
 	t.Helper()
 	return sharedPath(t, r.version+"/bin/"+filepath.Base(pkg), func(path string) { buildTo(t, r.checkout(t), path, pkg) })

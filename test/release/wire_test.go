@@ -50,8 +50,8 @@ write 1 "late" "a/ü, 100%;&"
 	acknowledged = conversation{"ack", "write: <nil>", `claim 41 "h:1" "a/ü, 100%;&" leased=false limited=true
 write 41 "h:1" "a/ü, 100%;&"
 `}
-	// A 0.2.0 server rejects fences that span several headers, and never acknowledges a fenced
-	// write.
+	// The next two apply to a 0.2.0 server. It rejects fences that span several headers, and never
+	// acknowledges a write.
 	refusedSet     = conversation{"set", "large set: invalid", ""}
 	unacknowledged = conversation{"ack", "write: unknown", acknowledged.requests}
 )

@@ -16,12 +16,11 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/memstore"
 )
 
-// scheduleBilling is the recipe for gocron that docs/moving.md shows. gocron's Locker interface
-// cannot pass anything to the job, so the task takes the lock itself.
+// scheduleBilling is the gocron sample in docs/moving.md. The task takes the lock itself, because
+// gocron's WithDistributedLocker cannot pass a fence to a task.
 //
-// gocron passes the job's name to its locker; without WithName, that is the full name of the task's
-// function. During a rollout, use that name as the resource, and the key prefix of the old locker
-// as Legacy.Prefix.
+// During a rollout, Legacy.Prefix plus the lock's name must equal the old Redis key. gocron locks
+// the job's name, which defaults to the full name of the task's function.
 func scheduleBilling(s gocron.Scheduler, locker *fencedlock.Locker, bill func(context.Context, fencedstore.Fence) error) (gocron.Job, error) {
 	opts := &fencedlock.AcquireOptions{KeepFor: time.Minute} // above the clock skew, below the interval
 	return s.NewJob(gocron.CronJob("0 2 * * *", false), gocron.NewTask(func(ctx context.Context) error {

@@ -155,7 +155,8 @@ func TestHabitOfIgnoringAFailedUnlock(t *testing.T) {
 	t.Parallel()
 	ctx, s := newScene(t)
 	for _, withdraw := range []func(context.Context, string, int64) error{s.old.Withdraw, s.Withdraw, s.withdrawWithFlag} {
-		// Block the debit with a row lock until the holder's Redis key has been deleted.
+		// A row lock pauses the withdrawal, so that the test can delete its Redis lock in the
+		// meantime.
 		blocker, err := s.db.BeginTx(ctx, nil)
 		must(t, err)
 		_, err = blocker.ExecContext(ctx, "SELECT FROM account FOR UPDATE")
@@ -220,7 +221,7 @@ func TestHabitOfRetryingForLongerThanClientsWait(t *testing.T) {
 	var served [2]atomic.Int64
 	var clients sync.WaitGroup
 	for range 200 {
-		// Each request takes clientTimeout/10, so this is five times the rate that one lock serves.
+		// Overload the lock: send requests five times as fast as it can serve them.
 		<-time.After(clientTimeout / 50)
 		for i, serve := range []job{old, moved} {
 			clients.Go(func() {

@@ -44,8 +44,8 @@ type nightScene struct {
 	bucket   string
 }
 
-// newNightScene returns a scene and a context with a timeout, which stops a failing job from
-// retrying for hours.
+// newNightScene also returns a context with a timeout. Without it, a failing job would retry for
+// hours.
 func newNightScene(t *testing.T) (context.Context, *nightScene) {
 	t.Helper()
 	n := &nightScene{t: t, redis: testenv.NewRedis(t), postgres: testenv.SharedPostgres(t)}
@@ -112,7 +112,6 @@ func afterThree(ctx context.Context, fault func(context.Context) error) context.
 	})
 }
 
-// start runs a job in the background. The returned function waits for the job's result.
 func (n *nightScene) start(job func() error) (wait func() error) {
 	result := make(chan error, 1)
 	go func() { result <- job() }()
@@ -307,8 +306,8 @@ func TestRivalFinishesTheNightOfASlowReplicaThatGivesUp(t *testing.T) {
 	n.wantBilled()
 }
 
-// A rival takes over between the holder's fourth S3 upload and its INSERT. The holder does not
-// notice, so only the database's fence check can prevent a duplicate invoice.
+// One replica uploads an invoice to S3, and loses its lock to a rival without noticing. The
+// database must refuse its INSERT, or the invoice would exist twice.
 func TestOvertakenReplicaAddsNoInvoice(t *testing.T) {
 	t.Parallel()
 	ctx, n := newNightScene(t)
@@ -337,8 +336,7 @@ func TestRivalTakesOverFromAStuckReplica(t *testing.T) {
 	stuck, rival := n.newReplica(), n.newReplica()
 	stuck.maxHold = 3 * time.Second
 	process := afterThree(ctx, func(context.Context) error {
-		// The first replica is stuck in this callback, and ignores its context, while the rival
-		// runs.
+		// Block the first replica here, past its maxHold, until the rival has finished the billing.
 		must(t, rival.billNight(ctx, tonight))
 		return nil
 	})

@@ -84,7 +84,7 @@ func forEachSample(t *testing.T, test func(context.Context, teller)) {
 	}
 }
 
-// withdraw runs the sample with work as its transaction body, and checks the result against want.
+// withdraw calls serveWithdrawal or Withdraw, and makes it run work in its transaction.
 func (s teller) withdraw(ctx context.Context, want outcome, work txWork) {
 	s.t.Helper()
 	if s.isHandler {

@@ -45,7 +45,6 @@ func (h host) wantSection(p *testenv.Process, section string, d diagnosis) {
 	wantSection(h.t, lines[len(lines)-1], section, d)
 }
 
-// checkFinds returns a diagnosis that runs "fenced check" and expects output matching pattern.
 func (h host) checkFinds(pattern string, flags ...string) diagnosis {
 	return func() {
 		h.t.Helper()

@@ -158,8 +158,8 @@ func TestFailuresOfEachStoreHaveTheirRows(t *testing.T) {
 		for name, f := range failures {
 			t.Run(storeName+" "+name, func(t *testing.T) {
 				t.Parallel()
-				// S3 calls take the fence as an argument, so they cannot see that its lock was
-				// released.
+				// The S3 store gets only the fence, not the lock. So it reports a stale fence
+				// instead of a released lock.
 				if storeName == "S3" && f.section == released {
 					f.section = stale
 				}

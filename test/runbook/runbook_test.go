@@ -59,8 +59,8 @@ func firstRow(t *testing.T, message string) string {
 	return ""
 }
 
-// wantSection looks message up in the runbook's table, and checks that its row links to section. It
-// then runs the diagnosis d, which may be nil unless the user is sent to "fenced check".
+// wantSection checks that the runbook's table of errors sends a user with this message to section.
+// It then runs d, which is required if the user is told to run "fenced check".
 func wantSection(t *testing.T, message, section string, d diagnosis) {
 	t.Helper()
 	t.Log(message)
