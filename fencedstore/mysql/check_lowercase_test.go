@@ -9,8 +9,8 @@ import (
 	migrations "github.com/fenced-go/fenced/migrations/mysql"
 )
 
-// Azure sets lower_case_table_names=1. On MySQL, that changes how information_schema compares
-// names. The store must treat SHOP as Shop, but not confuse it with shöp.
+// With lower_case_table_names=1, as on Azure, the databases SHOP and Shop are the same. The store
+// must not confuse them with shöp.
 func TestStoreWorksWhereTableNamesAreInLowerCase(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()

@@ -98,7 +98,7 @@ func TestCheckNamesUnsafeSettings(t *testing.T) {
 	wantAdvice(t, s.store.Check(t.Context()), mysql.ErrUnsafe, "ALTER TABLE fenced_marks ENGINE=InnoDB")
 }
 
-// Applications may refuse to start if CheckDurability reports anything, so the defaults must pass.
+// Applications may treat any finding of CheckDurability as fatal, so the defaults must have none.
 func TestDefaultServerAndOptionsHaveNoFindings(t *testing.T) {
 	t.Parallel()
 	if findings := must(newService(t).store.CheckDurability(t.Context()))(t); len(findings) > 0 {
@@ -180,19 +180,19 @@ func TestReadOnlyServerIsRefusedUntilThePoolFindsThePrimary(t *testing.T) {
 		}
 		return tx.Commit()
 	}
+	// Each call starts on a connection to the read-only server, and must switch to the primary.
 	for _, call := range []func(*sql.DB) error{
 		func(db *sql.DB) error { return must(mysql.NewSQL(db, nil))(t).Claim(t.Context(), fence("r", 1)) },
 		func(db *sql.DB) error { return pay(ctx, db, 1) },
-		// A transaction that began on the read-only server cannot move, and must fail. The next one
-		// must reach the primary.
+		// A transaction cannot switch servers, so the first attempt fails. The second must succeed.
 		func(db *sql.DB) error {
 			wantClass(t, "a late fence", payWithLateFence(db), mysql.ErrReadOnly)
 			return payWithLateFence(db)
 		},
-		// The calls must also reach the primary if the old server does not know the resource.
+		// The read-only server has never seen the resource "new".
 		func(db *sql.DB) error { return must(mysql.NewSQL(db, nil))(t).Claim(t.Context(), fence("new", 2)) },
 		func(db *sql.DB) error { return pay(fencedstore.NewContext(t.Context(), fence("new", 2)), db, 1) },
-		// The calls must also reach the primary if the old server has an older fence.
+		// The read-only server has an older fence than these calls.
 		func(db *sql.DB) error { return must(mysql.NewSQL(db, nil))(t).Claim(t.Context(), fence("r", 2)) },
 		func(db *sql.DB) error { return pay(fencedstore.NewContext(t.Context(), fence("r", 2)), db, 1) },
 	} {
@@ -214,8 +214,8 @@ func TestCheckDurabilityFindsAReplica(t *testing.T) {
 	})
 }
 
-// clusterNode fakes a server variable: it replaces each query that mentions the variable with the
-// SQL in the rows field.
+// clusterNode is a connector that fakes a server variable. If a query mentions n.variable, it runs
+// the SQL in n.rows instead.
 type clusterNode struct {
 	driver.Connector
 	variable, rows string

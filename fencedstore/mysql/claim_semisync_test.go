@@ -10,8 +10,8 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// If a claim times out waiting for a semi-synchronous replica, the store sends KILL QUERY. The
-// server then replies OK, although no replica has the claim. That must not count as a success.
+// A claim times out while it waits for a semi-synchronous replica. The store cancels it, but
+// MariaDB still replies OK. No replica has the claim, so Claim must return ErrUnknownOutcome.
 func TestWithdrawnClaimThatNoReplicaHasIsUnknown(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)

@@ -37,8 +37,8 @@ func TestSuccessorEvictsAPausedHolderAndNobodyElse(t *testing.T) {
 	var evictions []mysql.Eviction
 	s := newService(t).asAccount(mysql.Options{Hooks: &mysql.Hooks{Evicted: func(_ context.Context, e mysql.Eviction) { evictions = append(evictions, e) }}})
 	old := s.hold("r", 1)
-	// This idle session must not be evicted. Eviction goes in order of connection ID, so connect it
-	// first: a wrong eviction then reaches it before the claim can succeed.
+	// This idle session must survive. Open it first: sessions are evicted in ID order, so a faulty
+	// eviction cannot miss it.
 	finished := must(s.db.Conn(t.Context()))(t)
 	defer func() { _ = finished.Close() }()
 	check(t, exec(old, finished, "SELECT 1"))

@@ -141,7 +141,7 @@ func parityTypes() Operation {
 		Query("SELECT id, u, ? FROM typed WHERE u = ?", uint64(1<<63), uint64(math.MaxUint64)).PreparedTwice())...)
 }
 
-// paritySeveral sends several statements per query. Such queries fail without multiStatements.
+// paritySeveral sends queries that contain several statements each.
 func paritySeveral() Operation {
 	const sets = "SELECT name FROM tag ORDER BY id; UPDATE tag SET n = n + 1; SELECT 1 FROM tag WHERE id < 0; SELECT n, id FROM tag ORDER BY id"
 	calls := []Step{

@@ -117,8 +117,8 @@ func TestSetTransactionAppliesToTheNextGuardedTransaction(t *testing.T) {
 		check(t, tx.Rollback())
 		check(t, pay(ctx, conn, 1))
 
-		// Another session takes 1 from the balance of 100 before each of two reads. The first read
-		// must always see 99. It would see 100 if the guard took the snapshot at BEGIN.
+		// Another session lowers the balance by 1 before each read. A first read of 100 means that
+		// the guard took the snapshot too early, at BEGIN.
 		for level, want := range map[string][2]int{"READ COMMITTED": {99, 98}, "REPEATABLE READ": {99, 99}} {
 			s.admin("UPDATE account SET balance = 100")
 			check(t, exec(t.Context(), conn, "SET TRANSACTION ISOLATION LEVEL "+level))

@@ -14,7 +14,7 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// fill adds n marks from two days ago, and returns the highest of their IDs.
+// fill stores n fences that are two days old, and returns the highest ID.
 func (s *service) fill(n int) int64 {
 	s.tb.Helper()
 	id := time.Now().Add(-48 * time.Hour).UnixMicro()
@@ -104,8 +104,8 @@ func TestForgottenFenceNeverReturns(t *testing.T) {
 	check(t, <-forgot)
 }
 
-// The first claim of a resource needs a fence ID above a global minimum, the floor. If another
-// transaction is raising the floor past that ID, the claim must wait, and then be refused.
+// A new resource accepts only fence IDs above the floor. While another transaction raises the floor
+// to 9, a claim with ID 5 must wait, and then fail.
 func TestFirstClaimLosesToAFloorThatRisesMeanwhile(t *testing.T) {
 	t.Parallel()
 	s := newService(t)

@@ -78,8 +78,8 @@ func TestSetLocksItsMarksAndNoOthers(t *testing.T) {
 	})
 }
 
-// Guards must lock their rows in name order. Two guards with opposite orders could deadlock when
-// claims wait for the same rows.
+// A transaction with several fences must lock their rows in name order. Otherwise two transactions
+// could deadlock while claims wait for the same rows.
 func TestSetsAreGuardedInOneOrder(t *testing.T) {
 	t.Parallel()
 	s := newService(t)
@@ -103,8 +103,8 @@ func TestOuterFenceAppliesOnlyIfItWasClaimedHere(t *testing.T) {
 		s.hold("z", 1)
 		nested := s.leased(fencedstore.NewContext(t.Context(), fence("leader", 5)), fence("z", 1))
 		tx := s.begin(nested, level)
-		// "leader" has no row in fenced_marks. If the guard tried to lock that row, InnoDB would
-		// lock the gap around it, and block this claim of "m".
+		// The guard must not lock the missing row for "leader". That would take an InnoDB gap lock,
+		// and block this claim.
 		check(t, s.store.Claim(t.Context(), fence("m", 1)))
 		check(t, tx.Commit())
 
@@ -171,8 +171,8 @@ func TestSnapshotOlderThanTheLockFailsTheCommit(t *testing.T) {
 	s.wantBalances("100 100 100")
 }
 
-// Applications may lock a row and then read, expecting current data. If a guard added after BEGIN
-// took the REPEATABLE READ snapshot, that read would return older data.
+// Under REPEATABLE READ, the first plain SELECT takes the snapshot. A guard added after BEGIN must
+// not take it sooner, or that SELECT would return outdated data.
 func TestLateGuardDoesNotTakeTheSnapshot(t *testing.T) {
 	t.Parallel()
 	s := newService(t)
@@ -245,8 +245,8 @@ func TestGuardDoesNotTakeTheSnapshot(t *testing.T) {
 	s.wantBalances("6 100 100")
 }
 
-// On InnoDB, rolling back to a savepoint that was the transaction's first statement releases all
-// row locks. The wrapper must then take the guard's lock again.
+// If a transaction starts with a savepoint, rolling back to it releases all InnoDB row locks.
+// fenced must then lock the fence's row again.
 func TestGuardReturnsAfterARollbackToASavepoint(t *testing.T) {
 	t.Parallel()
 	s := newService(t).withParams("multiStatements=true")
@@ -397,8 +397,8 @@ func TestStatementWithArgumentsIsGuardedOnce(t *testing.T) {
 	}
 }
 
-// The wrapper sends COMMIT as SQL text. With a tracing driver it also calls Commit, so that the
-// tracer sees it. The plain driver must be spared that second COMMIT.
+// With a tracing driver, fenced sends a second COMMIT for the tracer to see. With the plain driver,
+// it must send only one.
 func TestStatementOnThePlainDriverCommitsOnce(t *testing.T) {
 	t.Parallel()
 	s := newService(t).withParams("")

@@ -13,12 +13,12 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// If an InnoDB gap lock blocks a claim, the error must say how to avoid such locks. A transaction
-// that guards hundreds of new resources can take one by accident; the test takes it directly.
+// If an InnoDB gap lock blocks a claim, the error must say how to avoid gap locks.
 func TestClaimBehindAGapLockNamesTheRemedies(t *testing.T) {
 	t.Parallel()
 	s := newService(t)
 	tx := s.begin(t.Context(), sql.LevelDefault)
+	// Take a gap lock directly. In production, guarding hundreds of new resources can take one.
 	check(t, exec(t.Context(), tx, "SELECT fence_id FROM fenced_marks LOCK IN SHARE MODE"))
 	wantRemedies := func(err, want error) {
 		t.Helper()

@@ -49,9 +49,9 @@ func under(ctx context.Context, locks ...fencedstore.Tenure) context.Context {
 	return under(fencedstore.WithTenures(ctx, locks[0]), locks[1:]...)
 }
 
-// A transaction that reads before its last lock is acquired has an outdated snapshot. Its write
-// must be refused, however the locks are nested in the context.
-// Not parallel: other tests' Claim calls could make the guard check every fence, and hide a bug.
+// A transaction reads, and then acquires another lock. Its snapshot is now outdated, so its write
+// must be refused. The order of the locks in the context must not matter.
+// Not parallel: if other tests overflow a global cache of claims, this test can pass by accident.
 func TestOldSnapshotIsRefusedInEveryNesting(t *testing.T) {
 	s := newService(t)
 	stores := map[string]fencedstore.Claimer{
@@ -98,8 +98,7 @@ func TestLateLockOfAnotherDatabaseBlocksNoClaimBesideAClaimHandle(t *testing.T) 
 	check(t, tx.Commit())
 }
 
-// Not parallel: the process remembers a limited number of direct Claim calls. If other tests
-// exceeded that limit, the guard would look up every fence, and this test would fail.
+// Not parallel: if other tests overflow a global cache of claims, this test can fail.
 func TestLateLockWithoutAMySQLStoreCostsNoSecondRead(t *testing.T) {
 	cases := map[string][]fencedstore.Claimer{
 		"no store":     nil,
@@ -116,16 +115,15 @@ func TestLateLockWithoutAMySQLStoreCostsNoSecondRead(t *testing.T) {
 			tx := limited.begin(outer, sql.LevelDefault)
 			newLock(t, "unrelated", s.store)
 			check(t, payByReading(under(outer, newLock(t, "inner", stores...)), tx))
-			// This claim must not block. It would if the guard had queried the fence table for
-			// "inner" again: on a single connection, that query takes a gap lock.
+			// A second query for "inner" would have locked fenced_marks, blocking this claim.
 			check(t, s.store.Claim(t.Context(), fence("new", 1)))
 			check(t, tx.Commit())
 		})
 	}
 }
 
-// A transaction's snapshot already shows the claim of any lock that was acquired before BEGIN. So
-// the guard must not make an extra query to look for that claim.
+// The lock "elsewhere" is acquired before BEGIN, so the snapshot is new enough for it. The guard
+// must not run an extra query for that lock.
 func TestLockOlderThanItsTransactionCostsNoSecondRead(t *testing.T) {
 	t.Parallel()
 	s := newService(t)
@@ -134,14 +132,12 @@ func TestLockOlderThanItsTransactionCostsNoSecondRead(t *testing.T) {
 	here := under(t.Context(), newLock(t, "here", limited.store))
 	tx := limited.begin(here, sql.LevelDefault)
 	check(t, payByReading(under(here, elsewhere), tx))
-	// This claim blocks if the guard has made the extra query: without a second connection, that
-	// query is a locking read.
+	// The extra query would have locked fenced_marks, and this claim would block.
 	check(t, s.store.Claim(t.Context(), fence("elsewhere", 1)))
 	check(t, tx.Commit())
 }
 
-// Not parallel: the process remembers a limited number of direct Claim calls. If other tests
-// exceeded that limit, the guard would check every fence, and this test would prove nothing.
+// Not parallel: if other tests overflow a global cache of claims, this test can pass by accident.
 func TestOldSnapshotIsRefusedAfterAClaimByHand(t *testing.T) {
 	s := newService(t)
 	first := newLock(t, "first", s.store)
@@ -167,8 +163,8 @@ func TestOldSnapshotIsRefusedAfterAClaimByHand(t *testing.T) {
 	}
 }
 
-// A plain UPDATE of fenced_marks simulates the other process's claim.
-// Not parallel: other tests' Claim calls could make the guard check every fence, and hide a bug.
+// Another process claims the fence after the transaction has read, so the write must be refused.
+// Not parallel: if other tests overflow a global cache of claims, this test can pass by accident.
 func TestOldSnapshotIsRefusedAfterAClaimOfAnotherProcess(t *testing.T) {
 	s := newService(t)
 	first := newLock(t, "first", s.store)
@@ -182,6 +178,7 @@ func TestOldSnapshotIsRefusedAfterAClaimOfAnotherProcess(t *testing.T) {
 			}
 			check(t, pay(t.Context(), s.db, 1))
 			late := newLock(t, resource, stores...)
+			// Simulate the other process's claim.
 			s.admin(fmt.Sprintf("UPDATE fenced_marks SET fence_id = %d, holder = UNHEX(SHA2('%s', 256)) WHERE resource = '%s'",
 				late.Fence.ID, late.Fence.Holder, resource))
 			err := payByReading(under(t.Context(), late, first), tx)

@@ -83,7 +83,6 @@ func (s *service) bare(params string) *sql.DB {
 	return db
 }
 
-// admin runs statements on a connection of its own.
 func (s *service) admin(statements string) [][]string {
 	s.tb.Helper()
 	return s.server.Do(s.tb, s.name, statements)
@@ -201,8 +200,8 @@ func (s *service) awaitBlocked(text string) {
 	})
 }
 
-// waitsForARow reports whether connection waits for a row lock. The process list cannot tell, and
-// innodb_trx is not refreshed while tests poll it.
+// waitsForARow reports whether a connection is waiting for a row lock. It avoids innodb_trx, which
+// goes stale under constant polling.
 func (s *service) waitsForARow(connection string) bool {
 	s.tb.Helper()
 	// MySQL's InnoDB status omits transactions that have not written, so use performance_schema.
@@ -217,7 +216,7 @@ func (s *service) waitsForARow(connection string) bool {
 
 const claimText = "fenced claim"
 
-// isGuarded reports whether a transaction has locked the mark of a resource.
+// isGuarded reports whether a transaction has locked the resource's row in fenced_marks.
 func (s *service) isGuarded(resource string) bool {
 	s.tb.Helper()
 	return len(s.admin(fmt.Sprintf("BEGIN; SELECT 1 FROM fenced_marks WHERE resource = X'%x' FOR UPDATE SKIP LOCKED; ROLLBACK", resource))) == 0

@@ -51,8 +51,8 @@ func (c fusedConn) ExecContext(ctx context.Context, query string, args []driver.
 	return c.Conn.ExecContext(ctx, query, args)
 }
 
-// A takeover evicts from a second goroutine, whose panics must reach the caller too. Round n makes
-// the nth driver call panic.
+// Claim evicts the old holder from a second goroutine. A driver panic in either goroutine must
+// reach the caller.
 func TestPanicInATakeoverReachesTheCaller(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)
@@ -65,6 +65,7 @@ func TestPanicInATakeoverReachesTheCaller(t *testing.T) {
 		successor := *s
 		successor.store = must(mysql.NewSQL(db, &mysql.Options{EvictAfter: time.Millisecond, Logger: slog.New(slog.DiscardHandler)}))(t)
 
+		// Make the nth driver call panic.
 		tracer.callsLeft.Store(n)
 		got := testenv.PanicOf(func() { check(t, successor.takeOver("r", 3*n+1)) })
 		if tracer.callsLeft.Load() <= 0 {
@@ -91,8 +92,8 @@ func await[T any](t *testing.T, call func() T) T {
 	return <-result
 }
 
-// Round n makes the nth driver call panic. The connection must be freed each time, or it would keep
-// its database locks.
+// A driver panic must not leak the connection, which may hold database locks. The test tries a
+// panic at each driver call in turn.
 func TestPanicInMaintenanceReachesTheCallerAndFreesTheConnection(t *testing.T) {
 	t.Parallel()
 	ctx := t.Context()

@@ -63,8 +63,8 @@ func TestProtectNeedsTheRightsThatItsTriggersNeed(t *testing.T) {
 	}
 }
 
-// information_schema omits privileges that an account has through PUBLIC. ProtectBy must not
-// conclude that they are missing.
+// information_schema does not list the privileges that an account inherits from PUBLIC. ProtectBy
+// must still work for an account that relies on them.
 func TestProtectAcceptsTheRightsOfPublicBesideARole(t *testing.T) {
 	t.Parallel()
 	s := newService(t)

@@ -273,8 +273,8 @@ func TestReplicaFollowsAProtectedTable(t *testing.T) {
 	}
 }
 
-// With binlog_format=STATEMENT, a replica runs the triggers without a fence, and stops. That is why
-// "fenced check" reports this format.
+// With binlog_format=STATEMENT, a replica runs our triggers too. It has no fence, so replication
+// stops. That is why "fenced check" reports this setting.
 func TestReplicaStopsUnderTheStatementFormat(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()

@@ -16,8 +16,8 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// protections are the two ways to protect the account table. Each returns the resources to lock for
-// writing accounts 1 and 4.
+// protections lists the two ways to protect the account table. Each function returns the locks that
+// a writer of accounts 1 and 4 needs.
 var protections = map[string]func(s *service) (resources []string){
 	"whole table": func(s *service) []string {
 		check(s.tb, mysql.Protect(s.tb.Context(), s.db, "account", "ledger"))

@@ -64,8 +64,8 @@ func TestAdmittedStatementsKeepTheGuard(t *testing.T) {
 	s.wantBalances("5 5 5")
 }
 
-// deadlock makes touch the victim of a deadlock, and returns its error. touch must lock account 2
-// in a transaction that has already changed account 1.
+// deadlock calls touch, makes it lose a deadlock, and returns its error. The caller's transaction
+// must have changed account 1, and touch must lock account 2 in it.
 func (s *service) deadlock(touch func() error) error {
 	s.tb.Helper()
 	ctx := s.tb.Context()
@@ -232,8 +232,8 @@ func TestSnapshotConflictEndsTheTransactionOrNothing(t *testing.T) {
 	s.wantBalances("50 100 100")
 }
 
-// Callers may treat a duplicate-key error as "already done". So the error of an evicted transaction
-// must not wrap an earlier duplicate-key error.
+// An INSERT hits a duplicate key, and then the transaction is evicted. Later errors must not wrap
+// the duplicate-key error, which callers may read as "already done".
 func TestEvictionIsNotBlamedOnAnEarlierError(t *testing.T) {
 	t.Parallel()
 	s := newService(t)
@@ -249,9 +249,8 @@ func TestEvictionIsNotBlamedOnAnEarlierError(t *testing.T) {
 	}
 }
 
-// After an error, the wrapper sets a savepoint to see whether the transaction is still open.
-// MariaDB refuses savepoints after a read of an Aria table, which must not be mistaken for a
-// rollback.
+// After an error, fenced sets a savepoint to test whether the transaction is still open. MariaDB
+// refuses savepoints once an Aria table has been read. fenced must not take that for a rollback.
 func TestTransactionThatHasReadAriaGoesOnAfterAnError(t *testing.T) {
 	t.Parallel()
 	s := newService(t)

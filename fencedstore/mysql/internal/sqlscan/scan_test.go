@@ -10,8 +10,8 @@ import (
 
 const endsGuard = sqltext.Begin | sqltext.End | sqltext.Standalone
 
-// Each case has SQL, and the first command in it that could end a guarded transaction, if any.
-// single is the result without multiStatements, and multi the result with it.
+// Each case lists the first command in its SQL that could end a transaction, if any. The field
+// multi applies with multiStatements, and single without it.
 var cases = []struct{ sql, single, multi string }{
 	{sql: ""},
 	{sql: " -- COMMIT\n# COMMIT\n/* COMMIT */ ((select 1)) ; "},
