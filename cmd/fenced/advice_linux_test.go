@@ -104,7 +104,8 @@ func TestRemediesOfCheckClearTheirFindingsAndKeepTheData(t *testing.T) {
 	server.Do(t, "postgres", "CREATE TABLE stock AS SELECT generate_series(1, 1000) AS n")
 	s.env = append(s.env, "FENCED_POSTGRES="+server.DirectURL("postgres"))
 
-	// Round 1 installs the schema. Only then can "fenced check" report unprotected tables.
+	// Two rounds are needed: "fenced check" reports unprotected tables only after the first round
+	// has installed the schema.
 	const rounds = 2
 	for range rounds {
 		for _, f := range s.remedies() {
@@ -115,8 +116,8 @@ func TestRemediesOfCheckClearTheirFindingsAndKeepTheData(t *testing.T) {
 	server.Kill(t)
 	server.Start(t)
 
-	// The advice for the table stock protects it in warn-only mode ("on trial"). "fenced check"
-	// must now report that mode, and nothing else with a remedy.
+	// Only one finding may remain: the table stock is now "on trial", that is, protected in
+	// warn-only mode.
 	if left := s.remedies(); len(left) != 1 || !strings.Contains(left[0].Text, "stock is on trial") {
 		t.Errorf("got the findings %+v, want only the trial", left)
 	}
@@ -143,8 +144,8 @@ func TestAdviceForASchemaOfAnotherRoleKeepsTheSchema(t *testing.T) {
 	s.env = append(s.env, "FENCED_POSTGRES="+as("rotated"))
 	s.want("fenced run billing --once night -- true", 0, "")
 
-	// Another role could plant a function like this one. The migration must not call it, and fails
-	// with a division by zero if it does.
+	// An attacker could plant a function like this one. If the migration calls it, it fails with a
+	// division by zero.
 	server.Do(t, "postgres", "CREATE FUNCTION public.format(text, name) RETURNS text LANGUAGE sql AS 'SELECT (1 / 0)::text'")
 	const script = " | " + psql + "-q -v ON_ERROR_STOP=1 -v VERBOSITY=terse" // terse hides an error's hint, as pgx does
 	setRole := regexp.MustCompile(`SET ROLE .*?;`)

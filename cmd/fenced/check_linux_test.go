@@ -45,7 +45,8 @@ func TestCheckNamesTheIdleLimitOfRolesThatCannotEvict(t *testing.T) {
 	s.want(idleFindings, 0, "^$")
 }
 
-// The tables stay empty. The test fakes the server's row estimate to trigger the notice.
+// "fenced check" recommends "fenced forget" for a large fence table. The test fakes the table's row
+// estimate instead of filling it.
 func TestCheckNamesForgetFromAMillionMarks(t *testing.T) {
 	t.Parallel()
 	const notice = `notice +marks \(\w+\): [^\n]*about 5\.0 million[^\n]*\n +remedy: [^\n]*fenced forget`

@@ -65,7 +65,8 @@ func TestInterruptStopsAScriptAsWithFlock(t *testing.T) {
 	})
 }
 
-// worker is a script that ignores SIGTERM. nextJob takes the lock, and fails if worker still runs.
+// worker is a script that ignores SIGTERM.
+// nextJob is a command that takes the lock, and fails if worker is still running.
 const (
 	worker  = `trap '' TERM; echo $$ >pid; echo ready; exec sleep 600`
 	nextJob = `fenced run job --quiet -- sh -c '! grep -sv ") Z " /proc/$(cat pid)/stat'`
@@ -109,8 +110,8 @@ func TestWorkerEndsBeforeTheNextJob(t *testing.T) {
 			s := newShell(t)
 			s.env = append(s.env, "PROXY="+s.redis.Addr())
 			s.write("worker", worker)
-			// Start three workers: in the job's process group, in another group, and in another
-			// session.
+			// Start three workers. One stays in the job's process group, one gets its own group,
+			// and one its own session.
 			s.write("job", "echo $PPID >parent; for how in env 'timeout 1h' setsid; do mkdir \"$how\"; (cd \"$how\"; $how sh ../worker; true) & done; wait")
 			holder := s.start("fenced run job "+c.flags+" -- sh job", "ready\nready\nready\n")
 			next := testenv.Start(t, s.command(`fenced run job --quiet -- sh -c '! grep -sv ") Z " $(sed "s|.*|/proc/&/stat|" */pid)'`))
@@ -163,13 +164,13 @@ func TestOrphansAreReapedInAContainer(t *testing.T) {
 	}
 	s.write("job", `(sleep 0 & echo $! >pid); for i in $(seq 200); do [ -e /proc/$(cat pid) ] || exit 4; sleep .05; done`)
 	s.want(container+"--mount-proc fenced run job -- sh job", 4, "^$")
-	// fenced must also wait for background processes if /proc shows the host's PIDs, as it does
-	// without --mount-proc.
+	// Without --mount-proc, /proc shows the host's PIDs. fenced must still wait for the job's
+	// background process.
 	s.want(container+"fenced run job -q -- sh -c '(sleep .3; echo late) &'", 0, "^late\n$")
 }
 
-// A system shutdown signals all processes at once, so the job may exit with 0 before fenced sees
-// its own signal. That run must not count as a success. The test pauses fenced until the job ends.
+// A system shutdown signals all processes at once. The job may exit with 0 before fenced handles
+// its own signal, but that run must not count as a success.
 func TestJobThatAShutdownHasEndedIsNoSuccess(t *testing.T) {
 	t.Parallel()
 	for _, sig := range []syscall.Signal{syscall.SIGTERM, syscall.SIGINT, syscall.SIGQUIT} {
@@ -182,6 +183,7 @@ func TestJobThatAShutdownHasEndedIsNoSuccess(t *testing.T) {
 				s.write("job", `trap "exit 0" TERM INT QUIT; echo SUPERVISOR=$PPID JOB=$$ >pids; echo ready; while :; do sleep .05; done`)
 				p := s.start("fenced run job --once day --ttl 1h -- sh job", "ready")
 				const awaitSupervisor = "until ps -o stat= $SUPERVISOR | grep -q Z; do sleep .01; done"
+				// Keep fenced stopped until the job has ended.
 				s.want(fmt.Sprintf(". ./pids; FENCED=%d; kill -STOP $FENCED; until ps -o stat= $FENCED | grep -q T; do sleep .01; done; "+
 					"kill -%d %s; %s; kill -CONT $FENCED", p.Pid(), sig, targets, awaitSupervisor), 0, "^$")
 				s.wantExit(p, 128+int(sig), "no success")

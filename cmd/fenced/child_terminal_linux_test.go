@@ -49,8 +49,8 @@ func TestKeysOfATerminal(t *testing.T) {
 	})
 }
 
-// awaitParent waits until the job's parent, fenced's supervisor, has joined the job's process
-// group. A Ctrl-C typed earlier would miss the parent.
+// awaitParent is shell code for a job. It waits until the job's parent has joined the job's process
+// group, so that Ctrl-C reaches both.
 const awaitParent = "until [ $(ps -o pgid= $PPID) = $(ps -o pgid= $$) ]; do sleep .01; done"
 
 func TestCtrlCStopsTheCallerAsWithFlock(t *testing.T) {

@@ -95,8 +95,8 @@ func TestGrantsDecideAboutEveryFunction(t *testing.T) {
 	for _, row := range server.Do(t, testdb.New(t, server), "select proname from pg_proc where pronamespace = 'fencedstore'::regnamespace") {
 		functions = append(functions, row[0])
 	}
-	// The schema's list keeps its duplicates, so that an overloaded function fails the test. Our
-	// GRANTs name no argument types, so an overload would make them ambiguous.
+	// A duplicate in functions is an overload, so keep it and fail. Our GRANTs omit argument types,
+	// which makes them ambiguous for an overloaded function.
 	slices.Sort(functions)
 	slices.Sort(decided)
 	if decided = slices.Compact(decided); !slices.Equal(functions, decided) {

@@ -51,7 +51,8 @@ func TestListStreamsManyLocks(t *testing.T) {
 	s := newShell(t).withPostgres()
 	s.redis.Do(t, "EVAL", "for i = 1, "+locks+" do redis.call('SET', 'fenced:{' .. i .. '}:lock', 'h:' .. i .. ':l') end", "0")
 	s.sql("insert into fencedstore.fence select n, n, sha256(''), now() from generate_series(1, " + locks + ") n")
-	// "fenced list" must print its first line before it has read 10,000 locks (one PTTL each).
+	// "fenced list" must start printing before it has read 10,000 locks. It sends one PTTL per
+	// lock.
 	s.want("fenced list --json | head -1", 141, `"held"`)
 	if stats, _ := s.redis.Do(t, "INFO", "commandstats").(string); !regexp.MustCompile(`cmdstat_pttl:calls=\d{4},`).MatchString(stats) {
 		t.Errorf("too many locks were read first: %s", stats)

@@ -216,8 +216,8 @@ func TestPasswordsAreNotPrinted(t *testing.T) {
 	s.want("fenced status postgres://u:sesame@h; fenced status postgres://u:sesame@h --json | jq -r .name", 0, `u:\*\*\*@h.*u:\*\*\*@h`)
 }
 
-// fenced collects the passwords in the job's arguments, to redact them. Ten times as many URLs may
-// cost up to 30 times the CPU time; a quadratic algorithm would cost 100 times.
+// fenced scans the job's arguments for passwords to redact. That scan must not be quadratic: 10
+// times the URLs may cost at most 30 times the CPU time.
 func TestStartGrowsLinearlyWithTheJobsURLs(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()

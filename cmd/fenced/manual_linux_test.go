@@ -23,7 +23,7 @@ var (
 	nestedForm = cronForm{job: "orders/ship", lock: "orders", crontab: "sh -c", alert: "fenced runs orders/"}
 )
 
-// jobs returns the commands of the crontab as cron runs them on day, but with the test's own paths.
+// jobs returns the commands in the manual's crontab, adapted to the given day and the test's paths.
 func (f cronForm) jobs(t *testing.T, day string) (jobs []string) {
 	t.Helper()
 	asOnDay := strings.NewReplacer(`\%`, "%", "/srv/"+f.lock+"/", "", "date", "date -d "+day)
@@ -43,7 +43,7 @@ func withKey(command, day string) string {
 	return regexp.MustCompile(`"\$\(date [^)]*\)"`).ReplaceAllLiteralString(strings.TrimSpace(command), day)
 }
 
-// check returns the manual's command that checks the jobs.
+// check returns the "fenced runs" command that the manual gives for monitoring the jobs.
 func (f cronForm) check(t *testing.T) string {
 	t.Helper()
 	line, _, _ := strings.Cut(strings.TrimPrefix(manualBlock(t, f.alert), "$ "), "\n")
@@ -213,10 +213,10 @@ func TestCrontabOfTheManual(t *testing.T) {
 				p := testenv.Start(t, s.command("PATH=$PATH:/usr/sbin exec unshare --mount --uts --pid --fork --kill-child --mount-proc sh host "+host))
 				defer func() { t.Logf("%s: %s", host, p.Output()) }()
 			}
-			// Each "fenced run" sends one CLUSTER SLOTS. Expect 3 jobs on each of 2 hosts, 2 nested
-			// runs, and a nested retry for each failure.
+			// 2 hosts start 3 jobs each. Add 2 nested runs, and one retry per failure.
 			runs := 6 + 2 + failures
 			testenv.Eventually(t, within, "both hosts have started all their runs", func() bool {
+				// Each "fenced run" sends one CLUSTER SLOTS, so count those.
 				stats, _ := s.redis.Do(t, "INFO", "commandstats").(string)
 				return regexp.MustCompile(fmt.Sprintf(`cmdstat_cluster(\|slots)?:calls=%d,`, runs)).MatchString(stats)
 			})

@@ -43,8 +43,8 @@ func (m *move) awaitCopy() {
 	})
 }
 
-// wantNothingLost checks that the new database still refuses a stale fence, remembers the finished
-// job, and has the same table protection: enforced on "bill", and warn-only on "trial".
+// wantNothingLost checks that stored fences, finished jobs and table protection have all reached
+// the new database.
 func (m *move) wantNothingLost() {
 	m.t.Helper()
 	m.redis.Do(m.t, "FLUSHALL") // only the database may remember the finished job
@@ -52,7 +52,7 @@ func (m *move) wantNothingLost() {
 	m.want(onNewServer+billDecember+" && fenced run job -- "+psql+"-qAt -f bill.sql -c 'select count(*) from bill'", 0, "(^|\n)1\n$")
 	m.want(onNewServer+psql+"-c 'delete from bill'", 1, "is refused")
 	m.want(onNewServer+psql+"-c 'delete from trial' && fenced migrate up", 0, "DELETE 1.*up to date")
-	// This insert, like a later migration, fails unless the move has advanced the ID sequence.
+	// This insert fails if the table's ID sequence was not moved. So would the next migration.
 	m.next.Do(m.t, m.nextDB, "insert into fencedstore.goose_version (version_id, is_applied) values (99, true)")
 }
 

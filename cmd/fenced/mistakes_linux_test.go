@@ -70,8 +70,8 @@ func TestCronJobWithoutAShellIsRefused(t *testing.T) {
 	s.want(job, 0, `^run/billing/once/\d{4}-\d\d-\d\d\n$`)
 }
 
-// In a systemd unit, "date +%Y-%m-%d" does not yield a date: systemd expands %Y and %y to the
-// unit's folder and file, %m to the machine ID, and %d to the credentials folder.
+// systemd replaces %Y, %y, %m and %d in a unit file with paths and the machine ID. So "date
+// +%Y-%m-%d" yields no date there.
 func TestDateThatSystemdHasReplacedIsRefused(t *testing.T) {
 	t.Parallel()
 	s := newShell(t)

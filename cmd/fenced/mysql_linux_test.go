@@ -112,8 +112,8 @@ func TestMySQLSaysThatSessionsOfOtherAccountsMayBeHidden(t *testing.T) {
 	server := testenv.SharedMySQL(t)
 	withoutProcess := " --mysql '" + server.NewAccount(t, s.db, "ALL ON *") + "'"
 	withProcess := " --mysql '" + server.NewAccount(t, s.db, "ALL ON *", "PROCESS ON *.*") + "'"
-	// Simulate an old holder with an open transaction, and a new holder of the same lock. The
-	// different Redis prefix lets both jobs run at once.
+	// The first job plays a stale holder with an open transaction, and the second its successor.
+	// The --prefix flag lets both hold the lock at once.
 	s.start("fenced run job --prefix older -- mysql-job hang", "ready")
 	s.start("env FENCED_MYSQL= fenced run job -- "+untilGo, "ready")
 

@@ -51,8 +51,8 @@ func TestForgetEndsWhileMarksComeOfAge(t *testing.T) {
 	t.Parallel()
 	s := newShell(t).withPostgres()
 	s.sql("insert into fencedstore.fence select n, n, sha256(''), now() - interval '1 day' from generate_series(1, 1000) n")
-	// This trigger adds 1,000 newly expired marks in each of the first 30 batches. The command must
-	// ignore them, and so finish in fewer batches.
+	// This trigger adds more expired rows after each of the first 30 batches. "fenced forget" must
+	// ignore them, and finish before batch 30.
 	s.sql(`create sequence batches;
 		create function refill() returns trigger language plpgsql as $$ begin
 			if nextval('public.batches') <= 30 then

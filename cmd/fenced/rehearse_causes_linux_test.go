@@ -57,8 +57,8 @@ func TestRehearsalWarnsOfSeveralHostsWithoutATimeout(t *testing.T) {
 	s.want("fenced rehearse -w 1s --postgres '"+address+"&connect_timeout=2'", 0, `^[^\n]*setup: [^\n]*\n[^\n]* info `)
 }
 
-// Deleting the rehearsal's test lock, the canary, simulates a Redis restart that loses data. A
-// longer TTL would not help, so the report must advise persistence.
+// Redis loses the rehearsal's test lock, as in a restart without persistence. The report must
+// advise appendonly, because a longer TTL would not help.
 func TestRehearsalPassesNoTTLIfTheCanaryIsLost(t *testing.T) {
 	slowRehearsal(t)
 	s := newShell(t)

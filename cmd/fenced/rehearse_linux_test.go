@@ -233,8 +233,8 @@ func TestRehearsalWithTheRightsOfAService(t *testing.T) {
 	s.want("fenced rehearse --watch 1s", 0, nothingIsLeft)
 	s.wantNothingLeft()
 
-	// An old schema lacks the function that lets this role clean up. The rehearsal must then warn,
-	// and print a DELETE that works.
+	// Simulate an old schema, in which this role cannot delete the rehearsal's rows. The rehearsal
+	// must warn, and print a DELETE that works.
 	s.sql("drop function if exists fencedstore.forget_scratch")
 	p := s.start("fenced rehearse", "DELETE")
 	s.wantExit(p, 0, allScenariosPass+"warning +cleanup: this role may not delete marks; rows left in fencedstore.fence: 1\n +remedy: [^\n]*fenced migrate up")

@@ -163,8 +163,8 @@ func (p *promotion) failOver(stop func(*testenv.Postgres, testing.TB), code int,
 	p.await(p.watch, "outage: Postgres")
 	p.standby.Promote(p.t)
 	p.await(p.watch, "recovery: Postgres")
-	// Let the jobs make new claims, which overwrite the evidence of any claim lost in the failover.
-	// The rehearsal must have noticed such a loss before that.
+	// Wait for new claims. They hide any claim that the failover has lost, so the rehearsal must
+	// detect a loss before they arrive.
 	awaitClaims(p.t, p.standby.Postgres, 3)
 	p.endWatch(p.watch, code, pattern+".*"+nothingIsLeft)
 	if marks := p.standby.Do(p.t, "", "table fencedstore.fence"); len(marks) > 0 {
@@ -188,16 +188,16 @@ func TestRehearsalPassesWithASynchronousStandby(t *testing.T) {
 	p.failOver((*testenv.Postgres).Kill, terminated, "recovery: jobs.*passed +jobs: .*passed +lock: .*passed +claims: ")
 }
 
-// The frozen primary is the URL's first host, so each new connection first times out on it. The
-// rehearsal must still reach the promoted standby, and pass.
+// The old primary stops answering, but is still the first host in the URL. The rehearsal must get
+// past it to the promoted standby, and pass.
 func TestRehearsalOutlastsASilentPrimary(t *testing.T) {
 	slowRehearsal(t)
 	p := newPromotion(t, "standby")
 	p.failOver((*testenv.Postgres).Pause, terminated, "passed +jobs: .*passed +lock: .*passed +claims: ")
 }
 
-// The test kills all connections to the new primary just before the rehearsal ends. The final
-// report must still pass, although reconnecting first times out on the frozen old primary.
+// The rehearsal loses all its connections just before it ends, while the old primary does not
+// answer. It must reconnect to the new primary, and pass.
 func TestRehearsalGivesItsVerdictWithoutAConnectionToTheNewPrimary(t *testing.T) {
 	slowRehearsal(t)
 	p := newPromotion(t, "standby")
@@ -247,8 +247,8 @@ func TestRehearsalAllowsForRaisedMarks(t *testing.T) {
 	s.want("fenced rehearse", 0, allScenariosPass+nothingIsLeft)
 }
 
-// The rehearsal's test lock, the canary, is lost and reacquired during an outage. The rehearsal
-// must not report that it survived.
+// "fenced rehearse" holds a test lock named canary. If it loses and reacquires that lock during an
+// outage, it must not report "lock-survived".
 func TestRehearsalDoesNotCallANewLockASurvivor(t *testing.T) {
 	slowRehearsal(t)
 	s := newShell(t)
@@ -264,7 +264,7 @@ func TestRehearsalDoesNotCallANewLockASurvivor(t *testing.T) {
 	s.await(p, "held again")
 	s.redis.Do(t, "DEL", probe)
 	s.await(p, "recovery: Redis")
-	// Wait for a later event, so that a wrong "lock-survived" would be in the output by now.
+	// Force one more event and wait for it, so that all earlier events have been printed.
 	s.redis.Do(t, "DEL", canary)
 	testenv.Eventually(t, within, "the canary is lost again", func() bool { return strings.Count(p.Output(), "lock-lost") >= 2 })
 	wantNo(t, p, "lock-survived")

@@ -9,8 +9,7 @@ import (
 	"github.com/fenced-go/fenced/fencedlock"
 )
 
-// The runner derives the times of SIGTERM and SIGKILL from its TTL, so it needs the TTL that the
-// lock really has.
+// The TTL decides when a job gets SIGTERM and SIGKILL, so "--ttl 0" must become the default TTL.
 func TestRunnerGetsTheTTLOfTheLock(t *testing.T) {
 	t.Parallel()
 	for value, want := range map[string]time.Duration{"0": fencedlock.DefaultTTL, "3s": 3 * time.Second} {

@@ -98,7 +98,7 @@ func TestReleasedFenceIsRefused(t *testing.T) {
 	s.want(psql+`-c "select fencedstore.enter('$(cat fence)')"`, 1, "is stale")
 }
 
-// Recording runs must work with the Redis ACL that docs/redis.md recommends for locking.
+// "fenced run --once" must work with the Redis ACL that docs/redis.md recommends.
 func TestRecordsNeedNoFurtherRights(t *testing.T) {
 	t.Parallel()
 	s := newShell(t)

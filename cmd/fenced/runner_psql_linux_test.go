@@ -41,8 +41,8 @@ func TestSuccessorEvictsAStoppedPsql(t *testing.T) {
 	}
 }
 
-// The first run pauses between its read and its write, while a second run bills. The late write
-// must fail. Both fenced and its supervisor process are stopped, so that neither kills the job.
+// The first run stalls between its read and its write, and a second run does the billing. The first
+// run's write must then fail.
 func TestScriptOfAPausedRunCannotBillTwice(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
@@ -53,6 +53,7 @@ func TestScriptOfAPausedRunCannotBillTwice(t *testing.T) {
 INSERT INTO t SELECT generate_series(1, 12);
 \endif`)
 	first := s.start("env WHO=first fenced run job --ttl 2s -- "+psql+"-f bill.sql", "ready")
+	// Stop both fenced and its supervisor process, so that neither kills the job.
 	holder := fmt.Sprintf("%d $(pgrep -P %[1]d)", first.Pid())
 	s.want("kill -STOP "+holder+"; touch second.go; WHO=second fenced run job -- "+psql+"-f bill.sql", 0, "INSERT 0 12")
 	s.write("first.go", "")

@@ -69,8 +69,8 @@ func TestRunThatEndsOrStartsDuringRunsIsNotKilled(t *testing.T) {
 	s := newShell(t)
 	s.want("fenced run job --once first -- true; fenced run keyless -- true", 0, "")
 	s.start(`bash -c 'echo ready; for i in $(seq 2000); do fenced run job --once $i -- true; fenced run keyless -- true; done'`, "ready")
-	// Slow Redis down, so that jobs start and end between two requests of "fenced runs". It must
-	// not report them as failed.
+	// Slow Redis down, so that jobs start and end while "fenced runs" is reading. Those jobs must
+	// not be listed as failed.
 	s.redis.Proxy.Delay(20 * time.Millisecond)
 	s.want("for i in $(seq 15); do fenced runs --max-age 1h --redis "+s.redis.Addr()+" | sed -n /failed/p; done", 0, "^$")
 }

@@ -17,7 +17,7 @@ func (s *shell) behindPausedPooler() (resume func()) {
 	user := testenv.SharedPostgres(s.t).Do(s.t, "", "select current_user")[0][0]
 	pooler := testenv.NewPgBouncer(s.t, url, "admin_users = "+user)
 	s.env = append(s.env, "FENCED_POSTGRES="+pooler.URL(s.t, url))
-	// Connect once before the pause, so that PgBouncer goes on accepting logins while paused.
+	// A paused PgBouncer accepts logins only if it has connected before, so connect once now.
 	s.want("fenced status job", 0, "free")
 	console := testenv.SharedPostgres(s.t).DirectURL("pgbouncer")
 	pooler.Do(s.t, console, "PAUSE")

@@ -62,8 +62,8 @@ func TestByteOrderMarkHidesNoCertificate(t *testing.T) {
 	}
 }
 
-// The job changes the TLS files, and then cuts fenced's Redis connections. The run must still
-// succeed.
+// The TLS files change while a job runs, and then fenced has to reconnect to Redis. The run must
+// still succeed.
 func TestCertificatesMayChangeDuringAJob(t *testing.T) {
 	t.Parallel()
 	s := newShell(t)
