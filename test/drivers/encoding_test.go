@@ -10,7 +10,7 @@ import (
 	"github.com/fenced-go/fenced/migrations/migrate"
 )
 
-// newLatin1Database installs the schema with lib/pq, and returns the database's URL.
+// newLatin1Database creates a LATIN1 database, migrates it with lib/pq, and returns its URL.
 func newLatin1Database(t *testing.T) string {
 	t.Helper()
 	server := testenv.NewPostgres(t)

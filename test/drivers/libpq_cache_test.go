@@ -14,8 +14,8 @@ import (
 	fencedpg "github.com/fenced-go/fenced/fencedstore/postgres"
 )
 
-// The wrapper keeps the guard's statement prepared only after it has ruled out a pooler. That check
-// reads an unexported field of lib/pq, which an upgrade could break.
+// fenced reads an unexported field of lib/pq to decide whether the guard can stay prepared. If this
+// test fails after a lib/pq upgrade, check that field.
 func TestGuardOnLibpqTakesOneRoundTrip(t *testing.T) {
 	t.Parallel()
 	url := database(t)

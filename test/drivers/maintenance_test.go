@@ -20,8 +20,8 @@ import (
 	mysqlmigrations "github.com/fenced-go/fenced/migrations/mysql"
 )
 
-// wantLockedTable checks that acquiring a free lock fails with an error that matches class and
-// names table. It retries with longer timeouts, for slow machines.
+// wantLockedTable checks that acquiring a lock fails with the given error class, and that the
+// message names the table. It retries with longer timeouts, for slow machines.
 func wantLockedTable(t *testing.T, store fencedstore.Claimer, class error, table string) {
 	t.Helper()
 	redis := locktest.Start(t)

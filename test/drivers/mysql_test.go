@@ -74,7 +74,7 @@ func (s *mysqlService) holding(ctx context.Context, resource string, fn func(ctx
 	}
 }
 
-// takeOver makes the holder of a resource stale.
+// takeOver lets s.rival take the lock by force, which makes the current holder's fence stale.
 func (s *mysqlService) takeOver(resource string) {
 	s.t.Helper()
 	ctx, cancel := context.WithTimeout(s.t.Context(), 15*time.Second)

@@ -162,8 +162,8 @@ func (p *mysqlTeller) advance(o transferOrder, to transferPoint) {
 	}
 }
 
-// mysqlBranch is three teller processes that move money between four accounts. The balances must
-// always add up to 0.
+// mysqlBranch is a simulated bank. Three teller processes move money between four accounts, whose
+// balances must always add up to 0.
 type mysqlBranch struct {
 	t       *testing.T
 	wrapped bool
@@ -176,8 +176,8 @@ func (b *mysqlBranch) order(from, to, firstCounter int) transferOrder {
 	return transferOrder{From: int64(1 + from), To: int64(1 + to), Amount: 1 + b.random.Int64N(1000), FirstCounter: firstCounter, Level: b.level}
 }
 
-// overtake pauses a teller while the others take its locks and write to its accounts. It returns
-// the paused teller's report, and whether its session was evicted.
+// overtake pauses one teller process in mid-transfer, while the others take over its locks. It
+// returns that transfer's result, and whether its database session was evicted.
 func (b *mysqlBranch) overtake(at transferPoint) (late transferReport, evicted bool) {
 	ids, paused := b.random.Perm(4), b.tellers[0]
 	paused.advance(b.order(ids[0], ids[1], 0), at)

@@ -13,7 +13,7 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// These tests run the examples in fencedstore/postgres/doc.go. withdrawPGX covers the InTx example.
+// These tests run the examples in fencedstore/postgres/doc.go. The InTx example is in pgx_test.go.
 
 func TestOverviewOfOpenSQLRuns(t *testing.T) {
 	t.Parallel()

@@ -36,7 +36,7 @@ func payPGX(ctx context.Context, tx pgx.Tx, amount int64) error {
 	return err
 }
 
-// nestPGX implements way.nest inside tx, which is already guarded.
+// nestPGX rolls back two nested payments in tx, calls meanwhile, and then pays.
 func nestPGX(ctx context.Context, tx pgx.Tx, amount int64, meanwhile func()) error {
 	err := undoTwice(func() error {
 		return pgx.BeginFunc(ctx, tx, func(tx pgx.Tx) error { return errors.Join(payPGX(ctx, tx, amount), errUndo) })

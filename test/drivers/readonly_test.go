@@ -81,8 +81,8 @@ func (d demotion) run(t *testing.T, name string, newJob func(*testing.T, *sql.DB
 			}
 			group.Wait()
 			took := time.Since(began)
-			// The pool may hold workers+1 connections. Each counts once when it is opened, once for
-			// an immediate reconnect, and once more per second.
+			// The pool needs at most workers+1 connections. Each may connect twice at the start,
+			// and then once per second.
 			limit := int64(workers+1) * (2 + int64(took/time.Second))
 			t.Logf("%d jobs in %v opened %d connections", jobs, took, inner.opened.Load())
 			if got := inner.opened.Load(); got > limit {
@@ -204,8 +204,8 @@ func poolOfReadOnlySessions(t *testing.T, size int) *pgxpool.Pool {
 	return pool
 }
 
-// Behind an unwrapped sql.DB, the store cannot see the pgx pool's size, which its rate limit for
-// reconnects needs. It must skip that limit, so that a few claims replace all read-only sessions.
+// The store normally limits how often it reconnects. It cannot see the size of a pgx pool behind a
+// plain sql.DB, so there it must replace read-only sessions without that limit.
 func TestClaimsDrainAPgxPoolBelowABareHandle(t *testing.T) {
 	t.Parallel()
 	const size = 8
@@ -223,8 +223,8 @@ func TestClaimsDrainAPgxPoolBelowABareHandle(t *testing.T) {
 	check(t, job("r"))
 }
 
-// A claim retries once for each session in the pool. It must count the eight idle sessions of the
-// underlying pgx pool, although sql.DB.Stats omits them.
+// All eight sessions of the pgx pool are read-only, and sql.DB.Stats does not count them. A single
+// claim must still retry until it gets a writable session.
 func TestClaimsReplaceAllReadOnlySessionsOfAPgxPool(t *testing.T) {
 	t.Parallel()
 	pool := poolOfReadOnlySessions(t, 8)

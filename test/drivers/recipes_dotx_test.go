@@ -33,7 +33,7 @@ func sqlxInTx(sqlxDB *sqlx.DB, tx *sql.Tx) *sqlx.Tx {
 	return &sqlx.Tx{Tx: tx, Mapper: sqlxDB.Mapper}
 }
 
-// txService has a wrapped handle on a database whose accounts are protected.
+// txService is a fixture for DoTx. Its account table refuses writes without a lock.
 type txService struct {
 	t      *testing.T
 	db     *sql.DB
@@ -154,8 +154,8 @@ func TestGORMWorksInsideDoTx(t *testing.T) {
 	})
 }
 
-// Inside DoTx, GORM's Begin opens no new transaction, so its Commit commits DoTx's transaction
-// early. That is why the manual forbids both calls.
+// Inside DoTx, g.Begin().Commit() commits DoTx's own transaction early. That is why our docs forbid
+// both calls there.
 func TestBeginOfGORMInsideDoTxCommitsTheWorkSoFar(t *testing.T) {
 	t.Parallel()
 	s := newTxService(t, "pgx")
@@ -171,7 +171,8 @@ func TestBeginOfGORMInsideDoTxCommitsTheWorkSoFar(t *testing.T) {
 	s.wantBalance("the Commit of g.Begin", 70)
 }
 
-// payment uses "col" tags, so it binds only if the transaction keeps the sqlx.DB's custom mapper.
+// payment has "col" tags, which sqlx reads only with a custom mapper. The queries below fail if the
+// transaction loses that mapper.
 type payment struct {
 	Account int64 `col:"id"`
 	Amount  int64 `col:"balance"`

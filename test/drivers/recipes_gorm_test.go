@@ -78,8 +78,8 @@ var nameShop = stdlib.OptionBeforeConnect(func(_ context.Context, config *pgx.Co
 	return nil
 })
 
-// gormSetUps are settings that GORM ignores when it is given an existing sql.DB. The want field is
-// text that appears in runGORM's results if the setting has taken effect.
+// gormSetUps lists settings that GORM ignores when it is given an existing sql.DB. If a setting
+// takes effect, the query results contain the text in the want field.
 var gormSetUps = map[string]struct {
 	config   postgres.Config
 	param    string
@@ -129,8 +129,8 @@ func TestExampleForGORMChangesNothing(t *testing.T) {
 	}
 }
 
-// From v1.6.0 of GORM's Postgres driver on, a TimeZone in the DSN shifts times unless the user
-// copies openGuardedGORM. This test confirms the version that the manual gives.
+// Since v1.6.0, GORM's Postgres driver shifts times if it is given an existing sql.DB whose DSN
+// sets TimeZone. This test confirms that version, which docs/postgres.md cites.
 func TestThreeCallsForGORMOnEachVersionOfItsDriver(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)

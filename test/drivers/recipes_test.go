@@ -26,8 +26,8 @@ import (
 	"github.com/fenced-go/fenced/test/drivers/sqlc/stddb"
 )
 
-// These tests check that the manual's recipes for opening an SQL library, such as sqlx or GORM, do
-// not change its behavior.
+// These tests open SQL libraries, such as sqlx and GORM, the way our docs recommend. Each library
+// must behave as it does without fenced.
 
 // Each inline code recipe in docs/postgres.md and docs/mysql.md must appear in a test.
 // TestDocumentedCodeIsWhatRuns checks only code blocks.
@@ -88,7 +88,7 @@ type comparison[L any] struct {
 	want    []string // substrings that the reference transcript must contain
 }
 
-// run compares the recipe with the usual way, outside and inside a lock.
+// run checks that c.program gives the same results with c.recipe as with c.usual.
 func (c comparison[L]) run(t *testing.T) {
 	t.Helper()
 	usual := c.program(t.Context(), c.usual(t, eventDatabase(t)))

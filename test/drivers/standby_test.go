@@ -205,8 +205,8 @@ func TestLateCommitKeepsItsResultIfItCannotHaveLostAWrite(t *testing.T) {
 	}
 }
 
-// pgdriver does not cancel a commit that waits for the standby. If the commit succeeds after its
-// context has ended, it was replicated, and must be reported as a success.
+// pgdriver keeps waiting for the standby after the context is canceled. If the commit then
+// succeeds, the caller must get no error.
 func TestLateCommitOfPgdriverIsASuccess(t *testing.T) {
 	t.Parallel()
 	p := newLonePrimary(t)

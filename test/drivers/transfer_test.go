@@ -31,7 +31,6 @@ type tellerConfig struct {
 	Seed                    uint64
 }
 
-// bankRepo reads balances, and writes several in one transaction.
 type bankRepo struct {
 	load func(ctx context.Context, a *Account) error
 	save func(ctx context.Context, from, to Account) error
