@@ -49,7 +49,7 @@ func payload(key string, value []byte) *pb.Payload {
 	return &pb.Payload{Body: body}
 }
 
-// replica is a gRPC server backed by a store, plus a client that sends it claims and writes.
+// replica bundles a gRPC server that writes to a store, and a client of that server.
 type replica struct {
 	ledger
 	*grpcfence.Claimer
@@ -215,7 +215,8 @@ func TestBadFencesDoNotReachTheHandler(t *testing.T) {
 		if status.Code(streamErr) != codes.InvalidArgument || status.Code(unaryErr) != codes.InvalidArgument {
 			t.Errorf("%.20q: got %v and %v, want code InvalidArgument from the stream and the unary call", values, streamErr, unaryErr)
 		}
-		// A fence in the context replaces the bad metadata. OutOfRange shows that the handler ran.
+		// If ctx has a fence, the client sends it instead of the bad metadata. The call then
+		// reaches the handler, which returns OutOfRange.
 		_, err = p.client.UnaryCall(fencedstore.NewContext(ctx, fence(1)), &pb.SimpleRequest{})
 		if status.Code(err) != codes.OutOfRange || errors.Is(err, fencedstore.ErrUnknownOutcome) {
 			t.Errorf("got %v, want code OutOfRange and no ErrUnknownOutcome", err)

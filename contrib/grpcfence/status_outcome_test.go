@@ -148,8 +148,8 @@ func TestStatusOfABackendPassesUnchanged(t *testing.T) {
 		unknown bool
 	}{
 		{codes.ResourceExhausted, grpcfence.ServerOptions(nil), false},
-		// Without grpcfence on the backend, the outcome is unknown: the handler may have succeeded
-		// with a response that was too large.
+		// From a plain gRPC server, this code may mean that the handler succeeded but its response
+		// was too large. So the outcome is unknown.
 		{codes.ResourceExhausted, nil, true},
 		{codes.Internal, grpcfence.ServerOptions(nil), true},
 		{codes.Unavailable, grpcfence.ServerOptions(nil), true},

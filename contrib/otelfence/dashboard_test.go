@@ -39,8 +39,8 @@ func rateQueries(t *testing.T) (queries []dashboardQuery) {
 	return queries
 }
 
-// rate() needs two scrapes in its window. At Grafana's default interval of 15s, that window is only
-// a minute long. So each query must set an interval of 1m; the panel's setting is not enough.
+// With one scrape a minute, Grafana's default window is too short for rate(). So each query must
+// set its own interval to 1m. Setting it on the panel is not enough.
 func TestDashboardsRatesAllowOneScrapeAMinute(t *testing.T) {
 	for _, query := range rateQueries(t) {
 		if query.Interval != "1m" {

@@ -28,8 +28,8 @@ func (s *service) doWithin(t *testing.T, limit time.Duration, stores ...fencedst
 
 func TestCallersDeadlineAndCancellationAreNoErrors(t *testing.T) {
 	s := newService(t)
-	// Timeouts count as errors once they add up to 1 s without a success in between. These add up
-	// to 1.2 s, but each success must reset the total.
+	// One second of consecutive timeouts counts as an error. These timeouts total 1.2 s, but the
+	// successes between them must reset the count.
 	for range 6 {
 		wantErr(t, s.doWithin(t, time.Minute), nil)
 		wantErr(t, s.doWithin(t, 200*time.Millisecond, silentStore(func() {})), context.DeadlineExceeded)
