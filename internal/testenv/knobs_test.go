@@ -13,7 +13,8 @@ import (
 // readyWithin is how long a child process may take to start its servers.
 const readyWithin = 4 * time.Minute
 
-// onlyKnobs returns settings that clear all inherited FENCED_TEST_* variables, followed by env.
+// onlyKnobs returns a child's environment overrides: it blanks every FENCED_TEST_* variable, and
+// then adds env.
 func onlyKnobs(env ...string) []string {
 	var emptied []string
 	for _, setting := range os.Environ() {

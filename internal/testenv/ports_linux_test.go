@@ -35,8 +35,8 @@ func startChildren(t *testing.T) {
 	})
 }
 
-// NewPort opens a socket to see whether a port is free. A forked child's copy of that socket must
-// not keep the caller from listening.
+// NewPort briefly opens a socket to test the port, and a concurrent fork can inherit that socket.
+// The caller must still be able to listen on the port.
 func TestAPortIsFreeForItsOwnerWhileChildrenAreStarted(t *testing.T) {
 	t.Parallel()
 	startChildren(t)

@@ -100,8 +100,8 @@ func TestServersOutlivedBy(t *testing.T) {
 	select {}
 }
 
-// holdServers starts TestServersOutlivedBy in a child process, and returns the PIDs of its servers.
-// If the child skips because it finds no local server, t skips too.
+// holdServers starts a child process that runs servers, and returns their PIDs. It skips the test
+// if the child finds no local server.
 func holdServers(t *testing.T, env ...string) (child *testenv.Process, pids []string) {
 	t.Helper()
 	child = testenv.StartTest(t, "TestServersOutlivedBy", onlyKnobs(env...)...)

@@ -120,7 +120,8 @@ func TestTimedBinaryKeepsItsOutputAndStatus(t *testing.T) {
 	}
 }
 
-// runSuite runs test/run.sh with stubbed tools. The gotestsum stub reports events as its results.
+// runSuite runs test/run.sh with stubbed tools. The parameter events is the JSON that the gotestsum
+// stub reports.
 func runSuite(t *testing.T, suite, events, require string) (output string, status int) {
 	t.Helper()
 	const gotestsum = `while [ "$1" != --jsonfile ]; do shift; done

@@ -81,8 +81,7 @@ func FuzzPassword(f *testing.F) {
 		r.Learn(text)
 		config, err := userinput.Postgres(text, pgconn.ParseConfig)
 		shown := r.Redact(fmt.Sprintf("%s %q", text, text)) + fmt.Sprint(err)
-		// After "?" and "=", the secret may validly be parsed as a query parameter. Check the
-		// parsed fields only in the other cases.
+		// After "?" and "=", the secret may be a valid query parameter, so skip the parsed fields.
 		if err == nil && (!strings.Contains(before+start, "?") || !strings.Contains(start, "=")) {
 			shown += fmt.Sprint(config.Host, config.User, config.Database, config.RuntimeParams)
 		}
