@@ -248,9 +248,8 @@ func TestRedisThatLostItsDataGoesOn(t *testing.T) {
 	takeOverAfterDataLoss(t, newEnv(t))
 }
 
-// The fences in use are a day ahead of the clock when Redis loses its counter. The next holder
-// takes its fence from the clock, so Postgres refuses it. That holder must retry with a higher
-// fence.
+// Redis loses a fence counter that was a day ahead of the clock. The next fence comes from the
+// clock, so Postgres refuses it as too low. The Locker must retry with a higher fence.
 func TestFloorHealsAfterDataLossWithAClockFarBehind(t *testing.T) {
 	t.Parallel()
 	e := newEnv(t)

@@ -234,8 +234,8 @@ func (h *holder) acquire(r *result) (err error) {
 	return nil
 }
 
-// uncanceledContext returns a context that has the fence, but outlives the lock. It stands for a
-// holder that has not yet noticed the loss of its lock.
+// uncanceledContext returns the lock's context without its cancellation. It simulates a holder that
+// has not noticed the loss of its lock.
 func (h *holder) uncanceledContext() (context.Context, context.CancelFunc) {
 	return context.WithTimeout(context.WithoutCancel(h.ctx), patience)
 }
@@ -293,8 +293,8 @@ func (h *holder) increment(n int) error {
 	return nil
 }
 
-// incrementOnce retries the increment with the ID op until it is committed. It prints
-// logAlreadyCommitted if an attempt with an unknown outcome turns out to have succeeded.
+// incrementOnce adds 1 to the counter exactly once, and retries after errors. The parameter op is a
+// unique ID, which reveals an earlier attempt that has committed.
 func (h *holder) incrementOnce(op string) error {
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()

@@ -27,8 +27,7 @@ func holdSlots(t *testing.T, d deployment, slots []string) []*Lock {
 	return locks
 }
 
-// wantIdle checks that n locks and no waiters are left. A slow quorum node may still list a lock's
-// holder as a waiter, so holders do not count as waiters.
+// wantIdle checks that n locks and no waiters are left.
 func wantIdle(t *testing.T, d deployment, n int) {
 	t.Helper()
 	pass(50 * time.Millisecond)
@@ -51,6 +50,7 @@ func wantIdle(t *testing.T, d deployment, n int) {
 				}
 			}
 			for key, line := range model.Lines {
+				// A slow quorum node may still list the lock's holder as a waiter. Ignore that.
 				if slices.ContainsFunc(line.Waiters, func(w backendtest.Waiter) bool { return !holders[key+w.Holder] }) {
 					t.Errorf("%s still has waiters at a node", key)
 				}
@@ -105,8 +105,8 @@ func total(counts []int) (n int) {
 	return n
 }
 
-// If "r" is the only slot that can become free, DoAny must behave like Do on "r". So this test
-// reuses the test cases of Do.
+// This test runs the test cases of Do with DoAny. When only "r" can become free, both calls must
+// behave the same.
 func TestAnyBehavesLikeOneLock(t *testing.T) {
 	t.Parallel()
 	for _, b := range behaviours {
@@ -409,8 +409,8 @@ func TestOutageWhileAllSlotsAreHeld(t *testing.T) {
 				slots, l := numbered(3), d.locker(t, opts)
 				holdSlots(t, d, slots)
 				time.AfterFunc(time.Second, func() { d.fault(allDown) })
-				// In the "MaxOutage" case, all three callers must give up before this deadline.
-				// They would not if each waited out MaxOutage in turn.
+				// With MaxOutage set, all three callers must give up together. One after another,
+				// they would miss this deadline.
 				ctx, cancel := context.WithTimeout(t.Context(), 8*time.Second)
 				defer cancel()
 				var wg sync.WaitGroup

@@ -87,8 +87,8 @@ func TestWorkAfterASlowClaimBeginsWithHalfTheTTL(t *testing.T) {
 	})
 }
 
-// Calls with a 2 s timeout pile up in one Locker, and only the oldest waits in Redis' queue. When
-// it times out, the next must inherit its position, or the Locker would starve.
+// A Locker's callers share one place in Redis' queue. When the oldest caller times out, the next
+// must keep that place. Otherwise the Locker would never reach the front.
 func TestProcessWhoseWaitersExpireKeepsItsPlace(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

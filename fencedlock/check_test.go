@@ -178,8 +178,8 @@ func TestReportsAreReadableInJSON(t *testing.T) {
 	}
 }
 
-// Check must report each missing ACL permission that locks need. Otherwise some would go unnoticed
-// until a caller has to wait, or Redis restarts.
+// Locks need some ACL permissions only rarely, such as after a Redis restart. Check must report
+// every missing one up front.
 func TestCheckNoticesEveryMissingRight(t *testing.T) {
 	t.Parallel()
 	srv := testenv.NewRedis(t)
@@ -213,8 +213,8 @@ func TestCheckWarnsOfAPlainClientOnAClusterNode(t *testing.T) {
 func TestCheckWarnsOfAQuorumWithOtherNodes(t *testing.T) {
 	t.Parallel()
 	servers, clients := several(t, 5)
-	// Each Locker writes its list of nodes to Redis, and Check compares those lists. The long
-	// timeout keeps that write from failing: its retry would come only minutes later.
+	// Check compares the node lists that the Lockers write to Redis. Use a long timeout, because a
+	// failed write is retried only minutes later.
 	opts := &fencedlock.Options{NodesPersist: true, CommandTimeout: patience}
 	first := quorum(t, clients[:3], opts)
 	for name, l := range map[string]*fencedlock.Locker{

@@ -314,8 +314,8 @@ func TestLeaseThatEndsDuringAClaimIsALoss(t *testing.T) {
 	})
 }
 
-// ForceRelease holds the lock itself while it claims a new fence at the stores. If it loses the
-// lock during that claim, it must return ErrLost.
+// ForceRelease briefly takes the lock itself, to give the stores a new fence. If it loses the lock
+// meanwhile, it must return ErrLost.
 func TestForcedReleaseThatLosesItsOwnLockSaysSo(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

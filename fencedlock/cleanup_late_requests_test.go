@@ -15,22 +15,22 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// lateWire simulates a slow network or server: some requests time out, and are applied later. They
-// arrive within RecheckAfter, so that the Locker's second release can still undo them.
+// lateWire simulates a slow network: some requests time out, but still reach the server later.
 type lateWire struct {
 	mu   sync.Mutex
 	rand *rand.Rand
 	ends time.Time // no faults after this time
 }
 
-// draw returns a random delay for a request, and the time after which its caller sees a timeout.
-// Both are 0 if the request is not delayed.
+// draw picks two random delays. A request reaches the server after "takes", and its caller times
+// out after "heard". Both are 0 for a normal request.
 func (w *lateWire) draw() (takes, heard time.Duration) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if time.Now().After(w.ends) || w.rand.IntN(3) > 0 {
 		return 0, 0
 	}
+	// The Locker repeats its release after RecheckAfter. A request must arrive before that.
 	takes = 1 + time.Duration(w.rand.Int64N(int64(backend.RecheckAfter*9/10)))
 	return takes, 1 + time.Duration(w.rand.Int64N(int64(100*time.Millisecond)))
 }

@@ -125,7 +125,6 @@ func TestRestoredRedisIssuesHigherFences(t *testing.T) {
 	}
 }
 
-// line returns the first line of docs/runbook.md that begins with start.
 func line(t *testing.T, start string) string {
 	t.Helper()
 	text, err := os.ReadFile("../docs/runbook.md")
@@ -153,14 +152,15 @@ func TestRestoredStoreIsRaisedByOneAcquisition(t *testing.T) {
 	if err := newer.Release(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	// The backup knows only the older claim, so it wrongly accepts the older holder's write. After
-	// one more acquisition has claimed there, it must refuse both holders.
+	// The backup never saw the newer fence, so it still accepts the older holder's write. This is a
+	// known risk of restoring a store.
 	if err := backup.Write(t.Context(), older.Fence(), "k", nil); err != nil {
 		t.Errorf("the risk is gone, change the document: %v", err)
 	}
 	if err := backup.Write(t.Context(), newer.Fence(), "k", nil); err == nil {
 		t.Error("a holder whose claim was lost can write")
 	}
+	// After one new acquisition, the backup must refuse both old fences.
 	raise := srv.Locker(t, &fencedlock.Options{Stores: []fencedstore.Claimer{backup}})
 	if err := raise.Do(t.Context(), "r", nil, func(context.Context, fencedstore.Fence) error { return nil }); err != nil {
 		t.Fatal(err)
@@ -213,8 +213,8 @@ func TestConnectionToADemotedPrimaryIsDroppedWithinOneRetry(t *testing.T) {
 	}
 }
 
-// After a failover, each pooled connection to the old primary fails once with READONLY. Many such
-// failures must not use up a call's retries, or let a lease expire.
+// After a failover, each pooled connection to the old primary fails once with READONLY. Renewals
+// and acquires must still succeed, even with many such connections.
 func TestManyConnectionsToADemotedPrimaryCostNoTries(t *testing.T) {
 	t.Parallel()
 	old, next := testenv.NewRedis(t), testenv.NewRedis(t)

@@ -364,8 +364,8 @@ func TestLoneWorkerYieldsToALaterTicket(t *testing.T) {
 		if !ok || held.Resource != last || errors.Is(err, context.Canceled) || waited < maxBlockingTicketAge || waited > 2*maxBlockingTicketAge {
 			t.Fatalf("got %v after %v, want %q to be held", err, waited, last)
 		}
-		// A retry of the first job must fail at once. The lock now belongs to a later job, which
-		// cannot run while the retry occupies the only worker.
+		// Retrying the expired ticket must fail at once. If it waited, it would block the only
+		// worker, and the job that holds the lock could never run.
 		began = time.Now()
 		if err := l.DoTicket(t.Context(), expired, nil, failJob); !errors.Is(err, ErrHeld) || time.Since(began) > time.Second {
 			t.Errorf("again: got %v after %v, want ErrHeld at once", err, time.Since(began))

@@ -46,8 +46,8 @@ func ticketFor(t *testing.T, l *Locker, resources ...string) Ticket {
 func (d deployment) wantLive(t *testing.T, want int) {
 	t.Helper()
 	synctest.Wait()
-	// A slow quorum node may apply a hand-over after the release, and so still have the lock. Wait
-	// for the Locker's second release, which comes after RecheckAfter.
+	// A slow quorum node can still have a lock after Release. The Locker repeats the release after
+	// RecheckAfter, so wait for that.
 	if behind := slices.DeleteFunc(slices.Clone(d), func(m *backendtest.Memory) bool { return m.Live() <= want }); len(behind) > 0 && 2*len(behind) < len(d) {
 		<-time.After(backend.RecheckAfter)
 		synctest.Wait()
@@ -171,9 +171,8 @@ func TestWaitersKeepTheirOrderBehindATicket(t *testing.T) {
 	})
 }
 
-// A lock that was passed in memory between waiters of one Locker has a holder and a fence that
-// Redis does not know. HandOver must still work, and must not give the lock to the next local
-// waiter.
+// A Locker can pass a lock between its own waiters without telling Redis. HandOver must work on
+// such a lock too. The next waiter must not get the lock while the ticket holds it.
 func TestLocalTurnIsHandedOver(t *testing.T) {
 	t.Parallel()
 	onEachBackend(t, func(t *testing.T, d deployment) {
@@ -566,8 +565,8 @@ func TestQuorumPassesWithoutANodeAndCleansItLater(t *testing.T) {
 		pass(10 * time.Second)
 		d.wantLive(t, 0)
 
-		// Only one reachable node will still have this ticket's lock. Accepting the ticket must
-		// fail, and must free that node for other callers.
+		// Leave the lock on only one reachable node. AcceptDo must fail, and must remove the lock
+		// from that node.
 		l := d.locker(t, Options{})
 		ticket = ticketFor(t, l, "r")
 		d[0].Wipe()
@@ -663,8 +662,8 @@ func TestLateRequestKeepsTheFenceAfterTheClockWasSetBack(t *testing.T) {
 	})
 }
 
-// HandOver must not call these hooks. A hook may release the lock, and that would deadlock with the
-// running hand-over.
+// HandOver must not call the Answered or RequestFailed hook. If such a hook released the lock,
+// HandOver would deadlock.
 func TestHandOverCallsNoHookOfAnAcquire(t *testing.T) {
 	t.Parallel()
 	onEachBackend(t, func(t *testing.T, d deployment) {

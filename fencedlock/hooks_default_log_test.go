@@ -13,7 +13,8 @@ import (
 	"github.com/fenced-go/fenced/internal/bridge"
 )
 
-// captureDefaultLog replaces slog.Default, at every level. The test must not be parallel.
+// captureDefaultLog records everything that is logged to slog.Default. Tests that use it must not
+// be parallel.
 func captureDefaultLog(t *testing.T) *warningLog {
 	t.Helper()
 	logger, writer, flags := slog.Default(), log.Writer(), log.Flags()
@@ -94,15 +95,15 @@ func TestRefusedJobsDoNotFloodTheDefaultLog(t *testing.T) {
 	}
 }
 
-// sqlLikeStore is a fake store. As with the SQL stores, the Locker warns if a job ends without
-// having used its fence there.
+// sqlLikeStore is a fake SQL store. It turns on the Locker's warning about jobs that never use
+// their fence.
 type sqlLikeStore struct {
 	bridge.GuardReporter
 	claims
 }
 
-// A leader that is cancelled before its first query often returns nil. That must not trigger the
-// warning about an unused lock.
+// A leader is cancelled before it can use its fence, and returns nil. The Locker must not warn that
+// the lock went unused.
 func TestJobThatItsCallerStopsIsNoMistake(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -119,7 +120,7 @@ func TestJobThatItsCallerStopsIsNoMistake(t *testing.T) {
 			t.Errorf("got %d warnings about a stopped leader, want none", got)
 		}
 
-		// This job ignores its context, and runs past the deadline. It must still get the warning.
+		// This job runs past its deadline and never uses its fence. Here the Locker must warn.
 		_ = l.Do(expiringIn(t, time.Second), "job", nil, func(_ context.Context, f fencedstore.Fence) error {
 			return workFor(2*time.Second)(t.Context(), f)
 		})

@@ -358,9 +358,8 @@ func TestAcquireThatArrivesAfterItsReleaseIsFound(t *testing.T) {
 	})
 }
 
-// An acquire request times out, and its retry gets the lock. The first request reaches Redis after
-// the release, and may take the lock again. The Locker must free that stray lock soon after
-// KeepFor, not leave it for a full TTL.
+// An acquire request times out, but still reaches Redis after the caller has released the lock. It
+// may then take the lock again. The Locker must remove that stray lock soon after KeepFor ends.
 func TestAcquireThatArrivesAfterItsLockWasKeptIsFound(t *testing.T) {
 	t.Parallel()
 	const keep = 5 * time.Second

@@ -19,7 +19,8 @@ import (
 // These tests simulate the holder of an old lock library with SET. test/rollout uses the real
 // libraries.
 
-// legacyLocker returns a Locker on a server of its own, and the n servers of the old lock.
+// legacyLocker returns a Locker that also takes an old library's lock on n extra servers. It
+// returns those servers too.
 func legacyLocker(t *testing.T, n int, opts fencedlock.Options) (*fencedlock.Locker, []*testenv.Redis) {
 	t.Helper()
 	old := make([]*testenv.Redis, n)

@@ -71,8 +71,8 @@ func TestSetOfBusyNamesIsServedWithinAFewTurnsOfEach(t *testing.T) {
 	}
 }
 
-// keepingSet starts DoMany on "a" and "b", and brings it to the point where it holds "a" and waits
-// for "b". It returns another Locker's lock on "b", and a channel for DoMany's result.
+// keepingSet starts DoMany, and returns once DoMany holds "a" and waits for "b". The results are
+// the lock that blocks "b", and a channel for DoMany's error.
 func keepingSet(t *testing.T, d deployment, opts Options, fn func(context.Context, []fencedstore.Fence) error) (b *Lock, result <-chan error) {
 	t.Helper()
 	other, l := d.locker(t, Options{}), d.locker(t, opts)

@@ -54,9 +54,8 @@ func TestLockerKeepsItsLegacyPrefix(t *testing.T) {
 	}
 }
 
-// A waiter that gets the lock from another waiter of its Locker renews under that waiter's label.
-// Here the label is a string that aliases a buffer, which the first caller then overwrites. The
-// renewal must still work.
+// Waiter B gets the lock from waiter A of the same Locker, and renews it under A's label. That must
+// still work after A has overwritten the memory of its label string.
 func TestNextWaiterInheritsNoReusedLabel(t *testing.T) {
 	t.Parallel()
 	server := testenv.NewRedis(t)
@@ -110,8 +109,8 @@ func TestNoTimerReadsAPooledContextAfterTheCall(t *testing.T) {
 		ctx := &pooledContext{}
 		for range 2 {
 			err := l.DoAny(ctx, []string{"a", "b"}, nil, noWork)
-			// The timer under test starts only if a request needs a second command. Flush the
-			// scripts, so that the next request has to load its script again.
+			// Flush the script cache, so that the next call needs a second command. Only then does
+			// the Locker start the timer that might read ctx later.
 			if err = errors.Join(err, server.Client(t).ScriptFlush(t.Context()).Err()); err != nil {
 				t.Fatal(err)
 			}

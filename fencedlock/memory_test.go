@@ -65,8 +65,8 @@ func TestLockerKeepsItsPrefixAndLabel(t *testing.T) {
 	wantHeldBy(t, testLocker(t, m, newSkewed(), &Options{Prefix: "tenant:"}), "r", "web-1")
 }
 
-// Three AcquireAny calls share a queue. The first times out, and its caller overwrites the bytes of
-// the names that it passed. The queue must still serve the other two.
+// Three AcquireAny calls wait for the same names. The first gives up, and overwrites the memory of
+// its name strings. That must not affect the other two calls.
 func TestSlotQueueKeepsTheNamesOfAWaiterThatLeft(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

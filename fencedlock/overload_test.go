@@ -135,11 +135,11 @@ func TestWarningsHaveSeparateQuotas(t *testing.T) {
 	})
 }
 
-// stallUntil makes the servers hang until the given time. As on a real socket, a request times out
-// slightly before its context's deadline. The last argument sets that margin.
+// stallUntil makes the servers hang until the time end.
 func (d deployment) stallUntil(end time.Time, early time.Duration) {
 	d.fault(func(ctx context.Context, _ *backendtest.Call) error {
 		if limit, ok := ctx.Deadline(); ok && limit.Before(end) {
+			// As on a real socket, time out slightly before the context's deadline.
 			socket, cancel := context.WithDeadline(ctx, limit.Add(-early))
 			defer cancel()
 			return backendtest.Hang(socket)
@@ -179,8 +179,8 @@ func TestDeadlineThatCutsAWaitersRequestIsNoOutage(t *testing.T) {
 	}
 }
 
-// Each waiter's deadline expires before its request could time out, so no single request proves an
-// outage. Once Redis has been frozen for 400 ms, the waiters must still get ErrUnavailable.
+// Redis stops answering, but each caller's deadline expires before its request can time out. After
+// 400 ms without a reply, the callers must get ErrUnavailable anyway.
 func TestOverloadDoesNotHideAFrozenRedis(t *testing.T) {
 	t.Parallel()
 	onEachBackend(t, func(t *testing.T, d deployment) { //nolint:thelper // it is the test
@@ -210,7 +210,6 @@ func canceledIn(parent context.Context, d time.Duration) context.Context {
 	return ctx
 }
 
-// sendRequests calls handle 40 times a second, for three seconds.
 func sendRequests(handle func(i int)) {
 	var wg sync.WaitGroup
 	for i := range 120 {

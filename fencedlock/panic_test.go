@@ -21,8 +21,8 @@ func recovers(fn func()) (panicked bool) {
 	return false
 }
 
-// A caller that recovers from a hook's panic has no Lock to release. The Locker must release the
-// lock itself.
+// When a hook panics, the caller may recover, but it has no Lock to release. So the Locker must not
+// leave the lock held.
 func TestHookThatPanicsLeavesNoLock(t *testing.T) {
 	t.Parallel()
 	boom := func() { panic("boom") }

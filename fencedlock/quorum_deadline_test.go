@@ -40,9 +40,8 @@ func TestCallersDeadlineBlamesNoHealthyNode(t *testing.T) {
 					return nil
 				})
 				for range 20 {
-					// Three calls time out only because their deadline is too short. No node
-					// replies for minutes, but that must not trigger the warning about a silent
-					// node.
+					// These calls time out because their deadline is shorter than a round trip. The
+					// nodes are healthy, so the Locker must not warn about them.
 					for range 3 {
 						call(expiringIn(t, 60*time.Millisecond), l)
 						pass(time.Minute)

@@ -122,8 +122,8 @@ func acquireSoon(t *testing.T, l *fencedlock.Locker) (k *fencedlock.Lock) {
 	return k
 }
 
-// An acquire fails, because one node has another holder and a second node's replies are lost. The
-// Locker must also clean up the node that never answered.
+// A node grants the lock, but its reply is lost, and the acquire fails. The Locker must remove the
+// lock from that node too.
 func TestUnansweredNodesAreGivenBack(t *testing.T) {
 	t.Parallel()
 	servers, clients := several(t, 3)
@@ -172,9 +172,8 @@ func TestCountersOfFailedAttemptsDoNotLeadBack(t *testing.T) {
 	release(t, second)
 }
 
-// A node of the holder's majority restarts empty and votes at once, which lets a second holder in.
-// The second holder must have a higher fence. The test cuts off the first holder, whose renewals
-// would otherwise restore its lock on that node.
+// A node restarts empty and votes at once, so a second holder gets the same lock. The second holder
+// must have a higher fence than the first.
 func TestASecondMajorityHasAHigherFence(t *testing.T) {
 	t.Parallel()
 	servers, clients := several(t, 5)
@@ -184,6 +183,7 @@ func TestASecondMajorityHasAHigherFence(t *testing.T) {
 	servers[3].Proxy.Refuse()
 	servers[4].Proxy.Refuse()
 	first := acquire(t, quorum(t, clients, opts), "r")
+	// Cut off the first holder, so that its renewals cannot restore the lock after the restart.
 	for _, srv := range servers[:3] {
 		srv.Proxy.Refuse()
 	}
@@ -223,8 +223,8 @@ func TestRestartedNodesDoNotVoteAtOnce(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
 	began := time.Now()
-	// young reports whether the servers are certainly too new to vote. They may vote after 6 s of
-	// uptime (TTL plus 2 s for clock skew). Redis may overstate its uptime by 1 s, hence 5 s.
+	// young reports whether the servers are certainly too new to vote. The limit is the TTL, plus 2
+	// s for clock skew, minus 1 s because Redis may overstate its uptime.
 	young := func() bool { return time.Since(began) < 5*time.Second }
 	servers, clients := several(t, 5)
 	opts := &fencedlock.Options{TTL: 4 * time.Second}
@@ -263,8 +263,8 @@ func TestRestartedNodesDoNotVoteAtOnce(t *testing.T) {
 	release(t, second)
 }
 
-// A quorum detects restarts with a dial hook. A client made by WithTimeout dials through its parent
-// and bypasses that hook, so it must be rejected.
+// A quorum needs a dial hook to detect restarts. That hook never runs on a client made by
+// WithTimeout, so the quorum must reject such a client.
 func TestCopiedClientsAreNoNodes(t *testing.T) {
 	t.Parallel()
 	servers, _ := several(t, 3)

@@ -12,8 +12,8 @@ import (
 	"github.com/fenced-go/fenced/fencedlock/internal/clock"
 )
 
-// holdWithAReplyOwed acquires a lock on three of five nodes, after a failed attempt. Node 0 delays
-// its reply to the failed attempt until the answer channel is closed.
+// holdWithAReplyOwed acquires a lock while node 0 still owes the reply to an earlier, failed
+// attempt. Closing the answer channel delivers that reply.
 func holdWithAReplyOwed(t *testing.T, nodes []*backendtest.Memory, s *skewed, queued bool, answer <-chan struct{}) *Lock {
 	t.Helper()
 	var armed atomic.Bool
@@ -43,8 +43,8 @@ func holdWithAReplyOwed(t *testing.T, nodes []*backendtest.Memory, s *skewed, qu
 	return k
 }
 
-// A late reply to a failed acquire attempt triggers a cleanup on that node. During a Release, that
-// cleanup must not delete the lock first, or Release would report it as lost.
+// The reply to an earlier, failed acquire attempt arrives during Release. The cleanup of that
+// attempt must not delete the lock, or Release would report it as lost.
 func TestLateReplyDuringAReleaseIsNoLoss(t *testing.T) {
 	t.Parallel()
 	for name, queued := range map[string]bool{"held": false, "queued": true} {
@@ -57,8 +57,8 @@ func TestLateReplyDuringAReleaseIsNoLoss(t *testing.T) {
 	}
 }
 
-// releaseBesideALateReply delivers a late reply in the middle of a Release. Release reads the clock
-// several times, and the last argument picks the read (from 0) at which the reply arrives.
+// releaseBesideALateReply delivers a late reply in the middle of Release. The reply arrives during
+// the nth clock read of Release, where n is the last argument.
 func releaseBesideALateReply(t *testing.T, queued bool, reading int64) {
 	t.Helper()
 	var countdown atomic.Int64

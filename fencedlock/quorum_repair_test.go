@@ -25,8 +25,8 @@ func (k *Lock) at(nodes []*backendtest.Memory) (n int) {
 	return n
 }
 
-// A waiter keeps proposing fences to a restarted, empty node, and withdrawing them. That must not
-// keep the holder's renewals from restoring its lock there.
+// A node restarts empty while a waiter keeps trying to get the lock. The holder's renewals must
+// still restore the lock on that node.
 func TestNodesThatRestartGetTheLockBackWhileOthersWait(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -95,8 +95,8 @@ func TestNodesThatVotedForAnotherGetTheLock(t *testing.T) {
 	})
 }
 
-// Several hosts compete for a job with KeepFor. The winner's lock must be kept on every node, even
-// those that voted for a loser, so that restarting a minority does not free it.
+// Two hosts compete for a job with KeepFor, and some nodes vote for the loser. Those nodes must
+// keep the winner's lock too. Otherwise node restarts could let the job run again.
 func TestKeptNameOutlivesRestartsAfterAContest(t *testing.T) {
 	t.Parallel()
 	for _, size := range []int{3, 5} {

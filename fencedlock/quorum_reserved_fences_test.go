@@ -12,9 +12,8 @@ import (
 	"github.com/fenced-go/fenced/fencedlock/internal/quorum"
 )
 
-// A waiter reserves extra fence IDs above the one that it proposes, and a node that accepts raises
-// its counter past them. A retry must propose an ID above that range, or the node would refuse it,
-// possibly in every round.
+// Each acquire attempt of a waiter reserves a range of fence IDs. A retry must propose an ID above
+// that range. Otherwise the nodes could keep rejecting it as too low.
 func TestACallerIsNotOvertakenByWhatItReservedItself(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -14,8 +14,8 @@ import (
 	"github.com/fenced-go/fenced/fencedlock/internal/backendtest"
 )
 
-// holdBesideASlowNode returns a lock whose majority depends on the slow node 1, because node 0 has
-// lost its data. Node 1 has been silent for so long that the Locker would normally skip it.
+// holdBesideASlowNode returns a lock that needs a slow node for its majority. Node 0 has lost its
+// data, and node 1 is slow.
 func holdBesideASlowNode(t *testing.T) (*Locker, *Lock) {
 	t.Helper()
 	nodes := fakeQuorum(3)
@@ -25,7 +25,7 @@ func holdBesideASlowNode(t *testing.T) (*Locker, *Lock) {
 	nodes[0].Wipe()
 	nodes[1].Delay(func(*backendtest.Call) time.Duration { return 400 * time.Millisecond })
 	mustAcquire(t, l, "other")
-	pass(150 * time.Millisecond)
+	pass(150 * time.Millisecond) // until the Locker would normally skip node 1
 	return l, k
 }
 
@@ -103,8 +103,8 @@ func TestRenewalsSpareAFrozenNodeThatTheyDoNotNeed(t *testing.T) {
 	})
 }
 
-// All locks of a Locker share the renewal goroutines. Renewals that wait for a frozen node must not
-// starve a lock whose majority is healthy.
+// Many locks are stuck in renewal, because they need a node that has stopped answering. They must
+// not hold up the renewal of a lock that does not need that node.
 func TestLocksThatNeedAFrozenNodeCostNoOtherLock(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

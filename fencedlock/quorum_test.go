@@ -25,7 +25,6 @@ func several(tb testing.TB, n int) (servers []*testenv.Redis, clients []redis.Un
 	return servers, clients
 }
 
-// clientsOf returns a new client for each server, as a separate process would have.
 func clientsOf(tb testing.TB, servers []*testenv.Redis) (clients []redis.UniversalClient) {
 	tb.Helper()
 	for _, srv := range servers {
@@ -49,7 +48,6 @@ func quorum(tb testing.TB, clients []redis.UniversalClient, opts *fencedlock.Opt
 	return l
 }
 
-// holders returns how many servers have the lock with fence f.
 func holders(servers []*testenv.Redis, f fencedstore.Fence) (n int) {
 	for _, srv := range servers {
 		value, _ := srv.TryDo("GET", lockKey)
@@ -152,7 +150,8 @@ func TestOneServerUnderTwoNamesIsRefused(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = second.Close() })
-	// Cut off the second server, so that only the first one's two addresses could form a majority.
+	// servers[0] now has two addresses. Cut off servers[1], so that any majority would have to
+	// count servers[0] twice.
 	servers[1].Proxy.Refuse()
 	l := quorum(t, append(clients, client(t, second.Addr())), nil)
 	_, err = l.Acquire(t.Context(), "r", nil)
@@ -278,8 +277,8 @@ func TestQuorumInspectsAndForcesByMajority(t *testing.T) {
 func TestForceReleaseNamesWhatAMajorityHolds(t *testing.T) {
 	t.Parallel()
 	servers, clients := several(t, 5)
-	// The test expects mismatch errors, so avoid timeouts. After a timeout, ForceRelease may assume
-	// that its own earlier request has freed the lock.
+	// Use a long timeout. After a timeout, ForceRelease may report success instead of the mismatch
+	// that this test expects.
 	l := quorum(t, clients, &fencedlock.Options{NodesPersist: true, CommandTimeout: patience})
 	for i, srv := range servers[:2] {
 		srv.Do(t, "SET", lockKey, fmt.Sprintf("gone%d:%d:gone", i, 7), "PX", "600000")
@@ -322,8 +321,8 @@ func TestQuorumKeepsForAtAMajority(t *testing.T) {
 	wantKept(t, other, k.Fence(), 0)
 }
 
-// wantKept checks that TryAcquire and Inspect report "r" as kept by KeepFor, with fence f. The last
-// argument is the minimum TTL.
+// wantKept checks that "r" is still reserved by KeepFor, with fence f. The parameter longer is the
+// minimum time that must remain.
 func wantKept(t *testing.T, l *fencedlock.Locker, f fencedstore.Fence, longer time.Duration) {
 	t.Helper()
 	_, err := l.TryAcquire(t.Context(), "r", nil)

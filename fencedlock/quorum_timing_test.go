@@ -20,7 +20,6 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// proposals returns how many requests of type o the nodes have received in total.
 func proposals(nodes []*backendtest.Memory, o backendtest.Op) (n int) {
 	for _, f := range nodes {
 		n += f.Count(o)
@@ -57,8 +56,8 @@ func TestAQuorumNeedsOneRoundTripUnlessTheClockIsBehind(t *testing.T) {
 	})
 }
 
-// One node accepts the first proposal, and the other two reject its fence as too low. That vote
-// must not count toward the second, higher proposal.
+// Only one node accepts the first proposed fence, so the Locker proposes a higher one. The vote for
+// the first fence must not count for the second.
 func TestAProposalIsCountedForItselfAlone(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -83,8 +82,8 @@ func TestAProposalIsCountedForItselfAlone(t *testing.T) {
 	})
 }
 
-// One node's counter has no higher fence left below MaxFence. The Locker must use the other two
-// nodes, and keep its fences low.
+// One node's fence counter is at its limit. The Locker must use the other two nodes, and keep its
+// fences low.
 func TestOneNodeCannotUseUpTheFences(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -126,7 +125,7 @@ func TestALeaseCountsFromBeforeTheFirstQuestion(t *testing.T) {
 		l := quorumLocker(t, nodes, newSkewed(), &Options{TTL: time.Second})
 		var stuck atomic.Bool
 		stuck.Store(true)
-		// These replies ignore the request's deadline, as if the client machine had been paused.
+		// Delay the replies by almost the whole TTL, as if the client had been paused.
 		for _, f := range nodes {
 			f.Delay(func(c *backendtest.Call) time.Duration {
 				if c.Op == backendtest.Propose && stuck.Load() {
@@ -242,8 +241,8 @@ func TestRenewalsBringBackTheSlowestNode(t *testing.T) {
 	})
 }
 
-// A job ends before the slowest node has replied. KeepFor must apply there too. Otherwise one
-// restart would leave the lock without a majority, and the job could run again.
+// A job with KeepFor ends before the slowest node has replied. That node must keep the lock too.
+// Otherwise one node restart could let the job run again.
 func TestASlowNodeKeepsTheNameToo(t *testing.T) {
 	t.Parallel()
 	for slow := 1; slow <= 100; slow *= 10 {
@@ -295,8 +294,8 @@ func TestANodeThatMissesTheReleaseIsFreeAfterKeepFor(t *testing.T) {
 	})
 }
 
-// ForceRelease sends each node three requests: remove the holder's lock (Force), take the lock with
-// a new fence (Propose), and release it. A node that gets them out of order must still end up free.
+// ForceRelease sends each node three requests: Force, Propose and Release. A node that receives
+// them out of order must still end up without a lock.
 func TestNothingIsLeftAtANodeThatMixesUpTheOrder(t *testing.T) {
 	t.Parallel()
 	const soon, late = 20 * time.Millisecond, 50 * time.Millisecond
@@ -470,9 +469,8 @@ func TestAReleaseThatNobodyAnswersCanBeRepeated(t *testing.T) {
 	})
 }
 
-// Fence IDs normally come from the clock, but this waiter's clock is behind. Each of its retries
-// must still propose new IDs. Otherwise a late withdrawal of an earlier proposal could remove the
-// new vote.
+// A waiter must propose new fence IDs on every retry, even if its clock is behind. If it reused an
+// ID, the late cleanup of an old attempt could undo the new one.
 func TestNoHolderProposesAFenceTwice(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -555,8 +553,8 @@ func (d *lazyDialer) Identify(ctx context.Context) (backend.Identity, error) {
 	return d.Memory.Identify(ctx)
 }
 
-// A node restarts twice, and must vote again once it has been up long enough. The locks are held
-// too briefly to be renewed, so the Locker must notice the restarts without renewals.
+// A node restarts twice, and must vote again once it has been up long enough. No lock is ever
+// renewed here, so the Locker cannot rely on renewals to notice the restarts.
 func TestNodeThatRestartsTwiceVotesWhenItHasBeenUpForLongEnough(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := fakeQuorum(3)
@@ -591,8 +589,8 @@ func TestNodeThatRestartsTwiceVotesWhenItHasBeenUpForLongEnough(t *testing.T) {
 	})
 }
 
-// Two of three nodes briefly fail during Release. Both Release's retry and a background cleanup
-// then try to remove the lock. If the cleanup wins, Release must not report the lock as lost.
+// Two of three nodes fail briefly during Release, so Release retries. A background cleanup may
+// remove the lock before the retry does. Release must not report that as a lost lock.
 func TestRepeatedReleaseDoesNotTakeItsOwnWithdrawalForALoss(t *testing.T) {
 	for range 50 { // the order is random
 		synctest.Test(t, func(t *testing.T) {

@@ -106,7 +106,6 @@ func readLength(r *bufio.Reader, kind byte) (int, error) {
 	return strconv.Atoi(strings.TrimSpace(line[1:]))
 }
 
-// scripts returns how many EVALSHA commands the server has received.
 func (f *fakeServer) scripts() int {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -269,11 +268,8 @@ func TestTemporaryRefusalsAreUnavailable(t *testing.T) {
 	}
 }
 
-// Redis 6.2 wraps READONLY in a script error. After a failover, each pooled connection may fail
-// that way once, which must not use up a call's retries.
-//
-// The fake server fails a fixed number of calls instead of particular connections, because go-redis
-// before 9.19 keeps reusing a failed connection.
+// After a failover, each pooled connection may fail once with READONLY. That must not use up a
+// call's retries, even though Redis 6.2 wraps READONLY in a script error.
 func TestReadOnlyOfRedis62CostsNoTries(t *testing.T) {
 	t.Parallel()
 	const (
@@ -281,6 +277,8 @@ func TestReadOnlyOfRedis62CostsNoTries(t *testing.T) {
 		refusal = "-ERR Error running script (call to f_abc): @user_script:12: @user_script: 12: " +
 			"-READONLY You can't write against a read only replica.   \r\n"
 	)
+	// Fail a fixed number of calls, not particular connections. Before 9.19, go-redis keeps reusing
+	// a failed connection.
 	var calls atomic.Int64
 	f := newFakeServer(t, func(args []string) string {
 		if strings.EqualFold(args[0], "evalsha") && calls.Add(1) <= many {
@@ -358,8 +356,8 @@ func TestMinimalRightsAreEnough(t *testing.T) {
 	}
 }
 
-// Redis does not roll back a failed script. Here the acquire script fails at the fence counter,
-// because PEXPIRE is denied. It must not have written the lock by then.
+// Redis does not roll back a script that fails halfway. Here the acquire script fails because
+// PEXPIRE is denied, and it must leave no lock behind.
 func TestScriptThatFailsHalfWayLeavesNoLock(t *testing.T) {
 	t.Parallel()
 	srv := testenv.NewRedis(t)

@@ -241,7 +241,7 @@ func TestHooksThatWorkWithScriptRunWorkWithTheLocker(t *testing.T) {
 	}
 }
 
-// wantWakeUp checks that Redis finds the waiter subscribed, and so passes the lock to it.
+// wantWakeUp releases k, and checks that Redis passes the lock straight to a subscribed waiter.
 func (d hookedDeployment) wantWakeUp(t *testing.T, clients []redis.UniversalClient, k *fencedlock.Lock, waiter *fencedlock.Locker) {
 	t.Helper()
 	if d.waker == "" {

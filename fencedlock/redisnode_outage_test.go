@@ -43,7 +43,8 @@ func holdMany(t *testing.T, l *fencedlock.Locker) (locks []*fencedlock.Lock) {
 	return locks
 }
 
-// wantRenewed waits until each lock has been renewed by a request sent after this call.
+// wantRenewed waits until each lock has been renewed again. Renewals already in flight do not
+// count.
 func wantRenewed(t *testing.T, locks ...*fencedlock.Lock) {
 	t.Helper()
 	const ttl = fencedlock.DefaultTTL

@@ -23,8 +23,8 @@ func addClusterWorker(t *testing.T, nodes ...*testenv.Redis) {
 
 func asWorker(o *redis.ClusterOptions) { o.Username, o.Password = "worker", "PASSWORD" }
 
-// workerFailover returns a Sentinel client that has only the ACL permissions listed in
-// docs/redis.md, on the servers and on the sentinels.
+// workerFailover returns a Sentinel client whose users have only the ACL permissions that
+// docs/redis.md lists.
 func workerFailover(t *testing.T, g *testenv.Sentinels) *redis.Client {
 	t.Helper()
 	for _, n := range append([]*testenv.Redis{g.Master}, g.Replicas...) {

@@ -798,8 +798,8 @@ func TestNameIsKeptInAFullRedis(t *testing.T) {
 	}
 }
 
-// At maxmemory, a release must still pass the lock to the next waiter, and ForceRelease must work.
-// Not parallel: a slow waiter could miss its turn, and a full Redis would not queue it again.
+// Even at maxmemory, Release and ForceRelease must pass the lock to the next waiter. The test is
+// not parallel, because a slow waiter could lose its place in the queue for good.
 func TestFullRedisPassesLocksOn(t *testing.T) {
 	srv := testenv.NewRedis(t)
 	fresh := func() *fencedlock.Locker { return locker(t, client(t, srv.Addr()), nil) }

@@ -19,7 +19,8 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// loginFault makes servers refuse a login that has worked.
+// loginFault is a way to make Redis reject a login that worked before. The fields refuse and heal
+// are the commands that start and end the fault.
 type loginFault struct {
 	servers      int
 	user, reply  string

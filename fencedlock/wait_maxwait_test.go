@@ -18,7 +18,7 @@ const maxWait = 500 * time.Millisecond
 
 func noWorkOnSet(context.Context, []fencedstore.Fence) error { return nil }
 
-// waitingCall is a Locker call that blocks while the resources "r" and "s" are held.
+// waitingCall is a Locker call that waits for a lock, such as Do.
 type waitingCall func(ctx context.Context, l *Locker, opts *AcquireOptions) error
 
 // onEachWait runs test for each way to wait, on each backend, fair and unfair.
@@ -44,7 +44,8 @@ func onEachWait(t *testing.T, test func(t *testing.T, d deployment, opts Options
 	}
 }
 
-// checkOverdue checks that the call fails after about the wanted duration, and only with ErrHeld.
+// checkOverdue checks that call() gives up after the duration want, with ErrHeld and no other
+// error.
 func checkOverdue(t *testing.T, want time.Duration, call func() error) {
 	t.Helper()
 	began := time.Now()
@@ -174,7 +175,8 @@ func TestElectIgnoresMaxWait(t *testing.T) {
 	})
 }
 
-// A waiter that gives up leaves its place to the next waiter of its Locker.
+// When a waiter's MaxWait runs out, the next waiter of the same Locker must take over its place in
+// the queue.
 func TestMaxWaitKeepsTheOrderThatADeadlineKeeps(t *testing.T) {
 	t.Parallel()
 	onEachBackend(t, func(t *testing.T, d deployment) { //nolint:thelper // it is the test

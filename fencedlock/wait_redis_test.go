@@ -57,8 +57,8 @@ func release(tb testing.TB, k *fencedlock.Lock) {
 	}
 }
 
-// serve releases each waiter's lock as it is granted, and checks that fences rise. A waiter may
-// overtake at most one other, because a waiter that stalls can miss its grant.
+// serve waits for each waiter to get the lock, and releases it. It checks that fences rise, and
+// that the waiters are served roughly in order.
 func serve(t *testing.T, last *fencedlock.Lock, waits ...<-chan acquired) {
 	t.Helper()
 	waits = slices.Clone(waits)
@@ -77,6 +77,7 @@ func serve(t *testing.T, last *fencedlock.Lock, waits ...<-chan acquired) {
 			return i >= 0
 		})
 		waits = slices.Delete(waits, i, i+1)
+		// A waiter that stalls can miss its turn, so allow overtaking by one place.
 		if a.err != nil || i > 1 {
 			t.Fatalf("%d were overtaken: %v", i, a.err)
 		}
@@ -273,8 +274,8 @@ func TestGrantToAWaiterIsAFirstLease(t *testing.T) {
 	}
 }
 
-// When a Locker passes a lock between its own waiters, the new holder gets a higher fence without
-// telling Redis. After ForceRelease, the store must refuse that higher fence too.
+// A Locker passes a lock between its own waiters, so the holder has a higher fence than Redis
+// shows. After ForceRelease, the store must refuse that higher fence too.
 func TestForcedReleaseRefusesATurn(t *testing.T) {
 	t.Parallel()
 	srv := testenv.NewRedis(t)

@@ -157,8 +157,8 @@ func TestLockOfAVanishedProcessEndsAtMaxHold(t *testing.T) {
 	})
 }
 
-// Renewals extend a lease only until about AcquireOptions.MaxHold. The holder releases just before
-// then, so the lease is nearly over. The next waiter of the same Locker must not assume a full TTL.
+// A holder releases just before its MaxHold ends, so its lease in Redis is nearly over. The next
+// waiter of the same Locker must not assume that a full TTL is left.
 func TestTurnDoesNotInheritALeaseThatEndsAtMaxHold(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

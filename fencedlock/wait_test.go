@@ -93,8 +93,8 @@ func TestTryAcquireDoesNotOvertake(t *testing.T) {
 	})
 }
 
-// A waiter that holds the lock only briefly may send three Redis requests: to queue, to confirm the
-// grant, and to release.
+// Waiting for a lock and holding it briefly must cost at most three Redis requests: join the queue,
+// confirm the grant, and release.
 func TestShortWorkAfterAWaitIsThreeQuestions(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -574,8 +574,8 @@ func TestWaiterThatCannotListenPollsNoFaster(t *testing.T) {
 				l := testLocker(t, b, newSkewed(), nil)
 				ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 				defer cancel()
-				// Allow 8 requests a second for 10 s: four regular polls, and up to four polls
-				// after failed attempts to subscribe.
+				// Allow 8 polls a second for 10 s. Four are regular, and failed subscriptions may
+				// add four more.
 				const most = 10 * 8
 				b.Fault(func(context.Context, *backendtest.Call) error {
 					if b.Count(backendtest.Acquire) > most {

@@ -95,9 +95,8 @@ func TestMaxWaitStarvesNoQuietReplica(t *testing.T) {
 	}
 }
 
-// A Locker has one place in Redis' queue. Under overload, each of its waiters gets that place with
-// little MaxWait left. If the place moved to the back with each new waiter, the Locker would
-// starve.
+// An overloaded Locker's callers keep running out of MaxWait. The Locker must keep its place in
+// Redis' queue when they do, or it would never get the lock.
 func TestMaxWaitStarvesNoBusyReplica(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -14,7 +14,6 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// ownerOf returns the index of the node that has the lock of "r".
 func ownerOf(t *testing.T, nodes []*testenv.Redis) int {
 	t.Helper()
 	return slices.IndexFunc(nodes, func(n *testenv.Redis) bool {
@@ -133,8 +132,8 @@ func TestWaiterInAClusterFollowsAPlannedFailover(t *testing.T) {
 	testenv.Eventually(t, patience, "it listens at the new primary", func() bool {
 		other := wait(t, next, fresh())
 		release(t, k)
-		// The new primary sees no subscription of w, so it normally grants the lock to other. But w
-		// can win if it polls at the right moment.
+		// Normally the new waiter wins, because w is still subscribed on the old primary. But w can
+		// win by polling at the right moment.
 		select {
 		case a := <-other:
 			k = got(t, a)

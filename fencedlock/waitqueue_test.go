@@ -191,8 +191,8 @@ func TestProcessHasAtMostEightTurnsInARow(t *testing.T) {
 			}
 		}
 		wg.Wait()
-		// A Locker that has waited in Redis' queue may hold the lock 8 times in a row. The very
-		// first acquire of the test does not wait, and can add one more turn.
+		// The limit is 8 turns in a row. The very first acquire skips the queue, and can add one
+		// more.
 		if most > 1+8 || len(turns) != 3 {
 			t.Errorf("%d turns in a row, %d Lockers were served", most, len(turns))
 		}
@@ -237,8 +237,8 @@ func TestLongWorkDoesNotKeepTheOthersOutOfTheQueue(t *testing.T) {
 	})
 }
 
-// A lock is released by force, and its holder has not noticed. Its Release must ask Redis, instead
-// of passing the lost lock to a local waiter in memory.
+// A holder has not noticed that its lock was force-released. Its Release must not pass the lost
+// lock to another waiter of the same Locker.
 func TestNoTurnBeginsLongAfterRedisWasAsked(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -9,9 +9,9 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// After a failover, a waiter is still subscribed on the old primary, now a replica. The new primary
-// sees no subscriber, and grants the lock to another waiter. The first waiter still gets messages
-// through the replica, and must not take them for a grant.
+// After a failover, waiter A is still subscribed on the old primary, which is now a replica. The
+// new primary skips A, and grants the lock to waiter B. A must not conclude from the replicated
+// messages that it has the lock.
 func TestGrantHeardAtAReplicaOnlyIsNone(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
@@ -54,8 +54,8 @@ func TestGrantHeardAtAReplicaOnlyIsNone(t *testing.T) {
 	serve(t, third.lock, deaf)
 }
 
-// The primary cannot see a subscriber on a replica, and skips that waiter. It must not publish a
-// fence to it: a waiter of this library's first version would start work without the lock.
+// The primary skips a waiter that is subscribed on a replica. It must not publish a fence to that
+// waiter. The first version of this library would take the fence for a grant.
 func TestListenerAtAReplicaHearsNoFence(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()
@@ -79,8 +79,8 @@ func TestListenerAtAReplicaHearsNoFence(t *testing.T) {
 	}
 }
 
-// Redis publishes a presence check before each real grant. A grant message without that check is no
-// proof that the waiter has the lock, so the waiter must ask Redis.
+// Redis publishes "?" to a waiter before each real grant. If a grant message arrives without that,
+// the waiter must ask Redis instead of trusting it.
 func TestGrantWithoutAQuestionIsAReasonToAsk(t *testing.T) {
 	t.Parallel()
 	srv := testenv.NewRedis(t)

@@ -12,8 +12,8 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
-// collectAndRenew runs the garbage collector, and waits for renewals. At a renewal, the Locker
-// notices a Lock that was collected without a Release.
+// collectAndRenew runs the garbage collector, and waits for the next renewal. That is when the
+// Locker notices abandoned locks.
 func collectAndRenew() {
 	synctest.Wait()
 	runtime.GC()
@@ -21,8 +21,8 @@ func collectAndRenew() {
 	synctest.Wait()
 }
 
-// dropLock uses a lock and never releases it. It returns the lock's context. An idle database
-// connection may keep that context, which must not keep the Lock from being garbage collected.
+// dropLock abandons a lock without releasing it, and returns the lock's context. Holding on to that
+// context must not keep the Lock from being garbage collected.
 func dropLock(k releasable, err error) (context.Context, error) {
 	ctx, cancel := k.Context(context.Background())
 	cancel()

@@ -17,8 +17,8 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/leader"
 )
 
-// markStore is a fake store for one resource. Its mark is the newest claimed fence. A test can
-// change the mark, as an operator would.
+// markStore is a fake store for one resource. Tests change its stored fence (the field mark), as an
+// operator might.
 type markStore struct {
 	mu     sync.Mutex
 	mark   fencedstore.Fence // without a holder, only higher IDs are accepted
@@ -48,8 +48,7 @@ func (s *markStore) compare(f fencedstore.Fence) error {
 	return &fencedstore.StaleError{Fence: f, Newest: s.mark.ID}
 }
 
-// write checks f against the newest claim. It passes a refusal to ReportWrite without the lock's
-// context, so only the error itself can tell Elect whose fence was refused.
+// write simulates a write with fence f.
 func (s *markStore) write(f fencedstore.Fence) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -57,6 +56,7 @@ func (s *markStore) write(f fencedstore.Fence) error {
 	if err == nil {
 		s.writes.Add(1)
 	}
+	// Omit the lock's context, so that Elect must identify the lock from the error alone.
 	return fencedstore.ReportWrite(context.Background(), err)
 }
 
@@ -175,8 +175,8 @@ func TestLeaderKeepsItsTermWhileItsStoresAcceptIt(t *testing.T) {
 	})
 }
 
-// A leader acquires a second lock, "inner", and a write under that lock is refused. The leader's
-// term must end only once the leader's own fence is stale too.
+// A leader takes a second lock, and a write under that lock is refused. The leader must stay in
+// office until its own fence is stale too.
 func TestRefusalUnderANestedLockEndsOnlyARefusedTerm(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -202,8 +202,8 @@ func TestRefusalUnderANestedLockEndsOnlyARefusedTerm(t *testing.T) {
 	})
 }
 
-// Writes under a second lock are refused, so Elect checks the leader's own fence at the store. This
-// store ignores the leader's resource, which must not cost the leader its term.
+// A leader takes a second lock, and writes under that lock are refused. The store ignores the
+// election lock, so the leader must stay in office.
 func TestLeaderThatAClaimerIgnoresKeepsItsTerm(t *testing.T) {
 	t.Parallel()
 	onEachRefusal(t, func(t *testing.T, change markChange) { //nolint:thelper // it is the test
@@ -228,7 +228,6 @@ func TestLeaderThatAClaimerIgnoresKeepsItsTerm(t *testing.T) {
 	})
 }
 
-// routeOnly returns a Claimer that claims resource at store, and returns nil for other resources.
 func routeOnly(resource string, store fencedstore.Claimer) fencedstore.Claimer {
 	return &claims{claim: func(ctx context.Context, f fencedstore.Fence) error {
 		if f.Resource != resource {
@@ -276,8 +275,8 @@ func TestLeadersOnTwoRedisServersAreToldWhyTheyDeposeEachOther(t *testing.T) {
 	})
 }
 
-// One Claimer wraps two stores, so Elect sees only one of their errors: the one that reports the
-// higher fence ID. The leader's term must end even if only one store refuses it.
+// One Claimer wraps two stores, and only one of them refuses the leader. Elect must still end that
+// term and start a new one.
 func TestLeaderIsReplacedIfOneStoreOfAServiceRefusesIt(t *testing.T) {
 	t.Parallel()
 	onEachRefusal(t, func(t *testing.T, change markChange) { //nolint:thelper // it is the test
@@ -337,8 +336,8 @@ func TestLeaderThatReturnsItsRefusalResigns(t *testing.T) {
 	})
 }
 
-// If the leader's function returns the error of a refused write, Elect normally returns too. Here
-// the leader has also lost the lock in Redis, so Elect must campaign again.
+// A leader loses its lock, and then returns the error of a refused write. Elect must campaign again
+// instead of returning that error.
 func TestReplacedLeaderThatReturnsItsRefusalCampaignsAgain(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -25,22 +25,21 @@ func (l *loginLog) linesWith(text string) (lines []string) {
 	return lines
 }
 
-// program simulates an application whose Locker has a store.
+// program simulates an application that uses a Locker.
 type program struct {
 	*testing.T
 	*fencedlock.Locker
 	lost chan struct{} // gets the calls of Hooks.Lost
 }
 
-// runProgram uses a memstore, which does not tell the Locker whether a write used the fence. The
-// SQL stores do.
+// runProgram is runProgramOn with a memstore. Unlike the SQL stores, a memstore does not tell the
+// Locker when a fence is used.
 func runProgram(t *testing.T, run func(program)) []string {
 	t.Helper()
 	return runProgramOn(t, memstore.New(), run)
 }
 
-// runProgramOn calls run, and returns the logged warnings about unused locks. It installs hooks,
-// because passing the fence to a hook must not count as using the lock.
+// runProgramOn calls run() with a new Locker, and returns the logged warnings about unused locks.
 func runProgramOn(t *testing.T, store fencedstore.Claimer, run func(program)) []string {
 	t.Helper()
 	rdb, disconnect := connect()
@@ -50,6 +49,7 @@ func runProgramOn(t *testing.T, store fencedstore.Claimer, run func(program)) []
 		CommandTimeout: patience,
 		Stores:         []fencedstore.Claimer{store},
 		Logger:         slog.New(slog.NewTextHandler(log, &slog.HandlerOptions{Level: slog.LevelDebug})),
+		// Passing the fence to a hook must not count as using the lock.
 		Hooks: &fencedlock.Hooks{
 			Acquired: func(context.Context, fencedstore.Fence, fencedlock.Acquisition) {},
 			Released: func(context.Context, fencedstore.Fence, time.Duration) {},

@@ -35,8 +35,8 @@ func TestWhatAHolderLeavesBehind(t *testing.T) {
 	}
 }
 
-// The state says whether a failed acquire may have left a lock in Redis, which needs cleanup. A
-// missing entry in the transitions table would reset the state to Nothing, and skip that cleanup.
+// If MayHaveLock wrongly turns false, a failed acquire leaves its lock in Redis. This test catches
+// gaps in the transitions table, which would have that effect.
 func TestOnlyProofForgetsALock(t *testing.T) {
 	t.Parallel()
 	for from := range State(len(transitions)) {

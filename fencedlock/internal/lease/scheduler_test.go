@@ -55,8 +55,8 @@ func overload(t *testing.T, server string) {
 	})
 }
 
-// Every renewal takes 1.5 times the command timeout, as when the connection pool is full and a new
-// connection must be dialed. No lease may come close to expiry.
+// The server is slow: every renewal takes 1.5 times the command timeout. Still, no lease may come
+// close to expiry.
 func TestSlowServerOfSeveralLosesNoLease(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

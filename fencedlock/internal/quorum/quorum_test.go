@@ -29,8 +29,8 @@ func withdrawAtFirst(q *Quorum, c *backendtest.Call, upTo int64, recheck bool) {
 	q.nodes[0].withdrawer.start()
 }
 
-// A node's vote for a failed acquire blocks other callers, so it must be withdrawn at once. It must
-// not wait behind another withdrawal that is due in a second.
+// A failed acquire leaves a vote on a node, which blocks other callers. The quorum must withdraw
+// that vote at once, even if another withdrawal is scheduled for later.
 func TestVoteIsTakenBackAtOnceWhateverElseIsToBe(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -128,8 +128,8 @@ func TestDeadlineOfOneDoesNotFailOthers(t *testing.T) {
 		})
 	}
 	awaitQueue(60 - maxInFlight)
-	// Send the command that times out last. After a timeout, the Node stops batching, so later
-	// commands would never join the queue that awaitQueue watches.
+	// This command must come after all the others. Once it times out, the Node stops queueing
+	// commands.
 	impatient := acquireCall(100)
 	impatient.Send(deadline.Within(t.Context(), 50*time.Millisecond), &Voter{Node: b})
 	left <- impatient.Err
@@ -147,8 +147,8 @@ func TestDeadlineOfOneDoesNotFailOthers(t *testing.T) {
 	}
 }
 
-// A caller is woken through r.ready to send a batch, just as its deadline expires. It must drain
-// that channel, because r is reused: the next caller would think that its reply had arrived.
+// A caller is signalled on r.ready just as its deadline expires. It must still consume the signal.
+// Otherwise the next caller to reuse r would wake up too early.
 func TestSenderWhoseTimeIsOverLeavesNoSignalBehind(t *testing.T) {
 	t.Parallel()
 	for range 100 { // select picks the signal or the timer at random

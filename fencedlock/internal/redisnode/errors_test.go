@@ -15,7 +15,8 @@ import (
 	"github.com/fenced-go/fenced/fencedlock/internal/backend"
 )
 
-// expired mimics the go-redis error for a socket deadline that came from a context.
+// expired wraps an error so that it also matches context.DeadlineExceeded, as go-redis does for
+// some socket timeouts.
 type expired struct{ error }
 
 func (e expired) Is(target error) bool { return target == context.DeadlineExceeded }

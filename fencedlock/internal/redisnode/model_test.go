@@ -102,7 +102,7 @@ func (w *walk) step(n int) {
 	w.compare(n, key)
 }
 
-// compareReply runs c on the model and on the server.
+// compareReply sends c to the model and to the real Redis, and checks that the replies match.
 func (w *walk) compareReply(n int, c *backendtest.Call) {
 	client := pausingClient{Client: w.rdb, keys: c.Keys, left: &w.left}
 	if line := w.model.Lines[c.Keys.Lock]; line != nil && line.Offered {
@@ -119,22 +119,21 @@ func (w *walk) compareReply(n int, c *backendtest.Call) {
 	}
 }
 
-// BothRoles acts as both a quorum node and a single Redis. It releases as a single Redis does, by
-// granting the lock to the next waiter.
+// BothRoles lets one value serve as a quorum node and as a single Redis. Both have a Release
+// method, and BothRoles uses that of the single Redis.
 type BothRoles struct{ *Voter }
 
 func (b BothRoles) Release(ctx context.Context, reqs []backend.ReleaseRequest) statusResults {
 	return b.Node.Release(ctx, reqs)
 }
 
-// pausingClient keeps real time from affecting the test. Before each command, it resets the age of
-// the first waiter's reservation to c.offerAge. After the command, it saves the lock's TTL in
-// c.left, and removes the lock's expiry.
+// pausingClient adjusts the expiry of keys around each command, so that real time does not affect
+// the test.
 type pausingClient struct {
 	*redis.Client
 	keys     backend.Keys
-	offerAge time.Duration
-	left     *time.Duration
+	offerAge time.Duration  // how long the lock has been reserved for the first waiter
+	left     *time.Duration // receives the lock's TTL after each command
 }
 
 func (c pausingClient) Process(ctx context.Context, cmd redis.Cmder) error {
@@ -240,8 +239,8 @@ func (w *walk) question(key backend.Keys) *backendtest.Call {
 	return c
 }
 
-// enqueue gives c a queue entry. The changed flag makes it replace an earlier entry, as when the
-// waiter has just subscribed or unsubscribed.
+// enqueue makes c join the queue of waiters. If the parameter changed is true, c replaces the
+// waiter's earlier entry.
 func (w *walk) enqueue(c *backendtest.Call, changed bool) {
 	now, before := wakers[c.Holder], ""
 	if changed {
@@ -253,8 +252,8 @@ func (w *walk) enqueue(c *backendtest.Call, changed bool) {
 	c.Entry = c.Entry.Update(now, c.TTL)
 }
 
-// wakers maps holders to their wake-up channels. Only the channel "alive" has a subscriber. If a
-// channel is marked with "!" or "#" and has no subscriber, Redis treats its waiter as dead.
+// wakers maps each holder to its wake-up channel. Only "alive" has a subscriber. The prefix "!" or
+// "#" tells Redis to skip the waiter if nobody is subscribed.
 var wakers = map[string]string{"a": "!alive", "b": "!dead", "c": "dead", "d": "alive", "e": "#alive", "f": "!alive", "g": "#dead", "h": "!alive"}
 
 func (w *walk) compare(n int, key backend.Keys) {

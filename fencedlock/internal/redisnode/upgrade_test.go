@@ -139,8 +139,8 @@ func meetSince(t *testing.T, first int, scene func(m *meeting, one, other releas
 	}
 }
 
-// want sends c as version r would, and checks the reply's status word. A "granted" reply must have
-// a fence above m.fence. Any other reply must have m.fence, or no fence.
+// want sends c as library version r would, and checks that the reply's status is the given answer.
+// It also checks the reply's fence against m.fence, the newest so far.
 func (m *meeting) want(answer string, r release, c backendtest.Call) {
 	m.Helper()
 	c.TTL, c.Label, c.FenceID = time.Minute, "job of "+c.Holder, m.fence
@@ -336,7 +336,8 @@ func shareLock(t *testing.T, r testenv.Release) {
 	}
 }
 
-// shareLegacyKey makes a Locker and the past version r compete for the key of another lock library.
+// shareLegacyKey checks that the current version and the older version r exclude each other on the
+// key that Options.Legacy adds.
 func shareLegacyKey(t *testing.T, r testenv.Release) {
 	t.Helper()
 	srv := testenv.NewRedis(t)

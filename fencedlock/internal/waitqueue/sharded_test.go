@@ -12,8 +12,8 @@ import (
 	"github.com/fenced-go/fenced/fencedlock/internal/task"
 )
 
-// listening subscribes a waiter w to its wake-up channel. say publishes texts on that channel, and
-// returns the wake-up that w received, or nil.
+// listening sets up a listener with one subscribed waiter, w. The returned function say() publishes
+// messages to w, and returns the resulting wake-up, or nil.
 func listening(t *testing.T) (b *backendtest.Sharded, s *shardedListener, w *inbox, say func(texts ...string) *backend.Grant) {
 	t.Helper()
 	b = &backendtest.Sharded{Memory: backendtest.NewMemory(), Server: "old"}
@@ -52,9 +52,9 @@ func TestTopicBelievesAGrantAfterAQuestion(t *testing.T) {
 	})
 }
 
-// Redis publishes a presence check, and then the grant if it saw a subscriber. So two checks
-// without a grant mean that the subscription is not on the primary, as after a failover. The
-// listener must then resubscribe on the new primary.
+// Before Redis grants a lock, it publishes a presence check to find the waiter. Two checks in a row
+// mean that the primary cannot see the subscription, as after a failover. The listener must then
+// resubscribe on the new primary.
 func TestTopicThatIsPassedOverTwiceIsOpenedElsewhere(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -85,8 +85,8 @@ func TestTopicThatIsPassedOverTwiceIsOpenedElsewhere(t *testing.T) {
 	})
 }
 
-// A waiter with a cancelled context subscribes for another resource. That must not break the shared
-// Pub/Sub connection.
+// Waiters share one Pub/Sub connection. A waiter that subscribes with a cancelled context must not
+// break it for the others.
 func TestCallerWithoutTimeLeavesTheOthersTheirConnection(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
