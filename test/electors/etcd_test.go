@@ -15,11 +15,10 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// leadWithEtcd is the recipe for one term with etcd. docs/quorum.md shows it.
+// leadWithEtcd wins an etcd election, and runs work for one term. docs/quorum.md shows it.
 //
-// Each term has its own session, and closing the session resigns. Election.Resign is not enough: if
-// its context has ended or its request fails, the session keeps the key alive. A failed Campaign
-// can leave its key too.
+// It resigns by closing the term's session, because a failed Election.Resign or Campaign can leave
+// its key behind for as long as the session lives.
 func leadWithEtcd(ctx context.Context, client *clientv3.Client, name string, fencer *leader.Fencer, work workFunc) error {
 	lease, err := client.Grant(ctx, int64(ttl.Seconds()))
 	if err != nil {

@@ -23,17 +23,15 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/memstore"
 )
 
-// leadWithLease is the recipe for one term with a Kubernetes Lease. docs/quorum.md shows how to
+// leadWithLease wins a Kubernetes Lease, and runs work for one term. docs/quorum.md shows how to
 // call it. Give each process a random identity.
 //
-// client-go renews the Lease until the context of Run ends, even after OnStartedLeading has
-// returned, so the recipe ends that context itself.
-//
-// When ctx ends, the recipe resigns while work is still returning. The last writes of work are
-// refused once a successor has claimed.
+// When ctx ends, it resigns without waiting for work to return. The store refuses late writes once
+// the next leader has claimed.
 func leadWithLease(ctx context.Context, lock *resourcelock.LeaseLock, fencer *leader.Fencer, work workFunc) error {
 	var running sync.WaitGroup
 	defer running.Wait()
+	// client-go keeps renewing the Lease until its context ends, so cancel ctx on return.
 	ctx, resign := context.WithCancel(ctx)
 	defer resign() // if the release fails, the Lease expires
 	elected := make(chan struct{})
@@ -165,8 +163,7 @@ func TestLeaseRecipeOutlastsA500AndReleases(t *testing.T) {
 	var reads atomic.Int32
 	api := leaseHandler()
 	lock := newLeaseLock(t, serve(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		// The first GET is client-go's, and the second is confirmLease's. Fail the second: the
-		// recipe must still succeed.
+		// Fail the second GET, which comes from confirmLease. leadWithLease must still succeed.
 		if r.Method == http.MethodGet && reads.Add(1) == 2 {
 			w.WriteHeader(http.StatusInternalServerError)
 			return

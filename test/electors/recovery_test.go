@@ -131,9 +131,8 @@ func (s *scene) fencer(t *testing.T, before func() error) *leader.Fencer {
 	return fencer
 }
 
-// recovers checks that some candidate leads again after each of the failures. Without a rival, the
-// failed candidate campaigns again. With a rival, the failed candidate stays idle but keeps its
-// client open, so a recipe that failed to resign would block the rival.
+// recovers injects each failure into a leader, and checks that some candidate leads again. Each
+// failure runs twice: with a single candidate, and with a rival.
 func recovers(t *testing.T, elector func(*testing.T) string, candidate func(t *testing.T, addr, name string) recipe) {
 	t.Helper()
 	// The subtests mostly wait, so run them all at once, regardless of -parallel.
@@ -151,6 +150,8 @@ func recovers(t *testing.T, elector func(*testing.T) string, candidate func(t *t
 					if alone {
 						f.strike(t, link, first, nil)
 					} else {
+						// The failed leader stays idle and connected. Unless it has resigned, it
+						// blocks the rival.
 						f.strike(t, link, first, candidate(t, link.Addr(), election))
 					}
 				})

@@ -15,16 +15,16 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// leadWithZooKeeper is the recipe for one term with ZooKeeper. docs/quorum.md shows how to call it.
+// leadWithZooKeeper wins a ZooKeeper lock, and runs work for one term. docs/quorum.md shows how to
+// call it.
 //
-// Each term has its own connection, because a failed Lock or Unlock can leave a node that lasts as
-// long as the session.
-//
-// When ctx ends, the recipe resigns while work is still returning. The last writes of work are
-// refused once a successor has claimed.
+// When ctx ends, it resigns without waiting for work to return. The store refuses late writes once
+// the next leader has claimed.
 func leadWithZooKeeper(ctx context.Context, servers []string, acl []zk.ACL, name string, fencer *leader.Fencer, work workFunc) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+	// Use a new session for each term. A failed Lock or Unlock can leave its node behind until the
+	// session ends.
 	conn, _, err := zk.Connect(servers, ttl, zk.WithLogInfo(false), zk.WithEventCallback(func(e zk.Event) {
 		if e.State == zk.StateExpired {
 			cancel()
@@ -76,8 +76,8 @@ func TestZooKeeper(t *testing.T) {
 		term := rand.Text()
 		must(t, zk.NewLock(conn, "/scheduler", zk.WorldACL(zk.PermAll)).LockWithData([]byte(term)))
 		return fencer.Do(ctx, confirmZooKeeper(conn, "/scheduler", term), func(ctx context.Context, f fencedstore.Fence) error {
-			// After work, wait until the client has reconnected. Do's next leadership check must
-			// then fail because the lock is gone, and not because of a connection error.
+			// Wait for the reconnect, so that Do's next leadership check finds the lock gone
+			// instead of getting a connection error.
 			defer connected()
 			return work(ctx, f)
 		})

@@ -10,9 +10,8 @@ import (
 func TestRenewableForCountsOnlyUnbrokenStretches(t *testing.T) {
 	t.Parallel()
 	at := func(second int) time.Time { return time.Unix(int64(second), 0) }
-	// Character i is second i: '+' is a probe that found the lock renewable, '-' a probe that did
-	// not, and ' ' no probe. Only seconds 1 to 8 count. The result is the time from the first to
-	// the last probe of the longest run of '+'.
+	// Each character is one second: '+' is a successful probe, '-' a failed one, and ' ' none. want
+	// is the longest time between two '+' with no '-' between them, within seconds 1 to 8.
 	for line, want := range map[string]int{"": 0, "----------": 0, "++++++++++": 7, "+++-++++--": 3, "+++ +++ ++": 2, "-+-+-+-+-+": 0} {
 		var probes []faults.Probe
 		for i, c := range line {

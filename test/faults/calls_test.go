@@ -58,8 +58,8 @@ func (w *faultWorker) doNested(ctx context.Context, hold holdFunc) error {
 	})
 }
 
-// recordLocks runs a locking call and records it in the history: the time before the call invokes
-// hold is an Acquire of each resource, and the time after hold returns is a Release.
+// recordLocks runs call(), which takes locks and runs hold() under them. It records the acquisition
+// and the release of each lock in the history.
 func (w *faultWorker) recordLocks(resources []string, hold holdFunc, call func(holdFunc) error) error {
 	open := make(map[string]*faults.Op)
 	for _, resource := range resources {
@@ -83,9 +83,8 @@ func (w *faultWorker) recordLocks(resources []string, hold holdFunc, call func(h
 	return err
 }
 
-// doTx reads and writes once inside fencedlock.DoTx. A crash before the commit undoes DoTx's claim,
-// so the history counts the lock as acquired only if the commit succeeds. For the same reason, the
-// read is not recorded as an operation of its own.
+// doTx reads and writes once inside fencedlock.DoTx. DoTx's claim is not durable until the commit,
+// so the history records the acquisition with the commit's result, and omits the read.
 func (w *faultWorker) doTx(ctx context.Context, r *rand.Rand) error {
 	store, ok := w.store.(txRegister)
 	if !ok {

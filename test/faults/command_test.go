@@ -52,7 +52,6 @@ func (c command) run(ctx context.Context, args ...string) (string, error) {
 	return string(out), nil
 }
 
-// release looks up the lock's holder with "fenced status", and then runs "fenced release".
 func (c command) release(ctx context.Context, name string) error {
 	out, err := c.run(ctx, "status", name, "--json")
 	if err != nil {
@@ -71,8 +70,8 @@ func (c command) release(ctx context.Context, name string) error {
 	return err
 }
 
-// repeatUntilDone retries an operator's action until it succeeds. Actions race with the workers:
-// the holder may change between two commands, and "fenced forget" skips a mark that is in use.
+// repeatUntilDone retries action until it succeeds. An operator's command can fail while workers
+// run, for example because the lock's holder has just changed.
 func repeatUntilDone(t *testing.T, action func(context.Context) error) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), patience)

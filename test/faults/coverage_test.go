@@ -10,8 +10,8 @@ import (
 
 // calls returns the ways in which a worker takes its locks.
 func (s faultSetup) calls() []faults.Call {
-	// On database/sql, DoTx and nested locks need extra setup if claims use a separate handle (see
-	// postgres.NewSQL). So such a worker uses only Acquire and Do.
+	// With a separate database handle for claims, DoTx and nested locks can need extra setup (see
+	// postgres.NewSQL). So leave them out.
 	if s.ClaimHandle {
 		return []faults.Call{faults.CallAcquire, faults.CallDo}
 	}
@@ -41,7 +41,6 @@ func (s faultSetup) methods(call faults.Call) []faults.Method {
 	return []faults.Method{faults.Statement, faults.Transaction, faults.Batch, faults.RepoStatement, faults.RepoTx}
 }
 
-// paths returns every combination of a given lock call and a write method for the worker's client.
 func (s faultSetup) paths(calls ...faults.Call) (paths []faults.Path) {
 	for _, call := range calls {
 		for _, method := range s.methods(call) {
@@ -51,8 +50,8 @@ func (s faultSetup) paths(calls ...faults.Call) (paths []faults.Path) {
 	return paths
 }
 
-// nextPath chooses how to do the next write. It prefers write methods that the worker has not yet
-// covered with this lock call, so that even a short run covers all combinations.
+// nextPath chooses how to do the next write. It prefers ways that the worker has not covered yet,
+// so that even a short run covers them all.
 func (w *faultWorker) nextPath(r *rand.Rand, call faults.Call) faults.Path {
 	paths := w.paths(call)
 	w.mu.Lock()
@@ -72,8 +71,7 @@ func (w *faultWorker) markCovered(path faults.Path) {
 
 func pick[T any](r *rand.Rand, from []T) T { return from[r.IntN(len(from))] }
 
-// expectPaths adds a worker's combinations of lock call and write method to those that the run must
-// cover.
+// expectPaths requires the run to cover every way in which this worker can write.
 func (r *faultRun) expectPaths(s faultSetup) {
 	for _, path := range s.paths(s.calls()...) {
 		if !slices.Contains(r.paths, path) {
@@ -82,8 +80,8 @@ func (r *faultRun) expectPaths(s faultSetup) {
 	}
 }
 
-// wantCoverage keeps the workers running until each combination of client, lock call and write
-// method has worked once. A slow machine may not get that far during the faults.
+// wantCoverage waits until the workers have written successfully in every way that r.paths lists.
+// On a slow machine, that can take longer than the faults.
 func (r *faultRun) wantCoverage() {
 	r.Helper()
 	deadline := time.Now().Add(patience)

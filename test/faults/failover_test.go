@@ -9,10 +9,10 @@ import (
 	"github.com/fenced-go/fenced/test/faults"
 )
 
-// failOver makes the run end with a Redis failover, unless one has already happened. It picks one
-// of the given faults, and disables group[0], the original primary, until the workers write again.
+// failOver ends the run with a Redis failover, unless one has already happened. It applies one of
+// the given faults to the original primary, group[0], until the workers write again.
 //
-// primary() must return the current primary's address, or "" if that is unknown.
+// primary() returns the current primary's address, or "" if that is unknown.
 func (r *faultRun) failOver(group []*testenv.Redis, primary func() string, ways ...faults.Fault) {
 	first := group[0]
 	way := ways[r.seed%uint64(len(ways))]
@@ -21,8 +21,7 @@ func (r *faultRun) failOver(group []*testenv.Redis, primary func() string, ways 
 		Name: way.Name + " until another is elected", Longest: electionTime / 2,
 		Begin: func() {
 			testenv.Eventually(r, patience, "there is a primary", func() bool { return primary() != "" })
-			// An earlier fault may have started a failover already, so the waits below also end
-			// when over() reports a new primary.
+			// over reports whether the failover has happened. An earlier fault may have caused it.
 			over := func() bool {
 				now := primary()
 				return now != "" && now != first.Addr()

@@ -121,8 +121,8 @@ func memoryFaults(t *testing.T, lane string, r *testenv.Redis, clock *testenv.Cl
 // clockStep is how far Redis' clock jumps. A jump back delays a lock's expiry by that much.
 const clockStep = 3 * time.Second
 
-// anHourAhead raises the fence counters, as a client whose clock is an hour ahead would. If Redis
-// then loses the counters, the stores refuse new fences as too low, and the Lockers must recover.
+// anHourAhead sets Redis' fence counters an hour ahead, as a client with a fast clock would. If
+// Redis then loses its data, its next fences are too low for the stores.
 func anHourAhead(t *testing.T, r *testenv.Redis, resources []string) {
 	t.Helper()
 	ahead := strconv.FormatInt(time.Now().Add(time.Hour).UnixMicro(), 10)

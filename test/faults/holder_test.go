@@ -63,10 +63,11 @@ func workContext(held context.Context, r *rand.Rand, f fencedstore.Fence) contex
 	}
 }
 
-// writeWithoutLock tries a write that a protected table must refuse. It records "unread", which is
-// never stored, as the previous value. So the history check fails if the table accepts the write.
+// writeWithoutLock tries a write that a protected table must refuse.
 func (w *faultWorker) writeWithoutLock(ctx context.Context, r *rand.Rand) error {
 	none := fencedstore.Fence{Resource: pick(r, w.Resources)}
+	// Pretend to have read "unread", which nobody writes. If this write succeeds, the history check
+	// fails.
 	o := w.beginWrite(w.nextPath(r, faults.NoLock), none, "unread")
 	err := w.store.write(ctx, none, o)
 	w.end(o, err)
@@ -91,8 +92,8 @@ func (w *faultWorker) work(ctx context.Context, r *rand.Rand, call faults.Call, 
 	}
 }
 
-// write retries a write with the same fence while its outcome is unknown. If a retry fails, the
-// outcome stays unknown, because the first attempt may still have been applied.
+// write retries a write while its outcome is unknown. A failed retry leaves the outcome unknown,
+// because an earlier attempt may have been applied.
 func (w *faultWorker) write(ctx context.Context, f fencedstore.Fence, o *faults.Op) error {
 	giveUp := time.Now().Add(settleWithin)
 	for unknown := false; ; {
@@ -108,9 +109,8 @@ func (w *faultWorker) write(ctx context.Context, f fencedstore.Fence, o *faults.
 		}
 		unknown = true
 		hopeless := result == faults.Refused || time.Now().After(giveUp)
-		// A leader must keep retrying, because all its writes have the same fence. If it moved on,
-		// this write could arrive late and overwrite the next one, and the store could not refuse
-		// it.
+		// A leader must keep retrying. All its writes have the same fence, so an abandoned write
+		// could arrive late and overwrite the next one.
 		mayGiveUp := o.Path.Call != faults.CallElect
 		if (hopeless && mayGiveUp) || !testenv.Backoff(ctx) {
 			return &fencedstore.UnknownOutcomeError{Op: "write", Fence: f, Err: err}

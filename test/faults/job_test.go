@@ -76,8 +76,8 @@ func (j job) callDo(ctx context.Context) error {
 	return err
 }
 
-// callDoTx attempts the job with DoTx. DoTx's claim is only durable after the commit, so the
-// acquisition is recorded with the result of the whole call.
+// callDoTx attempts the job with DoTx. The lock counts as acquired only if the transaction commits,
+// because a crash before that undoes the claim.
 func (j job) callDoTx(ctx context.Context) error {
 	w := j.worker
 	store, ok := w.store.(txRegister)
@@ -100,13 +100,13 @@ func (j job) callDoTx(ctx context.Context) error {
 	return err
 }
 
-// work writes the job's value, unless it is already stored. It sleeps before the write, so that a
-// fault is likely to begin between the claim and the commit.
+// work writes the job's value, unless it is already stored.
 func (j job) work(ctx context.Context, f fencedstore.Fence, read func() (string, error), write func(*faults.Op) error) error {
 	saw, err := read()
 	if err != nil || saw == j.write.Value {
 		return err
 	}
+	// Give a fault time to begin between the claim and the commit.
 	rest(ctx, jobDeadline/5)
 	j.write.Fence = f.ID
 	j.write.Holder = digest(f.Holder)

@@ -31,8 +31,6 @@ type sqlServer interface {
 	Do(tb testing.TB, db, sql string) [][]string
 }
 
-// tables creates the tables "register" and "journal" from schema, and adds a row to "register" for
-// each resource.
 func (r *faultRun) tables(server sqlServer, db, schema string) {
 	r.Helper()
 	server.Do(r, db, schema)

@@ -11,8 +11,8 @@ import (
 // leaderResource is written only by the elected leader.
 const leaderResource = "scheduler"
 
-// leaderTTL outlasts most faults and the stalls of a busy machine. With a shorter TTL, a stuck
-// leader could lose its lock by chance, and the test would miss that it was stuck.
+// leaderTTL is long, so that a stuck leader keeps its lock and the test notices. With a short TTL,
+// a fault or a busy machine could end its term by chance.
 const leaderTTL = 2 * time.Second
 
 // campaign runs for leader until ctx ends. As the leader, it keeps writing, and records errors

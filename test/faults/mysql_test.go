@@ -40,7 +40,6 @@ func newMySQLRegister(s faultSetup) (register, error) {
 	return sqlRegister{db, store, mysqlQueries}, err
 }
 
-// withMySQL creates the run's database on server, and adds faults that pause and kill the server.
 func (r *faultRun) withMySQL(server *testenv.MySQL) (db string) {
 	r.Helper()
 	db = server.NewDatabase(r)

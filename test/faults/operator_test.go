@@ -56,9 +56,8 @@ func (r *faultRun) startAction(a action, resource string) {
 	})
 }
 
-// wantLifeAfterEachAction runs each runbook command on the leader's lock, and checks that writes
-// resume. No faults run meanwhile: a fault could cause a new election, and so hide that a command
-// has left the leader stuck.
+// wantLifeAfterEachAction runs each operator command on the leader's lock, and checks that writes
+// resume. Call it after the faults, because a fault could replace a stuck leader and hide the bug.
 func (r *faultRun) wantLifeAfterEachAction() {
 	r.Helper()
 	start := time.Now()
@@ -102,8 +101,8 @@ func (o *operator) forget(ctx context.Context, resource string) error {
 	if err := o.backdateMark(ctx, resource); err != nil {
 		return err
 	}
-	// If "fenced raise" ran earlier, the fence IDs are ahead of the clock. "fenced forget" then
-	// fails, unless --one-counter tells it that the IDs need not be times.
+	// After "fenced raise", the fence IDs are ahead of the clock. "fenced forget" accepts such IDs
+	// only with --one-counter.
 	out, err := o.fenced.run(ctx, "forget", "--older-than", "30d", "--one-counter", "--yes")
 	if strings.Contains(out, "Marks deleted: 0") {
 		return fmt.Errorf("the mark of %s was in use", resource)

@@ -222,8 +222,8 @@ func TestChainIsTheAccountOfAStoreThatKeepsNone(t *testing.T) {
 	}
 }
 
-// A standby is promoted that knows nothing of fence 2 or its write "b". So a write there with the
-// old fence 1 is no violation, until fence 3 has been claimed.
+// A failover loses fence 2 and its write "b". The new primary then accepts a write with the old
+// fence 1. That is no violation, because only holders that lock after the failover are checked.
 func TestStoreThatForgotIsJudgedByThoseWhoCameAfterwards(t *testing.T) {
 	t.Parallel()
 	var s story
@@ -268,8 +268,8 @@ func TestUnansweredDoTxIsJudgedAfterAStoreForgot(t *testing.T) {
 	}
 }
 
-// Fence 9 is acquired during a failover, so the new primary may not know of it. Issuing the lower
-// fence 2 afterwards is a violation only if the new primary has accepted a write with fence 9.
+// Fence 9 is issued during a failover, so the new primary may not know of it. Issuing fence 2 next
+// is then allowed, unless the new primary has accepted a write with fence 9.
 func TestAcquisitionDuringAFailoverCountsOnceTheNewStoreAcceptsIt(t *testing.T) {
 	t.Parallel()
 	var s story

@@ -99,12 +99,11 @@ func TestPlanHasEveryKindThatThereIsTimeFor(t *testing.T) {
 	t.Parallel()
 	const long = 1200 * time.Millisecond
 	all := slices.Concat(
-		// In 10 s, a lane (a target of faults) usually gets only four faults. To include all eight
-		// kinds, the plan must give these three lanes different ones.
+		// These three targets share eight kinds of fault. Each target has time for about four, so
+		// the plan must spread the kinds among them.
 		alike(8, long, "way 1", "way 2", "way 3"),
 		alike(2, long, "worker 1", "worker 2", "worker 3"),
-		// The "redis" lane alone has these ten kinds, so the plan must give it more than four
-		// faults.
+		// Only this target has these ten kinds, so the plan must fit all ten into its 10 s.
 		alike(10, long, "redis"),
 	)
 	for seed := range uint64(200) {

@@ -154,7 +154,6 @@ func (p postgresSQLRegister) doTx(ctx context.Context, l *fencedlock.Locker, res
 	})
 }
 
-// withPostgres creates the run's database on p, and adds faults that pause and kill p.
 func (r *faultRun) withPostgres(p *testenv.Postgres) (db string) {
 	r.Helper()
 	db = testdb.New(r.T, p)

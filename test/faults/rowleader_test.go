@@ -23,8 +23,8 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv/testdb"
 )
 
-// The runbook's UPDATE raises the fence in a row, so the leader's next claim of that row is
-// refused. The Locker must log a warning, as it does when a write is refused.
+// An operator raises a row's fence with the UPDATE from docs/runbook.md. The leader's next claim of
+// that row must fail, and its Locker must log a warning.
 func TestLeaderInRowModeIsWarnedAfterTheRunbook(t *testing.T) {
 	t.Parallel()
 	d := &deployment{T: t, postgres: testenv.SharedPostgres(t)}

@@ -73,7 +73,6 @@ func newFaultRun(t *testing.T) *faultRun {
 	return r
 }
 
-// names returns all resources that are written, including the leader's.
 func (r *faultRun) names() []string { return append(slices.Clone(r.resources), leaderResource) }
 
 func (r *faultRun) harm(list ...faults.Fault) { r.faults = append(r.faults, list...) }
@@ -164,8 +163,7 @@ func (r *faultRun) startSteady(setup faultSetup) {
 	r.start(setup.Name, func(s *faultSetup) { *s = setup })
 }
 
-// run injects the faults. It then checks that all workers recover without a restart, also after
-// each runbook command, and that every way to write has worked. Finally it stops the workers.
+// run injects the faults, checks that the workers recover without a restart, and stops them.
 func (r *faultRun) run() {
 	r.Helper()
 	length := r.length
@@ -209,8 +207,8 @@ func (r *faultRun) stopWorkers() {
 	}
 }
 
-// wantLife waits until each resource, and each worker that must recover, has a write after the
-// given time.
+// wantLife waits for a new write to each resource and by each worker. It skips the workers that may
+// be cut off for good (p.odd).
 func (r *faultRun) wantLife(since time.Time, what string) {
 	r.Helper()
 	var workers []string

@@ -26,8 +26,8 @@ import (
 )
 
 const (
-	// deploymentTTL is long, so that only the commands can make a holder lose its lock. It is also
-	// the timeout for each recovery.
+	// deploymentTTL is long, so that no lock expires by accident. It is also how long the services
+	// may take to recover from a command.
 	deploymentTTL = 20 * time.Second
 	// writeEvery is the interval between the writes of each service.
 	writeEvery = 50 * time.Millisecond
@@ -221,13 +221,13 @@ func (d *deployment) exec(statement string) {
 
 var endedASession = regexp.MustCompile(`Sessions ended: [1-9]`)
 
-// evict blocks the transaction of name's holder with a table lock, and ends that transaction with
-// "fenced evict".
+// evict runs "fenced evict" on the named lock, and checks that the services recover.
 func (d *deployment) evict(name, table string) {
 	d.Helper()
 	conn, err := pgx.Connect(d.Context(), d.url())
 	d.check(err)
 	defer func() { _ = conn.Close(d.Context()) }()
+	// Block the holder's transaction, so that there is a session to evict.
 	_, err = conn.Exec(d.Context(), "BEGIN; LOCK TABLE "+table)
 	d.check(err)
 	repeatUntilDone(d.T, func(ctx context.Context) error {

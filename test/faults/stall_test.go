@@ -96,8 +96,7 @@ func (r *faultRun) awaitJobs(since time.Time) {
 	})
 }
 
-// awaitCalls waits until each resource has count finished acquire attempts, successful or not, that
-// began after the given time.
+// awaitCalls waits for count new attempts to lock each resource. Failed attempts count too.
 func (r *faultRun) awaitCalls(p *testenv.Postgres, since time.Time, count int) {
 	r.Helper()
 	defer func() {
@@ -116,7 +115,6 @@ func (r *faultRun) awaitCalls(p *testenv.Postgres, since time.Time, count int) {
 	})
 }
 
-// logOpenCalls shows the calls that have not returned, and what the sessions of p wait for.
 func (r *faultRun) logOpenCalls(p *testenv.Postgres) {
 	r.Helper()
 	for _, o := range r.history.Ops() {
@@ -145,8 +143,8 @@ func readMarks(t *testing.T, p *testenv.Postgres, db string) map[string]int64 {
 	return marks
 }
 
-// judgeMarks checks that the promoted standby's marks include every claim that was acknowledged
-// before the given time. If a claim was lost, the store would accept an older holder.
+// judgeMarks checks that a failover lost no claim that was acknowledged before the given time. The
+// parameter marks has the new primary's stored fence ID for each resource.
 func (r *faultRun) judgeMarks(marks map[string]int64, before time.Time) {
 	r.Helper()
 	lost := make(map[string]*faults.Op)

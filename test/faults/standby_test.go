@@ -89,9 +89,8 @@ func (p *pair) takeOver() {
 		p.standby.Link.Cut()
 		rest(p.Context(), faultTTL/2)
 	} else if !p.down {
-		// Let the standby catch up first. A cancelled commit can be visible on the primary before
-		// it is replicated. A worker's retry would report that write as done, and the failover
-		// would lose it. TestFaultsOnAStalledStandby covers a failover without catching up.
+		// Let the standby catch up first. Otherwise a worker could see a cancelled commit on the
+		// primary and report success, just before the failover loses that commit.
 		p.standby.Link.Heal()
 		p.standby.CatchUp(p)
 	}

@@ -9,8 +9,8 @@ import (
 	"github.com/fenced-go/fenced/test/faults"
 )
 
-// register is the data that workers read and write: one value per resource, in a store that checks
-// fences. Callers pass the fence both as f and in ctx, unless they test a write without a lock.
+// register is the store under test, with one value per resource. Callers pass the fence both as f
+// and in ctx, except when they write without a lock.
 type register interface {
 	claimer() fencedstore.Claimer
 	read(ctx context.Context, f fencedstore.Fence) (string, error)
@@ -18,7 +18,6 @@ type register interface {
 	write(ctx context.Context, f fencedstore.Fence, o *faults.Op) error
 }
 
-// txRegister is implemented by the test stores that also support fencedlock.DoTx.
 type txRegister interface {
 	register
 	doTx(ctx context.Context, l *fencedlock.Locker, resources []string, fn txFunc) error
@@ -26,7 +25,6 @@ type txRegister interface {
 
 type txFunc func(ctx context.Context, tx registerTx) error
 
-// registerTx reads and writes a resource's value within one transaction.
 type registerTx interface {
 	read(ctx context.Context, f fencedstore.Fence) (string, error)
 	write(ctx context.Context, o *faults.Op) error

@@ -9,9 +9,8 @@ import (
 	"github.com/fenced-go/fenced/test/faults"
 )
 
-// After the switchover, the old primary stays up and read-only. No connection breaks, so each pool
-// must leave that server by itself, and nobody may write there. Earlier holders can still read
-// stale data from it, so only later holders are checked.
+// After a switchover, the old primary stays up, but is read-only. No connection breaks, so the
+// workers' pools must move to the new primary by themselves.
 func TestFaultsBeforeASwitchover(t *testing.T) {
 	t.Parallel()
 	const db = "postgres"
@@ -35,6 +34,8 @@ func TestFaultsBeforeASwitchover(t *testing.T) {
 	r.setup.Postgres = firstWritable(t, primary.URL(db), standby.URL(db))
 	r.crew(nil)
 	r.run()
+	// Check only the holders after the switchover. Earlier ones may read stale data from the old
+	// primary.
 	r.judgeOps(faults.After(promoted, r.history.Ops(), journal(t, standby.Postgres, db)))
 	if accepted := primary.Do(t, db, countWrites)[0][0]; accepted != replicated {
 		t.Errorf("the former primary has accepted %s writes, and the new one has got %s of them", accepted, replicated)

@@ -23,8 +23,8 @@ const (
 	renewWithin = 5 * time.Second
 )
 
-// witness holds a lock with a long TTL, to check that no lock is lost while Redis could renew it.
-// On a Cluster, it shares the slot of the run's last resource, whose node is the one to fail over.
+// witness holds a lock with a long TTL throughout a run. It must not lose the lock while Redis is
+// able to renew it.
 type witness struct {
 	run      *faultRun
 	setup    faultSetup
@@ -39,6 +39,7 @@ type witness struct {
 // startWitness starts the witness on the Redis addresses in setup, and waits until it has its lock.
 func (r *faultRun) startWitness(setup faultSetup) {
 	r.Helper()
+	// Use the last resource: in the Cluster test, its node is the one that fails over.
 	w := &witness{run: r, setup: setup, resource: r.resources[len(r.resources)-1], servers: r.dataNodes}
 	if w.servers == nil {
 		w.servers = setup.Redis
@@ -71,8 +72,8 @@ func (w *witness) confirm() {
 	w.confirmed = time.Now()
 }
 
-// hold keeps the lock until ctx ends. It fails the run if the lock was lost although Redis still
-// had it, and was reachable for long enough to renew it.
+// hold keeps the lock until ctx ends. Losing the lock fails the test if Redis could have renewed it
+// for longer than renewWithin.
 func (w *witness) hold(ctx context.Context, _ fencedstore.Fence) error {
 	w.confirm()
 	<-ctx.Done()
@@ -84,10 +85,10 @@ func (w *witness) hold(ctx context.Context, _ fencedstore.Fence) error {
 	return nil
 }
 
-// awaitSuccess waits until the witness acquires or renews its lock after the given time, and
-// returns how long that took. The timeout includes witnessTTL, because a Redis that restarts with
-// old data can bring back an old lock, which must expire first.
+// awaitSuccess waits until the witness acquires or renews its lock after the given time. It returns
+// how long that took.
 func (w *witness) awaitSuccess(since time.Time) (took time.Duration) {
+	// Allow an extra TTL: Redis may have restarted with an old lock, which must expire first.
 	testenv.Eventually(w.run, witnessTTL+recoverWithin, "the witness has its lock confirmed", func() bool {
 		w.mu.Lock()
 		defer w.mu.Unlock()

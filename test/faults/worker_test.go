@@ -168,7 +168,6 @@ func (s faultSetup) newLocker(clients []redis.UniversalClient, opts *fencedlock.
 	return fencedlock.New(clients[0], opts)
 }
 
-// begin reports the start of an operation to the parent process.
 func (w *faultWorker) begin(o faults.Op) *faults.Op {
 	o.Who, o.ID = w.Name, int(w.ops.Add(1))
 	o.Began = time.Now()

@@ -83,7 +83,6 @@ func newPGVariable(t *testing.T) variable {
 	return pgVariable{store, pool}
 }
 
-// recorder wraps a store, and records its claims in a history.
 type recorder struct {
 	variable
 	h      *history
@@ -195,7 +194,6 @@ func (c *contest) comeBack(t *testing.T) {
 	}
 }
 
-// newLocker returns a Locker for one Redis, or a quorum Locker if there are several addrs.
 func newLocker(t *testing.T, addrs []string, stores []fencedstore.Claimer) *fencedlock.Locker {
 	t.Helper()
 	var clients []redis.UniversalClient

@@ -149,13 +149,13 @@ func TestFencesOfAQuorumAreUniqueAndRiseWhileAMinorityFails(t *testing.T) {
 	episodes(t, s.contestFences(t))
 }
 
-// The servers' counters are an hour ahead of the callers' clocks. So callers derive their proposed
-// fences from the counters, and often propose the same fence.
+// Callers normally propose a fence based on their clock. Here the servers' counters are an hour
+// ahead, so callers use the counters instead, and often propose the same fence.
 func TestFencesOfAQuorumAreUniqueAndRiseWithClocksFarBehind(t *testing.T) {
 	t.Parallel()
 	s := newServers(t, 5)
-	// Inject no data loss. After a loss, new fences can depend on the clocks, which here are an
-	// hour behind the fences already issued.
+	// Leave out the faults that lose data. After a loss, fences may come from the clocks, which are
+	// an hour behind here.
 	s.faults = keepingFaults
 	contest := s.contestFences(t)
 	episodes(t, func(resource string) {

@@ -36,9 +36,12 @@ func TestAsyncClaimsLoseUpdates(t *testing.T) {
 	}
 }
 
-// A crash can undo a claim that is not yet flushed to disk. That loses no update under three
-// conditions: each fence is claimed only once, no write uses the fence of an enclosing lock, and
-// all writes are flushed. A store cannot enforce this combination.
+// A crash can undo a claim that is not yet on disk. In one special case, that loses no update:
+//   - Each fence is claimed only once.
+//   - No write uses the fence of an enclosing lock.
+//   - All writes are flushed.
+//
+// A real store cannot enforce all three conditions.
 func TestAsyncClaimsLoseNoUpdateWithOneClaimInnerFencesAndDurableWrites(t *testing.T) {
 	t.Parallel()
 	m := model.Store{Tenures: 3, Arbitrary: true, Highest: 3, Claims: true, Holders: true, Crashes: 2, AsyncClaims: true}

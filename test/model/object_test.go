@@ -40,10 +40,8 @@ func TestRejectedWaysToFenceAnObject(t *testing.T) {
 	}
 }
 
-// A new holder waits only a limited time for the previous holder's upload, so a slow upload can
-// still change the object afterwards. Two things are needed so that this loses no acknowledged
-// write: S3 honours If-Match (Conditions), and a writer reports success only after it has removed
-// the record of its pending upload (KeepsRecord is false).
+// A slow upload changes the object after the next holder has stopped waiting for it. That can lose
+// an update, unless S3 honours If-Match (stalls.Conditions).
 func TestCompletionThatOutlastsTheWait(t *testing.T) {
 	t.Parallel()
 	stalls := model.Object{Tenures: 3, Loses: true, Stalls: true}
@@ -53,6 +51,8 @@ func TestCompletionThatOutlastsTheWait(t *testing.T) {
 	if len(broken) != 1 || broken[model.NoStaleWrite] == nil {
 		t.Errorf("got %v, want only NoStaleWrite broken", broken)
 	}
+	// If-Match is not enough if a writer reports success while its upload is still listed as
+	// pending.
 	stalls.KeepsRecord = true
 	breaks(t, stalls.Model(), model.NoLostUpdate)
 }

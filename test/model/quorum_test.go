@@ -10,8 +10,8 @@ import (
 func TestProposedFencesAreUniqueAndRise(t *testing.T) {
 	t.Parallel()
 	for name, q := range map[string]model.Quorum{
-		// With Locks set, a node serves one attempt at a time. The cases without it are stronger,
-		// because their nodes accept requests in any order.
+		// With Locks set, a node serves one attempt at a time. Without it, requests interleave
+		// freely, which is the harder case.
 		"3 nodes, 4 attempts, any proposals":    {Nodes: 3, Majority: 2, Attempts: 4, Highest: 4, Repeats: true},
 		"3 nodes, locks that go at any time":    {Nodes: 3, Majority: 2, Attempts: 3, Highest: 3, Locks: true, Expiry: true},
 		"3 nodes, the same, requests repeated":  {Nodes: 3, Majority: 2, Attempts: 3, Highest: 3, Locks: true, Expiry: true, Repeats: true},
@@ -54,8 +54,8 @@ func TestThreeAttemptsBearTheLosses(t *testing.T) {
 	keeps(t, q.Model())
 }
 
-// Each model in the map "wrong" changes one detail of the protocol, and must issue a duplicate
-// fence. With that detail corrected, the same model must keep every rule.
+// Each model in the map "wrong" has one flaw, and must issue a duplicate fence. Without its flaw,
+// the same model must pass.
 func TestWrongWaysBreakTheRules(t *testing.T) {
 	t.Parallel()
 	for name, q := range wrong {

@@ -7,12 +7,13 @@ import (
 	"github.com/fenced-go/fenced/test/model"
 )
 
-// A node that restarts without its data must wait before it votes. The wait must be longer than an
-// attempt's deadline plus twice the clock error (off). By then the node's earlier votes have
-// expired, and every clock is past the fences that it forgot.
+// A node that restarts without its data must wait before it votes again. If it waits no longer than
+// deadline + 2*off, fences can stop increasing. off is the maximum clock error.
 func TestEmptyNodeHasToWaitForVotesAndClocks(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct{ off, deadline int }{{0, 1}, {0, 3}, {1, 1}, {1, 2}} {
+		// After this wait, the node's old votes have expired, and all clocks are past its lost
+		// fences.
 		enough := c.deadline + 2*c.off + 1
 		for wait := enough - 1; wait <= enough; wait++ {
 			t.Run(fmt.Sprintf("clocks off by %d, deadline %d, wait %d", c.off, c.deadline, wait), func(t *testing.T) {

@@ -64,7 +64,6 @@ func (fn body) onSQL(ctx context.Context, tx *sql.Tx) error {
 	})
 }
 
-// at returns a call that inserts its entry in a transaction at the given isolation level.
 func (tr transaction) at(level sql.IsolationLevel) call {
 	return call{fmt.Sprint(tr.name, " at ", level), tr.style, func(ctx context.Context, f fencedstore.Fence, id int64) error {
 		return tr.run(ctx, f, level, func(ctx context.Context, tx openTx) error { return tx.exec(ctx, insert(id)) })

@@ -22,13 +22,12 @@ func (s *site) useClaimDB(t *testing.T, db, claimDB postgres.DB) {
 	s.transactions = pgxTransactions(s.locker, s.pgx)
 }
 
-// wantLookups takes locks inside repeatable-read transactions, whose snapshots hide the new claims.
-// So the store must look up each claim on a second connection. If the claim is in another database,
-// the write must succeed. If it is in this database, the write must fail, because the snapshot may
-// also hide what the previous holder wrote.
+// wantLookups takes locks inside repeatable-read transactions. Their snapshots hide the new claims,
+// so the store must look the claims up on a second connection.
 func (s *site) wantLookups(t *testing.T) {
 	t.Helper()
 	s.inEachTx(t, sql.LevelRepeatableRead, nil, s.writeUnder(s.otherDatabase))
+	// A lock in this database must be refused: the snapshot may hide its previous holder's writes.
 	s.inEachTx(t, sql.LevelRepeatableRead, fencedstore.ErrInvalidArgument, s.writeUnder(s.otherPool))
 }
 

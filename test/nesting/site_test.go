@@ -35,8 +35,8 @@ func TestMain(m *testing.M) { testenv.Main(m) }
 // site is a test fixture: one database and a client for it. Each write inserts a unique entry.
 type site struct {
 	locker *fencedlock.Locker
-	// These are the stores at which a lock can be claimed. The first uses the same database handle
-	// as the writes. The second is a struct that embeds the first.
+	// A lock can be claimed at any of these. s.store uses the same database handle as the writes,
+	// and s.embedded is a struct that embeds s.store.
 	store, embedded, otherPool, otherDatabase fencedstore.Claimer
 
 	calls        []call
@@ -194,7 +194,6 @@ func (s *site) newService(t *testing.T) fencedstore.Claimer {
 	return serveClaims(t, s.otherPool)
 }
 
-// serveClaims starts an HTTP service that claims at store, and returns its client.
 func serveClaims(t *testing.T, store fencedstore.Claimer) fencedstore.Claimer {
 	t.Helper()
 	allow := func(*http.Request, string) error { return nil }

@@ -52,8 +52,7 @@ func (s *site) lockSet(ctx context.Context, store fencedstore.Claimer, fn work) 
 	})
 }
 
-// lead runs fn as an elected leader. The term ends with fn, so that Do does not retry fn after a
-// refused write.
+// lead runs fn as an elected leader.
 func (*site) lead(ctx context.Context, store fencedstore.Claimer, fn work) error {
 	fencer, err := leader.New(newName(), []fencedstore.Claimer{store}, nil)
 	if err != nil {
@@ -62,6 +61,7 @@ func (*site) lead(ctx context.Context, store fencedstore.Claimer, fn work) error
 	leading := true
 	confirm := func(context.Context) (bool, error) { return leading, nil }
 	return fencer.Do(ctx, confirm, func(ctx context.Context, f fencedstore.Fence) error {
+		// End the term, or Do would retry fn after a refused write.
 		leading = false
 		return fn(ctx, f)
 	})

@@ -13,8 +13,8 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// Each case writes under two locks. The "anchor" is valid, and is claimed at the store that is
-// written to. The "subject" is the lock under test, which that store might wrongly skip.
+// Each case writes to a store under two locks. One lock, the "anchor", is always valid. The other,
+// the "subject", is the lock under test: the store must not overlook it.
 
 // route is the kind of Claimer through which the lock under test is claimed.
 type route string
@@ -73,8 +73,8 @@ type cell struct {
 
 func (c cell) inTx() bool { return c.place == afterRead || c.place == afterPrepare }
 
-// isRequired reports whether the write must fail if this database has no claim for the lock under
-// test. Otherwise the write ignores a lock without a claim.
+// isRequired reports whether this database must have a claim for the lock under test. If so, a
+// missing claim fails the write. If not, a missing claim is ignored.
 func (c cell) isRequired() bool {
 	if c.route == direct && c.source.listsStore {
 		return c.style != withoutStore
@@ -143,8 +143,7 @@ func TestExceptionsAreDocumented(t *testing.T) {
 
 func TestEveryLockGuardsEveryWrite(t *testing.T) {
 	clients := allClients
-	// Only a full run includes the other Postgres drivers for database/sql, because they use the
-	// same wrapper code as "pgx".
+	// Skip the drivers "postgres" and "pg" by default. They use the same wrapper code as "pgx".
 	if !testenv.Full() {
 		clients = []string{"redis", "mysql", "pgxpool", "pgx"}
 	}
@@ -236,8 +235,8 @@ func (c cell) runInTransaction(ctx context.Context, t *testing.T, tr transaction
 			return lockAndWrite(ctx, tx, id)
 		})
 	})
-	// The next case needs a transaction that has no snapshot yet. InTx and DoTx take one at once,
-	// when they check their fence.
+	// The next case begins its transaction without a fence. InTx and DoTx cannot do that: they
+	// check their fence at once.
 	if tr.style != fromContext {
 		return
 	}

@@ -15,9 +15,8 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/postgres"
 )
 
-// A guard is the query that checks a fence and blocks newer claims until the transaction ends.
-// These tests undo it with SQL whose effect the driver wrapper sees late or never, such as a
-// ROLLBACK TO on the raw connection.
+// These tests send SQL behind the driver wrapper's back, such as a ROLLBACK TO on the raw
+// connection. Such SQL can undo a fence check. A stale write must still never commit.
 
 func TestFenceIsRefusedAfterACommitWhoseRowsAreOpen(t *testing.T) {
 	forEach(t, []string{"pgx", "postgres", "pg", "mysql"}, func(t *testing.T, s *site) {
@@ -53,9 +52,9 @@ func TestFenceIsRefusedAfterABeginWhoseRowsAreOpen(t *testing.T) {
 	})
 }
 
-// writeAfterUnseenRollback returns a transaction body that writes under a lock, and then calls
-// unseen() to send a ROLLBACK TO that the wrapper cannot see. That also undoes the fence check, so
-// a newer holder can claim after the body's second write. The commit must then fail.
+// writeAfterUnseenRollback returns a transaction body whose commit must fail as stale. The body
+// uses unseen() to undo its fence check with a ROLLBACK TO that bypasses the wrapper. It then
+// writes again, and a newer holder claims the lock.
 func (s *site) writeAfterUnseenRollback(t *testing.T, id int64, unseen func(query string) error) body {
 	t.Helper()
 	return func(ctx context.Context, tx openTx) error {
@@ -125,15 +124,15 @@ func TestReleasedLockStillGuardsAHandleAfterUnseenSQL(t *testing.T) {
 	})
 }
 
-// A nested transaction writes under a lock and is rolled back. The write is gone, so a newer claim
-// on that lock must not fail the outer commit. The wrapper must trust this rollback although
-// tx.Conn was called, which lets SQL bypass the wrapper.
+// A nested transaction writes under a lock, and is rolled back. The write is gone, so the outer
+// transaction must commit even if that lock becomes stale.
 func TestLockOfARolledBackNestedTransactionIsLetGoAfterUnseenSQL(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, "pgxpool")
 	ctx := t.Context()
 	s.want(t, "the batch", nil, func(id int64) error {
 		return pgx.BeginFunc(ctx, s.pgx.RepoWith(&postgres.RepoOptions{AllowUnfenced: true}), func(tx pgx.Tx) error {
+			// tx.Conn lets SQL bypass the wrapper, but the wrapper must still trust item.Rollback.
 			_ = tx.Conn().TypeMap()
 			item := must(tx.Begin(ctx))(t)
 			var fence fencedstore.Fence
@@ -164,9 +163,8 @@ func TestLockThatOutlastsItsNestedTransactionStillGuardsUnseenSQL(t *testing.T) 
 	})
 }
 
-// dropResentGuard writes in tx under a lock, and releases the lock. It then makes tx lose its
-// guard, the query that blocks newer claims. That takes two rollbacks to savepoint b: the wrapper
-// sends the guard again after the first, but not after the second.
+// dropResentGuard writes in tx under a lock, and releases the lock. It then rolls back to a
+// savepoint, so that tx no longer blocks newer claims on that lock.
 //
 // The returned context still carries the lock.
 func (s *site) dropResentGuard(ctx context.Context, t *testing.T, tx pgx.Tx, id int64) (locked context.Context, fence fencedstore.Fence) {
@@ -179,6 +177,7 @@ func (s *site) dropResentGuard(ctx context.Context, t *testing.T, tx pgx.Tx, id 
 	must(tx.Conn().Exec(locked, "ROLLBACK TO a"))(t)
 	must(tx.Exec(locked, insert(id)))(t)
 	check(t, lock.Release(ctx))
+	// Roll back twice, because the wrapper blocks claims again after the first rollback.
 	for _, query := range []string{"SAVEPOINT b", "ROLLBACK TO b", read, "ROLLBACK TO b"} {
 		must(tx.Exec(ctx, query))(t)
 	}
@@ -223,10 +222,8 @@ func TestGuardThatIsNoLongerResentIsStillChecked(t *testing.T) {
 	})
 }
 
-// A transaction writes under three locks in turn, and undoes each write with ROLLBACK TO. It has
-// called tx.Conn, which lets SQL bypass the wrapper, so the commit still checks all three locks.
-// The transaction must therefore keep blocking a newer claim on the first lock, or its commit would
-// fail.
+// A transaction writes under three locks, and undoes each write with ROLLBACK TO. Its commit still
+// checks all three locks, so a newer claim on the first lock must stay blocked until then.
 func TestResentGuardOutlastsTheRollbacksOfLaterItems(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, "pgxpool")
@@ -234,6 +231,7 @@ func TestResentGuardOutlastsTheRollbacksOfLaterItems(t *testing.T) {
 	impatient := must(postgres.New(openPool(t, s.url), &postgres.Options{LockTimeout: time.Millisecond}))(t)
 	s.want(t, "the batch", nil, func(id int64) error {
 		return pgx.BeginFunc(ctx, s.pgx.RepoWith(&postgres.RepoOptions{AllowUnfenced: true}), func(tx pgx.Tx) error {
+			// After a call of tx.Conn, the commit checks even the locks of undone writes.
 			_ = tx.Conn()
 			var successors []fencedstore.Fence
 			for range 3 {

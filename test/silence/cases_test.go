@@ -56,7 +56,6 @@ func wantError(t *testing.T, err error, want ...error) {
 	}
 }
 
-// cancelAt starts call, and cancels its context shortly after began is closed.
 func cancelAt(t *testing.T, began <-chan struct{}, call func(context.Context) error) <-chan error {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
@@ -168,8 +167,8 @@ func TestLargeResultThatStopsEnds(t *testing.T) {
 	}
 }
 
-// After a failed call, the wrapper asks the server whether a transaction is still open. That query
-// must not hang on a silent connection either.
+// A statement fails, and then the server stops answering. The next call first asks the server
+// whether a transaction is still open. That query must not hang.
 func TestCallsEndAfterAFailedCallWithoutAFence(t *testing.T) {
 	slow(t)
 	for _, silentFor := range []string{"the claim", "the statement"} {
@@ -215,8 +214,8 @@ func TestPrepareWithoutAContextReportsTheDeadlineOfItsTransaction(t *testing.T) 
 	}, pgxDriver, libPQ, mysqlDriver)
 }
 
-// The wrapper cannot interrupt lib/pq while it opens a connection, so the docs tell users to set
-// connect_timeout. That setting must end both waits below.
+// The wrapper cannot interrupt lib/pq while it opens a connection. If the server stops answering
+// then, lib/pq's connect_timeout must end the call.
 func TestConnectTimeoutLimitsNewConnectionsOfLibpq(t *testing.T) {
 	slow(t)
 	for waitsFor, call := range map[string]func(context.Context, *client, func()) error{
@@ -256,8 +255,8 @@ func TestConnectTimeoutLimitsNewConnectionsOfLibpq(t *testing.T) {
 	}
 }
 
-// Postgres ignores a cancel request that arrives between two messages, and lib/pq does not resend
-// it. The call must still return.
+// The cancel request reaches Postgres too early, so Postgres ignores it, and lib/pq sends no other.
+// The call then waits for a missing standby, and must still return.
 func TestWaitForAStalledStandbyEndsAfterALostCancelRequest(t *testing.T) {
 	slow(t)
 	isBind := func(request []byte) bool { return request[0] == 'B' }

@@ -25,7 +25,7 @@ type kind struct {
 	name    string
 	open    func(t *testing.T, address string) *client
 	onMySQL bool
-	// aboutRedis says that the Redis connection goes silent, instead of the database's.
+	// aboutRedis says that Redis stops answering, instead of the database.
 	aboutRedis bool
 }
 
@@ -49,8 +49,8 @@ type client struct {
 	store  fencedstore.Claimer
 	// param is the SQL placeholder: "$1" or "?".
 	param string
-	// While spared is true, the test neither counts the client's requests nor picks one of them to
-	// go unanswered.
+	// While spared is true, the test injects no fault into this client's requests, and does not
+	// count them.
 	spared atomic.Bool
 
 	pool    *pgxpool.Pool
@@ -58,8 +58,7 @@ type client struct {
 	claimDB *sql.DB // for claims: db, or an unwrapped handle
 }
 
-// evictAfter is short, so that the next holder soon ends a transaction that a silent connection has
-// left open.
+// evictAfter is short, so that the next holder does not wait long for an abandoned transaction.
 const evictAfter = 100 * time.Millisecond
 
 // connect returns a client whose connections are already open, so that jobs send no login requests.

@@ -146,8 +146,8 @@ func prepared(ctx context.Context, c *client, name string) error {
 	})
 }
 
-// lateLock takes its lock inside a transaction. Requests before the lock are never silenced,
-// because fenced puts no time limit on them.
+// lateLock takes its lock inside a transaction. The library sets no timeout on requests before the
+// lock, so c.spared makes sure that they get an answer.
 func lateLock(ctx context.Context, c *client, name string) error {
 	c.spared.Store(true)
 	return c.inSQLTx(ctx, func(tx *sql.Tx) error {

@@ -35,10 +35,10 @@ func TestSweepOnMySQL(t *testing.T) {
 type silence string
 
 const (
-	// stuckConnection holds back the request, while other connections still work. So a cancel
-	// request reaches the server, but finds nothing to cancel.
+	// stuckConnection holds back the request, but other connections still work. A cancel request
+	// then reaches the server before the request that it should cancel.
 	stuckConnection silence = "the connection is stuck"
-	// lostRequest silences all connections, also new ones, before the request arrives.
+	// lostRequest blocks all connections, including new ones, before the request arrives.
 	lostRequest silence = "the host vanishes before it"
 	// lostReply lets the request reach the server, but holds back all replies.
 	lostReply silence = "the host vanishes after it"
@@ -59,11 +59,11 @@ func (p point) String() string {
 // concurrentPoints is how many cases run at once. It is high because they mostly wait.
 const concurrentPoints = 48
 
-// sweep silences each request of each job in turn, for each kind of client. Without
-// FENCED_TEST_FULL, it tries only a sample. It counts goroutines, so it must not run in parallel
-// with other tests.
+// sweep runs each job once per request, and makes the server stop answering at that request.
+// Without FENCED_TEST_FULL, it runs only a sample of these cases.
 func sweep(t *testing.T, s site, sampleSize int, kinds ...kind) {
 	t.Helper()
+	// This leak check works only if no other test runs in parallel.
 	goroutines := runtime.NumGoroutine()
 	var points []point
 	for _, k := range kinds {
@@ -158,8 +158,8 @@ func (s site) prepare(t *testing.T, k kind, j job) (*testenv.Proxy, *client) {
 	return proxy, c
 }
 
-// try runs p.job, makes the server stop answering at request number p.request, and cancels the
-// job's context. The job must return, and release its lock.
+// try runs one test case: the server stops answering at one request, and the job is cancelled. The
+// job must then return, and release its lock.
 func (s site) try(t *testing.T, p point) {
 	t.Helper()
 	proxy, c := s.prepare(t, p.kind, p.job)
@@ -176,8 +176,8 @@ func (s site) try(t *testing.T, p point) {
 	cancelSoonAfter(ctx, began, cancel)
 	err := await(t, result)
 
-	// The lock must be released even while the database is silent. That is impossible if Redis is
-	// the silent server, so in that case end the silence first.
+	// The lock must be free even while the database is not answering. Releasing it needs Redis,
+	// though, so let Redis answer again.
 	if p.kind.aboutRedis {
 		heal()
 	}
@@ -236,8 +236,8 @@ func cancelSoonAfter(ctx context.Context, began <-chan struct{}, cancel func()) 
 	cancel()
 }
 
-// wantFree checks that another client can lock name. That also fences off any delayed write of the
-// former holder, so the caller can then check the table without a race.
+// wantFree checks that another client can lock name. After that, the store refuses late writes of
+// the previous holder, so the table is safe to check.
 func (s site) wantFree(t *testing.T, name string) {
 	t.Helper()
 	rival := s.rival.connect(t, s.direct())

@@ -17,8 +17,8 @@ import (
 // These tests check that fenced's timeouts affect neither calls without a fence nor calls to a
 // responsive server.
 
-// A commit without a fence must wait beyond the grace period and then succeed, with or without the
-// wrapper.
+// The reply to COMMIT is delayed, and the context is cancelled. The transaction has no fence, so
+// the wrapper must keep waiting for the reply, as the bare driver does.
 func TestCommitWithoutAFenceWaitsAsOnTheBareDriver(t *testing.T) {
 	slow(t)
 	for _, k := range []kind{libPQApart, mysqlApart} {
@@ -53,9 +53,8 @@ func TestFinishedCallsLeaveTheirConnectionAlone(t *testing.T) {
 				must(t, err)
 			}
 		}
-		// The library closes the connection of a call that is still running one grace period after
-		// its cancellation. The calls above finished first, so their connections must stay open. To
-		// check that, run a query that outlasts the grace period on each connection.
+		// Each job finished before its context was cancelled, so the library must not close its
+		// connection later. Keep every connection busy past the grace period to check that.
 		var sleepers []<-chan error
 		for range c.db.Stats().Idle {
 			tx, err := c.db.BeginTx(t.Context(), nil)
@@ -118,8 +117,8 @@ func TestSessionWithoutAFenceSurvivesASlowCloseOfALocksStatement(t *testing.T) {
 	}, libPQ, bunDriver)
 }
 
-// The query fails at its second row, which is never read. If the wrapper skipped unread rows with
-// the MySQL driver's NextResultSet, Close would hang after that error.
+// The query fails at its second row, which Scan never reads. The wrapper must return that error.
+// Skipping the row with the MySQL driver's NextResultSet would make Close hang.
 func TestErrorAmongUnreadRowsOfMySQLIsReturned(t *testing.T) {
 	const failsLater = "SELECT (SELECT 1 UNION SELECT n) FROM (SELECT 1 AS n UNION SELECT 2) t"
 	forEach(t, func(t *testing.T, _ site, _ *testenv.Proxy, c *client) {

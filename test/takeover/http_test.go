@@ -109,9 +109,8 @@ func TestStalledReplicaNeitherWritesNorBlocks(t *testing.T) {
 			must(t, claimer.Claim(t.Context(), old))
 			go func() { result <- write(t.Context(), old, "stale", func() {}) }()
 			<-stalled
-			// The successor's lease always has 100 ms left, as if it were being renewed. The store
-			// waits longer than that before it evicts a stalled transaction, and must not treat the
-			// lease as expired by then.
+			// Simulate a short lease that keeps being renewed: it always has 100 ms left. The claim
+			// may wait longer than that, and must not treat the lease as expired.
 			ctx, cancel := context.WithTimeout(fencedstore.NewLeaseContext(t.Context(), next, func() time.Duration { return 100 * time.Millisecond }), within/2)
 			defer cancel()
 			must(t, errors.Join(claimer.Claim(ctx, next), write(ctx, next, "successor", func() {})))

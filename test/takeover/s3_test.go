@@ -156,9 +156,8 @@ func runIndexer(t *testing.T, x index, parent *testenv.Parent) {
 
 const entriesEach = 50
 
-// addEntries makes an indexer process add entries, and retries each until it is acknowledged. In
-// every eighth write, the process stalls at one of its S3 requests. It is then killed, or paused
-// until its lock has expired.
+// addEntries adds entries through a child process, and retries each until it is acknowledged. Every
+// eighth write stalls, and the child is then killed or paused until its lock expires.
 func addEntries(t *testing.T, x index, process int) {
 	t.Helper()
 	child, bystander := indexerRole.Start(t, x), x.locker(t)

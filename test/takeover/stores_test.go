@@ -21,9 +21,9 @@ import (
 // writeFunc stores value. It calls stall as late as possible before the write takes effect.
 type writeFunc func(ctx context.Context, f fencedstore.Fence, value string, stall func()) error
 
-// stoppedHolderIsRefused pauses a holder's process past its TTL, and checks that its write is
-// refused after a successor has written. start runs only in the parent process; connect also runs
-// in the child.
+// stoppedHolderIsRefused pauses a holder in a child process until a successor has written. The
+// store must then refuse the holder's write. Both processes call connect(), but only the parent
+// calls start().
 func stoppedHolderIsRefused(t *testing.T, start func() (addr string, read func() string), connect func(addr string) (fencedstore.Claimer, writeFunc)) {
 	t.Helper()
 	hold := func(redisAddr, addr, value string, stall func()) (result error) {

@@ -162,14 +162,13 @@ func TestDoManyClaimsInAFewCommits(t *testing.T) {
 		names = append(names, fmt.Sprint(i))
 	}
 	addr := testenv.NewRedis(t).Addr()
-	// The store on a single connection cannot batch its claims, but must still work. The pooled
-	// store runs last and rewrites every row, so the distinct xmin values below count only its
-	// commits.
+	// A store on a single connection cannot batch its claims, but must still work.
 	for _, s := range []*postgres.Store{single, pooled} {
 		must(t, newLocker(t, addr, s, fencedlock.Options{}).DoMany(t.Context(), names, nil, func(ctx context.Context, fs []fencedstore.Fence) error {
 			return s.InTxMany(ctx, fs, func(pgx.Tx) error { return nil })
 		}))
 	}
+	// Count the pooled store's commits. It ran last, so each row's xmin is one of its transactions.
 	var n int
 	must(t, pool.QueryRow(t.Context(), "select count(distinct xmin::text) from fencedstore.fence").Scan(&n))
 	t.Logf("%d commits", n)
