@@ -22,8 +22,6 @@ var sentinels = map[string]error{
 	"ErrNotFound":       fencedstore.ErrNotFound,
 }
 
-// typed returns an example of each error type, with the name of the sentinel that it matches and
-// its expected message.
 func typed(f fencedstore.Fence) []struct {
 	err  error
 	is   string
@@ -89,8 +87,7 @@ func TestSentinelsHaveThePackagePrefixOnce(t *testing.T) {
 	}
 }
 
-// Fence.Holder is a secret, so fmt and slog must not print it. The slog check omits slices, maps
-// and structs, where slog is known to reveal it.
+// Fence.Holder is a secret, so fmt and slog must not print it.
 func TestNothingPrintedShowsTheHolder(t *testing.T) {
 	t.Parallel()
 	const secret = "0123456789abcdef"
@@ -107,6 +104,7 @@ func TestNothingPrintedShowsTheHolder(t *testing.T) {
 			}
 		}
 	}
+	// Skip slices, maps and structs here: slog is known to print the Holder inside them.
 	for _, v := range append([]any{f, &f}, errorsOf(values)...) {
 		if got := logged(v); reveals(got, secret) {
 			t.Errorf("slog of %T: %s", v, got)

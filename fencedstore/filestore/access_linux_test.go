@@ -95,7 +95,7 @@ func compareWithOS(t *testing.T, s *Store, writer user, name string, old *place)
 			}
 		}
 	}
-	// Run the hook as root, because the writer may be unable to list the staging directory.
+	// Run s.step as root, because writer may lack permission to list the temporary files.
 	hook := s.step
 	s.step = func(step string) { _ = superuser.do(func() error { hook(step); return nil }) }
 	must(t, writer.do(func() error {

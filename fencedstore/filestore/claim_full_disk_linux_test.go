@@ -48,8 +48,8 @@ func TestSuccessorTakesOverADiskThatAHungHolderFilled(t *testing.T) {
 				useUpInodes(t, disk.Path)
 			}
 			must(t, successor.do(func() error { return s.Claim(ctx, fence(2)) }))
-			// Free two inodes for the write. The takeover freed only the space of the hung holder's
-			// open file, not its inode.
+			// Claim freed disk space, but the hung holder's open file still uses its inode. Free
+			// two inodes for the next write.
 			if noInodes {
 				must(t, errors.Join(os.Remove(disk.Path+"/0"), os.Remove(disk.Path+"/1")))
 			}
@@ -60,15 +60,16 @@ func TestSuccessorTakesOverADiskThatAHungHolderFilled(t *testing.T) {
 	}
 }
 
-// To free space, a takeover truncates the old holder's unfinished write (B). It must spare a file
-// that the holder was deleting (A), which may still have readers. The file names of fenced 0.2.0 do
-// not tell the two apart.
+// A takeover frees disk space by truncating the old holder's unfinished writes. It must not
+// truncate a file that was being deleted, which may still have readers.
 func TestTakeoverFreesOnlyUnfinishedFilesOfTheLastRelease(t *testing.T) {
 	t.Parallel()
 	s := seeded(t, t.TempDir())
 	staging, err := s.findStaging(t.Context(), fence(1))
 	must(t, err)
 	age(t, s.root+"/file", time.Minute)
+	// File A is being deleted, and file B is being written. As in fenced 0.2.0, the file names do
+	// not show which is which.
 	must(t, errors.Join(os.Rename(s.root+"/file", staging+"/A"), os.WriteFile(staging+"/B", []byte("new"), 0o600)))
 	for name, want := range map[string]string{"A": "old", "B": ""} {
 		f, err := os.Open(staging + "/" + name)

@@ -67,8 +67,8 @@ func TestForgetKeepsWhatIsInUse(t *testing.T) {
 		return err
 	}))
 
-	// Forgetting fence 9 of "other" must not block the lower fences of a resource that is still in
-	// use.
+	// Forget removes "other", whose fence is 9. Our resource is still in use, so its lower fences
+	// must keep working.
 	age(t, s.root, day)
 	must(t, s.Claim(ctx, fencedstore.Fence{Resource: "other", ID: 9, Holder: "h"}))
 	age(t, string(s.records("other")), day)
@@ -134,14 +134,14 @@ func TestStoppedForgetNeitherBlocksNorUndoesAClaim(t *testing.T) {
 	}
 }
 
-// Moving an old holder's staging directory would not stop a rename whose path the kernel has
-// already resolved, so Forget must delete the directory first. Renaming through an open directory
-// handle simulates that case.
+// Forget must delete the old holder's staging directory. Only moving it would let a rename in
+// progress succeed.
 func TestForgetRevokesBeforeItMoves(t *testing.T) {
 	t.Parallel()
 	s := seeded(t, t.TempDir())
 	path, err := s.findStaging(t.Context(), fence(1))
 	must(t, err)
+	// The open handle simulates a rename whose path the kernel has already resolved.
 	staging, err := openDir(nil, path)
 	must(t, err)
 	defer closeQuietly(staging)

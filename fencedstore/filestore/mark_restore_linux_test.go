@@ -44,8 +44,8 @@ func TestHighestMarkCountsAfterARestore(t *testing.T) {
 	}
 }
 
-// Restoring a backup over the store leaves two mark files, which record the same claim. When a
-// write recreates its deleted staging directory, only one mark file must remain.
+// Restoring a backup leaves two files that record the same claim. A write that has to recreate its
+// staging directory must leave only one of them.
 func TestHolderReplacesItsStagingAfterARestore(t *testing.T) {
 	t.Parallel()
 	backup, s := seeded(t, t.TempDir()), seeded(t, t.TempDir())

@@ -16,7 +16,6 @@ import (
 
 const day = 24 * time.Hour
 
-// age moves the access and modification times of everything below root into the past.
 func age(tb testing.TB, root string, by time.Duration) {
 	tb.Helper()
 	must(tb, filepath.Walk(root, func(path string, info fs.FileInfo, err error) error {

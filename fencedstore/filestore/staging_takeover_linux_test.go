@@ -83,13 +83,13 @@ func TestLateCopyOfAClaimDoesNotReviveItsStaging(t *testing.T) {
 	wantFile(t, s, "file", "old")
 }
 
-// After a newer claim, an old holder's rename must fail even if the kernel has already resolved its
-// path. Renaming through an open directory handle simulates that.
+// The old holder is in the middle of a rename when a new holder claims. The rename must fail.
 func TestClaimStopsARenameThatHasResolvedItsPath(t *testing.T) {
 	t.Parallel()
 	s := seeded(t, t.TempDir())
 	m, err := s.records("r").read()
 	must(t, err)
+	// The open handle simulates a rename whose path the kernel has already resolved.
 	staging, err := openDir(nil, s.records("r").staging(m))
 	must(t, err)
 	defer closeQuietly(staging)

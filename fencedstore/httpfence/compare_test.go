@@ -56,8 +56,8 @@ var plainHandlers = map[string]http.HandlerFunc{
 	"body-not-allowed": func(w http.ResponseWriter, r *http.Request) {
 		w.WriteHeader(http.StatusNoContent)
 		_, err := fmt.Fprint(w, "body")
-		// A 204 allows no body, so Fprint must fail. POST is exempt: there Require silently drops
-		// the body.
+		// A 204 allows no body, so Fprint must fail. For a POST, though, Require drops the body
+		// without an error.
 		if err == nil && r.Method != http.MethodPost {
 			panic("the write succeeded")
 		}

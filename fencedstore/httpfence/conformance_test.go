@@ -68,8 +68,8 @@ type replica struct {
 	client    *http.Client
 	url       string
 	loseReply atomic.Bool
-	// If redirect is set, the server calls it after the next write, and then answers 303. The
-	// client's resulting GET repeats the write.
+	// redirect is an optional hook that runs after the next write. The server then answers 303,
+	// which makes the client repeat the write.
 	redirect atomic.Pointer[func()]
 }
 
@@ -120,8 +120,8 @@ func (p *replica) Write(ctx context.Context, f fencedstore.Fence, key string, va
 	if value == nil {
 		method = http.MethodDelete
 	}
-	// net/http cannot build a request with a nil context, which the conformance suite passes.
-	// Return NewSplitCall's error for a nil context instead.
+	// The conformance suite expects an error for a nil context. We only call NewSplitCall to get
+	// that error.
 	if ctx == nil {
 		_, err := remote.NewSplitCall(ctx, nil)
 		return err
@@ -156,8 +156,8 @@ func TestConformance(t *testing.T) {
 			p.redirect.Store(&meanwhile)
 			return p
 		},
-		// ReadOnly needs writes that definitely fail. A 5xx would leave the outcome unknown, so use
-		// a closed port.
+		// Use a closed port, so that writes definitely fail. A 5xx would leave their outcome
+		// unknown.
 		ReadOnly: func(tb testing.TB, s fencedstore.Store) (fencedstore.Store, func()) {
 			tb.Helper()
 			p := &replica{store: s, url: closedPort(tb)}

@@ -43,8 +43,8 @@ func document(size int) string {
 	return text.String()[:size]
 }
 
-// A json.Decoder stops at the end of its value, and would miss an abort after that. So the client
-// must not get the whole document if the handler later calls WriteError.
+// A handler writes a JSON document and then calls WriteError. The client must not receive the whole
+// document, or its json.Decoder would report success.
 func TestDecoderGetsADocumentOnlyIfNoErrorFollows(t *testing.T) {
 	t.Parallel()
 	h := httpfence.Require(nil, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

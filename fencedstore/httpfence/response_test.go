@@ -133,8 +133,8 @@ func TestReadsAndLargeOrFlushedResponsesAreNotHeldBack(t *testing.T) {
 		{http.MethodPost, "at once", mebibyte + 1},
 		{http.MethodPost, "in pieces", mebibyte + 16_000},
 	} {
-		// Require buffers up to 1 MiB for a writer without SetWriteDeadline, such as this recorder.
-		// Even so, it must stream these cases.
+		// A recorder has no SetWriteDeadline, so Require may buffer up to 1 MiB. The cases above
+		// must be streamed anyway.
 		recorder := httptest.NewRecorder()
 		req := httptest.NewRequestWithContext(t.Context(), c.method, "/", nil)
 		req.Header.Set("Fence", fence.String())
@@ -175,8 +175,8 @@ func TestHeldResponsesAgreeWithBareOnes(t *testing.T) {
 				for _, status := range statuses {
 					w.WriteHeader(status)
 				}
-				// WriteString would leave the end of the page in net/http's buffer, which the
-				// "hijack" case discards. A large Write bypasses that buffer.
+				// Use Write, which bypasses net/http's buffer for a large page. With WriteString,
+				// the "hijack" case would lose the buffered bytes.
 				_, _ = w.Write([]byte(page))
 				finish(w)
 			}

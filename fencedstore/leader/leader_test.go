@@ -54,8 +54,8 @@ func TestFenceRisesAboveEveryStoresMark(t *testing.T) {
 	wantErr(t, err, fencedstore.ErrFenceReused)
 }
 
-// A successor takes over between the old leader's leadership check and its claim. That claim must
-// return ErrDeposed, even if the successor's fence is lower because of clock skew.
+// Leader A confirms that it leads, but B takes over before A claims. A must get ErrDeposed, even if
+// clock skew gives B the lower fence.
 func TestDeposedLeaderGetsNoFence(t *testing.T) {
 	t.Parallel()
 	for skew, successorGets := range map[time.Duration]error{0: nil, -time.Hour: fencedstore.ErrStale} {

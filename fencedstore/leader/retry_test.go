@@ -41,8 +41,6 @@ func (w *world) Claim(ctx context.Context, f fencedstore.Fence) error {
 
 func never(int) error { return nil }
 
-// The callback wipes the store once, so that Do claims twice. Do must succeed whichever claim the
-// outage hits.
 func TestDoOutlastsAnOutageThatBeginsAtAnyRequest(t *testing.T) {
 	t.Parallel()
 	for _, failure := range []error{io.EOF, context.DeadlineExceeded, fencedstore.ErrUnknownOutcome} {
@@ -61,6 +59,8 @@ func TestDoOutlastsAnOutageThatBeginsAtAnyRequest(t *testing.T) {
 					}}, 0
 					err := newFencer(t, w).Do(t.Context(), w.confirm, func(ctx context.Context, f fencedstore.Fence) error {
 						runs++
+						// Wipe the store on the first run, so that the outage can also hit a second
+						// claim.
 						if runs == 1 {
 							w.store = memstore.New()
 						}
@@ -129,8 +129,7 @@ func TestFenceAfterALostClaimExceedsTheLostOne(t *testing.T) {
 		// The leader must outbid this claim, so its first fence ID is far ahead of the clock.
 		wantErr(t, w.store.Claim(t.Context(), other(1<<60)), nil)
 		var ids []int64
-		// The witness checks each claim before the stores do. Otherwise Do could try too low a
-		// fence, be refused and retry unnoticed.
+		// witness sees every claim, even one that the stores then refuse.
 		witness := claimFunc(func(_ context.Context, f fencedstore.Fence) error {
 			if len(ids) > 0 && f.ID < ids[0] {
 				t.Errorf("fence %d is claimed after %d", f.ID, ids[0])

@@ -60,8 +60,8 @@ func (c *lossyConn) Read(p []byte) (int, error) {
 	return 0, io.EOF
 }
 
-// Not parallel: the test expects one saved reply in Redis, so its calls must all reuse one request
-// ID. The IDs come from a process-wide pool, which parallel tests would share.
+// Not parallel: all calls must reuse one request ID, and other tests could take it from the global
+// pool.
 func TestRetryAppliesOnce(t *testing.T) {
 	server, ctx := testenv.NewRedis(t), t.Context()
 	wantErr(t, incr(ctx, claimed(t, server), fence(1), "n"), nil)
@@ -78,8 +78,8 @@ func TestRetryAppliesOnce(t *testing.T) {
 	wantErr(t, errors.Join(err, late.Close()), nil)
 	wantValue(t, s, "n", "11")
 
-	// The resource's hash has 3 fields: the fence, the claim time, and the saved reply for retries.
-	// Claiming fence 1 again keeps that reply, and claiming fence 2 deletes it.
+	// The Redis hash holds the fence, the claim time, and a reply saved for retries. Only a newer
+	// claim deletes that reply.
 	for i, want := range []int64{3, 2} {
 		wantErr(t, s.Claim(ctx, fence(int64(i+1))), nil)
 		if got := s.client.HLen(ctx, s.markKey("r")).Val(); got != want {
@@ -144,8 +144,8 @@ func wantRejected(t *testing.T, err error, code string) {
 	}
 }
 
-// A script that fails midway may have written data, so its error must not count as a rejection.
-// Only "user_script" in the message tells the two apart.
+// A script that fails midway may already have written data. So isRejection must be false, even if
+// the error starts with "OOM".
 func TestErrorFromInsideAScriptIsNoRejection(t *testing.T) {
 	t.Parallel()
 	rdb := redis.NewClient(&redis.Options{Addr: testenv.NewRedis(t).Addr()})

@@ -110,8 +110,8 @@ func TestOtherFencesOfTheContext(t *testing.T) {
 			if err := incr(under(under(ctx, lease, other), claimedAt{s}, f), s, f, key); !errors.Is(err, want) {
 				t.Errorf("%s, row %d: got %v, want %v", name, i, err, want)
 			}
-			// The write's fence argument, f, is not among the context's fences. The store must then
-			// check only f, and ignore the context.
+			// Here the context lacks f, so the Store must check only f and ignore the context's
+			// fences.
 			wantErr(t, incr(under(ctx, lease, other), s, f, "{x}"), nil)
 		}
 		wantValue(t, s, key, fmt.Sprint(applied))

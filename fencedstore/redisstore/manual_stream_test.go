@@ -29,8 +29,8 @@ func TestStreamSampleBillsEachOrderOnce(t *testing.T) {
 		want(rdb.XAdd(ctx, &redis.XAddArgs{Stream: "orders", Values: []string{"item", "tea"}}).Err(), nil)
 	}
 
-	// The first holder stalls in mid-batch, and fetches another batch after the takeover. The
-	// successor must bill the rest of both batches.
+	// The first holder loses the lock with orders that it has fetched but not billed. The successor
+	// must bill them, each exactly once.
 	stalled := fencedstore.Fence{Resource: "orders", ID: 1, Holder: fencedstore.NewHolder()}
 	successor := fencedstore.Fence{Resource: "orders", ID: 2, Holder: fencedstore.NewHolder()}
 	want(store.Claim(ctx, stalled), nil)

@@ -220,7 +220,7 @@ func (tw twins) compare(t *testing.T, name string, fill func(redis.Pipeliner)) e
 	fill(tx)
 	failure, failed := errors.AsType[*CommandError](err)
 	all := slices.Clone(tx.Cmds())
-	// Pipelined stops at the first error, so drop the later commands from the reference run too.
+	// Pipelined stops at the first error, but MULTI/EXEC does not. Drop the later commands from tx.
 	if failed && !tw.store.continueOnError {
 		tx.Discard()
 		wantErr(t, tx.BatchProcess(t.Context(), all[:failure.Index+1]...), nil)

@@ -108,8 +108,8 @@ func TestCommandThatRedis62LacksChangesNothing(t *testing.T) {
 	}
 	wantValue(t, direct, "n", "")
 
-	// Redis 6.2 is not the only server without acl_check_cmd. If such a server has a newer command,
-	// like EXPIRETIME, the Store must run it.
+	// Now simulate a server that looks like Redis 6.2, but has the newer command EXPIRETIME. The
+	// Store must run that command.
 	direct.client.AddHook(redis62Hook{})
 	wantErr(t, direct.Pipelined(ctx, fence(1), func(p redis.Pipeliner) error { return p.ExpireTime(ctx, "n").Err() }), nil)
 }

@@ -321,8 +321,8 @@ func TestClusterKeepsMarkAndDataInOneSlot(t *testing.T) {
 	}
 	f, want := fencedstore.Fence{Resource: "b", ID: 2, Holder: "h"}, 2
 	testenv.MoveSlot(t, nodes, "3300", 0, 1, func(step string) {
-		// While a slot migrates, Redis can answer TRYAGAIN if one of a script's keys is missing.
-		// The Store's scripts name optional keys, but a claim and an empty pipeline must succeed.
+		// While a slot migrates, Redis may answer TRYAGAIN to a script that names a missing key. A
+		// claim and an empty pipeline must succeed anyway.
 		f.ID++
 		if err := errors.Join(s.Claim(ctx, f), s.Pipelined(ctx, f, func(redis.Pipeliner) error { return nil })); err != nil {
 			t.Errorf("%s: %v", step, err)

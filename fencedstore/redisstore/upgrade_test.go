@@ -14,9 +14,8 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// These tests run the Lua scripts of older versions, from testdata, and the current code on the
-// same resource, as during a rolling update. Never edit those scripts: see
-// docs/internals/formats.md.
+// These tests simulate a rolling update: old Lua scripts from testdata share a resource with the
+// current code. Never edit those scripts (see docs/internals/formats.md).
 
 // frozen calls the scripts of an older version of fenced. It hard-codes their keys and arguments,
 // so that changes to the current code cannot affect them.
@@ -32,14 +31,13 @@ func frozenMark(f fencedstore.Fence) string {
 
 const frozenFloorKey = "fencedstore:{3560}floor"
 
-// claim runs the older version's claim script, which returns the newest fence. From v3 on, the
-// script refuses a fence that Forget has removed, and then returns a list with the highest removed
-// ID.
+// claim runs the older version's claim script, which normally returns the newest fence.
 func (r frozen) claim(t *testing.T, f fencedstore.Fence) any {
 	t.Helper()
 	if r.Number < 3 {
 		return r.server.Do(t, "EVAL", r.Text(t, "claim"), "1", "fencedstore:{r}:r", frozenMark(f), "")
 	}
+	// If Forget has removed f, this script returns a list with the highest removed ID.
 	return r.server.Do(t, "EVAL", r.Text(t, "claim"), "2", "fencedstore:{r}:r", frozenFloorKey, frozenMark(f), "")
 }
 
@@ -50,8 +48,8 @@ func (r frozen) wantClaim(t *testing.T, f, newest fencedstore.Fence) {
 	}
 }
 
-// wantIncr increments the key "n" with the older version's script. seq numbers the call. The reply
-// must equal want: the list of results, or the stored fence if f is refused.
+// wantIncr increments "n" with the older version's script, and checks the reply. want is the list
+// of results or, for a refused write, the stored fence.
 func (r frozen) wantIncr(t *testing.T, f fencedstore.Fence, seq int, want string) {
 	t.Helper()
 	var reply any
@@ -130,8 +128,8 @@ func TestReleasesAfterForget(t *testing.T) {
 	}
 }
 
-// shareFloor checks that after Forget in either the current code or the older version r, the other
-// one refuses the removed fence.
+// shareFloor checks that the current code refuses a fence that the older version has forgotten, and
+// vice versa.
 func shareFloor(t *testing.T, r testenv.Release) {
 	t.Helper()
 	server, ctx := testenv.NewRedis(t), t.Context()

@@ -113,7 +113,6 @@ func FuzzReplies(f *testing.F) {
 	})
 }
 
-// checkRead reads every key, and fails if it gets bytes that are not in the server's response body.
 func checkRead(ctx context.Context, t *testing.T, s *Store, resource string, body []byte) {
 	t.Helper()
 	list, err := s.List(ctx, resource, "")

@@ -98,8 +98,7 @@ func TestReadOnlyCredentials(t *testing.T) {
 	getOnly := s3test.Rejecting(t, srv, func(r *http.Request) (int, string) {
 		if r.Method != http.MethodGet {
 			writes.Add(1)
-			// GETs pass, except of Open's missing "~probe" key: S3 denies that without
-			// s3:ListBucket.
+			// Open reads the missing key "~probe". Without s3:ListBucket, S3 answers 403.
 		} else if !strings.Contains(r.URL.Path, "~probe") {
 			return 0, ""
 		}
@@ -177,8 +176,8 @@ func TestPolicyThatDemandsAConditionOnEveryWrite(t *testing.T) {
 		})
 		p := s3test.NewProxy(t, srv.URL)
 		s := writeEveryKind(t, srv.Via(p.URL), s3compat.Options{Presigner: s3.NewPresignClient(srv.Client())})
-		// Lose the reply to the upload of a key index page. Its conditional retry then finds the
-		// page already there, which must not fail the write.
+		// Lose the reply to the next upload. The retry finds that its object already exists, and
+		// must count that as success.
 		p.Next(s3test.IsData, s3test.DoReset)
 		s3test.Fill(t, s, s3test.By(s3test.Alice, 5))
 		s3test.Put(t, s, s3test.By(s3test.Alice, 5), "small", []byte("v"))

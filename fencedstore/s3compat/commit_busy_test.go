@@ -20,8 +20,8 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// A holder that commits nonstop has the register's ETag cached, whereas a claim must read it first,
-// and so tends to lose the race. The claim must still succeed.
+// A holder that writes nonstop tends to win every race, because it has the current ETag cached. A
+// new holder's claim must still succeed.
 func TestClaimComesThroughAgainstABusyHolder(t *testing.T) {
 	t.Parallel()
 	s3test.BothServers(t, func(t *testing.T, srv s3test.Server) {
@@ -85,15 +85,15 @@ func TestWritersOfOneTenureLoseNothing(t *testing.T) {
 	})
 }
 
-// losing returns two Stores. The first loses every race to commit against the second, until its
-// last allowed attempt. That attempt is applied, but its reply is lost and ctx is canceled.
+// losing returns two Stores. other wins every race to commit, until s makes its last allowed
+// attempt. That attempt is applied, but its reply is lost and ctx is canceled.
 func losing(t *testing.T) (ctx context.Context, s, other *s3compat.Store) {
 	t.Helper()
 	srv := s3test.NewFake(t)
 	s, h := s3test.OpenHooked(t, srv, nil)
 	other = s3test.Open(t, s3test.Rejecting(t, srv, func(r *http.Request) (int, string) {
-		// Hide the "write" object, with which s asks its rival to pause, so that the rival keeps
-		// winning.
+		// s asks for a pause by creating the "write" object. Hide that object, so that the
+		// competing Store keeps winning.
 		if strings.HasSuffix(r.URL.Path, "/write") {
 			return http.StatusNotFound, "NoSuchKey"
 		}
@@ -116,8 +116,8 @@ func losing(t *testing.T) (ctx context.Context, s, other *s3compat.Store) {
 	return ctx, s, other
 }
 
-// The reply to a call's last allowed attempt is lost. That attempt may have been applied, so the
-// call must not return ErrContended, or delete its uploaded data.
+// A call runs out of retries, and the reply to its last attempt is lost. That attempt may have
+// succeeded, so the call must report an unknown outcome and keep its upload.
 func TestLastAttemptOfManyIsInDoubtWhenItsReplyIsLost(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)

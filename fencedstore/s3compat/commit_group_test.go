@@ -20,12 +20,13 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// together queues the calls in order behind a commit that is in flight, so that they share the next
-// commit. From then on, the proxy injects the faults that rule(request) returns.
+// together makes the calls share one commit, in order, and returns their errors. The proxy applies
+// rule to their requests.
 func together(t *testing.T, s *s3compat.Store, p *s3test.Proxy, rule func(*s3test.Request) s3test.Fault, calls ...func() error) []error {
 	t.Helper()
 	errs := make([]error, len(calls))
 	var wg sync.WaitGroup
+	// Delay the Put below, so that the calls queue up behind it.
 	inFlight(t, p, func() {
 		for i, call := range calls {
 			wg.Go(func() { errs[i] = call() })
@@ -59,8 +60,8 @@ func TestConcurrentWritesShareACommitAndFailSeparately(t *testing.T) {
 	s3test.WantValue(t, s, "b", []byte("b"))
 }
 
-// An Update under an old fence is queued after the same Store has claimed a newer fence. It must be
-// refused, not committed together with the newer fence's Put.
+// A Store commits queued writes together. Here an Update with an old fence queues behind a Put with
+// a newer fence. Only the Put may succeed.
 func TestWriteOfAnOlderFenceDoesNotRideWithAGroup(t *testing.T) {
 	t.Parallel()
 	s, p, _ := s3test.Wired(t, &s3compat.Options{AttemptTimeout: time.Hour})

@@ -64,8 +64,8 @@ func TestLostAndAmbiguousRepliesAreSettled(t *testing.T) {
 	}
 }
 
-// If the reply to a conditional PUT is lost, the SDK's retry conflicts with the first attempt, and
-// gets a 412 although the write succeeded. The Store must report success.
+// A conditional PUT succeeds, but its reply is lost. The plain SDK retries and reports a 412. The
+// Store must report success.
 func TestRetriesOfTheSDKHideTheOwnWrite(t *testing.T) {
 	t.Parallel()
 	srv := s3test.NewFake(t)
@@ -166,8 +166,8 @@ func TestALookThatFindsNothingIsNotFinal(t *testing.T) {
 	}
 }
 
-// An old holder's write has ended in ErrUnknownOutcome, and may still be in flight. After a newer
-// claim, it can no longer be applied.
+// A's write ends in ErrUnknownOutcome, and may still be in flight. Once B has claimed, a late
+// arrival of that write must change nothing.
 func TestAClaimMakesTheFateOfAnUnknownWriteFinal(t *testing.T) {
 	t.Parallel()
 	for name, landsFirst := range map[string]bool{"it landed": true, "it has not landed": false} {
@@ -212,8 +212,8 @@ func TestAClaimMakesTheFateOfAnUnknownWriteFinal(t *testing.T) {
 	}
 }
 
-// A Put's reply is lost, and other writes follow. The register object lists the last MaxHistory
-// writes, so the writer must learn the outcome unless that list has overflowed.
+// A Put's reply is lost, and other writes follow. The Put can still look up its outcome, unless
+// more than MaxHistory writes have followed.
 func TestHistoryTellsOfAWriteThatWasWrittenOver(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
@@ -255,8 +255,8 @@ func TestHistoryTellsOfAWriteThatWasWrittenOver(t *testing.T) {
 	}
 }
 
-// An idle writer has missed more commits than the register object remembers. But a 412 proves that
-// its write failed, so it must retry rather than return ErrUnknownOutcome.
+// Writer A misses more than MaxHistory commits, so its next write gets a 412. That proves that the
+// write failed, so Put must retry and not return ErrUnknownOutcome.
 func TestIdleWriterIsNotInDoubt(t *testing.T) {
 	t.Parallel()
 	srv := s3test.NewFake(t)
@@ -282,8 +282,8 @@ func doResetThen(landed bool) s3test.Fault {
 	return s3test.SayReset
 }
 
-// The reply to a Put is lost, and a newer holder claims before the writer reads the register back.
-// The Put must return ErrStale only if it was not applied.
+// A's Put gets no reply, and B claims before A can check the outcome. If the write was applied, Put
+// must succeed. Otherwise it must return ErrStale.
 func TestWriteThatLandedBeforeANewerClaimIsReportedAsDone(t *testing.T) {
 	t.Parallel()
 	for name, landed := range map[string]bool{"it landed": true, "it was lost": false} {
@@ -457,8 +457,8 @@ func TestSettleTimeoutAlsoBoundsTheLookAtWhatCameFirst(t *testing.T) {
 	}
 }
 
-// A 412 arrives only after SettleTimeout. It still proves that the write had no effect, so the
-// Store must retry on top of the newer register.
+// A write gets its 412 only after SettleTimeout has passed. The 412 still proves that nothing was
+// written, so the Store must retry.
 func TestRefusalThatArrivesLateIsNoUnknownOutcome(t *testing.T) {
 	t.Parallel()
 	s, p, srv := s3test.Wired(t, &s3compat.Options{SettleTimeout: s3test.Briefly})

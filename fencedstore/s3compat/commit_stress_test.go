@@ -110,9 +110,9 @@ func (o *oracle) later(in *http.Request) {
 	})
 }
 
-// drain waits until all delayed requests are delivered. It closes the lossy proxies first, because
-// a Store's background poll could still add a request.
+// drain waits until all delayed requests are delivered.
 func (o *oracle) drain() {
+	// Close the proxies first, or a Store's background poll could add another request.
 	for _, front := range o.fronts {
 		front.Close()
 	}
@@ -252,8 +252,8 @@ func TestStressOverALossyNetwork(t *testing.T) {
 		o.check(t, said)
 		t.Logf("%d claims, %d puts applied, %d refused, %d unknown, %d versions",
 			tally.claims.Load(), tally.applied.Load(), tally.refused.Load(), tally.unknown.Load(), len(o.versions))
-		// Allow about 5 % unknown outcomes. They occur when others make more than 64 commits while
-		// a writer gets no reply, because only that many are remembered.
+		// Allow about 5 % unknown outcomes. A writer that lost a reply can look up its outcome only
+		// in the last 64 commits.
 		if unknown, applied := tally.unknown.Load(), tally.applied.Load(); unknown > 2+applied/20 {
 			t.Errorf("%d outcomes stayed unknown beside %d that were applied", unknown, applied)
 		}

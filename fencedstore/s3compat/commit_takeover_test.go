@@ -36,8 +36,8 @@ func TestBusyHolderGivesWayToAClaim(t *testing.T) {
 	s3test.WantErr(t, "older put", <-stopped, fencedstore.ErrStale)
 }
 
-// lookCounter counts a Store's reads, and how often it checks whether a claim is waiting. It wraps
-// the client, because a canceled read could reach a proxy too late to be counted.
+// lookCounter counts a Store's reads, and its polls for a waiting claim. A proxy would be
+// unreliable here: a canceled read may reach it late.
 type lookCounter struct {
 	*s3.Client
 	looks, reads atomic.Int64
@@ -140,8 +140,8 @@ func TestClaimDoesNotWaitForAWriteOfItsStore(t *testing.T) {
 	}
 }
 
-// A claim normally asks a busy holder to pause by writing the "claim" object. If the server denies
-// that write, writers in the same Store must still pause.
+// Claim asks busy writers to pause by creating the "claim" object. Here the server denies that
+// request. Writers that use the same Store must pause anyway.
 func TestBusyHolderGivesWayToAClaimOfItsStore(t *testing.T) {
 	t.Parallel()
 	s := s3test.Open(t, s3test.Front(t, s3test.NewFake(t), func(w http.ResponseWriter, r *http.Request, next http.Handler) {

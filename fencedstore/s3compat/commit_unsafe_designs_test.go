@@ -16,11 +16,10 @@ import (
 // naive uses the bare SDK to implement simpler fencing designs, which these tests show to be
 // unsafe.
 type naive struct {
-	t   *testing.T
-	api *s3.Client
-	srv s3test.Server
-	dir string
-	// unquoted says that If-Match needs an ETag without quotes.
+	t        *testing.T
+	api      *s3.Client
+	srv      s3test.Server
+	dir      string
 	unquoted bool
 }
 
@@ -109,8 +108,8 @@ func pair(t *testing.T, srv s3test.Server) (a, b *s3compat.Store) {
 	return a, b
 }
 
-// takenOver returns two Stores: a has stored old (if not empty) under "k", and b has then claimed a
-// newer fence.
+// takenOver returns the Stores of an old holder and its successor, after the takeover. Key "k"
+// holds the parameter old, unless that is empty.
 func takenOver(t *testing.T, srv s3test.Server, old string) (a, b *s3compat.Store) {
 	t.Helper()
 	a, b = pair(t, srv)

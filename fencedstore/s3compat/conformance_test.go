@@ -67,8 +67,8 @@ func (v *values) Read(ctx context.Context, key string) ([]byte, error) {
 	return io.ReadAll(o.Body)
 }
 
-// lose makes the proxy apply the next commit, drop its reply, and fail all later requests until the
-// returned function is called. It does nothing unless v.lossy is set.
+// lose simulates an outage if v.lossy is set. The next commit is applied, but its reply is lost.
+// Later requests fail until the returned function is called.
 func (v *values) lose(ctx context.Context) (context.Context, func()) {
 	if !v.lossy {
 		return ctx, func() {}

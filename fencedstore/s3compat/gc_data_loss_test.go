@@ -91,8 +91,8 @@ func wantRefusedGC(t *testing.T, s *s3compat.Store, srv s3test.Server, f fenceds
 	}
 }
 
-// GC must notice that the register, which lists the keys, was deleted or restored, even after new
-// writes have raised its version number above the old value.
+// The S3 metadata object is deleted or restored from a backup. GC must refuse to run, even after
+// new writes have raised the version number again.
 func TestGCRefusesAfterTheRegisterWentBack(t *testing.T) {
 	t.Parallel()
 	for name, accident := range accidents {
@@ -116,8 +116,8 @@ func TestGCRefusesAfterTheRegisterWentBack(t *testing.T) {
 	}
 }
 
-// A job that takes the lock every minute but runs GC once a day makes many claims between a loss of
-// the register and the next GC. GC must still notice the loss.
+// The S3 metadata object is lost, and many claims follow before the next GC. GC must still notice
+// the loss.
 func TestGCRefusesManyTenuresAfterTheAccident(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)
@@ -246,13 +246,13 @@ func TestGCPassesOverALostLog(t *testing.T) {
 	}
 }
 
-// The register object, which lists the keys, is restored from a backup that lacks ten of them. GC
-// must keep their values. Its only clue is that the register's Last-Modified is later than the time
-// recorded inside it.
+// The S3 metadata object is restored from a backup that lacks ten keys. GC must keep their values.
 func TestGCKeepsValuesAfterARestoreThatNamesDoNotShow(t *testing.T) {
 	t.Parallel()
 	for _, sameTenure := range []bool{false, true} {
 		srv := s3test.NewFake(t)
+		// Set the clock back a day. GC detects the restore only because Last-Modified is later than
+		// the time stored in the object.
 		s := restart(t, srv, -1)
 		f := claimAs(t, s, 5)
 		backup := s3test.Download(t, srv, registerKey)

@@ -54,10 +54,10 @@ func TestGarbageIsCollectedAfterTheGracePeriod(t *testing.T) {
 		begin(t, srv, data+"00000000000000000005/000000000004-HALF")
 		begin(t, srv, data+"00000000000000000006/000000000004-HALF")
 
-		// Only the first value of "replaced" is garbage so far. Fence 5's ORPHAN and HALF uploads
-		// become garbage once fence 6 is claimed.
+		// Only the first value of "replaced" is garbage so far.
 		collected(t, s, a, s3compat.Collected{Waiting: 1})
 		s3test.Claim(t, s, b)
+		// Now fence 5's two unfinished uploads, ORPHAN and HALF, are garbage too.
 		collected(t, s, b, s3compat.Collected{Waiting: 3})
 		s3test.WantErr(t, "older gc", s3test.Second(s.GC(t.Context(), a)), fencedstore.ErrStale)
 
@@ -302,8 +302,8 @@ func overflow(t *testing.T, s *s3compat.Store, f fencedstore.Fence) {
 	}
 }
 
-// A replaced object may still have readers, so GC must wait for its grace period. That holds even
-// if the list of objects awaiting GC has overflowed, and no longer names it.
+// The Store keeps a list of replaced objects for GC, and here that list overflows. GC must still
+// give every object its grace period, because it may have readers.
 func TestDataThatFellOffTheListHasItsGrace(t *testing.T) {
 	t.Parallel()
 	srv := s3test.NewFake(t)
@@ -334,9 +334,8 @@ func TestDataThatFellOffTheListHasItsGrace(t *testing.T) {
 	s3test.WantValue(t, s, "kept", []byte("in use"))
 }
 
-// With MaxVersion 2, the list of objects awaiting GC drops its oldest entries when it is full. An
-// unlisted object looks like an upload that its holder has yet to commit. So that holder's GC must
-// keep it, and the next holder's must delete it.
+// With MaxVersion 2, the Store loses track of old garbage when there is too much. Such an object
+// looks like the current holder's unfinished upload. So GC may delete it only after the next claim.
 func TestOwnDataThatFellOffTheListWaitsForTheNextTenure(t *testing.T) {
 	t.Parallel()
 	srv := s3test.NewFake(t)

@@ -114,8 +114,8 @@ func TestChecksumOfAnUploadIsCheckedBeforeItIsCommitted(t *testing.T) {
 	}
 }
 
-// While CommitUpload adds a second key for an upload, the first key is deleted and GC removes the
-// object. The call must fail, not leave a dangling key.
+// Key "one" refers to an upload. While CommitUpload adds key "two" for it, "one" is deleted and GC
+// removes the upload. CommitUpload must fail.
 func TestUploadThatIsCollectedMeanwhileIsNotCommitted(t *testing.T) {
 	t.Parallel()
 	for name, cached := range map[string]bool{"known to be committed": true, "committed by another process": false} {
@@ -196,9 +196,8 @@ func TestUploadThatFellOffTheListIsNotCommitted(t *testing.T) {
 	s3test.WantErr(t, "get", s3test.Second(s.Get(t.Context(), s3test.Resource, "two", nil)), fencedstore.ErrNotFound)
 }
 
-// With MaxVersion 2, a full list of garbage objects drops its oldest entries. An upload older than
-// a dropped entry may be garbage too, so CommitUpload must refuse it unless a key refers to it. It
-// must accept newer uploads.
+// With MaxVersion 2, the Store loses track of old garbage when there is too much. CommitUpload must
+// still accept a recent upload.
 func TestUploadIsCommittedWhenItIsYoungerThanWhatFellOffTheList(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)
@@ -211,6 +210,7 @@ func TestUploadIsCommittedWhenItIsYoungerThanWhatFellOffTheList(t *testing.T) {
 	s3compat.SetNow(s, func() time.Time { return time.Now().Add(time.Minute) })
 	s3test.WantErr(t, "commit", s.CommitUpload(t.Context(), f, "kept", u.Name, nil), nil)
 	s3test.WantValue(t, s, "kept", s3test.Pattern(30_000))
+	// An upload from before an overflow may be garbage. It is refused unless a key refers to it.
 	older := s3test.Uploaded(t, s)
 	overflow(t, s, f)
 	s3test.WantErr(t, "commit of an older one", s.CommitUpload(t.Context(), f, "older", older.Name, nil), fencedstore.ErrNotFound)
@@ -218,8 +218,8 @@ func TestUploadIsCommittedWhenItIsYoungerThanWhatFellOffTheList(t *testing.T) {
 	s3test.WantValue(t, s, "again", s3test.Pattern(30_000))
 }
 
-// A presigned URL can still be valid after GC has deleted its object. A second upload then
-// succeeds, but must not become visible under any key.
+// A presigned URL may outlive the object that was uploaded with it. Uploading again then succeeds,
+// but must not create a key.
 func TestPresignedUploadThatOutlivesItsObject(t *testing.T) {
 	t.Parallel()
 	srv, f := s3test.NewFake(t), s3test.By(s3test.Alice, 5)

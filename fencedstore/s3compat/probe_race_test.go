@@ -22,11 +22,11 @@ func bothCreate(p *s3test.Proxy) {
 	})
 }
 
-// bothReplace simulates a server that lets two racing If-Match writes both succeed. The fault
-// starts late, so that Open's earlier tests of the server pass.
+// bothReplace simulates a server that lets two racing If-Match writes both succeed.
 func bothReplace(p *s3test.Proxy) {
 	began := false
 	p.Set(func(r *s3test.Request) s3test.Fault {
+		// Start the fault late, so that the server passes Open's earlier checks.
 		began = began || raced(r) && strings.HasSuffix(r.Path, "-2")
 		if began && r.Header.Get("If-Match") != "" {
 			return s3test.Strip
@@ -78,8 +78,7 @@ func TestOpenAcceptsStoresWhoseLosersHearOfAnError(t *testing.T) {
 	}
 }
 
-// before returns a proxy for srv that calls fn before it reads each request's body. It calls fn's
-// result after the request.
+// before returns a proxy for srv that calls fn ahead of each request, with the body still unread.
 func before(t *testing.T, srv s3test.Server, fn func(in *http.Request) (after func())) s3test.Server {
 	t.Helper()
 	p := s3test.NewProxy(t, srv.URL)
@@ -99,8 +98,7 @@ type slowWriter struct {
 	arrived chan struct{}
 }
 
-// otherSwaps is the number of If-Match PUTs to skip: Open sends them for its earlier tests of the
-// server.
+// otherSwaps is how many If-Match PUTs Open sends before the one that races with its stalled PUT.
 const otherSwaps = 12
 
 // is reports whether the request is the large PUT that Open stalls to test the server.

@@ -26,8 +26,8 @@ const (
 	completeStep = 5
 )
 
-// failAt injects one fault into Alice's request at the given index, and another fault (rest) into
-// all her later requests.
+// failAt injects fault into Alice's request number step, counted from 0. All her later requests get
+// the fault in the parameter rest.
 func (s *site) failAt(step int, fault, rest s3test.Fault) {
 	n := -1
 	s.proxy.Set(func(r *s3test.Request) s3test.Fault {
@@ -45,8 +45,8 @@ func (s *site) failAt(step int, fault, rest s3test.Fault) {
 	})
 }
 
-// crashAt runs call, and simulates a crash of Alice's process: the request at the given index gets
-// the given fault, and all later requests are denied.
+// crashAt runs call(), and simulates a crash of Alice at request number step. All her later
+// requests are denied.
 func (s *site) crashAt(step int, last s3test.Fault, call func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(s.t.Context(), s3test.Within)
 	defer cancel()
@@ -61,8 +61,8 @@ func (s *site) crashInWrite(step int, last s3test.Fault) error {
 	})
 }
 
-// leaveCommitted crashes a Publish after its upload is committed in the register. The proxy holds
-// back the CompleteMultipartUpload request until Deliver is called.
+// leaveCommitted crashes a Publish that has passed the fence check, but has not yet completed its
+// upload. The proxy holds the CompleteMultipartUpload request until Deliver is called.
 func (s *site) leaveCommitted() {
 	s.t.Helper()
 	wantOnly(s.t, "the write that crashes", s.crashInWrite(completeStep, s3test.Late), fencedstore.ErrUnknownOutcome)
@@ -74,8 +74,8 @@ func (s *site) claimWithin(store *s3compat.Store, f fencedstore.Fence, d time.Du
 	return store.Claim(ctx, f)
 }
 
-// After a Publish crashes, the next claim must finish it only if it had reached commitStep. A late
-// arrival of the crashed holder's last request must change nothing.
+// A Publish crashes at each step in turn. The next claim must finish it if it got through
+// commitStep, and discard it otherwise.
 func TestClaimFinishesAPublishThatCrashedAtAnyStep(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)
@@ -101,6 +101,7 @@ func TestClaimFinishesAPublishThatCrashedAtAnyStep(t *testing.T) {
 					want = "old"
 					s3test.WantErr(t, what, s.publish(s.bob, s.newer, want), nil)
 				}
+				// A late request from the crashed Publish must change nothing.
 				s.proxy.Deliver()
 				s.want(what+", and has arrived", want)
 			}
@@ -270,8 +271,7 @@ func TestStaleClaimAbortsNoUploadOfItsSuccessor(t *testing.T) {
 	s3test.WantErr(t, "the third holder's write", <-result, nil)
 }
 
-// wantWaiting checks that Claim waits while an unfinished upload may still complete. It cancels one
-// Claim, and checks that another still waits two simulated minutes later.
+// wantWaiting checks that Claim blocks on an unfinished upload, both now and two minutes later.
 func (s *site) wantWaiting(store *s3compat.Store) {
 	s.t.Helper()
 	ctx, cancel := context.WithCancel(s.t.Context())
@@ -308,9 +308,8 @@ func TestClaimOutwaitsAnUploadThatALifecycleRuleHasAborted(t *testing.T) {
 	})
 }
 
-// whileJoining returns a Store whose CompleteMultipartUpload requests for s.key report success but
-// do nothing. The server versitygw does that while an earlier request is still joining the parts,
-// or has crashed while joining them.
+// whileJoining returns a Store whose CompleteMultipartUpload for s.key succeeds but does nothing.
+// The S3 server versitygw answers like that if an earlier attempt is still running or has crashed.
 func (s *site) whileJoining() *s3compat.Store {
 	return s3test.Open(s.t, s3test.Front(s.t, s.srv, func(w http.ResponseWriter, r *http.Request, next http.Handler) {
 		if r.Method == http.MethodPost && r.URL.Query().Has("uploadId") && strings.HasSuffix(r.URL.Path, s.key) {

@@ -263,8 +263,8 @@ func TestChangingUploadIDsDoNotAbortTheOwnUpload(t *testing.T) {
 	s.wantTidy("afterwards")
 }
 
-// The server lists an open upload under a different ID. A claim must not conclude that the upload
-// is gone, because the old holder could still complete it.
+// The server lists an open upload under a new ID each time. Claim must still find that upload, or
+// the old holder could complete it later.
 func TestChangingUploadIDsDoNotHideAnOpenUpload(t *testing.T) {
 	t.Parallel()
 	s := fakeSite(t)
@@ -276,7 +276,8 @@ func TestChangingUploadIDsDoNotHideAnOpenUpload(t *testing.T) {
 		}
 		return 0, ""
 	})
-	// Let four minutes pass per attempt, longer than a claim waits for an upload that seems gone.
+	// Each attempt advances the clock by four minutes. That ends Claim's wait if it wrongly
+	// believes that the upload is gone.
 	s3compat.SetNow(store, func() time.Time {
 		return time.Now().Add(time.Duration(completions.Load()) * 4 * time.Minute)
 	})

@@ -54,9 +54,8 @@ func (f failure) send(w http.ResponseWriter, r *http.Request) {
 // interceptor returns true if it has answered a request itself.
 type interceptor func(w http.ResponseWriter, r *http.Request, next http.Handler) bool
 
-// failing returns a Store with a short SettleTimeout. Its CompleteMultipartUpload requests for
-// s.key get the failures in order, and the last one repeats. The optional interceptor sees each
-// request first.
+// failing returns a Store whose CompleteMultipartUpload requests for s.key get the given failures,
+// in order. The last failure repeats.
 func (s *site) failing(handled interceptor, failures ...failure) *s3compat.Store {
 	var sent atomic.Int64
 	return s3test.Open(s.t, s3test.Front(s.t, s.srv, func(w http.ResponseWriter, r *http.Request, next http.Handler) {
@@ -150,8 +149,8 @@ func TestWriterLeavesAnUploadThatACompletionMayBeJoining(t *testing.T) {
 	}
 }
 
-// A full disk keeps a claim from completing the old holder's upload. It must not abort the upload,
-// because the old holder's own completion request may still be in flight.
+// Claim tries to complete the old holder's upload, but the disk is full. Claim must not abort the
+// upload, because the old holder may still be completing it.
 func TestClaimLeavesAnUploadForWhichTheStoreHasNoRoom(t *testing.T) {
 	t.Parallel()
 	s := fakeSite(t)
@@ -174,9 +173,8 @@ func TestRefusalAfterAnInternalErrorIsAnUnknownOutcome(t *testing.T) {
 	s.want("afterwards", "old")
 }
 
-// A load balancer may send CompleteMultipartUpload twice, and return one copy's error while the
-// other still runs. versitygw hides the upload meanwhile, so an unlisted upload does not prove
-// failure.
+// CompleteMultipartUpload fails, and the upload is no longer listed. The outcome is unknown,
+// because a load balancer may have sent a duplicate that is still running.
 func TestRefusalOfAnUploadThatIsNotListedIsAnUnknownOutcome(t *testing.T) {
 	t.Parallel()
 	for _, refusal := range []failure{diskFull, accessDenied} {
@@ -184,6 +182,7 @@ func TestRefusalOfAnUploadThatIsNotListedIsAnUnknownOutcome(t *testing.T) {
 			t.Parallel()
 			s := fakeSite(t)
 			store := s.failing(func(w http.ResponseWriter, r *http.Request, next http.Handler) bool {
+				// The S3 server versitygw hides an upload while completing it.
 				if r.Method == http.MethodGet && r.URL.Query().Has("uploads") {
 					_, _ = io.WriteString(w, "<ListMultipartUploadsResult><Bucket>tests</Bucket></ListMultipartUploadsResult>")
 					return true
@@ -196,8 +195,8 @@ func TestRefusalOfAnUploadThatIsNotListedIsAnUnknownOutcome(t *testing.T) {
 	}
 }
 
-// A completion is refused, and the abort then gets NoSuchUpload. That does not prove failure: a
-// duplicate of the completion request may still be running.
+// CompleteMultipartUpload fails, and aborting the upload returns NoSuchUpload. The outcome is
+// unknown, because a duplicate of the first request may still be running.
 func TestRefusalIsAnUnknownOutcomeIfTheAbortFindsNoUpload(t *testing.T) {
 	t.Parallel()
 	for _, refusal := range []failure{diskFull, accessDenied} {
@@ -229,9 +228,8 @@ func (s *site) refuseAbort(w http.ResponseWriter, r *http.Request, _ http.Handle
 	return isAbort
 }
 
-// publishUntil runs a Publish whose CompleteMultipartUpload requests all fail with f. After the
-// given number of failures, it cancels the Publish at the next request with the given HTTP method
-// (later).
+// publishUntil runs a Publish whose CompleteMultipartUpload always fails with f, and cancels it
+// midway.
 func (s *site) publishUntil(handled interceptor, completions int64, later string, f failure) {
 	s.t.Helper()
 	ctx, cancel := context.WithCancel(s.t.Context())
@@ -244,6 +242,7 @@ func (s *site) publishUntil(handled interceptor, completions int64, later string
 		if asksToComplete(r) && strings.HasSuffix(r.URL.Path, s.key) {
 			sent.Add(1)
 		}
+		// After enough failures, cancel at the next request with the chosen HTTP method.
 		cancels := sent.Load() == completions && r.Method == later && ctx.Err() == nil
 		if cancels {
 			// net/http notices a client's disconnect only after the body has been read.
@@ -310,12 +309,12 @@ func TestCancelledWriterWithdrawsOnlyWhatNoCompletionCanBeJoining(t *testing.T) 
 	}
 }
 
-// The Store recognizes Ceph's "already in progress" error by its text, so check that text. Ceph
-// also returns this error for an upload that does not exist, which is easier to provoke.
+// The Store matches the text of Ceph's "already in progress" error, so check it on a real server.
 func TestCephSaysThatACompletionIsInProgress(t *testing.T) {
 	t.Parallel()
 	server := testenv.NewS3(t)
 	srv := s3test.Server{URL: server.DirectURL(), Bucket: server.Bucket, Access: server.AccessKey, Secret: server.SecretKey}
+	// The easiest way to get that error is to complete an upload that does not exist.
 	_, err := srv.Client().CompleteMultipartUpload(t.Context(), &s3.CompleteMultipartUploadInput{
 		Bucket: &srv.Bucket, Key: new(s3test.FreshPrefix()), UploadId: new("2~gone"),
 		MultipartUpload: &types.CompletedMultipartUpload{Parts: []types.CompletedPart{{PartNumber: new(int32(1)), ETag: new(strings.Repeat("0", 32))}}},

@@ -25,8 +25,8 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/s3test"
 )
 
-// site is the fixture of the Publish tests: an S3 object with the content "old", and two Stores.
-// Alice has claimed, and connects through proxy. Bob has not, and uses the second gateway, if any.
+// site is the fixture of the Publish tests: two Stores, and an S3 object that contains "old". Only
+// alice has claimed a fence, and only her requests go through the proxy.
 type site struct {
 	t            *testing.T
 	srv          s3test.Server

@@ -34,8 +34,8 @@ func heads(seen []*s3test.Request) int {
 	return n
 }
 
-// Once a HEAD has confirmed an ETag from CompleteMultipartUpload, the Store trusts such ETags. A
-// large Put then needs only the upload and one write of the register.
+// A large Put needs only its multipart upload and one metadata write. It must not send a HEAD to
+// verify the ETag once the server has proved reliable.
 func TestLargeValueTakesOneRequestMoreThanItsData(t *testing.T) {
 	t.Parallel()
 	one, _ := s3test.NewGateways(t)
@@ -125,8 +125,8 @@ func uniqueETags(p *s3test.Proxy) {
 	})
 }
 
-// A delayed upload may arrive after its retry. It must not overwrite the retry's object, whose ETag
-// readers expect.
+// An upload is delayed, and arrives after its retry. It must not overwrite the object, because that
+// would change the ETag that readers expect.
 func TestDataThatArrivesLateIsNotTheData(t *testing.T) {
 	t.Parallel()
 	for name, faults := range map[string][]s3test.Fault{
@@ -293,8 +293,8 @@ func TestPartsOfOneValueAreSentInParallelWithinABound(t *testing.T) {
 				filled()
 			}
 		}
-		// net/http buffers this small response until the handler returns, so the client cannot
-		// start its next part while this one still counts as running.
+		// The client sees this response only after the deferred running.Add(-1), because net/http
+		// buffers it. So a finished part is never counted.
 		next.ServeHTTP(w, r)
 	}), &s3compat.Options{PartSize: s3compat.MinPartSize})
 	s3test.Claim(t, s, s3test.By(s3test.Alice, 5))

@@ -220,7 +220,7 @@ func TestOneTenureCollectsAllThatItReplaces(t *testing.T) {
 	s3test.Claim(t, s, f)
 	overflow(t, s, f)
 	collected(t, s, f, s3compat.Collected{Waiting: register.MaxDropped + 1})
-	// The first GC deletes the old values, and the second the objects that listed them as garbage.
+	// The first GC deletes the old values. The second deletes the Store's own records of them.
 	for _, later := range []time.Duration{2 * time.Hour, 4 * time.Hour} {
 		s3compat.SetNow(s, func() time.Time { return time.Now().Add(later) })
 		collect(t, s, f)

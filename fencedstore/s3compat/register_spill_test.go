@@ -138,8 +138,8 @@ func TestRegisterThatIsFullIsClaimed(t *testing.T) {
 	}
 }
 
-// With many keys, a commit first uploads a new manifest (the list of keys). It must delete that
-// object after a definite failure, but keep it if the outcome is unknown.
+// With many keys, a commit first uploads the key list as a new object. If the commit fails, the
+// Store must delete that object, unless the outcome is unknown.
 func TestEntriesOfACommitThatFailed(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)
@@ -206,8 +206,8 @@ func TestReaderFollowsEntriesThatWereReplaced(t *testing.T) {
 	s3test.WantValue(t, s, "k", []byte("new"))
 }
 
-// Calls must not report the manifest (the list of keys) as lost when its GET fails with 500. If it
-// is replaced just before the last retry, they must start over and succeed.
+// The key list is a separate object here, and reading it fails with 500. Calls must not report it
+// as lost.
 func TestEntriesThatCannotBeReadAreNotMissing(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)
@@ -224,6 +224,7 @@ func TestEntriesThatCannotBeReadAreNotMissing(t *testing.T) {
 	} {
 		p.Next(isPage, slices.Repeat([]s3test.Fault{s3test.Say500}, 100)...)
 		s3test.NoVerdict(t, name, read())
+		// Replace the key list just before the last retry. The call must start over and succeed.
 		p.Next(isPage, append(slices.Repeat([]s3test.Fault{s3test.Say500}, bucket.MaxTries-1), s3test.Hold)...)
 		p.After(func() {
 			s3test.Put(t, writer, f, "k", []byte(name))

@@ -119,8 +119,8 @@ func TestGCWorksInACopiedBucket(t *testing.T) {
 	for _, repairFirst := range []bool{false, true} {
 		srv := s3test.NewFake(t)
 		s := s3test.Open(t, srv, &s3compat.Options{Prefix: "p", Presigner: s3.NewPresignClient(srv.Client())})
-		// Copying a bucket makes each Last-Modified later than the times that the Store recorded.
-		// Simulate that by setting the Store's clock back a day.
+		// Simulate a copied bucket, where Last-Modified is later than the times that the Store
+		// recorded.
 		s3compat.SetNow(s, func() time.Time { return time.Now().AddDate(0, 0, -1) })
 		f := claimAs(t, s, 5)
 		s3test.Put(t, s, f, "large", s3test.Pattern(20_000))
@@ -136,8 +136,8 @@ func TestGCWorksInACopiedBucket(t *testing.T) {
 		s3test.Put(t, s, f, "small", []byte("replaced"))
 		s = restart(t, srv, 1)
 		f = claimAs(t, s, 7)
-		// GC cannot tell a copied bucket from a restored backup, where an unreferenced object may
-		// be a lost value. So it keeps the object that PresignGet created (Waiting: 1).
+		// To GC, a copied bucket looks like a restored backup. So GC keeps the object that
+		// PresignGet created, in case it is a lost value (Waiting: 1).
 		collected(t, s, f, s3compat.Collected{Objects: 1, Bytes: 20_000, Waiting: 1})
 
 		found := wantRepaired(t, s, f).Found

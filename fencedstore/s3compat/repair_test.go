@@ -187,8 +187,8 @@ func TestRepairChangesNoKeyOfAnIntactResource(t *testing.T) {
 	})
 }
 
-// A backup restore loses ten keys and leaves no sign of it, so their objects look like uploads that
-// were never committed. Repair must still recover them.
+// Restoring a backup loses ten keys. Their objects now look like abandoned uploads, but Repair must
+// still recover them.
 func TestRepairFindsValuesThatLookUncommitted(t *testing.T) {
 	t.Parallel()
 	srv := s3test.NewFake(t)

@@ -42,8 +42,7 @@ func TestOversizedArgumentsAreRefusedWithoutACopy(t *testing.T) {
 	}
 }
 
-// List is the baseline: it also allocates for an oversized resource name, to build its error. FS
-// must allocate little more.
+// Rejecting a huge resource name takes some memory. FS must not need much more than List.
 func TestOversizedResourceCostsFSNoMoreThanList(t *testing.T) {
 	s := s3test.Open(t, s3test.NewFake(t), nil)
 	huge := testenv.Oversized()[:8<<20]

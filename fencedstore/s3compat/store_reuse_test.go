@@ -144,8 +144,8 @@ func TestReusedResourceNameDoesNotHideALostRegister(t *testing.T) {
 	s3test.WantErr(t, "second List", s3test.Second(reader.List(t.Context(), s3test.Resource, "")), s3compat.ErrRegisterGone)
 }
 
-// Two Puts share a commit, which uses the first caller's fence. That caller cancels and overwrites
-// the fence's memory. The second Put must still succeed, even after a lost reply.
+// Puts A and B share one commit, which uses A's fence. A's caller cancels, and overwrites the
+// fence's memory. B must still succeed, even if the commit's reply is lost.
 func TestCallerMayReuseItsFenceAfterLeavingASharedCommit(t *testing.T) {
 	t.Parallel()
 	s, h := s3test.OpenHooked(t, s3test.NewFake(t), nil)

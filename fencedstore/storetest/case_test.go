@@ -106,8 +106,8 @@ func TestACaseThatHangsIsReported(t *testing.T) {
 	}
 }
 
-// Cases must return no case that skips itself for lack of a Harness, because a program that runs
-// them with its own Env may treat a skip as a failure.
+// Every case from Cases must run without a Harness. It must not skip, because callers may treat a
+// skip as a failure.
 func TestCasesHasNoneThatNeedsAHarness(t *testing.T) {
 	t.Parallel()
 	for _, c := range storetest.Cases() {
@@ -120,8 +120,8 @@ func TestCasesHasNoneThatNeedsAHarness(t *testing.T) {
 	}
 }
 
-// One conformance case catches a store that writes but returns the context's error. It times a few
-// writes to choose its deadlines, and must work even if the first ones are very slow.
+// This store has a bug: it applies a write but returns the context's error. The conformance suite
+// must catch that even if the first writes are slow, which distorts its timing.
 func TestSlowWritesDoNotHideAnEffectAfterTheContext(t *testing.T) {
 	t.Parallel()
 	for slow := range int64(6) {

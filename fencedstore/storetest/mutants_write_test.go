@@ -9,8 +9,8 @@ import (
 )
 
 func writeMutants() []mutant {
-	// This helper builds a faulty write: if the fence check fails with the given error, it calls
-	// then() and writes anyway.
+	// unless() builds a buggy write that ignores one error of the fence check. On that error, it
+	// calls then() and writes anyway.
 	unless := func(overruled error, then func(st *state, f fence)) func(st *state, f fence, key string, value []byte) error {
 		return func(st *state, f fence, key string, value []byte) error {
 			if err := st.guard(f); errors.Is(err, overruled) {

@@ -55,8 +55,8 @@ func TestBufferedRowsAreThoseOfTheDriver(t *testing.T) {
 	}
 }
 
-// The buffer counts a row with one int64 as 24 bytes toward its size limit. It must not really
-// allocate more than 40.
+// The buffer's size limit assumes 24 bytes for a row with one int64. The real cost must stay close
+// to that.
 func TestBufferOfIDsAllocatesAboutWhatTheLimitCounts(t *testing.T) {
 	for _, count := range []int{100_000, 1_000_000} {
 		allocated := testenv.Allocated(func() { readAhead(t, numberRows{width: 1, left: count}, 1<<30) })

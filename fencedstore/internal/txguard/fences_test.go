@@ -8,8 +8,8 @@ import (
 	"github.com/fenced-go/fenced/internal/bridge"
 )
 
-// Not parallel: another test overflows the global claimsByHand set, which would make the
-// "unrelated" fence count as possibly claimed.
+// Not parallel: another test overflows the global claimsByHand set, which would change the result
+// of Beside.
 func TestBesideLeavesOutOnlyAnUnrelatedLock(t *testing.T) {
 	unrelated := fencedstore.Fence{Resource: "unrelated", ID: 1, Holder: "h"}
 	unknown := fencedstore.Fence{Resource: "unknown", ID: 1, Holder: "h"}

@@ -32,8 +32,8 @@ func TestMoreDataHasMoreTime(t *testing.T) {
 	}
 }
 
-// Stalled transfers may be sharing one slow link, so each one's timeout must allow for their
-// combined size. Fast transfers must not extend that timeout.
+// Stalled transfers may share one slow link, so their timeout depends on their total size.
+// Transfers that finish quickly must not count toward that total.
 func TestSilentTransfersEndAfterTheirCommonTime(t *testing.T) {
 	t.Parallel()
 	for _, silent := range []int64{1, 16} {
@@ -65,8 +65,8 @@ func TestSilentTransfersEndAfterTheirCommonTime(t *testing.T) {
 	}
 }
 
-// Sixteen uploads hang on dead connections. Each must be retried after the timeout for its own
-// size, not after the longer timeout for all sixteen.
+// Sixteen uploads hang on dead connections. The first timeout of each must depend only on its own
+// size, so that it is retried soon.
 func TestDeadConnectionsEndAfterTheirOwnTime(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -2,9 +2,9 @@ package commit
 
 import "testing"
 
-// The reply to an If-Match write is lost, and the write may still arrive. To settle the outcome,
-// the writer can resend it, or send a "poison": a write that only changes the ETag, so that the
-// first can no longer apply. This file models both strategies under every short sequence of faults.
+// The reply to an If-Match write is lost, and the write may still arrive. This file models two ways
+// to get a definite outcome, under every short sequence of faults. One is to resend the write. The
+// other is a "poison" write, which only changes the ETag, so that the original can no longer apply.
 
 // A fate is what the network does to one request.
 type fate int
@@ -17,8 +17,8 @@ const (
 	fates
 )
 
-// modelled simulates an S3 object, and the delayed requests that have yet to reach it. Requests are
-// conditional: they succeed only while version is 0.
+// modelled simulates an S3 object and its delayed requests. Like an If-Match write, a request
+// succeeds only if the object is unchanged (version 0).
 type modelled struct {
 	version int
 	writes  []byte // who wrote each version: 'w' our write, 'p' a poison, 's' another process
@@ -69,8 +69,8 @@ func (m *modelled) applied() int {
 	return n
 }
 
-// A round describes one retry: whether delayed requests arrive before it, whether another process
-// writes before it, and the retry's own fate.
+// A round is one retry. Before it, delayed requests may arrive (deliver), and another process may
+// write (stranger).
 type round struct {
 	deliver, stranger bool
 	f                 fate
@@ -94,8 +94,8 @@ type settled struct {
 	sent    int
 }
 
-// play sends a write whose reply is lost, and then one request of the given kind per round until a
-// reply arrives. It fails the test if the writer draws the wrong conclusion.
+// play simulates a write whose reply is lost, and retries until a reply arrives. The writer must
+// then know whether the write was applied. kind is 'w' to resend, or 'p' to only change the ETag.
 func play(t *testing.T, kind byte, first fate, schedule []round) settled {
 	t.Helper()
 	m := new(modelled)
@@ -114,8 +114,7 @@ func play(t *testing.T, kind byte, first fate, schedule []round) settled {
 			continue
 		}
 		got.final = true
-		// The writer concludes success if its resend succeeded, or if the object's history starts
-		// with its write ('w').
+		// The writer reports success if its resend succeeded, or if it finds that it wrote first.
 		got.verdict = ok && kind == 'w' || m.writes[0] == 'w'
 		break
 	}

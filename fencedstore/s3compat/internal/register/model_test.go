@@ -116,7 +116,7 @@ func (b *bucket) noteUse() map[string]bool {
 	return used
 }
 
-// sweep deletes garbage, and returns the register update that finishes the GC.
+// sweep deletes unused objects. The returned function records the deletions in a later commit.
 func (b *bucket) sweep(grace time.Duration) (forget func(d *Draft)) {
 	b.t.Helper()
 	limit := b.now.Add(-grace)
