@@ -11,7 +11,7 @@ func TestRenewableForCountsOnlyUnbrokenStretches(t *testing.T) {
 	t.Parallel()
 	at := func(second int) time.Time { return time.Unix(int64(second), 0) }
 	// Each character is one second: '+' is a successful probe, '-' a failed one, and ' ' none. want
-	// is the longest time between two '+' with no '-' between them, within seconds 1 to 8.
+	// is the time from first to last '+' in the longest unbroken run, within seconds 1 to 8.
 	for line, want := range map[string]int{"": 0, "----------": 0, "++++++++++": 7, "+++-++++--": 3, "+++ +++ ++": 2, "-+-+-+-+-+": 0} {
 		var probes []faults.Probe
 		for i, c := range line {

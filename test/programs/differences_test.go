@@ -76,8 +76,8 @@ func (r *run) isDocumented(w, b *event) bool {
 	// A protected table reads the fence from a Postgres setting. RESET ALL can clear that setting,
 	// and so can a ROLLBACK TO that bypasses the wrapper.
 	case noFence && w.has(protected) && (w.has(resets) || hidesGuardsEnd):
-	// MySQL delays the check of an outer lock whose Options.Stores lacks this store. Until that
-	// check, a protected table refuses writes.
+	// On MySQL, the wrapper delays the check of an outer lock whose Options.Stores lacks this
+	// store. Until that check, a protected table refuses writes.
 	case noFence && r.isMySQL() && w.tx.depth > 0 && r.kinds[0] != sameHandle && len(r.held) > 1:
 	// The wrapper's Rollback succeeds on a lost connection, because the server has rolled back.
 	case w.op == rollback && w.err == nil && (r.isRepo() || w.tx.touched):

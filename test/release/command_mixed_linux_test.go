@@ -75,7 +75,7 @@ var mixedStepsSince4 = []shellStep{
 	{`fenced runs daily --max-age 1h >/dev/null`, 1, ``},
 
 	// Without Postgres, the command still skips a key that succeeded. It refuses to retry a failed
-	// key, because only Postgres knows whether that job committed.
+	// run that used Postgres, because only Postgres knows whether that job committed.
 	{`FENCED_POSTGRES= fenced run daily --once k2 -- echo again`, 0, ``},
 	{`FENCED_POSTGRES= fenced run daily --once 'k/1 %' -- echo again`, 125, ``},
 	{`fenced run daily --once 'k/1 %' -- echo again && $OTHER runs daily --max-age 1h >/dev/null`, 0, `again`},

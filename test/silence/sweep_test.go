@@ -59,7 +59,7 @@ func (p point) String() string {
 // concurrentPoints is how many cases run at once. It is high because they mostly wait.
 const concurrentPoints = 48
 
-// sweep runs each job once per request, and makes the server stop answering at that request.
+// sweep runs each job many times, and makes the server stop answering at each request in turn.
 // Without FENCED_TEST_FULL, it runs only a sample of these cases.
 func sweep(t *testing.T, s site, sampleSize int, kinds ...kind) {
 	t.Helper()
