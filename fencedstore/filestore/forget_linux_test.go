@@ -134,8 +134,8 @@ func TestStoppedForgetNeitherBlocksNorUndoesAClaim(t *testing.T) {
 	}
 }
 
-// Forget must delete the old holder's staging directory. Only moving it would let a rename in
-// progress succeed.
+// Forget must delete the old holder's staging directory. If Forget only moved it, a rename in
+// progress could still succeed.
 func TestForgetRevokesBeforeItMoves(t *testing.T) {
 	t.Parallel()
 	s := seeded(t, t.TempDir())

@@ -417,8 +417,8 @@ func TestLongCommandsEqualTxPipelined(t *testing.T) {
 	}
 	wantErr(t, tw.compare(t, "wrong type", func(p redis.Pipeliner) { p.SAdd(ctx, "list", names); p.Incr(ctx, "n") }), ErrCommand)
 
-	// Each command has one bad argument. The Store splits long commands, but must reject these as a
-	// whole, as Redis would.
+	// Each command has one bad or missing argument. The Store splits long commands, but must reject
+	// these as a whole, as Redis would.
 	for _, fill := range []func(redis.Pipeliner){
 		func(p redis.Pipeliner) { p.ZAdd(ctx, "new", append(scored, redis.Z{Score: math.NaN()})...) },
 		func(p redis.Pipeliner) { p.GeoAdd(ctx, "new", append(places, &redis.GeoLocation{Latitude: 89})...) },

@@ -176,8 +176,8 @@ func TestPolicyThatDemandsAConditionOnEveryWrite(t *testing.T) {
 		})
 		p := s3test.NewProxy(t, srv.URL)
 		s := writeEveryKind(t, srv.Via(p.URL), s3compat.Options{Presigner: s3.NewPresignClient(srv.Client())})
-		// Lose the reply to the next upload. The retry finds that its object already exists, and
-		// must count that as success.
+		// Lose the reply to the next upload, a page of the key index. The retry finds that the page
+		// already exists, and must overwrite it with If-Match.
 		p.Next(s3test.IsData, s3test.DoReset)
 		s3test.Fill(t, s, s3test.By(s3test.Alice, 5))
 		s3test.Put(t, s, s3test.By(s3test.Alice, 5), "small", []byte("v"))

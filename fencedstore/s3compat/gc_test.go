@@ -57,7 +57,7 @@ func TestGarbageIsCollectedAfterTheGracePeriod(t *testing.T) {
 		// Only the first value of "replaced" is garbage so far.
 		collected(t, s, a, s3compat.Collected{Waiting: 1})
 		s3test.Claim(t, s, b)
-		// Now fence 5's two unfinished uploads, ORPHAN and HALF, are garbage too.
+		// Now fence 5's two uncommitted uploads, ORPHAN and HALF, are garbage too.
 		collected(t, s, b, s3compat.Collected{Waiting: 3})
 		s3test.WantErr(t, "older gc", s3test.Second(s.GC(t.Context(), a)), fencedstore.ErrStale)
 
