@@ -53,7 +53,7 @@ type report struct {
 }
 
 // hold is how long a waiter keeps the lock in the contention benchmark. It is short, so that the
-// delay between two holders dominates the result.
+// delay between two holders shows in the result.
 const hold = time.Millisecond
 
 func work(in io.Reader, out io.Writer) error {
