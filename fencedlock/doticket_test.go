@@ -34,7 +34,7 @@ func onEachTicket(t *testing.T, test func(t *testing.T, d deployment, names []st
 	}
 }
 
-// wantTicket checks that a ticket holds each named lock, and that the remaining TTL is as given.
+// wantTicket checks that a ticket holds each named lock, with about the given TTL left.
 func wantTicket(t *testing.T, l *Locker, left time.Duration, names ...string) {
 	t.Helper()
 	synctest.Wait()

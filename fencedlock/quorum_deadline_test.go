@@ -41,7 +41,8 @@ func TestCallersDeadlineBlamesNoHealthyNode(t *testing.T) {
 				})
 				for range 20 {
 					// These calls time out because their deadline is shorter than a round trip. The
-					// nodes are healthy, so the Locker must not warn about them.
+					// nodes are healthy, so the Locker must not warn about them. The idle minutes
+					// between the calls must not count as an outage.
 					for range 3 {
 						call(expiringIn(t, 60*time.Millisecond), l)
 						pass(time.Minute)

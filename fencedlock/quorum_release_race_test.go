@@ -13,7 +13,7 @@ import (
 )
 
 // holdWithAReplyOwed acquires a lock while node 0 still owes the reply to an earlier, failed
-// attempt. Closing the answer channel delivers that reply.
+// attempt. Closing the answer channel delivers that reply. The lock needs node 0 for its majority.
 func holdWithAReplyOwed(t *testing.T, nodes []*backendtest.Memory, s *skewed, queued bool, answer <-chan struct{}) *Lock {
 	t.Helper()
 	var armed atomic.Bool
@@ -58,7 +58,7 @@ func TestLateReplyDuringAReleaseIsNoLoss(t *testing.T) {
 }
 
 // releaseBesideALateReply delivers a late reply in the middle of Release. The reply arrives during
-// the nth clock read of Release, where n is the last argument.
+// the nth clock read of Release, where n is the last argument and counts from 0.
 func releaseBesideALateReply(t *testing.T, queued bool, reading int64) {
 	t.Helper()
 	var countdown atomic.Int64

@@ -79,8 +79,8 @@ func TestListenerAtAReplicaHearsNoFence(t *testing.T) {
 	}
 }
 
-// Redis publishes "?" to a waiter before each real grant. If a grant message arrives without that,
-// the waiter must ask Redis instead of trusting it.
+// A single Redis publishes "?" to a waiter before each real grant. If a grant message arrives
+// without that, the waiter must ask Redis instead of trusting it.
 func TestGrantWithoutAQuestionIsAReasonToAsk(t *testing.T) {
 	t.Parallel()
 	srv := testenv.NewRedis(t)
