@@ -138,8 +138,8 @@ func TestRefusalOfAnotherFenceBehindTheGuardIsNotTheLocks(t *testing.T) {
 		read := s.Repo().SendBatch(ctx, pgtest.BatchOf(sql, "select 1"))
 		_, result := read.Exec()
 		if when == "at commit" {
-			// read.Exec returns before the commit, so it cannot see this error. Substitute an error
-			// that passes the check below.
+			// read.Exec reads only the first result, so it misses the commit's error. Substitute an
+			// error that passes the check below.
 			result = exec
 		}
 		for what, err := range map[string]error{

@@ -33,8 +33,8 @@ func TestPreparedCommitIsRefusedAfterItsStringsAreReused(t *testing.T) {
 	}
 }
 
-// After the context is cancelled, Scan succeeds only if the query is read-only. The store must
-// decide that from the original SQL, although the caller has overwritten the string's memory.
+// This pool sends cancel requests. After a cancel, Scan then succeeds only for a read-only query.
+// The store must decide that from the original SQL, although the caller has overwritten its memory.
 func TestLateReadSucceedsAfterItsSQLIsReused(t *testing.T) {
 	t.Parallel()
 	pool := pgtest.OpenPool(t, pgtest.Database(t), func(c *pgxpool.Config) {

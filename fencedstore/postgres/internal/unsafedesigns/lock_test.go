@@ -82,8 +82,8 @@ func TestRefusedShareLockStaysOnTheRow(t *testing.T) {
 	}
 }
 
-// ROLLBACK TO releases every lock taken after the savepoint, so the transaction continues
-// unguarded. InTx is safe because it takes its lock before any savepoint.
+// ROLLBACK TO releases a guard's lock that was taken after the savepoint, so the transaction
+// continues unguarded. InTx is safe because it takes its lock before any savepoint.
 func TestGuardInsideASavepointIsGivenUp(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)
