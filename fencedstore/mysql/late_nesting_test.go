@@ -115,7 +115,8 @@ func TestLateLockWithoutAMySQLStoreCostsNoSecondRead(t *testing.T) {
 			tx := limited.begin(outer, sql.LevelDefault)
 			newLock(t, "unrelated", s.store)
 			check(t, payByReading(under(outer, newLock(t, "inner", stores...)), tx))
-			// A second query for "inner" would have locked fenced_marks, blocking this claim.
+			// With only one connection, a second query for "inner" would take a gap lock, and block
+			// this claim.
 			check(t, s.store.Claim(t.Context(), fence("new", 1)))
 			check(t, tx.Commit())
 		})
@@ -132,7 +133,7 @@ func TestLockOlderThanItsTransactionCostsNoSecondRead(t *testing.T) {
 	here := under(t.Context(), newLock(t, "here", limited.store))
 	tx := limited.begin(here, sql.LevelDefault)
 	check(t, payByReading(under(here, elsewhere), tx))
-	// The extra query would have locked fenced_marks, and this claim would block.
+	// With only one connection, the extra query would take a gap lock, and block this claim.
 	check(t, s.store.Claim(t.Context(), fence("elsewhere", 1)))
 	check(t, tx.Commit())
 }
