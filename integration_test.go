@@ -56,8 +56,8 @@ func TestBarePoolLetsAnExpiredHolderOverwrite(t *testing.T) {
 	s.wantBalance(t, 90)
 }
 
-// An empty Redis numbers fences by its clock again. Here the store's mark is ahead of that clock, so
-// the Locker must learn the mark from the refused claim, and take a higher fence.
+// After a data loss, Redis derives fence IDs from the clock. Here the store's newest ID is ahead of
+// the clock. The Locker must learn that ID from its refused claim, and take a higher one.
 func TestFencesRiseEvenAfterRedisLosesItsData(t *testing.T) {
 	t.Parallel()
 	s := setUp(t)

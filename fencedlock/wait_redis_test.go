@@ -274,8 +274,8 @@ func TestGrantToAWaiterIsAFirstLease(t *testing.T) {
 	}
 }
 
-// A Locker passes a lock between its own waiters, so the holder has a higher fence than Redis
-// shows. After ForceRelease, the store must refuse that higher fence too.
+// When a Locker passes a lock between its own waiters, it raises the fence without telling Redis.
+// After ForceRelease, the store must refuse that higher fence too.
 func TestForcedReleaseRefusesATurn(t *testing.T) {
 	t.Parallel()
 	srv := testenv.NewRedis(t)

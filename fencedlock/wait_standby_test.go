@@ -157,8 +157,8 @@ func TestLockOfAVanishedProcessEndsAtMaxHold(t *testing.T) {
 	})
 }
 
-// A holder releases just before its MaxHold ends, so its lease in Redis is nearly over. The next
-// waiter of the same Locker must not assume that a full TTL is left.
+// The next waiter of the same Locker can inherit a holder's lease. Here the holder releases just
+// before its MaxHold, so that lease is nearly over. The waiter must not count on a full TTL.
 func TestTurnDoesNotInheritALeaseThatEndsAtMaxHold(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -23,8 +23,8 @@ type result struct {
 	rows     []row
 }
 
-// note is a footnote of the results table. The benchmarked version of redislock has no FenceKey
-// option, so one row imitates it.
+// note is the footnote of the row for redislock's FenceKey option. The benchmarked version lacks
+// that option, so the benchmark sends the same commands itself.
 const note = "¹ newer than the version compared: the row runs the same commands, SET NX PX and INCR in one script."
 
 func (r result) markdown() string {

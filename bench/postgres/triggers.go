@@ -35,8 +35,8 @@ func (b *bank) guarded(ctx context.Context, worker int) error {
 	return err
 }
 
-// shown measures the cost of the table's trigger alone, without the usual fence check. The trigger
-// reads the fence from the setting fencedstore.shown.
+// shown measures the cost of the table's trigger alone. Instead of calling fencedstore.guard, it
+// puts the fence directly into the setting that the trigger reads.
 func (b *bank) shown(ctx context.Context, worker int) error {
 	text := fmt.Sprintf("\n=%s\n:%d:%x;", b.fence.Resource, b.fence.ID, b.fence.Holder)
 	return b.oneWith(ctx, "SELECT set_config('fencedstore.shown', $1, true)", text, worker)

@@ -99,7 +99,8 @@ func conform(t *testing.T, v variant, dbs *databases) {
 			return openKV(tb, v, withParam(tb, asKV(tb, s).url, "default_transaction_read_only", "on")), func() {}
 		},
 	}
-	// Forget needs every fence ID to be a timestamp. With v.many, writes also use the ID 1.
+	// Skip Forget for v.many: its writes also use the fence ID 1, and Forget refuses an ID that is
+	// not a timestamp.
 	if !v.many {
 		h.Forget = forgetAll
 	}

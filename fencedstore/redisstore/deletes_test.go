@@ -45,8 +45,8 @@ func TestListIsReplacedWholeOrNotAtAllWhileItsSlotMoves(t *testing.T) {
 }
 
 func TestOnlyBatchesThatMayUseADeletedKeyWaitForAMovingSlot(t *testing.T) {
-	// Not parallel: other tests could take our request ID from the global pool. A new ID needs a
-	// new Redis key, which causes TRYAGAIN while the slot moves.
+	// Not parallel: this test must reuse one request ID, which other tests could take from the
+	// global pool. A new ID would need a new Redis key, and so get TRYAGAIN while the slot moves.
 	nodes, ctx := testenv.NewRedisCluster(t, 2), t.Context()
 	s := open(t, redis.NewClient(&redis.Options{Addr: nodes[0].Addr(), MaxRetries: -1}), "")
 	f := fenceOn("b", 1)

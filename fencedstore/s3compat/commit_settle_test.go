@@ -255,8 +255,8 @@ func TestHistoryTellsOfAWriteThatWasWrittenOver(t *testing.T) {
 	}
 }
 
-// Writer A misses more than MaxHistory commits, so its next write gets a 412. That proves that the
-// write failed, so Put must retry and not return ErrUnknownOutcome.
+// Writer A misses more commits than the history of writes can hold. Its next write gets a 412,
+// which alone proves that the write failed. So Put must retry, and not return ErrUnknownOutcome.
 func TestIdleWriterIsNotInDoubt(t *testing.T) {
 	t.Parallel()
 	srv := s3test.NewFake(t)

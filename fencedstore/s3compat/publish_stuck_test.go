@@ -57,7 +57,8 @@ func TestCompletionThatAlwaysFailsBlocksNoClaimForGood(t *testing.T) {
 	})
 }
 
-// versitygw fails If-None-Match for a key with a delete marker, so Publish must retry without it.
+// The S3 server versitygw fails If-None-Match for a key with a delete marker. Publish must then
+// retry without that header.
 func TestPublishCreatesAKeyThatHasADeleteMarker(t *testing.T) {
 	t.Parallel()
 	s := fakeSite(t)

@@ -45,8 +45,8 @@ func open(t *testing.T, url string) (*postgres.Store, *leader.Fencer) {
 // stoppedLeaderIsRefused pauses a leader's process until a successor is elected. When it resumes,
 // the old leader must neither write nor get a new fence.
 //
-// lead() must not cancel the context of a deposed leader, so that the test exercises the leadership
-// check in Fencer.Do.
+// lead() must not cancel the context of a deposed leader. That would stop the leader before it
+// reaches the leadership check in Fencer.Do, which is under test.
 func stoppedLeaderIsRefused(t *testing.T, start func(testing.TB) string, lead func(context.Context, string, *leader.Fencer, workFunc) error) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)

@@ -29,8 +29,8 @@ func (w *faultWorker) tenure(ctx context.Context, r *rand.Rand) error {
 			working.Wait()
 			return
 		}
-		// Release the lock while the work continues, to simulate a holder that has lost its lock
-		// without noticing.
+		// Return after a short pause, which releases the lock while the work continues. That
+		// simulates a holder that has lost its lock without noticing.
 		rest(ctx, time.Duration(r.Int64N(int64(faultTTL/4))))
 	}
 	switch call {

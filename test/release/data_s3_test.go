@@ -53,8 +53,9 @@ func checkS3(t *testing.T, w writer) {
 	checkReleaseOnLaterFormat(t, w, server, client, fences["2"])
 }
 
-// checkLineage has an old version lose a value by deleting or rolling back the S3 metadata object.
-// The current code must notice: GC must refuse to run, and Repair must find the value.
+// checkLineage runs an older fenced, which loses a value by deleting or rolling back the S3
+// metadata object. The current code must notice: GC must refuse to run, and Repair must find the
+// value.
 func checkLineage(t *testing.T, w writer) {
 	t.Helper()
 	server := testenv.NewS3(t)

@@ -107,8 +107,8 @@ func checkMark(t *testing.T, store fencedstore.Claimer, stale, current fencedsto
 	wantError(t, "write after a successor's", write(current), fencedstore.ErrStale)
 }
 
-// checkFloor takes a fence that an old version has deleted with Forget. The store must still refuse
-// that fence as stale, and accept the next ID.
+// checkFloor checks that the store still refuses a fence that an older fenced has deleted with
+// Forget. The store must accept the next ID.
 func checkFloor(t *testing.T, store fencedstore.Claimer, forgotten fencedstore.Fence) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)

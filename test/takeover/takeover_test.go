@@ -87,7 +87,7 @@ var stalls = map[string]func(ctx context.Context, tx pgx.Tx, stall func()) error
 	},
 }
 
-// stallConfig configures stalledHolder. Where is a key of stalls.
+// stallConfig configures stalledHolder. Its field Where selects an entry of the map "stalls".
 type stallConfig struct{ Where, Redis, Postgres string }
 
 var stalledHolderRole = testenv.Role[stallConfig]{Name: "holder", Run: stalledHolder}

@@ -119,8 +119,8 @@ func (w *walk) compareReply(n int, c *backendtest.Call) {
 	}
 }
 
-// BothRoles lets one value serve as a quorum node and as a single Redis. Both have a Release
-// method, and BothRoles uses that of the single Redis.
+// BothRoles lets one value serve as a quorum node (Voter) and as a single Redis (Node). It calls
+// Node.Release in place of Voter.Release.
 type BothRoles struct{ *Voter }
 
 func (b BothRoles) Release(ctx context.Context, reqs []backend.ReleaseRequest) statusResults {
