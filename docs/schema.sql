@@ -1556,8 +1556,8 @@ BEGIN
     SELECT min(fence_id), max(fence_id) INTO v_lowest, v_newest
       FROM (SELECT fence_id FROM fencedstore.fence
             UNION ALL SELECT fence_id FROM fencedstore.floor WHERE fence_id > 0) mark;
-    -- Below, every stored ID is lifted to the current time. An ID under 1.5e15 (July 2017 in Unix
-    -- microseconds) must come from a counter, which could never catch up with that time.
+    -- Every stored ID is about to be lifted past the current time. An ID under 1.5e15 (July 2017 in
+    -- Unix microseconds) must come from a counter, which could never catch up with that time.
     IF v_lowest < 1500000000000000 THEN
       RAISE EXCEPTION 'not every mark was numbered by a clock: the lowest is %', v_lowest
         USING ERRCODE = 'ZF006',
