@@ -85,6 +85,7 @@ CREATE INDEX once_done_at ON fencedstore.once (done_at); -- for forget_once
 
 -- This table counts the transactions that wrote without a valid fence to a table in warn-only mode.
 -- One count may be split over several rows, so that concurrent writers never wait for a row lock.
+-- warn() supplies each id itself, and does not use the column's sequence.
 CREATE TABLE fencedstore.warned (
   id               bigint      GENERATED ALWAYS AS IDENTITY PRIMARY KEY,
   role             text        NOT NULL,
@@ -1221,9 +1222,14 @@ BEGIN
       RETURN;
     END IF;
   END IF;
-  INSERT INTO fencedstore.warned (role, application_name, table_name, operation, resource, code,
+  -- The ID is random, because the column's sequence would change the writer's lastval(), and
+  -- random() would disturb the writer's setseed(). The ID lies between 1 and 2^62, so that setval()
+  -- accepts it.
+  INSERT INTO fencedstore.warned (id, role, application_name, table_name, operation, resource, code,
                                   transactions, first_at, last_at, last_pid)
-  VALUES (v_role, v_app, p_table::text, p_operation, v_resource, v_code,
+  OVERRIDING SYSTEM VALUE
+  VALUES (1 + (hashtextextended(gen_random_uuid()::text, 0) & 4611686018427387903),
+          v_role, v_app, p_table::text, p_operation, v_resource, v_code,
           1, clock_timestamp(), clock_timestamp(), pg_backend_pid());
 END $$;
 
@@ -1418,10 +1424,9 @@ END $$;
 --   22023  if p_before is less than an hour ago, or p_max is not between 1 and 1,000
 --   ZF005  if the isolation level is not READ COMMITTED
 --   ZF006  if an ID is 2^62 - 1 or more
---   ZF006  if p_one_counter is false, and an ID is not a past time in Unix microseconds
+--   ZF006  if p_one_counter is false or NULL, and an ID is not a past time in Unix microseconds
 --
--- Pass true for p_one_counter if a single counter numbers all resources. Never pass NULL, which
--- also skips the check.
+-- Pass true for p_one_counter if a single counter numbers all resources.
 CREATE FUNCTION fencedstore.forget(
   p_before timestamptz, p_max int DEFAULT 1000, p_one_counter boolean DEFAULT false
 ) RETURNS bigint
@@ -1463,7 +1468,7 @@ BEGIN
     -- IDs must be comparable across resources: either past timestamps, or values of one global
     -- counter. All resources share fencedstore.floor as their minimum ID, so lifting it would lock
     -- out a resource whose own counter is lower.
-    IF NOT (v_scratch OR p_one_counter
+    IF NOT (v_scratch OR p_one_counter IS TRUE
             OR v.fence_id BETWEEN 1500000000000000
                               AND extract(epoch FROM clock_timestamp()) * 1000000) THEN
       RAISE EXCEPTION 'fence % on "%" was not numbered by a clock', v.fence_id, v.resource
@@ -1590,7 +1595,7 @@ END $$;
 -- version returns the number of the newest applied migration. The Go client compares it with the
 -- version that it needs.
 CREATE FUNCTION fencedstore.version() RETURNS int
-LANGUAGE sql IMMUTABLE PARALLEL SAFE AS 'SELECT 9';
+LANGUAGE sql IMMUTABLE PARALLEL SAFE AS 'SELECT 10';
 
 -- seal revokes other roles' rights on the tables and functions that the current transaction has
 -- created or replaced. That undoes ALTER DEFAULT PRIVILEGES: a role with rights on our tables

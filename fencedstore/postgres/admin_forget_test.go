@@ -157,6 +157,7 @@ func TestForgettingIsRefusedWhereAFloorWouldBeWrong(t *testing.T) {
 		if n, err := s.Forget(t.Context(), 24*time.Hour, nil); !errors.Is(err, postgres.ErrNumbering) || n != 0 || pgtest.SQLState(t, err) != "ZF006" || marks(t, pool) != 2 {
 			t.Errorf("%s: %d, %v, %d marks are left", name, n, err, marks(t, pool))
 		}
+		pgtest.Try(t, pool, []pgtest.Attempt{{name + ", with NULL", "select fencedstore.forget(now() - interval '24 hours', p_one_counter => NULL)", "ZF006"}})
 	}
 	pgtest.Exec(t, pool, "delete from fencedstore.fence")
 	pgtest.Claim(t, s, "r", 7)

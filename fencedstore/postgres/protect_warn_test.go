@@ -3,6 +3,7 @@ package postgres_test
 import (
 	"context"
 	"errors"
+	"strings"
 	"testing"
 	"time"
 
@@ -12,6 +13,9 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/postgres"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgtest"
+	"github.com/fenced-go/fenced/internal/testenv"
+	"github.com/fenced-go/fenced/internal/testenv/testdb"
+	"github.com/fenced-go/fenced/migrations"
 )
 
 type warning struct {
@@ -187,4 +191,49 @@ func TestWarnOnlyBecomesRefusal(t *testing.T) {
 	if !errors.Is(err, fencedstore.ErrNoFence) {
 		t.Errorf("got %v, want ErrNoFence", err)
 	}
+}
+
+func TestUpgradeDuringATrialGivesWritersTheirOwnLastval(t *testing.T) {
+	t.Parallel()
+	url := testenv.Database(t)
+	pool := pgtest.OpenPool(t, url)
+	schema9, _, _ := strings.Cut(migrations.UpSQL(), "-- fenced: 00010")
+	pgtest.MustScript(t, pool, schema9+"create table orders (id serial primary key, account int)")
+	pgtest.Must(t, postgres.ProtectBy(t.Context(), pool, "orders", "account", "account/", &postgres.ProtectOptions{WarnOnly: true}))
+	pgtest.Exec(t, pool, "insert into orders (account) select 1 from generate_series(1, 50)")
+
+	// The writer's transaction stays open during the upgrade.
+	writer := pgtest.OpenPool(t, url, pgtest.MaxConns(1))
+	tx, err := writer.Begin(t.Context())
+	pgtest.Must(t, err)
+	defer func() { _ = tx.Rollback(t.Context()) }()
+	lastvalAfterInsert := func(account int) (id int64) {
+		pgtest.Must(t, pgtest.ErrorOf(tx.Exec(t.Context(), "insert into orders (account) values ($1)", account)))
+		pgtest.Must(t, tx.QueryRow(t.Context(), "select lastval()").Scan(&id))
+		return id
+	}
+	if got := lastvalAfterInsert(2); got != 2 {
+		t.Errorf("schema 9: got the ID %d, want 2, that of the warning", got)
+	}
+	testdb.Migrate(t, url)
+	pgtest.Must(t, tx.Commit(t.Context()))
+
+	tx, err = writer.Begin(t.Context())
+	pgtest.Must(t, err)
+	if got := lastvalAfterInsert(3); got != 52 {
+		t.Errorf("schema 10: got the ID %d, want 52", got)
+	}
+	pgtest.Must(t, pgtest.ErrorOf(tx.Exec(t.Context(), "insert into orders (account) values (1)")))
+	pgtest.Must(t, tx.Commit(t.Context()))
+	if got := warnings(t, pool, "true"); len(got) != 3 || got[0].Transactions != 2 {
+		t.Errorf("got the warnings %v, want those of 3 accounts, and 2 transactions for the first", got)
+	}
+}
+
+// The manual's move of a database passes the highest ID to setval.
+func TestIDsOfWarningsFitTheirSequence(t *testing.T) {
+	t.Parallel()
+	s := openShop(t, &postgres.ProtectOptions{WarnOnly: true})
+	pgtest.MustScript(t, s.app, "insert into tenanted select n, n from generate_series(1000, 1100) n")
+	pgtest.MustScript(t, s.admin, "select setval('fencedstore.warned_id_seq', id), nextval('fencedstore.warned_id_seq') from fencedstore.warned")
 }

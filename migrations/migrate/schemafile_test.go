@@ -30,7 +30,7 @@ func TestSchemaComparisonIgnoresOnlyCommentsAndSpace(t *testing.T) {
 		"split operator":      {"v_mark >= p_fence", "v_mark > = p_fence", "FUNCTION fencedstore.claim differs"},
 		"commented-out code":  {"RETURN p_fence;", "-- RETURN p_fence;", "FUNCTION fencedstore.claim differs"},
 		"changed column":      {"done_at timestamptz NOT NULL", "done_at timestamptz", "TABLE fencedstore.once differs"},
-		"older definition":    {"'SELECT 9'", "'SELECT 8'", "FUNCTION fencedstore.version differs"},
+		"older definition":    {"'SELECT 10'", "'SELECT 9'", "FUNCTION fencedstore.version differs"},
 		"space in a string":   {"claim needs READ", "claim  needs READ", "FUNCTION fencedstore.claim differs"},
 		"dashes in a string":  {"--no-pgoptions there", "--no-pgoptions here", "FUNCTION fencedstore.refuse differs"},
 		"dollar-quoted text":  {"-- the rows of a TRUNCATE", "-- a TRUNCATE", "FUNCTION fencedstore.by_column differs"},

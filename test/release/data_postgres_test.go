@@ -29,14 +29,21 @@ func checkPostgres(t *testing.T, w writer) {
 	if w.schema >= 9 {
 		w.write(t, "schema-9", url)
 	}
-	testdb.Migrate(t, url)
-	checkSchema(t, server, db)
-
 	pool, err := pgxpool.New(ctx, url)
 	check(t, err)
 	defer pool.Close()
 	store, err := postgres.New(pool, nil)
 	check(t, err)
+	t.Run("before the migration", func(t *testing.T) {
+		check(t, store.Check(ctx))
+		_, err := store.Exec(ctx, fences["stock"], "UPDATE stock SET n = 7")
+		check(t, err)
+		_, err = store.Exec(ctx, fences["stale stock"], "UPDATE stock SET n = 8")
+		wantError(t, "a stale write", err, fencedstore.ErrStale)
+	})
+	testdb.Migrate(t, url)
+	checkSchema(t, server, db)
+
 	check(t, store.Check(ctx))
 	for _, table := range []string{"stock", "invoice", "trial", "account"} {
 		if rows := server.Do(t, db, "SELECT n FROM "+table); len(rows) != 1 || rows[0][0] != "7" {
@@ -54,6 +61,19 @@ func checkPostgres(t *testing.T, w writer) {
 	if w.schema >= 9 {
 		checkExemptInserts(t, pool, store)
 		checkScratchMark(t, store, fences["forgotten"])
+	}
+}
+
+// checkNewerSchema runs the release on today's schema. Like a service, it calls migrate.Up at
+// start-up, and then uses each feature.
+func checkNewerSchema(t *testing.T, w writer) {
+	t.Helper()
+	server := testenv.SharedPostgres(t)
+	db := testdb.New(t, server)
+	w.write(t, "postgres", server.DirectURL(db))
+	checkSchema(t, server, db)
+	if rows := server.Do(t, db, "SELECT * FROM fencedstore.warnings"); len(rows) != 1 {
+		t.Errorf("got the warnings %v, want one", rows)
 	}
 }
 

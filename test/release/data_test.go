@@ -59,6 +59,7 @@ func TestDataOfEachReleaseOpens(t *testing.T) {
 		t.Run("redis", func(t *testing.T) { checkRedis(t, w) })
 		t.Run("locks beside today's", func(t *testing.T) { checkMixedLocks(t, w) })
 		t.Run("postgres", func(t *testing.T) { checkPostgres(t, w) })
+		t.Run("postgres with today's schema", func(t *testing.T) { checkNewerSchema(t, w) })
 		t.Run("s3", func(t *testing.T) { checkS3(t, w) })
 		t.Run("s3 unfinished write", func(t *testing.T) { checkUnfinishedPublish(t, w) })
 		if r.has(t, "fencedstore/filestore") {
