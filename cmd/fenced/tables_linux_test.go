@@ -2,6 +2,7 @@ package main
 
 import (
 	"database/sql"
+	"fmt"
 	"strings"
 	"testing"
 
@@ -56,6 +57,71 @@ func TestCheckFindsATableThatHasLostItsColumn(t *testing.T) {
 	for _, change := range []string{"alter customer type numeric", "drop customer"} {
 		s.sql("alter table invoice " + change)
 		s.want("fenced check", 1, `^critical tables [^\n]*invoice is protected by the column customer,`)
+	}
+}
+
+func TestCheckWarnsOfEachTrialOnSchema9(t *testing.T) {
+	t.Parallel()
+	s := newShell(t)
+	server := testenv.SharedPostgres(t)
+	s.db = server.NewDatabase(t)
+	s.env = append(s.env, "FENCED_POSTGRES="+server.DirectURL(s.db))
+	s.want("fenced migrate sql | sed '/^-- fenced: 00010/,$d' | "+psql+"-q -v ON_ERROR_STOP=1", 0, "")
+	service := "fenced check --postgres '" + s.newRole(s.db+"_app") + "'"
+	s.want(service, 0, `no table is protected[^\n]*\n +remedy: first run fenced migrate up`)
+
+	s.sql(`create table orders (account int) partition by list (account);
+		create table orders1 partition of orders default;
+		create table stock (n int);
+		create table t (v text);
+		select fencedstore.protect_by('orders', 'account', 'account/', p_warn => true),
+			fencedstore.protect('stock', 'stock', p_warn => true),
+			fencedstore.protect('t', 'job')`)
+	s.want(service+" | grep -A1 lastval | grep -vx -e --", 0, `^warning +schema [^\n]*trial of orders [^\n]*\n +remedy: run fenced migrate up[^\n]*\n`+
+		`warning +schema [^\n]*trial of stock [^\n]*\n[^\n]*\n$`)
+	s.want("fenced run job -- "+psql+"-c 'insert into t values (1)'", 0, "INSERT 0 1")
+
+	highestWrongID := pageBlock(t, "../../CHANGELOG.md", "warned_id_seq")
+	if got := s.sql(highestWrongID); got != "[]" {
+		t.Errorf("before a write in a trial: got the wrong IDs %s, want none", got)
+	}
+	s.sql("insert into orders values (1), (2)")
+
+	s.want("fenced migrate up", 0, `^applied +00010`)
+	s.sql("insert into orders values (3)")
+	if got := s.sql(highestWrongID); got != "[[2]]" {
+		t.Errorf("got the highest wrong ID %s, want 2", got)
+	}
+	s.want(service+" >report && ! grep 'lastval\\|migrate' report", 0, "^$")
+}
+
+func TestCheckPrintsTheGrantThatANewPartitionNeeds(t *testing.T) {
+	t.Parallel()
+	for name, protection := range map[string]string{
+		"protect":    "protect('event', 'events')",
+		"protect_by": `protect_by('event', 'The account', 'account/')`,
+		"trial":      `protect_by_except_inserts('event', 'The account', 'account/', p_warn => true)`,
+		"row mode":   "fence_rows('event')",
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := newShell(t).withPostgres()
+			role := s.db + " Owner"
+			owner := s.newRole(role)
+			s.sql(`create table event ("The account" int, day int) partition by list (day);
+				create table event1 partition of event for values in (1) partition by list ("The account");
+				select fencedstore.` + protection)
+			const printedGrants = `grep -o 'GRANT EXECUTE.*'`
+			s.want("fenced check >report && ! "+printedGrants+" report", 0, "^$")
+
+			s.sql(fmt.Sprintf(`alter table event owner to %[1]q; alter table event1 owner to %[1]q; grant create on schema public to %[1]q`, role))
+			addPartition := "psql -X '" + owner + "' -c 'create table event2 partition of event for values in (2)'"
+			s.want(addPartition, 1, "permission denied for function")
+			s.want("fenced check --postgres '"+owner+"' | tee report", 0, `warning +rights [^\n]*cannot add a partition to event\b`)
+			s.want(printedGrants+" report | "+psql+"-v ON_ERROR_STOP=1", 0, "^GRANT\n$")
+			s.want(addPartition, 0, "CREATE TABLE")
+			s.want("fenced check >report && ! "+printedGrants+" report", 0, "^$")
+		})
 	}
 }
 
