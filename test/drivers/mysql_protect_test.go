@@ -11,6 +11,10 @@ import (
 	"testing"
 	"testing/fstest"
 
+	"entgo.io/ent/dialect"
+	entsql "entgo.io/ent/dialect/sql"
+	"entgo.io/ent/dialect/sql/sqlgraph"
+	"entgo.io/ent/schema/field"
 	mysqldriver "github.com/go-sql-driver/mysql"
 	golangmigrate "github.com/golang-migrate/migrate/v4"
 	_ "github.com/golang-migrate/migrate/v4/database/mysql"
@@ -20,6 +24,8 @@ import (
 
 	"github.com/fenced-go/fenced/fencedstore"
 	fencedmysql "github.com/fenced-go/fenced/fencedstore/mysql"
+	"github.com/fenced-go/fenced/test/drivers/ent"
+	"github.com/fenced-go/fenced/test/drivers/ent/account"
 )
 
 // withdrawal takes 1 from account 7, and calls pause between its read and its write.
@@ -72,6 +78,41 @@ func TestProtectedTableOnMySQLFindsAWriteWithoutContext(t *testing.T) {
 		check(t, successor)
 	}
 	s.wantBalance(99 - pauses)
+}
+
+// upsertWithEnt makes the call that ent generates for Create().OnConflict().Ignore().ID(ctx). The
+// column balance serves as the unique key.
+func upsertWithEnt(ctx context.Context, driver dialect.Driver, balance int64) (int64, error) {
+	spec := sqlgraph.NewCreateSpec(account.Table, sqlgraph.NewFieldSpec(account.FieldID, field.TypeInt64))
+	spec.SetField(account.FieldBalance, field.TypeInt64, balance)
+	spec.OnConflict = []entsql.ConflictOption{entsql.ResolveWithIgnore()}
+	err := sqlgraph.CreateNode(ctx, driver, spec)
+	id, _ := spec.ID.Value.(int64)
+	return id, err
+}
+
+func TestUpsertOfEntOnMySQLLosesItsIDButAQueryFindsIt(t *testing.T) {
+	t.Parallel()
+	s := newMySQLService(t, "")
+	s.admin("ALTER TABLE account MODIFY id BIGINT AUTO_INCREMENT, ADD UNIQUE (balance)")
+	driver := entsql.OpenDB(dialect.MySQL, s.db)
+	client := ent.NewClient(ent.Driver(driver))
+	wantIDs := func(balance, fromUpsert, fromQuery int64) {
+		t.Helper()
+		s.holding(t.Context(), "ledger", func(ctx context.Context) {
+			if id, err := upsertWithEnt(ctx, driver, balance); err != nil || id != fromUpsert {
+				t.Errorf("upsert of %d: got the ID %d and %v, want %d", balance, id, err, fromUpsert)
+			}
+			if id, err := client.Account.Query().Where(account.Balance(balance)).OnlyID(ctx); err != nil || id != fromQuery {
+				t.Errorf("query of %d: got the ID %d and %v, want %d", balance, id, err, fromQuery)
+			}
+		})
+	}
+	wantIDs(200, 8, 8)
+	wantIDs(100, 7, 7)
+	check(t, fencedmysql.Protect(t.Context(), s.db, "account", "ledger"))
+	wantIDs(100, 0, 7)
+	wantIDs(300, 11, 11) // each upsert of an existing row has used up an ID
 }
 
 // errMySQLReprepare is how MySQL fails a prepared statement whose table keeps changing.
