@@ -195,8 +195,9 @@ END $$;
 -- claims until the transaction ends. Call it first in the transaction, and outside any savepoint,
 -- because a rollback to the savepoint would release the guard's lock.
 --
--- p_left_ms limits how long the transaction may be idle, and so how long a paused holder can block
--- a claim. NULL sets no limit.
+-- p_left_ms limits how long the transaction may be idle. NULL sets no limit. The limit does not end
+-- the transaction of a holder that pauses during a COPY, or while the server sends it rows, because
+-- that session is not idle. A claim must evict such a holder.
 --
 -- It raises:
 --   ZF001  if the fence is stale
@@ -306,8 +307,8 @@ BEGIN
    ORDER BY a.n LIMIT 1;
   IF NOT FOUND THEN
     -- As guard() does, take a second advisory lock for each resource, by which eviction finds this
-    -- session in pg_locks. Skip that if there are over 32 resources: two locks for each would
-    -- exceed the default max_locks_per_transaction of 64.
+    -- session in pg_locks. Skip that if there are over 32 resources, because all sessions share the
+    -- server's lock table, whose size is fixed.
     IF cardinality(p_resources) <= 32 THEN
       PERFORM pg_try_advisory_xact_lock_shared(hashtextextended(r COLLATE "C", 1179538243))
          FROM unnest(p_resources) r;
@@ -637,7 +638,8 @@ LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET
 $$;
 
 -- holders lists, for diagnostics, the other transactions that block a claim of the resource. That
--- includes the transactions of other resources with the same 32-bit hash.
+-- includes the transactions of other resources with the same 32-bit hash. If a transaction has
+-- claimed the resource and guarded it too, it appears twice.
 --
 -- For a prepared transaction, "pid" is NULL, and "prepared" is the name for ROLLBACK PREPARED.
 -- "state" and "since" are NULL for a session that the schema's owner may not inspect.
@@ -1335,8 +1337,8 @@ END $$;
 CREATE FUNCTION fencedstore.row_guard(
   p_mark bigint, p_mark_hash bytea, p_fence bigint, p_hash bytea
 ) RETURNS boolean
--- The high COST makes the planner evaluate the other conditions first, so that the function does
--- not raise an error for an unrelated row.
+-- The high COST makes the planner first evaluate the conditions that read only this table. A join
+-- or a subquery may be evaluated later, so the function can fail for a row that they would exclude.
 LANGUAGE plpgsql IMMUTABLE PARALLEL SAFE COST 10000 SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
   IF p_fence > p_mark OR (p_fence = p_mark AND p_hash = p_mark_hash) THEN
@@ -1603,6 +1605,9 @@ LANGUAGE sql IMMUTABLE PARALLEL SAFE AS 'SELECT 10';
 --
 -- Migrations 1 to 5 call it, before their own grants. Grants on older objects stay as they are.
 -- The first migration passes p_first, to also cover the schema itself and goose's version table.
+--
+-- A savepoint has its own transaction ID, so seal overlooks what is created inside one, apart from
+-- the tables that p_first covers.
 CREATE FUNCTION fencedstore.seal(p_first boolean DEFAULT false) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE

@@ -40,6 +40,9 @@
 // with which "fenced rehearse" deletes its own test marks. You need not revoke that grant, because
 // the function checks that its caller has the right to claim.
 //
+// Do not run the migrations inside a savepoint, because most default privileges would then remain.
+// psql makes savepoints if you combine ON_ERROR_ROLLBACK with --single-transaction.
+//
 // Because default privileges are revoked, pg_dump fails for a backup role that relies on them. A
 // superuser fixes that with:
 //
@@ -112,5 +115,6 @@
 //   - Undoing 00003_rows does not drop the columns that row mode has added to your tables.
 //   - Undoing 00004_once deletes the keys that RunOnce has recorded.
 //   - Undoing a later migration loses no data. If you undo 00007_inserts, a table that was
-//     protected with protect_by_except_inserts still accepts an INSERT without a fence.
+//     protected with protect_by_except_inserts still accepts an INSERT without a fence. If you
+//     undo 00010_lastval, p_warn changes the lastval() of writers again.
 package migrations
