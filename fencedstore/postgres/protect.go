@@ -33,7 +33,11 @@ type ProtectOptions struct {
 	// with resource names cut to 500 characters.
 	//
 	// The view reads the table fencedstore.warned. At repeatable read and serializable, that table
-	// grows with every offending transaction.
+	// grows with every offending transaction. Read the view at read committed: a serializable
+	// reader can make Postgres abort a serializable writer.
+	//
+	// Apply all migrations first. Before schema version 10, recording a write changes the writer's
+	// lastval(), so a program that gets its IDs that way stores wrong ones.
 	WarnOnly bool
 	// Always is the option to check fences even in sessions with session_replication_role =
 	// replica, which normally skip triggers.
@@ -139,10 +143,30 @@ type ProtectOptions struct {
 //   - [ProtectBy] checks moves between partitions in a trigger named zz_fence_move, and triggers
 //     fire in name order. If a later BEFORE UPDATE trigger of yours changes the partition key,
 //     anyone can MERGE rows across partitions. Rename your trigger.
+//   - Before Postgres 15.20, 16.16, 17.12 and 18.7, the server can hide rows of a MERGE from
+//     ProtectBy, for example if it both inserts and updates rows of a partitioned table. Update
+//     Postgres.
 //
 // Protect checks the fence in a trigger named a_fence. Your BEFORE STATEMENT triggers run before
 // that check if their names sort earlier. They must have no effects outside the database, which a
 // refusal could not roll back.
+//
+// # Effects on writers
+//
+// Postgres treats a table with triggers differently in these cases, even with WarnOnly:
+//
+//   - On a partitioned table, an UPDATE that sets a column of a unique key locks the row FOR
+//     UPDATE, even if the value is unchanged. It can then block, or deadlock with, the insert of a
+//     row whose foreign key refers to that row. If your ORM saves all columns, omit the keys.
+//   - To add a partition, the table's owner needs EXECUTE on fenced's trigger function. That right
+//     can be missing after a change of owner, or if a superuser has protected the table. The
+//     command "fenced check" prints the GRANT.
+//   - Under [ProtectBy], the server copies the rows that a statement changes, so a large statement
+//     can exceed temp_file_limit.
+//   - Under ProtectBy, a trigger of yours cannot truncate or alter the table after a foreign key
+//     has cascaded to it in the same statement. The error mentions "pending trigger events".
+//
+// # Copies and restores
 //
 // The protection survives logical replication, pg_upgrade, pg_repack and a restore of the whole
 // database. A table that was swapped for a copy, or restored without the schema fencedstore, must be
@@ -181,8 +205,9 @@ func Protect(ctx context.Context, db Execer, table, resource string, opts *Prote
 // A statement searches all fences of its transaction for each resource that it changes, so changing
 // 10,000 resources takes seconds.
 //
-// When the column is renamed, call ProtectBy in the same migration: otherwise the server refuses
-// every change of the table (42703), even with WarnOnly.
+// If a migration renames the column or changes its type, even from integer to bigint, call
+// ProtectBy again in that migration. If it drops the column, call [Unprotect], or protect the table
+// by another column. Otherwise writes can fail with 42703 or 42804, even with WarnOnly.
 //
 // column is a bare name, without quotes. The server's error is 42703 if it does not
 // exist, 42804 if it has another type, and 0A000 if it is generated and not stored.

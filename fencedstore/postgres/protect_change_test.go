@@ -237,6 +237,31 @@ func TestColumnThatIsRenamedIsProtectedAgain(t *testing.T) {
 	pgtest.Try(t, s.app, []pgtest.Attempt{update})
 }
 
+// A session caches the plans of a trigger function, with the column's type. Protecting the table
+// again must make open sessions plan anew.
+func TestColumnThatIsRetypedOrDroppedIsProtectedAgainOrUnprotected(t *testing.T) {
+	t.Parallel()
+	_, admin := pgtest.SetUp(t)
+	const protect = "select fencedstore.protect_by('invoice', 'account', 'account/', p_warn => true);"
+	pgtest.MustScript(t, admin, "create table invoice (account int, year int) partition by list (year);"+protect+
+		"create table invoice1 partition of invoice default")
+	writer := pgtest.OpenPool(t, admin.Config().ConnString(), pgtest.MaxConns(1))
+	for _, step := range []struct{ migration, want string }{
+		{"select", ""},
+		{"alter table invoice alter account type bigint", "42804"},
+		{protect, ""},
+		{"alter table invoice alter account type text;" + protect, ""},
+		{"alter table invoice drop account", "42703"},
+		{"select fencedstore.unprotect('invoice')", ""},
+	} {
+		pgtest.MustScript(t, admin, step.migration)
+		_, err := writer.Exec(t.Context(), "insert into invoice (year) values (2027)")
+		if got := pgtest.SQLState(t, err); got != step.want {
+			t.Errorf("after %s: got %v, want the code %q", step.migration, err, step.want)
+		}
+	}
+}
+
 func TestProtectWhoseAnswerIsLostHasAnUnknownOutcomeUnlessTheCallerCommits(t *testing.T) {
 	t.Parallel()
 	url := pgtest.Database(t)

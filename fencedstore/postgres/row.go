@@ -148,6 +148,10 @@ func (t *RowTable) Delete(ctx context.Context, f fencedstore.Fence, key ...any) 
 // waits up to opts.LockTimeout for transactions that use the table. No other option may be set.
 // Errors are those of [Protect], and SQLSTATE 42804 if one of the columns exists with another type.
 //
+// With the triggers, an UPDATE that sets a column of a unique key to its old value takes a stronger
+// row lock, and can deadlock with the insert of a child row. The owner of a partitioned table needs
+// a grant to add partitions. See "Effects on writers" at [Protect].
+//
 // # Adopting an existing fence_id column
 //
 // If the table already has values in its own fence_id of type bigint NOT NULL, FenceRows succeeds,
