@@ -61,14 +61,7 @@ type Step struct {
 // In the modes exec and simple_protocol, pgx reads only ISO dates. If the server has another
 // DateStyle, add datestyle=ISO to the address, or Up fails with "already exists".
 func Up(ctx context.Context, db *sql.DB) ([]Step, error) {
-	steps, err := up(ctx, db, migrations.FS)
-	if err != nil {
-		return steps, err
-	}
-	if err := checkInstalled(unguarded.NewContext(ctx), db); err != nil {
-		return steps, fmt.Errorf("migrate: up: %w", err)
-	}
-	return steps, nil
+	return up(ctx, db, migrations.FS)
 }
 
 // Status lists all migrations, oldest first. It changes nothing, takes no lock
@@ -100,6 +93,9 @@ func apply(ctx context.Context, db *sql.DB, files fs.FS) ([]Step, error) {
 		return nil, fmt.Errorf("create schema: %w", err)
 	}
 	if err := errors.Join(checkOwner(ctx, db), checkTable(ctx, db)); err != nil {
+		return nil, err
+	}
+	if err := checkInstalled(ctx, db); err != nil {
 		return nil, err
 	}
 	until := time.Now().Add(LockTimeout)

@@ -197,7 +197,7 @@ func TestLockIsFreedOnItsOwnConnectionUnderLoad(t *testing.T) {
 	defer cancel()
 	files := fstest.MapFS{}
 	for i := 1; i <= 200; i++ { // each round adds a migration, so that Up takes the lock
-		files[fmt.Sprintf("%05d_round.sql", i)] = step("SELECT 1;")
+		files[fmt.Sprintf("%05d_round.sql", i)] = step(fmt.Sprintf("CREATE OR REPLACE FUNCTION fencedstore.version() RETURNS int LANGUAGE sql AS 'SELECT %d';", i))
 		if steps, err := migrate.UpFiles(t.Context(), db, files); err != nil || len(steps) != 1 {
 			t.Fatalf("round %d: %v, %v", i, steps, err)
 		}

@@ -136,24 +136,33 @@ DO $$ BEGIN
 END $$`
 )
 
-// checkInstalled fails if the schema lacks one of our migrations. goose trusts its version table,
-// in which a damaged script may have recorded migrations without applying them.
+// checkInstalled fails if the schema lacks one of our migrations that is recorded as applied. goose
+// trusts its version table, in which a damaged script may have recorded migrations without applying
+// them.
 func checkInstalled(ctx context.Context, db *sql.DB) error {
-	var installed int
-	if err := db.QueryRowContext(ctx, installedSQL).Scan(&installed); err != nil {
+	there, err := exists(ctx, db, tableExistsSQL, migrations.TableName)
+	if err != nil || !there {
+		return err
+	}
+	var installed, recorded int
+	if err := db.QueryRowContext(ctx, versionsSQL).Scan(&installed, &recorded); err != nil {
 		return err
 	}
 	files, _ := migrations.FS.ReadDir(".") // embedded files can always be read
-	if installed < len(files) {
+	if installed < min(recorded, len(files)) {
 		return fmt.Errorf("migration %d is recorded but not applied; "+
 			`as the schema's owner, run the script that "fenced migrate sql" prints`, installed+1)
 	}
 	return nil
 }
 
-// installedSQL parses the source of fencedstore.version(), for the same reasons as unrecordedSQL.
-const installedSQL = `
-SELECT coalesce(max(substring(prosrc FROM '[0-9]+')::int), 0) FROM pg_catalog.pg_proc
+// versionsSQL returns the installed and the newest recorded version. One statement reads both, so
+// that a concurrent migration cannot come between them. It parses the source of
+// fencedstore.version(), for the same reasons as unrecordedSQL.
+const versionsSQL = `
+SELECT coalesce(max(substring(prosrc FROM '[0-9]+')::int), 0),
+       (SELECT coalesce(max(version_id), 0) FROM ` + migrations.TableName + ` WHERE is_applied)
+  FROM pg_catalog.pg_proc
  WHERE pronamespace = (SELECT oid FROM pg_catalog.pg_namespace WHERE nspname = 'fencedstore')
    AND proname = 'version' AND pronargs = 0`
 

@@ -13,7 +13,9 @@ import (
 func TestUpRefusesVersionsThatWereOnlyRecorded(t *testing.T) {
 	t.Parallel()
 	server := testenv.SharedPostgres(t)
-	for _, installed := range []int{0, 8} {
+	newest := len(sqlFiles(t))
+	for _, c := range []struct{ installed, recorded int }{{0, newest}, {8, newest}, {0, 9}, {8, 9}} {
+		installed := c.installed
 		name := server.NewDatabase(t)
 		db := open(t, server.DirectURL(name))
 		if installed == 0 {
@@ -23,7 +25,7 @@ func TestUpRefusesVersionsThatWereOnlyRecorded(t *testing.T) {
 			server.Do(t, name, concat(t, migrations.UpFS(), "0000[1-8]*"))
 		}
 		const record = "INSERT INTO %s (version_id, is_applied) SELECT generate_series(%d, %d), true"
-		server.Do(t, name, fmt.Sprintf(record, migrations.TableName, installed+1, len(sqlFiles(t))))
+		server.Do(t, name, fmt.Sprintf(record, migrations.TableName, installed+1, c.recorded))
 
 		_, err := migrate.Up(t.Context(), db)
 		if want := fmt.Sprintf("migration %d is recorded but not applied", installed+1); !strings.Contains(fmt.Sprint(err), want) {
