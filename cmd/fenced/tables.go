@@ -63,7 +63,7 @@ select exists (select from pg_proc where pronamespace = to_regnamespace('fenceds
 // missingTriggerGrants lists the GRANT statements that owners of partitioned tables lack. Postgres
 // copies each row trigger to a new partition, and requires EXECUTE on the trigger's function for that.
 const missingTriggerGrants = `
-select distinct pg_partition_root(tgrelid)::text, format('GRANT EXECUTE ON FUNCTION fencedstore.%I TO %s;', proname, relowner::regrole)
+select distinct tgrelid::regclass::text, format('GRANT EXECUTE ON FUNCTION fencedstore.%I TO %s;', proname, relowner::regrole)
   from pg_trigger join pg_class c on c.oid = tgrelid join pg_proc p on p.oid = tgfoid
  where relkind = 'p' and tgtype & 1 = 1 -- a row trigger
    and pronamespace = to_regnamespace('fencedstore') and not has_function_privilege(relowner, tgfoid, 'execute')

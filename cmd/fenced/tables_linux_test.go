@@ -117,8 +117,8 @@ func TestCheckPrintsTheGrantThatANewPartitionNeeds(t *testing.T) {
 			s.sql(fmt.Sprintf(`alter table event owner to %[1]q; alter table event1 owner to %[1]q; grant create on schema public to %[1]q`, role))
 			addPartition := "psql -X '" + owner + "' -c 'create table event2 partition of event for values in (2)'"
 			s.want(addPartition, 1, "permission denied for function")
-			s.want("fenced check --postgres '"+owner+"' | tee report", 0, `warning +rights [^\n]*cannot add a partition to event\b`)
-			s.want(printedGrants+" report | "+psql+"-v ON_ERROR_STOP=1", 0, "^GRANT\n$")
+			s.want("fenced check --postgres '"+owner+"' | tee report", 0, `warning +rights [^\n]*cannot add a partition to event\n.*cannot add a partition to event1\n`)
+			s.want(printedGrants+" report | "+psql+"-v ON_ERROR_STOP=1", 0, "^GRANT\nGRANT\n$")
 			s.want(addPartition, 0, "CREATE TABLE")
 			s.want("fenced check >report && ! "+printedGrants+" report", 0, "^$")
 		})
