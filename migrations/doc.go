@@ -41,7 +41,8 @@
 // the function checks that its caller has the right to claim.
 //
 // Do not run the migrations inside a savepoint, because most default privileges would then remain.
-// psql makes savepoints if you combine ON_ERROR_ROLLBACK with --single-transaction.
+// psql makes savepoints if you combine ON_ERROR_ROLLBACK with --single-transaction. If you have
+// installed the schema that way, list its rights with \dp and \df+, and revoke the unwanted ones.
 //
 // Because default privileges are revoked, pg_dump fails for a backup role that relies on them. A
 // superuser fixes that with:

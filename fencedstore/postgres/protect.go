@@ -165,6 +165,7 @@ type ProtectOptions struct {
 //     can exceed temp_file_limit.
 //   - Under ProtectBy, a trigger of yours cannot truncate or alter the table after a foreign key
 //     has cascaded to it in the same statement. The error mentions "pending trigger events".
+//   - Under ProtectBy, you cannot write through the table to a partition that is a foreign table.
 //
 // # Copies and restores
 //
