@@ -6,14 +6,17 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/postgres"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgtest"
+	"github.com/fenced-go/fenced/internal/testenv"
 )
 
 func numbered(prefix string, n int, id int64) (fs []fencedstore.Fence) {
@@ -140,5 +143,65 @@ func TestGroupThatIsNotKnownToBeDurableHasAnUnknownOutcome(t *testing.T) {
 	cancel()
 	if err := <-done; !errors.Is(err, fencedstore.ErrUnknownOutcome) || !errors.Is(err, context.Canceled) {
 		t.Errorf("the caller left: got %v, want ErrUnknownOutcome and context.Canceled", err)
+	}
+}
+
+// The claims wait for as long as the test does, so the group with the hung connect never loses its
+// callers.
+func TestHungConnectOfAGroupStopsNoLaterClaim(t *testing.T) {
+	t.Parallel()
+	_, admin := pgtest.SetUp(t)
+	var connects atomic.Int64
+	pool := pgtest.OpenPool(t, admin.Config().ConnString(), pgtest.MaxConns(8), func(c *pgxpool.Config) {
+		c.BeforeConnect = func(context.Context, *pgx.ConnConfig) error {
+			if connects.Add(1) <= 2 { // one for a claim that goes alone, and one for the group behind it
+				<-t.Context().Done()
+			}
+			return nil
+		}
+	})
+	s := pgtest.NewStore(t, pool, nil)
+	ctx, cancel := context.WithTimeout(t.Context(), pgtest.Within)
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	defer cancel()
+	wg.Go(func() { claimAll(ctx, s, numbered("early", 10, 1)) })
+	testenv.Eventually(t, pgtest.Within, "two connects hang", func() bool { return connects.Load() >= 2 })
+
+	for i := 0; ctx.Err() == nil; i++ {
+		claimCtx, cancelClaim := context.WithTimeout(ctx, time.Second)
+		err := s.Claim(claimCtx, pgtest.NewFence(fmt.Sprint("later", i), 1))
+		cancelClaim()
+		if err == nil {
+			return
+		}
+		if !errors.Is(err, context.DeadlineExceeded) {
+			t.Fatalf("got %v, want nil or DeadlineExceeded", err)
+		}
+	}
+	t.Error("no later claim has succeeded")
+}
+
+// If slow commits keep the only connection busy, claims must still share commits. Otherwise groups
+// form faster than the connection serves them.
+func TestClaimsThatWaitForAnExhaustedPoolShareACommit(t *testing.T) {
+	t.Parallel()
+	const claims = 5
+	_, admin := pgtest.SetUp(t)
+	own := pgtest.OpenPool(t, admin.Config().ConnString(), pgtest.MaxConns(1))
+	s := pgtest.NewStore(t, admin, &postgres.Options{ClaimDB: own})
+	conn, err := own.Acquire(t.Context())
+	pgtest.Must(t, err)
+	errs := make([]error, claims)
+	var wg sync.WaitGroup
+	for i, f := range numbered("r", claims, 1) {
+		wg.Go(func() { errs[i] = s.Claim(t.Context(), f) })
+		pgtest.Pause(t.Context(), 150*time.Millisecond)
+	}
+	conn.Release()
+	wg.Wait()
+	pgtest.Must(t, errors.Join(errs...))
+	if n := commitsOfMarks(t, admin); n >= claims {
+		t.Errorf("%d claims took %d commits, want fewer", claims, n)
 	}
 }

@@ -26,6 +26,10 @@ type Queue[T, R any] struct {
 	MaxSize int
 	// MaxDelay is how long a request in flight holds back the next one.
 	MaxDelay time.Duration
+	// MaxAge, if not nil, returns how long a group accepts items. Set it if Send can hang before it
+	// calls seal, because new callers would keep the context of that Send alive. It is called with
+	// the Queue locked.
+	MaxAge func() time.Duration
 	// Send sends one batch as a single request, on its own goroutine. It gets the items by calling
 	// seal, after which no more items can join the batch. seal omits the items of callers that gave
 	// up.
@@ -53,6 +57,7 @@ func (f flight) active() bool {
 }
 
 type group[T, R any] struct {
+	opened  time.Time
 	items   []*T // one per caller; set to nil when that caller stops waiting
 	waiting int
 	sealed  bool
@@ -68,7 +73,7 @@ type group[T, R any] struct {
 func (q *Queue[T, R]) TryAlone() (done func(), ok bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if q.open != nil || q.last.active() {
+	if q.isOpenLocked() || q.last.active() {
 		return nil, false
 	}
 	finished := make(chan struct{})
@@ -123,9 +128,9 @@ func (q *Queue[T, R]) Do(ctx context.Context, item T) (result R, sealed bool, er
 func (q *Queue[T, R]) join(ctx context.Context, item T) (g *group[T, R], index int) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if q.open == nil || len(q.open.items) == q.MaxSize {
+	if !q.isOpenLocked() || len(q.open.items) == q.MaxSize {
 		ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
-		q.open = &group[T, R]{cancel: cancel, done: make(chan struct{})}
+		q.open = &group[T, R]{opened: time.Now(), cancel: cancel, done: make(chan struct{})}
 		go q.run(ctx, q.open, q.last)
 	}
 	g = q.open
@@ -168,6 +173,11 @@ func (q *Queue[T, R]) seal(g *group[T, R]) []T {
 		}
 	}
 	return items
+}
+
+// isOpenLocked reports whether there is a group that is young enough to accept items.
+func (q *Queue[T, R]) isOpenLocked() bool {
+	return q.open != nil && (q.MaxAge == nil || time.Since(q.open.opened) < q.MaxAge())
 }
 
 // closeLocked makes later callers start a new group.

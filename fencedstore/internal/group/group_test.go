@@ -99,6 +99,34 @@ func TestGroupIsCancelledWhenItsLastCallerLeaves(t *testing.T) {
 	})
 }
 
+func TestGroupThatHangsBeforeItsSealStopsAcceptingItems(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const maxAge = time.Minute
+		q := echo()
+		connected := make(chan struct{})
+		q.MaxAge = func() time.Duration { return maxAge }
+		q.Send = func(_ context.Context, seal func() []int) []int {
+			<-connected
+			return seal()
+		}
+		first := start(t.Context(), q, 1)
+		time.Sleep(maxAge - time.Nanosecond) //nolint:forbidigo // the clock is fake
+		start(t.Context(), q, 2)
+		time.Sleep(time.Nanosecond) //nolint:forbidigo // the clock is fake
+		done, ok := q.TryAlone()
+		if !ok {
+			t.Fatal("the old group keeps a caller from going alone")
+		}
+		done()
+		third := start(t.Context(), q, 3)
+		close(connected)
+		if a, b := <-first, <-third; !slices.Equal(a.result, []int{1, 2}) || !slices.Equal(b.result, []int{3}) {
+			t.Errorf("got the groups %v and %v, want [1 2] and [3]", a.result, b.result)
+		}
+	})
+}
+
 func TestPanicContinuesInTheFirstCallerThatStillWaits(t *testing.T) {
 	t.Parallel()
 	for _, seals := range []bool{false, true} {

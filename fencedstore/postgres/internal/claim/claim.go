@@ -57,6 +57,7 @@ func newClaimer(pool pool, config Config) *Claimer {
 	c := &Claimer{pool: pool, config: config, firstCheckMu: make(chan struct{}, 1)}
 	c.groups.MaxSize = maxGroupSize
 	c.groups.MaxDelay = maxGroupDelay
+	c.groups.MaxAge = c.maxGroupAge
 	c.groups.Send = c.sendGroup
 	return c
 }

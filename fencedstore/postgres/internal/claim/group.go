@@ -36,6 +36,17 @@ func (c *Claimer) canGroup() bool {
 	return c.pool.shared() && (at == nil || time.Since(*at) > groupRetryInterval)
 }
 
+// maxGroupAge returns how long a batch that has no connection yet accepts claims. Its dial, login
+// or ping may hang, and later claims must not wait for that.
+func (c *Claimer) maxGroupAge() time.Duration {
+	// With an exhausted pool, a long wait is normal. Batches must not form faster than a single
+	// connection can commit them.
+	if c.pool.Exhausted() {
+		return 2 * time.Second
+	}
+	return 100 * time.Millisecond
+}
+
 func (c *Claimer) claimInGroup(ctx context.Context, f fencedstore.Fence) (claimed bool, err error) {
 	// If ctx ends, the group goes on using the fence after this call has returned.
 	result, sent, err := c.groups.Do(ctx, bridge.CloneFence(f))
