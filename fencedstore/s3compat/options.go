@@ -74,6 +74,9 @@ type Options struct {
 	//
 	// If first tries time out on a slow network, raise AttemptTimeout to avoid sending values
 	// twice.
+	//
+	// A Store's commits to one resource run one at a time. A stuck commit delays the later ones
+	// until its retry succeeds, SettleTimeout expires, or the contexts of its calls have ended.
 	AttemptTimeout time.Duration
 	// SettleTimeout limits how long a request is retried while the store is down or overloaded, or
 	// while the outcome of a claim or commit is unknown. Zero means DefaultSettleTimeout; the

@@ -29,6 +29,7 @@ type cacheEntry struct {
 
 	// registerCache.mu guards the following fields.
 	state State // the cached register, or zero
+	seq   int64 // the newest version that state has had; invalidate keeps it
 	pins  int   // number of callers using the entry
 	size  int64 // encoded size of state when pins last fell to 0
 }
@@ -110,11 +111,15 @@ func (c *registerCache) makeRoom() {
 	}
 }
 
-// put caches st, unless entry already has a later version.
+// put caches st, unless entry has had a later version. A change can fail on the cached register
+// without a request, so that register must never lack a commit of this Store.
+//
+// Pin entry before you read st. Otherwise the cache may drop the entry and its version meanwhile.
 func (c *registerCache) put(entry *cacheEntry, st State) {
 	c.mu.Lock()
-	if st.Seq() >= entry.state.Seq() {
+	if st.Seq() >= entry.seq {
 		entry.state = st
+		entry.seq = st.Seq()
 	}
 	c.mu.Unlock()
 	c.recordSeq(entry.resource, st.Seq())

@@ -49,6 +49,11 @@ func (p *Publisher) Write(ctx context.Context, f fencedstore.Fence, o bucket.Obj
 		return err
 	}
 	defer releasePermit()
+	// If the register is not cached, read it before the commit. Commits run one at a time, so each
+	// silent connection of the client would otherwise cost a round of deadlines.
+	if _, err := p.Registers.Peek(ctx, f); err != nil {
+		return err
+	}
 	if err := w.announce(ctx); err != nil {
 		return unwrapUnknown(err)
 	}
