@@ -111,3 +111,34 @@ func TestMorePublishesThanFitTheRegisterWaitTheirTurn(t *testing.T) {
 		t.Errorf("got %d objects, want %d", n, calls)
 	}
 }
+
+func TestStuckProbeStopsNoOtherPublish(t *testing.T) {
+	t.Parallel()
+	testenv.SkipIfShort(t)
+	const calls = 20
+	s, p, _ := s3test.Wired(t, &s3compat.Options{AttemptTimeout: time.Hour})
+	f := s3test.By(s3test.Alice, 5)
+	s3test.Claim(t, s, f)
+	isProbe := func(r *s3test.Request) bool { return strings.Contains(r.Path, "~probe") }
+	finish := stallNext(t, p, isProbe, func() error { return s.Publish(t.Context(), f, "stuck", strings.NewReader("v"), nil) })
+
+	ctx, cancel := context.WithTimeout(t.Context(), s3test.Within)
+	defer cancel()
+	var wg sync.WaitGroup
+	for i := range calls {
+		wg.Go(func() {
+			s3test.WantErr(t, "a later publish", s.Publish(ctx, f, fmt.Sprint(i), strings.NewReader("v"), nil), nil)
+		})
+	}
+	wg.Wait()
+	s3test.WantErr(t, "the stuck publish", finish(), nil)
+	scratchKeys := map[string]bool{}
+	for _, r := range p.Take() {
+		if isProbe(r) {
+			scratchKeys[r.Path] = true
+		}
+	}
+	if len(scratchKeys) > calls/2 {
+		t.Errorf("%d calls ran %d probes, want them to share probes", calls, len(scratchKeys))
+	}
+}

@@ -78,10 +78,7 @@ func newStore(api API, name string, opts *Options) (*Store, error) {
 		Now:          func() time.Time { return s.now() },
 		VersionError: func(version int) error { return &VersionError{Version: version} },
 	})
-	s.publisher = &publish.Publisher{
-		Bucket: s.bucket, Objects: s.objects, Registers: s.registers, Layout: s.layout,
-		Now: func() time.Time { return s.now() },
-	}
+	s.publisher = publish.New(s.bucket, s.objects, s.registers, s.layout, func() time.Time { return s.now() })
 	return s, nil
 }
 

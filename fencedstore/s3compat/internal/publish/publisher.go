@@ -17,12 +17,15 @@
 package publish
 
 import (
+	"cmp"
 	"context"
+	"math"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/internal/group"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/bucket"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/commit"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/object"
@@ -43,6 +46,16 @@ type Publisher struct {
 	mu          sync.Mutex
 	semaphores  map[any]*semaphore   // by target or fence
 	conditional atomic.Pointer[bool] // whether CompleteMultipartUpload accepts If-Match and If-None-Match; nil until tested
+	probes      group.Queue[struct{}, error]
+}
+
+// New returns a Publisher. It sends no request.
+func New(b *bucket.Bucket, objects *object.Store, registers *commit.Registers, layout register.Layout, now func() time.Time) *Publisher {
+	p := &Publisher{Bucket: b, Objects: objects, Registers: registers, Layout: layout, Now: now}
+	p.probes.MaxSize = math.MaxInt
+	p.probes.MaxDelay = time.Second // the probe in flight may be stuck
+	p.probes.Send = p.sendProbe
+	return p
 }
 
 // target identifies what a write locks within this process: an object key under one fence.
@@ -108,23 +121,31 @@ func (p *Publisher) acquire(ctx context.Context, id any, permits int) (release f
 
 // probe tests the store's multipart uploads, and reports whether CompleteMultipartUpload accepts
 // If-Match and If-None-Match. The first successful result is cached.
+//
+// Calls that arrive during a probe share the next one. A mutex would not do: after one stuck probe,
+// each caller would get its turn just before its deadline, and no probe would ever finish.
 func (p *Publisher) probe(ctx context.Context) (conditional bool, err error) {
 	if found := p.conditional.Load(); found != nil {
 		return *found, nil
 	}
-	release, err := p.lockLocal(ctx, target{})
-	if err != nil {
+	probeErr, _, waitErr := p.probes.Do(ctx, struct{}{})
+	if err := cmp.Or(waitErr, probeErr); err != nil {
 		return false, err
 	}
-	defer release()
-	if found := p.conditional.Load(); found != nil {
-		return *found, nil
+	return *p.conditional.Load(), nil
+}
+
+// sendProbe sets p.conditional, unless an earlier probe has done so.
+func (p *Publisher) sendProbe(ctx context.Context, seal func() []struct{}) error {
+	seal()
+	if p.conditional.Load() != nil {
+		return nil
 	}
-	conditional, err = probe.Uploads(ctx, p.Bucket, p.Layout)
+	conditional, err := probe.Uploads(ctx, p.Bucket, p.Layout)
 	if err == nil {
 		p.conditional.Store(&conditional)
 	}
-	return conditional, err
+	return err
 }
 
 // commit applies change to the register of t's resource, guarded by t's fence.
