@@ -89,7 +89,9 @@ type Options struct {
 	// closes it. By default, claims use the Store's DB:
 	//
 	//   - If the DB is a *pgxpool.Pool that stays exhausted for 100 ms, claims open up to two
-	//     spare connections. These close after a second without use.
+	//     spare connections. These close after a second without use. While the pool stays
+	//     exhausted, one hung connect of a spare stops claims until the pool's connect timeout,
+	//     which is two minutes by default.
 	//   - If the DB is a wrapper around a pool, claims get no spare connections, and concurrent
 	//     claims are not batched into one transaction. Set ClaimDB in this case.
 	//
