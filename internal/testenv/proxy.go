@@ -23,8 +23,8 @@ type Proxy struct {
 
 	mu       sync.Mutex
 	changed  *sync.Cond
-	listener net.Listener // nil while refusing
-	conns    map[net.Conn]struct{}
+	listener net.Listener      // nil while refusing
+	conns    map[net.Conn]bool // true after Silence
 	fault    fault
 	loss     *loss                // of the next reply to a certain request; may be nil
 	observe  func(request []byte) // may be nil
@@ -55,7 +55,7 @@ func NewProxy(upstream string) (*Proxy, error) {
 	}
 	p := &Proxy{
 		port: port, upstream: upstream,
-		conns: make(map[net.Conn]struct{}), closed: make(chan struct{}),
+		conns: make(map[net.Conn]bool), closed: make(chan struct{}),
 	}
 	p.changed = sync.NewCond(&p.mu)
 	if err := p.open(); err != nil {
@@ -79,6 +79,16 @@ func (p *Proxy) CutRequests() { p.set(fault{holdRequests: true}) }
 // CutReplies is like [Proxy.Cut], but holds back only the traffic to the clients. The server still
 // executes commands, but the clients do not learn the outcome.
 func (p *Proxy) CutReplies() { p.set(fault{holdReplies: true}) }
+
+// Silence is like [Proxy.Cut], but only for the connections that are open now, as after a failover.
+// New connections work. [Proxy.Heal] does not end the silence.
+func (p *Proxy) Silence() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for c := range p.conns {
+		p.conns[c] = true
+	}
+}
 
 // Delay adds at least d to everything that is sent, each way.
 func (p *Proxy) Delay(d time.Duration) { p.set(fault{delay: d}) }
@@ -292,7 +302,7 @@ func (p *Proxy) pump(dst, src net.Conn, held func(fault) bool, pass func([]byte)
 	for {
 		n, err := src.Read(buf)
 		if !errors.Is(err, net.ErrClosed) {
-			p.wait(held)
+			p.wait(func(f fault) bool { return held(f) || p.conns[src] })
 		}
 		if n > 0 {
 			if !pass(buf[:n]) {
@@ -316,7 +326,8 @@ func (p *Proxy) pump(dst, src net.Conn, held func(fault) bool, pass func([]byte)
 	}
 }
 
-// wait returns when the delay has passed and the direction is not held.
+// wait returns when the delay has passed and the direction is not held. It calls held with p.mu
+// locked.
 func (p *Proxy) wait(held func(fault) bool) {
 	p.mu.Lock()
 	delay := p.fault.delay
@@ -342,7 +353,7 @@ func (p *Proxy) add(c net.Conn) bool {
 		reset(c)
 		return false
 	}
-	p.conns[c] = struct{}{}
+	p.conns[c] = false
 	return true
 }
 
