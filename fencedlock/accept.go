@@ -195,7 +195,7 @@ func (a *acquisition) takeTicket(ctx context.Context) (*member, error) {
 			a.releaseTicketLocks(a.members)
 		case len(rest) == 0 || !errors.Is(err, ErrTicketGone):
 		case a.delivery != nil: // DoTicket releases the other locks later, in freeLeftovers
-		case ticket.MayHaveWinner(l.backend.Inspect(l.requestContext(ctx), []backend.Keys{first[0].req.Keys})[0]):
+		case ticket.MayHaveWinner(l.inspectOnce(ctx, first[0].req.Keys)[0]):
 			l.orphans.ReleaseAfter(l.opts.TTL, a.ticketOrphans(rest)...)
 		default:
 			a.releaseTicketLocks(rest)

@@ -235,7 +235,9 @@ func (a *acquisition) takeFromQueue(ctx context.Context, w *slots.Waiter[*member
 	}
 	a.beginStep()
 	_, err := l.retryUntilAnswered(ctx, nil, func(int) (*member, error) {
-		depends, err := l.backend.DependsOnContext(l.requestContext(ctx), m.req.Keys.Lock)
+		ctx, cancel := l.requestContext(ctx)
+		defer cancel()
+		depends, err := l.backend.DependsOnContext(ctx, m.req.Keys.Lock)
 		if depends {
 			return m, errKeyFromContext
 		}

@@ -231,12 +231,16 @@ func (a *acquisition) finishSelfTest(ctx context.Context) error {
 	refence := m.req
 	refence.Proposal = m.lock.fence.ID
 	refence.MinFence = m.lock.fence.ID + 1
-	err := b.Acquire(m.locker.requestContext(ctx), []backend.AcquireRequest{refence})[0].Err
+	request, cancel := m.locker.requestContext(ctx)
+	err := b.Acquire(request, []backend.AcquireRequest{refence})[0].Err
+	cancel()
 	releaseErr := m.lock.Release(ctx)
 	if err == nil {
 		leave := m.lock.lease.ReleaseRequest()
 		leave.Entry = entry
-		err = b.Release(m.locker.requestContext(ctx), []backend.ReleaseRequest{leave})[0].Err
+		request, cancel = m.locker.requestContext(ctx)
+		err = b.Release(request, []backend.ReleaseRequest{leave})[0].Err
+		cancel()
 	}
 	return errors.Join(publicError("check", m.lock.fence.Resource, err), releaseErr)
 }

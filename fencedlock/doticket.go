@@ -174,8 +174,10 @@ func (a *acquisition) acceptDelivery(ctx context.Context) (*member, error) {
 // free.
 func (m *member) readTicketExpiry(ctx context.Context) (end time.Time, _ error) {
 	_, err := m.locker.retryUntilAnswered(ctx, nil, func(failures int) (*member, error) {
+		ctx, cancel := m.attemptContext(ctx, failures == 0)
+		defer cancel()
 		asked := time.Now()
-		lock := m.locker.backend.Inspect(m.attemptContext(ctx, failures == 0), []backend.Keys{m.req.Keys})[0]
+		lock := m.locker.backend.Inspect(ctx, []backend.Keys{m.req.Keys})[0]
 		held, isTicket := ticket.LockIn(lock.Reply)
 		if isTicket {
 			end = asked.Add(held.TTL)
@@ -233,7 +235,7 @@ func (l *Locker) awaitIdleTicket(ctx context.Context, keys backend.Keys) (backen
 	// fallback in case that timestamp is ahead of our clock.
 	var firstSeen time.Time
 	for {
-		lock := l.backend.Inspect(l.requestContext(ctx), []backend.Keys{keys})[0]
+		lock := l.inspectOnce(ctx, keys)[0]
 		held, isTicket := ticket.LockIn(lock.Reply)
 		if held.FenceID != fenceID {
 			fenceID = held.FenceID

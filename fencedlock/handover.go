@@ -11,7 +11,6 @@ import (
 
 	"github.com/fenced-go/fenced/fencedlock/internal/backend"
 	"github.com/fenced-go/fenced/fencedlock/internal/cleanup"
-	"github.com/fenced-go/fenced/fencedlock/internal/deadline"
 	"github.com/fenced-go/fenced/fencedlock/internal/lease"
 	"github.com/fenced-go/fenced/fencedlock/internal/ticket"
 	"github.com/fenced-go/fenced/fencedstore"
@@ -208,7 +207,9 @@ func (h *handOver) run(ctx context.Context) (err error) {
 // over.
 func (h *handOver) lossError(ctx context.Context, m *member) error {
 	own := h.locks[m.index].lease
-	if h.locker.backend.WasForced(h.locker.requestContext(ctx), []backend.LockRef{own.Ref()})[0].Reply == backend.Forced {
+	ctx, cancel := h.locker.requestContext(ctx)
+	defer cancel()
+	if h.locker.backend.WasForced(ctx, []backend.LockRef{own.Ref()})[0].Reply == backend.Forced {
 		return own.LossError(backend.Forced)
 	}
 	err := own.LossError(m.reply.Status)
@@ -353,8 +354,11 @@ func (h *handOver) cleanupTimeout(ctx context.Context) time.Duration {
 	if ctx.Err() != nil {
 		return cleanup.Grace
 	}
-	end, _ := deadline.Within(ctx, h.locker.opts.CommandTimeout).Deadline()
-	return max(time.Until(end), cleanup.Grace)
+	timeout := h.locker.opts.CommandTimeout
+	if end, ok := ctx.Deadline(); ok {
+		timeout = min(timeout, time.Until(end))
+	}
+	return max(timeout, cleanup.Grace)
 }
 
 // unconfirmedCleanupError adds ErrUnknownOutcome to err. The cleanup has failed or is still
@@ -370,7 +374,7 @@ func (h *handOver) unconfirmedCleanupError(resource string, err error) error {
 func (l *Locker) passLocks(ctx context.Context, members []*member, granted func(*member) error) (*member, error) {
 	for batch := range slices.Chunk(members, backend.MaxBatch) {
 		failed, err := l.retryUntilAnswered(ctx, nil, func(failures int) (*member, error) {
-			l.request(batch[0].attemptContext(ctx, failures == 0), batch)
+			l.request(ctx, batch, failures == 0)
 			var again []*member
 			for _, m := range batch {
 				switch {

@@ -17,7 +17,6 @@ import (
 
 	"github.com/fenced-go/fenced/fencedlock/internal/backend"
 	"github.com/fenced-go/fenced/fencedlock/internal/backendtest"
-	"github.com/fenced-go/fenced/fencedlock/internal/deadline"
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/memstore"
 )
@@ -710,8 +709,6 @@ func TestLockContextLastsUntilSendReturnsOrTheTicketExpires(t *testing.T) {
 func (d deployment) freeze(duration time.Duration) {
 	end := time.Now().Add(duration)
 	d.fault(func(ctx context.Context, _ *backendtest.Call) error {
-		ctx, cancel := deadline.Arm(ctx)
-		defer cancel()
 		select {
 		case <-time.After(time.Until(end)):
 			return nil

@@ -158,13 +158,20 @@ func (l *Locker) inspectAll(ctx context.Context, names []string, seen map[string
 		}
 	}
 	found := make([]Status, len(keys))
-	for i, result := range l.backend.Inspect(l.requestContext(ctx), keys) {
+	for i, result := range l.inspectOnce(ctx, keys...) {
 		if result.Err != nil {
 			return nil, publicError("inspect", resources[i], result.Err)
 		}
 		found[i] = publicStatus(resources[i], result.Reply)
 	}
 	return found, nil
+}
+
+// inspectOnce reads the state of resources in one request, without retries.
+func (l *Locker) inspectOnce(ctx context.Context, keys ...backend.Keys) []backend.Result[backend.Snapshot] {
+	ctx, cancel := l.requestContext(ctx)
+	defer cancel()
+	return l.backend.Inspect(ctx, keys)
 }
 
 func publicStatus(resource string, s backend.Snapshot) Status {

@@ -95,11 +95,13 @@ func (o *Options) withLegacy(b backend.Backend, checker health.Checker, now cloc
 }
 
 // requestLegacy tries once to take the old library's key (Options.Legacy) for each resource in
-// batch, and records errors in m.failure.
+// batch, and records errors in m.failure. first says that this is no retry.
 //
 // The caller must acquire the regular locks first. That way, waiters line up in our fair queue, and
 // only the lock's holder polls for the old key.
-func (l *Locker) requestLegacy(ctx context.Context, batch []*member) {
+func (l *Locker) requestLegacy(ctx context.Context, batch []*member, first bool) {
+	ctx, cancel := batch[0].attemptContext(ctx, first)
+	defer cancel()
 	var asked []*member
 	var refs []backend.LockRef
 	for _, m := range batch {
@@ -142,7 +144,7 @@ func (m *member) waitForLegacy(ctx context.Context, limit waitqueue.Limit) error
 	first := true
 	for {
 		_, err := l.retryUntilAnswered(ctx, nil, func(int) (*member, error) {
-			l.requestLegacy(m.attemptContext(ctx, first), []*member{m})
+			l.requestLegacy(ctx, []*member{m}, first)
 			first = false
 			if !m.hasLegacy {
 				m.unconfirmed = true

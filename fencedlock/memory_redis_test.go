@@ -109,8 +109,7 @@ func TestNoTimerReadsAPooledContextAfterTheCall(t *testing.T) {
 		ctx := &pooledContext{}
 		for range 2 {
 			err := l.DoAny(ctx, []string{"a", "b"}, nil, noWork)
-			// Flush the script cache, so that the next call needs a second command. Only then does
-			// the Locker start the timer that might read ctx later.
+			// Flush the script cache, so that the next call also covers the resend after NOSCRIPT.
 			if err = errors.Join(err, server.Client(t).ScriptFlush(t.Context()).Err()); err != nil {
 				t.Fatal(err)
 			}

@@ -142,6 +142,8 @@ func skipReleases(batch []*lockRelease, outage error) {
 
 func (l *Locker) sendReleases(ctx context.Context, batch []*lockRelease) (outage error) {
 	end := time.Now().Add(cleanup.ReleaseTimeout(l.backend.Timeouts()))
+	ctx, cancel := deadline.DetachUntil(ctx, end)
+	defer cancel()
 	for attempt := 1; ; attempt++ {
 		reqs := make([]backend.ReleaseRequest, len(batch))
 		for i, r := range batch {
@@ -149,7 +151,7 @@ func (l *Locker) sendReleases(ctx context.Context, batch []*lockRelease) (outage
 			reqs[i] = r.req
 		}
 		var again []*lockRelease
-		for i, reply := range l.backend.Release(deadline.DetachUntil(ctx, end), reqs) {
+		for i, reply := range l.backend.Release(ctx, reqs) {
 			r := batch[i]
 			r.reply = reply
 			if backend.MaybeApplied(reply.Err) {
@@ -189,7 +191,9 @@ func (l *Locker) detectLosses(ctx context.Context, batch []*lockRelease) {
 	if len(missing) == 0 {
 		return
 	}
-	for i, result := range l.backend.WasForced(deadline.Detach(ctx, l.backend.Timeouts().Request()), refs) {
+	ctx, cancel := deadline.Detach(ctx, l.backend.Timeouts().Request())
+	defer cancel()
+	for i, result := range l.backend.WasForced(ctx, refs) {
 		if result.Reply == backend.Forced {
 			missing[i].reply = result
 		}

@@ -194,7 +194,7 @@ func (l *Locker) retriesExhausted(attempts int, elapsed time.Duration) bool {
 
 // attemptContext returns the context for one request. The first request gets at least
 // minAttemptTimeout, so that a call with a very short deadline still tries once.
-func (m *member) attemptContext(ctx context.Context, first bool) context.Context {
+func (m *member) attemptContext(ctx context.Context, first bool) (context.Context, context.CancelFunc) {
 	// AcquireAny's background requests ignore cancellation. A canceled request could reach Redis
 	// after we have cleaned up, and leave the resource locked for up to a second.
 	if m.mode == waitForSlot {
@@ -206,8 +206,8 @@ func (m *member) attemptContext(ctx context.Context, first bool) context.Context
 	return m.locker.requestContext(ctx)
 }
 
-func (l *Locker) requestContext(ctx context.Context) context.Context {
-	return deadline.Within(ctx, l.backend.Timeouts().Request())
+func (l *Locker) requestContext(ctx context.Context) (context.Context, context.CancelFunc) {
+	return context.WithTimeout(ctx, l.backend.Timeouts().Request())
 }
 
 // sleep waits for d, or returns the error of ctx or ErrClosed.
@@ -223,7 +223,9 @@ func (l *Locker) sleep(ctx context.Context, d time.Duration) error {
 func (l *Locker) withRetries(ctx context.Context, op, resource string, send func(ctx context.Context) error) error {
 	began := l.now().Mono
 	for attempt := 1; ; attempt++ {
-		failure := send(l.requestContext(ctx))
+		request, cancel := l.requestContext(ctx)
+		failure := send(request)
+		cancel()
 		err := publicError(op, resource, failure)
 		exhausted := l.retriesExhausted(attempt, l.now().Mono-began) && ctx.Err() == nil
 		if !backend.IsTransient(failure) || exhausted {

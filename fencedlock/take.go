@@ -196,7 +196,7 @@ func markUnconfirmed(members []*member) {
 //   - (m, err) if the request for m failed
 func (l *Locker) tryAll(ctx context.Context, batch []*member, first bool) (*member, error) {
 	pending := filter(batch, func(m *member) bool { return !m.isGranted() })
-	l.request(batch[0].attemptContext(ctx, first), pending)
+	l.request(ctx, pending, first)
 	for _, m := range pending {
 		if m.failure == nil {
 			m.failure = m.applyReply()
@@ -204,7 +204,7 @@ func (l *Locker) tryAll(ctx context.Context, batch []*member, first bool) (*memb
 	}
 	failed, err := firstFailure(pending)
 	if failed == nil && l.legacy != nil {
-		l.requestLegacy(batch[0].attemptContext(ctx, first), batch)
+		l.requestLegacy(ctx, batch, first)
 		failed, err = firstFailure(batch)
 	}
 	if err == nil {
@@ -235,8 +235,13 @@ func firstFailure(batch []*member) (*member, error) {
 }
 
 // request sends the acquire requests of batch once, and stores each result in m.reply and
-// m.failure.
-func (l *Locker) request(ctx context.Context, batch []*member) {
+// m.failure. first says that this is no retry.
+func (l *Locker) request(ctx context.Context, batch []*member, first bool) {
+	if len(batch) == 0 {
+		return
+	}
+	ctx, cancel := batch[0].attemptContext(ctx, first)
+	defer cancel()
 	if len(batch) == 1 {
 		l.requestAtServer(ctx, batch)
 		return
@@ -278,7 +283,7 @@ func (l *Locker) requestAtServer(ctx context.Context, batch []*member) {
 // send retries m's acquire request until Redis answers. w may be nil.
 func (m *member) send(ctx context.Context, w *waitqueue.Waiter) error {
 	_, err := m.locker.retryUntilAnswered(ctx, w, func(failures int) (*member, error) {
-		m.locker.request(m.attemptContext(ctx, failures == 0), []*member{m})
+		m.locker.request(ctx, []*member{m}, failures == 0)
 		if backend.IsTransient(m.failure) {
 			return m, m.failure
 		}

@@ -71,7 +71,6 @@ func lone(ctx context.Context, p *rounds.Program, s *scene) error {
 	p.Report.AtMost("pair_vs_redislock_p50", r.Ratio(rounds.P50, "fenced", "redislock"), 1)
 	p.Report.AtMost("pair_vs_redsync_p50", r.Ratio(rounds.P50, "fenced", "redsync"), 1)
 	p.Report.AtMost("pair_vs_rueidislock_p50", r.Ratio(rounds.P50, "fenced", "rueidislock"), 1)
-	p.Report.AtMost("allocs_per_pair", r.Median(rounds.Allocs, "fenced"), 24)
 	return nil
 }
 

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/fenced-go/fenced/fencedlock/internal/backend"
-	"github.com/fenced-go/fenced/fencedlock/internal/deadline"
 )
 
 // This file turns the typed requests of a Server into calls.
@@ -35,7 +34,8 @@ func batch[Request, Reply any](ctx context.Context, m *Memory, reqs []Request, r
 		}
 	}
 	m.Edit(func(*Model) { m.batches++ })
-	ctx = deadline.Within(ctx, Timeouts.Command) // one read timeout for the whole pipeline
+	ctx, cancel := context.WithTimeout(ctx, Timeouts.Command) // one read timeout for the whole pipeline
+	defer cancel()
 	results := make([]backend.Result[Reply], len(reqs))
 	for i, c := range calls {
 		m.Do(ctx, c)

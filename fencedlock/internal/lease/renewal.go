@@ -7,7 +7,6 @@ import (
 
 	"github.com/fenced-go/fenced/fencedlock/internal/backend"
 	"github.com/fenced-go/fenced/fencedlock/internal/clock"
-	"github.com/fenced-go/fenced/fencedlock/internal/deadline"
 	"github.com/fenced-go/fenced/fencedlock/internal/retry"
 )
 
@@ -63,7 +62,9 @@ func (s *Scheduler) Renew(ctx context.Context, leases ...*Lease) []error {
 		s.mu.Unlock()
 		batch = append(batch, attempts[i])
 	}
-	backend.ForEachServer(s.backend, batch, (*attempt).key, func(batch []*attempt) { s.renew(deadline.Within(ctx, timeout), batch) })
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	backend.ForEachServer(s.backend, batch, (*attempt).key, func(batch []*attempt) { s.renew(ctx, batch) })
 	failures := make([]error, len(leases))
 	for i, a := range attempts {
 		if a != nil {

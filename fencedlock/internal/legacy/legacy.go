@@ -15,7 +15,6 @@ import (
 
 	"github.com/fenced-go/fenced/fencedlock/internal/backend"
 	"github.com/fenced-go/fenced/fencedlock/internal/clock"
-	"github.com/fenced-go/fenced/fencedlock/internal/deadline"
 )
 
 // Backend wraps a [backend.Backend] so that a lock can also hold another lock library's key for the
@@ -118,7 +117,9 @@ func (b *Backend) Release(ctx context.Context, reqs []backend.ReleaseRequest) []
 		}
 	}
 	end, _ := ctx.Deadline()
-	released := b.old.Release(deadline.Within(ctx, time.Until(end)/2), keys)
+	firstHalf, cancel := context.WithTimeout(ctx, time.Until(end)/2)
+	defer cancel()
+	released := b.old.Release(firstHalf, keys)
 	results := b.Backend.Release(ctx, reqs)
 	for i, key := range released {
 		switch r := &results[indexes[i]]; {

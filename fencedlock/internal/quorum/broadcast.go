@@ -76,7 +76,8 @@ func (op *operation[Request, Reply]) broadcast(ctx context.Context, q *Quorum, t
 		default:
 			forEach(n, subset, op.begin)
 			q.tasks.Go(func() {
-				ctx := deadline.DetachUntil(ctx, end)
+				ctx, cancel := deadline.DetachUntil(ctx, end)
+				defer cancel()
 				results := track(ctx, n, shortened, func() []backend.Result[Reply] { return op.send(ctx, n, subset) })
 				incoming <- newResponse(n, results, omitted)
 			})
@@ -143,8 +144,6 @@ var errStraggler = backend.NoReply(errors.New("no reply in time after a majority
 // per request. Once a majority has answered, collect waits at most Timeouts.Command for the
 // remaining nodes.
 func (rs *responses[Reply]) collect(ctx context.Context, polls ...poll[Reply]) []backend.Result[Reply] {
-	ctx, cancel := deadline.Arm(ctx)
-	defer cancel()
 	results := make([]backend.Result[Reply], len(polls))
 	decided := make([]bool, len(polls))
 	pending := rs.pending()

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/fenced-go/fenced/fencedlock/internal/backend"
-	"github.com/fenced-go/fenced/fencedlock/internal/deadline"
 )
 
 type node struct {
@@ -117,14 +116,20 @@ func (q *Quorum) TryNode(ctx context.Context, index int, o backend.Owner) error 
 		return errSkipped
 	}
 	return track(ctx, n, true, func() []backend.Result[backend.Status] {
-		vote := n.propose(deadline.Within(ctx, q.Timeouts().Request()), []backend.ProposeRequest{{Owner: o, TTL: ttl, FenceID: id, LastID: id}})[0]
+		request, cancel := context.WithTimeout(ctx, q.Timeouts().Request())
+		defer cancel()
+		vote := n.propose(request, []backend.ProposeRequest{{Owner: o, TTL: ttl, FenceID: id, LastID: id}})[0]
 		if vote.Reply.Status != backend.Granted { // finding the lock held is not a failure: another health check may have it
 			return single(vote.Reply.Status, vote.Err)
 		}
 		renew := backend.RenewRequest{LockRef: backend.LockRef{Owner: o, FenceID: id}, TTL: ttl}
-		if results := n.Voter.Renew(deadline.Within(ctx, q.Timeouts().Request()), []backend.RenewRequest{renew}); results[0].Err != nil {
+		request, cancel = context.WithTimeout(ctx, q.Timeouts().Request())
+		defer cancel()
+		if results := n.Voter.Renew(request, []backend.RenewRequest{renew}); results[0].Err != nil {
 			return results
 		}
-		return n.Voter.Withdraw(deadline.Within(ctx, q.Timeouts().Request()), []backend.WithdrawRequest{{Owner: o, UpTo: backend.AllFences}})
+		request, cancel = context.WithTimeout(ctx, q.Timeouts().Request())
+		defer cancel()
+		return n.Voter.Withdraw(request, []backend.WithdrawRequest{{Owner: o, UpTo: backend.AllFences}})
 	})[0].Err
 }

@@ -8,7 +8,6 @@ import (
 
 	"github.com/fenced-go/fenced/fencedlock/internal/backend"
 	"github.com/fenced-go/fenced/fencedlock/internal/clock"
-	"github.com/fenced-go/fenced/fencedlock/internal/deadline"
 	"github.com/fenced-go/fenced/internal/lockerr"
 )
 
@@ -71,8 +70,6 @@ func (q *quarantine) isCurrent() bool { return q.runID != "" && q.dials == q.vot
 // identify fetches the server's run ID and uptime, one caller at a time. It asks again if a
 // connection was dialed meanwhile, which could mean another restart.
 func (q *quarantine) identify(ctx context.Context) error {
-	ctx, cancel := deadline.Arm(ctx)
-	defer cancel()
 	select {
 	case q.identifying <- struct{}{}:
 		defer func() { <-q.identifying }()

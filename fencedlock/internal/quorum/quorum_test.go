@@ -77,7 +77,9 @@ func TestOneFrozenNodeFailsNoCall(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			q, nodes := newTestQuorum(t)
 			nodes[0].Fault(func(ctx context.Context, _ *backendtest.Call) error { return backendtest.Hang(ctx) })
-			r := q.Inspect(deadline.Detach(t.Context(), backendtest.Timeouts.Command), []backend.Keys{backendtest.Keys("r")})[0]
+			ctx, cancel := deadline.Detach(t.Context(), backendtest.Timeouts.Command)
+			defer cancel()
+			r := q.Inspect(ctx, []backend.Keys{backendtest.Keys("r")})[0]
 			if r.Err != nil || len(r.Reply.Nodes) != len(nodes) {
 				t.Errorf("Inspect = %+v, %v; want %d nodes and no error", r.Reply, r.Err, len(nodes))
 			}
@@ -105,7 +107,9 @@ func TestDialToADeadHostDelaysNeitherCallsNorClose(t *testing.T) {
 		timeouts := q.Timeouts()
 		nodes[0].Delay(func(*backendtest.Call) time.Duration { return timeouts.Connect })
 		start := time.Now()
-		r := q.Inspect(deadline.Within(t.Context(), timeouts.Request()), []backend.Keys{backendtest.Keys("r")})[0]
+		ctx, cancel := context.WithTimeout(t.Context(), timeouts.Request())
+		defer cancel()
+		r := q.Inspect(ctx, []backend.Keys{backendtest.Keys("r")})[0]
 		if r.Err != nil || r.Reply.Nodes[0].Err == nil || time.Since(start) > timeouts.Command {
 			t.Errorf("got %+v after %v, want success within %v, with an error for node 0 in the reply", r, time.Since(start), timeouts.Command)
 		}

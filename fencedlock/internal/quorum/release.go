@@ -111,7 +111,9 @@ func (n *node) copyKeptLock(ctx context.Context, ref backend.LockRef) {
 		result := backend.Result[backend.Status]{Err: errSkipped}
 		if n.breaker.allow(now, false) {
 			result = track(ctx, n, false, func() []backend.Result[backend.Status] {
-				return n.Voter.Repair(deadline.Detach(ctx, n.quorum.Timeouts().Request()), []backend.RepairRequest{req})
+				ctx, cancel := deadline.Detach(ctx, n.quorum.Timeouts().Request())
+				defer cancel()
+				return n.Voter.Repair(ctx, []backend.RepairRequest{req})
 			})[0]
 		}
 		switch {

@@ -121,7 +121,9 @@ func (n *node) repair(ctx context.Context, reqs []backend.RepairRequest) {
 	}
 	n.quorum.tasks.Go(func() {
 		track(ctx, n, false, func() []backend.Result[backend.Status] {
-			results := n.Voter.Repair(deadline.Detach(ctx, n.quorum.nodeTimeout(reqs[0].TTL)), reqs)
+			ctx, cancel := deadline.Detach(ctx, n.quorum.nodeTimeout(reqs[0].TTL))
+			defer cancel()
+			results := n.Voter.Repair(ctx, reqs)
 			for i, req := range reqs {
 				n.finishWrite(req.Owner, req.TTL, req.LastID, results[i].Reply, results[i].Err)
 			}

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/fenced-go/fenced/fencedlock/internal/backend"
-	"github.com/fenced-go/fenced/fencedlock/internal/deadline"
 	"github.com/fenced-go/fenced/fencedlock/internal/retry"
 	"github.com/fenced-go/fenced/fencedlock/internal/task"
 )
@@ -143,7 +142,8 @@ func (w *withdrawer) send(batch []*withdrawal) (answered bool) {
 	for i, d := range batch {
 		reqs[i] = backend.WithdrawRequest{Owner: d.owner, UpTo: d.upTo, KeepFor: ballotOf(d.owner).keepRemaining(now)}
 	}
-	ctx := deadline.Within(context.Background(), n.quorum.Timeouts().Request())
+	ctx, cancel := context.WithTimeout(context.Background(), n.quorum.Timeouts().Request())
+	defer cancel()
 	results := track(ctx, n, false, func() []backend.Result[backend.Status] { return n.Voter.Withdraw(ctx, reqs) })
 	w.mu.Lock()
 	defer w.mu.Unlock()

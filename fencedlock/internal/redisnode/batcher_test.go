@@ -14,11 +14,18 @@ import (
 
 	"github.com/fenced-go/fenced/fencedlock/internal/backend"
 	"github.com/fenced-go/fenced/fencedlock/internal/backendtest"
-	"github.com/fenced-go/fenced/fencedlock/internal/deadline"
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
 func TestMain(m *testing.M) { testenv.Main(m) }
+
+// within returns a context that ends after d, or with the test.
+func within(tb testing.TB, d time.Duration) context.Context {
+	tb.Helper()
+	ctx, cancel := context.WithTimeout(tb.Context(), d)
+	tb.Cleanup(cancel)
+	return ctx
+}
 
 // trips counts the round trips of a client.
 type trips struct{ single, shared atomic.Int64 }
@@ -47,7 +54,7 @@ func answering(t *testing.T, rdb redis.UniversalClient) *Node {
 	t.Helper()
 	b := New(rdb, backendtest.Timeouts, Durability{})
 	c := acquireCall(-1)
-	c.Send(deadline.Within(t.Context(), time.Minute), &Voter{Node: b})
+	c.Send(within(t, time.Minute), &Voter{Node: b})
 	if c.Err != nil {
 		t.Fatal(c.Err)
 	}
@@ -67,12 +74,12 @@ func TestManyCallersShareRoundTrips(t *testing.T) {
 	for i := range 500 {
 		wg.Go(func() {
 			c := acquireCall(i)
-			c.Send(deadline.Within(t.Context(), time.Minute), &Voter{Node: b})
+			c.Send(within(t, time.Minute), &Voter{Node: b})
 			if want := (backend.AcquireReply{Status: backend.Granted, Grant: backend.Grant{FenceID: 100}}); c.Err != nil || c.Reply != want {
 				t.Errorf("%d: got %+v, %v; want %+v and no error", i, c.Reply, c.Err, want)
 			}
 			c.Op = backendtest.Release
-			c.Send(deadline.Within(t.Context(), time.Minute), &Voter{Node: b})
+			c.Send(within(t, time.Minute), &Voter{Node: b})
 			if c.Err != nil || c.Reply.Status != backend.Released {
 				t.Errorf("%d: got %+v, %v; want Released and no error", i, c.Reply, c.Err)
 			}
@@ -84,7 +91,7 @@ func TestManyCallersShareRoundTrips(t *testing.T) {
 	}
 	before := n.shared.Load()
 	for i := range 100 {
-		acquireCall(i).Send(deadline.Within(t.Context(), time.Minute), &Voter{Node: b})
+		acquireCall(i).Send(within(t, time.Minute), &Voter{Node: b})
 	}
 	if n.shared.Load() != before {
 		t.Error("a lone caller shared a round trip")
@@ -100,13 +107,13 @@ func TestDeadlineOfOneDoesNotFailOthers(t *testing.T) {
 	b.rdb = b.rdb.(*redis.Client).WithTimeout(time.Minute) //nolint:errcheck,forcetypeassert // sharing made it
 	srv.Proxy.Cut()
 	var wg sync.WaitGroup
-	cancelled, cancel := context.WithCancel(t.Context())
+	cancelled, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	left := make(chan error, 31)
 	for i := range 30 {
 		wg.Go(func() {
 			c := acquireCall(i)
-			c.Send(deadline.Within(t.Context(), time.Minute), &Voter{Node: b})
+			c.Send(within(t, time.Minute), &Voter{Node: b})
 			if c.Err != nil {
 				t.Errorf("patient %d: %v", i, c.Err)
 			}
@@ -123,7 +130,7 @@ func TestDeadlineOfOneDoesNotFailOthers(t *testing.T) {
 	for i := range 30 {
 		wg.Go(func() {
 			c := acquireCall(200 + i)
-			c.Send(deadline.Within(cancelled, time.Minute), &Voter{Node: b})
+			c.Send(cancelled, &Voter{Node: b})
 			left <- c.Err
 		})
 	}
@@ -131,7 +138,7 @@ func TestDeadlineOfOneDoesNotFailOthers(t *testing.T) {
 	// This command must come after all the others. Once it times out, the Node stops queueing
 	// commands.
 	impatient := acquireCall(100)
-	impatient.Send(deadline.Within(t.Context(), 50*time.Millisecond), &Voter{Node: b})
+	impatient.Send(within(t, 50*time.Millisecond), &Voter{Node: b})
 	left <- impatient.Err
 	cancel()
 	for range cap(left) {
@@ -173,7 +180,7 @@ func TestSlotsComeBackFromASilentServer(t *testing.T) {
 	for i := range 50 {
 		wg.Go(func() {
 			c := acquireCall(i)
-			c.Send(deadline.Within(t.Context(), 300*time.Millisecond), &Voter{Node: b})
+			c.Send(within(t, 300*time.Millisecond), &Voter{Node: b})
 			if !backend.IsTransient(c.Err) {
 				t.Errorf("%d: %v", i, c.Err)
 			}
@@ -182,7 +189,7 @@ func TestSlotsComeBackFromASilentServer(t *testing.T) {
 	wg.Wait()
 	srv.Proxy.Heal()
 	c := acquireCall(1000)
-	c.Send(deadline.Within(t.Context(), time.Minute), &Voter{Node: b})
+	c.Send(within(t, time.Minute), &Voter{Node: b})
 	if c.Err != nil || b.batcher.inFlight != 0 {
 		t.Errorf("%v; %d slots busy", c.Err, b.batcher.inFlight)
 	}
@@ -219,7 +226,7 @@ func TestManyCallersShareRoundTripsToEachNode(t *testing.T) {
 			for _, o := range []backendtest.Op{backendtest.Acquire, backendtest.Release} {
 				c := acquireCall(i)
 				c.Op = o
-				c.Send(deadline.Within(t.Context(), time.Minute), &Voter{Node: b})
+				c.Send(within(t, time.Minute), &Voter{Node: b})
 				if c.Err != nil || c.Reply.Status != backend.Granted && c.Reply.Status != backend.Released {
 					t.Errorf("%d: %v: got %+v, %v; want Granted or Released, and no error", i, o, c.Reply, c.Err)
 				}
@@ -256,7 +263,7 @@ func TestSilentNodeHoldsUpNobodyElse(t *testing.T) {
 			if server == silent.Addr() {
 				patience = 300 * time.Millisecond
 			}
-			c.Send(deadline.Within(t.Context(), patience), &Voter{Node: b})
+			c.Send(within(t, patience), &Voter{Node: b})
 			switch {
 			case server == silent.Addr() && backend.IsTransient(c.Err):
 				failed.Add(1)
@@ -287,7 +294,7 @@ func TestRefusedCommandDoesNotFailItsPipeline(t *testing.T) {
 	for _, c := range []*backendtest.Call{refused, next} {
 		commands = append(commands, acquireCommand(backend.AcquireRequest{Owner: c.Ref().Owner, TTL: c.TTL, Proposal: c.Proposal}))
 	}
-	if got := b.execAll(deadline.Within(t.Context(), time.Minute), commands); got[0].Err == nil || got[1].Err != nil || got[1].Reply != "granted 100" {
+	if got := b.execAll(within(t, time.Minute), commands); got[0].Err == nil || got[1].Err != nil || got[1].Reply != "granted 100" {
 		t.Errorf("got %+v, want an error, then a grant", got)
 	}
 }
@@ -304,7 +311,7 @@ func TestNodesInTwoBubblesShareNoChannel(t *testing.T) {
 			for range 20 { // under the race detector, a pool drops items at random
 				n.batcher.inFlight = maxInFlight
 				time.AfterFunc(time.Millisecond, n.batcher.releasePermit)
-				_, err := n.processBatched(deadline.Within(t.Context(), time.Minute), &n.batcher, inspectCommand(backendtest.Keys("r")))
+				_, err := n.processBatched(within(t, time.Minute), &n.batcher, inspectCommand(backendtest.Keys("r")))
 				if !errors.Is(err, redis.ErrClosed) {
 					t.Errorf("got %v, want redis.ErrClosed", err)
 				}

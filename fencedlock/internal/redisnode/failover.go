@@ -9,7 +9,6 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/fenced-go/fenced/fencedlock/internal/backend"
-	"github.com/fenced-go/fenced/fencedlock/internal/deadline"
 )
 
 const (
@@ -74,7 +73,7 @@ var errPrimaryChanged = errors.New("no reply, and the key has a new primary")
 // runAbandonable runs send for a client that ignores deadlines. It abandons send when ctx ends, or
 // when the reply is overdue and key has moved to another server.
 func (n *Node) runAbandonable(ctx context.Context, key string, send func(context.Context)) error {
-	ctx, cancel := deadline.Arm(ctx)
+	ctx, cancel := context.WithCancel(ctx)
 	defer cancel() // stops the client's own retries
 	server := n.ServerOf(key)
 	guard := n.guardSlots(ctx, key)

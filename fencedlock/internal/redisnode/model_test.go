@@ -15,7 +15,6 @@ import (
 
 	"github.com/fenced-go/fenced/fencedlock/internal/backend"
 	"github.com/fenced-go/fenced/fencedlock/internal/backendtest"
-	"github.com/fenced-go/fenced/fencedlock/internal/deadline"
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
@@ -109,7 +108,7 @@ func (w *walk) compareReply(n int, c *backendtest.Call) {
 		client.offerAge = -line.OfferedAt
 	}
 	want, wantErr := w.model.Apply(0, c)
-	c.Send(deadline.Within(w.t.Context(), time.Minute), BothRoles{&Voter{Node: &Node{rdb: client, timeouts: backendtest.Timeouts, cloned: true}}})
+	c.Send(within(w.t, time.Minute), BothRoles{&Voter{Node: &Node{rdb: client, timeouts: backendtest.Timeouts, cloned: true}}})
 	got := c.Reply
 	if (got.Current.TTL - want.Current.TTL).Abs() < 5*time.Second {
 		got.Current.TTL = want.Current.TTL // real time passes

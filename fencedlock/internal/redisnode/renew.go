@@ -9,7 +9,6 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/fenced-go/fenced/fencedlock/internal/backend"
-	"github.com/fenced-go/fenced/fencedlock/internal/deadline"
 )
 
 // minHedgeDelay is a lower bound on how long Renew waits before it also tries a new connection. The
@@ -27,8 +26,6 @@ func (n *Node) Renew(ctx context.Context, reqs []backend.RenewRequest) []backend
 	if len(reqs) == 0 {
 		return nil
 	}
-	ctx, cancel := deadline.Arm(ctx)
-	defer cancel()
 	reqs = slices.Clone(reqs) // the goroutines below may outlive this call
 	results := backend.FailAll[backend.Status](len(reqs), backend.NoReply(errPoolSilent))
 	pooled := make(chan statusResults, 1)

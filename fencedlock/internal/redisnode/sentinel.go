@@ -10,7 +10,6 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/fenced-go/fenced/fencedlock/internal/backend"
-	"github.com/fenced-go/fenced/fencedlock/internal/deadline"
 )
 
 const (
@@ -109,8 +108,6 @@ func (n *Node) awaitSentinel(ctx context.Context) error {
 	if last := n.sentinel.lastProbe.Load(); last != nil && time.Since(*last) < rediscoverEvery {
 		return nil
 	}
-	ctx, cancel := deadline.Arm(ctx)
-	defer cancel()
 	if err := n.sentinel.probe(ctx, c.Options()); err != nil && ctx.Err() != nil {
 		return err
 	}
@@ -145,7 +142,8 @@ func discard(conn net.Conn, err error) {
 
 // failedContext tricks go-redis into dropping its current sentinel, for which there is no API.
 // go-redis drops a sentinel when a query fails, except with a standard context error. So this
-// context is canceled, but its Err returns a custom error.
+// context is canceled, but its Err returns a custom error. It is only used for a dial, and has ended
+// from the start, so no hook can wait for it.
 type failedContext struct{ context.Context }
 
 var errSentinelSilent = errors.New("fencedlock: the sentinel does not answer")

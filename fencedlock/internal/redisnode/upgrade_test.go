@@ -1,6 +1,7 @@
 package redisnode_test
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"regexp"
@@ -15,7 +16,6 @@ import (
 	"github.com/fenced-go/fenced/fencedlock"
 	"github.com/fenced-go/fenced/fencedlock/internal/backend"
 	"github.com/fenced-go/fenced/fencedlock/internal/backendtest"
-	"github.com/fenced-go/fenced/fencedlock/internal/deadline"
 	"github.com/fenced-go/fenced/fencedlock/internal/redisnode"
 	"github.com/fenced-go/fenced/internal/testenv"
 )
@@ -40,7 +40,9 @@ type today struct{ redisnode.BothRoles }
 func (r today) ask(t *testing.T, c backendtest.Call) (string, int64) {
 	t.Helper()
 	c.Keys = backendtest.Keys("r")
-	c.Send(deadline.Within(t.Context(), time.Minute), r)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	c.Send(ctx, r)
 	if c.Err != nil {
 		t.Fatal(c.Err)
 	}

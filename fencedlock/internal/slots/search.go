@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/fenced-go/fenced/fencedlock/internal/backend"
-	"github.com/fenced-go/fenced/fencedlock/internal/deadline"
 )
 
 const (
@@ -237,7 +236,9 @@ func (f *search[L]) inspect(ctx context.Context, slots []int) []backend.Result[b
 		for i, r := range batch {
 			keys[i] = r.keys
 		}
-		for i, result := range f.cfg.Backend.Inspect(deadline.Within(ctx, f.readTimeout), keys) {
+		ctx, cancel := context.WithTimeout(ctx, f.readTimeout)
+		defer cancel()
+		for i, result := range f.cfg.Backend.Inspect(ctx, keys) {
 			*batch[i].result = result
 		}
 		return nil
