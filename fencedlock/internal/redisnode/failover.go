@@ -46,7 +46,7 @@ func (r *rediscovery) start(limit int, search func()) {
 // rediscover makes the client look for a new primary. go-redis looks by itself after a redirect,
 // but not when a server stops answering or refuses requests.
 func (n *Node) rediscover() {
-	if !n.connected.Load() {
+	if !n.loggedIn.Load() {
 		return // the client is still discovering the primary for the first time
 	}
 	switch c := n.rdb.(type) {

@@ -59,7 +59,7 @@ func (n *Node) hooksOnServer(ctx context.Context, key string) int {
 	if n.cloned {
 		return 0
 	}
-	if !n.connected.Load() {
+	if !n.loggedIn.Load() {
 		return unknownHooks // PrimaryFor could block on loading the slot map
 	}
 	primary, err := n.PrimaryFor(ctx, key)

@@ -30,8 +30,7 @@ type Node struct {
 	rediscovery rediscovery
 
 	healthy   atomic.Bool // the last command had no transient error, so the next is unlikely to dial
-	connected atomic.Bool // some command got a reply other than a transient error
-	loggedIn  atomic.Bool // some command succeeded
+	loggedIn  atomic.Bool // some command succeeded, so a Cluster client has its slot map
 	unsharded atomic.Bool // the servers refuse sharded Pub/Sub
 
 	batcher      batcher  // used if rdb is a *redis.Client

@@ -102,7 +102,7 @@ func (g *sentinelGuard) probe(ctx context.Context, o *redis.Options) error {
 func (n *Node) awaitSentinel(ctx context.Context) error {
 	c, ok := n.pools.(*redis.Client)
 	// With CanHookLiveClients, our hook makes every dial safe, so no test dial is needed.
-	if n.sentinel == nil || CanHookLiveClients || !ok || !n.connected.Load() || idleConns(c, false) > 0 {
+	if n.sentinel == nil || CanHookLiveClients || !ok || !n.loggedIn.Load() || idleConns(c, false) > 0 {
 		return nil
 	}
 	if last := n.sentinel.lastProbe.Load(); last != nil && time.Since(*last) < rediscoverEvery {

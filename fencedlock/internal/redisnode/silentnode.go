@@ -30,7 +30,7 @@ type slotsHook struct{ processWrapper }
 // 9.24, or if the node is unknown.
 func (n *Node) guardSlots(ctx context.Context, key string) *slotsGuard {
 	cluster, ok := n.rdb.(*redis.ClusterClient)
-	if !ok || !sharesSlotReloads || !n.connected.Load() {
+	if !ok || !sharesSlotReloads || !n.loggedIn.Load() {
 		return nil
 	}
 	node, err := cluster.MasterForKey(ctx, key)

@@ -13,8 +13,8 @@ import (
 
 // ServerOf implements [backend.Backend].
 func (n *Node) ServerOf(key string) string {
-	if n.cloned || !n.connected.Load() {
-		// A *redis.Client (n.cloned) has only one server. A client that has not connected yet may
+	if n.cloned || !n.loggedIn.Load() {
+		// A *redis.Client (n.cloned) has only one server. A client that has not logged in yet may
 		// have no slot map, and PrimaryFor would block to load it.
 		return ""
 	}
@@ -25,7 +25,8 @@ func (n *Node) ServerOf(key string) string {
 	return Addr(primary)
 }
 
-// PrimaryFor returns the client of the server that has key.
+// PrimaryFor returns the client of the server that has key. Until a command has succeeded, a Cluster
+// client may load its slot map here, and ignore the deadline of ctx.
 func (n *Node) PrimaryFor(ctx context.Context, key string) (redis.UniversalClient, error) {
 	h := n.currentHooks()
 	switch c := n.rdb.(type) {
