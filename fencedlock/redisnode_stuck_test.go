@@ -1,7 +1,9 @@
 package fencedlock_test
 
 import (
+	"context"
 	"errors"
+	"sync"
 	"sync/atomic"
 	"testing"
 
@@ -38,4 +40,34 @@ func TestHungTokenServiceAfterARefusedLoginHangsNoCall(t *testing.T) {
 			}
 		})
 	}
+}
+
+// Concurrent calls share two round trips. A hook that ignores its context holds on to both.
+func TestCommandsThatNeverReturnStopNoLaterCall(t *testing.T) {
+	t.Parallel()
+	var wg sync.WaitGroup
+	t.Cleanup(wg.Wait)
+	var hanging atomic.Bool
+	var hung atomic.Int32
+	rdb := client(t, testenv.NewRedis(t).Addr())
+	rdb.AddHook(beforeHook(func(context.Context, redis.Cmder) error {
+		if hanging.Load() {
+			hung.Add(1)
+			<-t.Context().Done()
+		}
+		return nil
+	}))
+	l := locker(t, rdb, nil)
+	release(t, acquire(t, l, "r"))
+	hanging.Store(true)
+	for range 2 {
+		wg.Go(func() { _, _ = l.Inspect(t.Context(), "r") })
+	}
+	testenv.Eventually(t, patience, "two commands hang", func() bool { return hung.Load() == 2 })
+	hanging.Store(false)
+
+	inspect := callsWithDeadline(t, l)["Inspect"]
+	testenv.Eventually(t, patience, "three calls in a row succeed", func() bool {
+		return errors.Join(inspect(), inspect(), inspect()) == nil
+	})
 }

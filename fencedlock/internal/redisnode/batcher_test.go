@@ -69,6 +69,7 @@ func TestManyCallersShareRoundTrips(t *testing.T) {
 	t.Parallel()
 	srv := testenv.NewRedis(t)
 	b, n := sharing(t, srv)
+	queue := b.batcher.Load()
 	srv.Do(t, "SCRIPT", "FLUSH") // the batched commands must recover from NOSCRIPT
 	var wg sync.WaitGroup
 	for i := range 500 {
@@ -86,8 +87,8 @@ func TestManyCallersShareRoundTrips(t *testing.T) {
 		})
 	}
 	wg.Wait()
-	if n.shared.Load() == 0 || b.batcher.inFlight != 0 || len(b.batcher.waiting) != 0 {
-		t.Errorf("%d shared round trips, %d alone; %d slots busy", n.shared.Load(), n.single.Load(), b.batcher.inFlight)
+	if n.shared.Load() == 0 || queue.inFlight != 0 || len(queue.waiting) != 0 {
+		t.Errorf("%d shared round trips, %d alone; %d slots busy", n.shared.Load(), n.single.Load(), queue.inFlight)
 	}
 	before := n.shared.Load()
 	for i := range 100 {
@@ -104,6 +105,7 @@ func TestDeadlineOfOneDoesNotFailOthers(t *testing.T) {
 	t.Parallel()
 	srv := testenv.NewRedis(t)
 	b, _ := sharing(t, srv)
+	queue := b.batcher.Load()
 	b.rdb = b.rdb.(*redis.Client).WithTimeout(time.Minute) //nolint:errcheck,forcetypeassert // sharing made it
 	srv.Proxy.Cut()
 	var wg sync.WaitGroup
@@ -121,9 +123,9 @@ func TestDeadlineOfOneDoesNotFailOthers(t *testing.T) {
 	}
 	awaitQueue := func(length int) {
 		testenv.Eventually(t, time.Minute, "the callers wait for a slot", func() bool {
-			b.batcher.mu.Lock()
-			defer b.batcher.mu.Unlock()
-			return len(b.batcher.waiting) == length
+			queue.mu.Lock()
+			defer queue.mu.Unlock()
+			return len(queue.waiting) == length
 		})
 	}
 	awaitQueue(30 - maxInFlight)
@@ -149,8 +151,8 @@ func TestDeadlineOfOneDoesNotFailOthers(t *testing.T) {
 	}
 	srv.Proxy.Heal()
 	wg.Wait()
-	if b.batcher.inFlight != 0 || len(b.batcher.waiting) != 0 {
-		t.Errorf("%d slots busy, %d waiting", b.batcher.inFlight, len(b.batcher.waiting))
+	if queue.inFlight != 0 || len(queue.waiting) != 0 {
+		t.Errorf("%d slots busy, %d waiting", queue.inFlight, len(queue.waiting))
 	}
 }
 
@@ -175,6 +177,7 @@ func TestSlotsComeBackFromASilentServer(t *testing.T) {
 	t.Parallel()
 	srv := testenv.NewRedis(t)
 	b, _ := sharing(t, srv)
+	queue := b.batcher.Load()
 	srv.Proxy.Cut()
 	var wg sync.WaitGroup
 	for i := range 50 {
@@ -190,8 +193,8 @@ func TestSlotsComeBackFromASilentServer(t *testing.T) {
 	srv.Proxy.Heal()
 	c := acquireCall(1000)
 	c.Send(within(t, time.Minute), &Voter{Node: b})
-	if c.Err != nil || b.batcher.inFlight != 0 {
-		t.Errorf("%v; %d slots busy", c.Err, b.batcher.inFlight)
+	if c.Err != nil || queue.inFlight != 0 {
+		t.Errorf("%v; %d slots busy", c.Err, queue.inFlight)
 	}
 }
 
@@ -308,10 +311,11 @@ func TestNodesInTwoBubblesShareNoChannel(t *testing.T) {
 			rdb := redis.NewClient(&redis.Options{Addr: "127.0.0.1:0", Protocol: 2})
 			_ = rdb.Close() // commands fail without a socket
 			n := New(rdb, backendtest.Timeouts, Durability{})
+			queue := new(batcher)
 			for range 20 { // under the race detector, a pool drops items at random
-				n.batcher.inFlight = maxInFlight
-				time.AfterFunc(time.Millisecond, n.batcher.releasePermit)
-				_, err := n.processBatched(within(t, time.Minute), &n.batcher, inspectCommand(backendtest.Keys("r")))
+				queue.inFlight = maxInFlight
+				time.AfterFunc(time.Millisecond, queue.releasePermit)
+				_, err := n.processBatched(within(t, time.Minute), queue, inspectCommand(backendtest.Keys("r")))
 				if !errors.Is(err, redis.ErrClosed) {
 					t.Errorf("got %v, want redis.ErrClosed", err)
 				}

@@ -33,8 +33,8 @@ type Node struct {
 	loggedIn  atomic.Bool // some command succeeded, so a Cluster client has its slot map
 	unsharded atomic.Bool // the servers refuse sharded Pub/Sub
 
-	batcher      batcher  // used if rdb is a *redis.Client
-	nodeBatchers sync.Map // used for a Cluster: node address to *batcher
+	batcher      atomic.Pointer[batcher] // used if rdb is a *redis.Client
+	nodeBatchers sync.Map                // used for a Cluster: node address to *batcher
 }
 
 // New returns a Node on rdb. It sends nothing.
