@@ -8,6 +8,7 @@ import (
 
 	"github.com/fenced-go/fenced/fencedlock/internal/backend"
 	"github.com/fenced-go/fenced/fencedlock/internal/clock"
+	"github.com/fenced-go/fenced/fencedlock/internal/deadline"
 	"github.com/fenced-go/fenced/internal/lockerr"
 )
 
@@ -81,7 +82,12 @@ func (q *quarantine) identify(ctx context.Context) error {
 			break
 		}
 		dials := q.voter.Dials()
-		id, err := q.voter.Identify(ctx)
+		var id backend.Identity
+		var err error
+		// A login that ignores ctx must not keep q.identifying, or the node would never vote again.
+		if !deadline.Run(ctx, func() { id, err = q.voter.Identify(ctx) }) {
+			return &backend.TransientError{Err: ctx.Err()}
+		}
 		if err != nil {
 			return err
 		}

@@ -3,6 +3,7 @@ package quorum
 import (
 	"context"
 	"errors"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -72,4 +73,40 @@ type slowToIdentify struct{ backend.Voter }
 func (v slowToIdentify) Identify(ctx context.Context) (backend.Identity, error) {
 	<-time.After(time.Millisecond)
 	return v.Voter.Identify(ctx)
+}
+
+// hangsOnce is a Voter whose first Identify ignores its context, as a hung token service does.
+type hangsOnce struct {
+	backend.Voter
+	hung  atomic.Bool
+	until <-chan struct{}
+}
+
+func (v *hangsOnce) Identify(ctx context.Context) (backend.Identity, error) {
+	if !v.hung.Swap(true) {
+		<-v.until
+	}
+	return v.Voter.Identify(ctx)
+}
+
+func TestQuestionThatNeverReturnsStopsNoLaterVote(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		voter := &hangsOnce{Voter: backendtest.NewMemory(), until: t.Context().Done()}
+		g := newQuarantine(voter, 10*time.Second, clock.New(), func() {})
+		check := func() error {
+			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+			defer cancel()
+			return g.check(ctx, g.now().Mono)
+		}
+		first := make(chan error, 1)
+		go func() { first <- check() }()
+		<-time.After(time.Minute)
+		if err := check(); err != nil {
+			t.Fatalf("the next check: %v", err)
+		}
+		if err := <-first; !backend.IsTransient(err) || backend.MaybeApplied(err) {
+			t.Errorf("the first check: got %v, want a transient error without an effect", err)
+		}
+	})
 }
