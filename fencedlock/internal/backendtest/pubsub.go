@@ -93,6 +93,7 @@ func (s *Sharded) ConnectShard(context.Context, string) (backend.ShardConn, erro
 type ShardConn struct {
 	Events       chan backend.Event
 	Joined, Left []string
+	Stuck        bool // Unsubscribe waits until its context ends
 	fragile      bool
 	once         sync.Once
 }
@@ -111,7 +112,11 @@ func (c *ShardConn) Subscribe(ctx context.Context, channel string) error {
 }
 
 // Unsubscribe implements [backend.ShardConn].
-func (c *ShardConn) Unsubscribe(_ context.Context, channel string) error {
+func (c *ShardConn) Unsubscribe(ctx context.Context, channel string) error {
+	if c.Stuck {
+		<-ctx.Done()
+		return ctx.Err()
+	}
 	c.Left = append(c.Left, channel)
 	c.Events <- backend.Event{Kind: backend.Unsubscribed, Channel: channel}
 	return nil

@@ -126,3 +126,20 @@ func TestTopicIsOpenedAgainWhereItWasIfThatIsAllThatIsKnown(t *testing.T) {
 		s.close()
 	})
 }
+
+// go-redis may reconnect in order to unsubscribe, and the login may hang.
+func TestStuckUnsubscribeStopsNoLaterWakeUp(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		b, s, w, say := listening(t)
+		defer s.close()
+		b.Conns[0].Stuck = true
+		say(backend.PresenceCheck, backend.PresenceCheck) // makes the listener unsubscribe
+		<-time.After(2 * s.timeout)
+		s.resubscribe(t.Context(), w)
+		synctest.Wait()
+		if g := say(backend.PresenceCheck, "h 5"); g == nil || g.FenceID != 5 {
+			t.Errorf("woken by %+v, want fence 5", g)
+		}
+	})
+}
