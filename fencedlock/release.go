@@ -37,6 +37,9 @@ const (
 //   - [ErrUnavailable] in an outage. The Locker keeps trying in the background until the lease would
 //     end, or until Close.
 //
+// A Cluster or Ring client, or a go-redis hook that retries, can send a release twice if the first
+// reply is lost. Release and Do then return ErrLost for a lock that was held throughout.
+//
 // You may call Release again. After nil or a LostError, it returns the same result and sends
 // nothing. After any other error, it retries.
 func (k *Lock) Release(ctx context.Context) error {
