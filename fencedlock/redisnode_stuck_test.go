@@ -6,6 +6,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/redis/go-redis/v9"
 
@@ -17,6 +18,7 @@ import (
 // needs another token.
 func TestHungTokenServiceAfterARefusedLoginHangsNoCall(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	nodes := testenv.NewRedisCluster(t, 3)
 	for _, name := range []string{"Do", "TryDo", "DoAny", "Inspect"} {
 		t.Run(name, func(t *testing.T) {
@@ -45,6 +47,7 @@ func TestHungTokenServiceAfterARefusedLoginHangsNoCall(t *testing.T) {
 // Concurrent calls share two round trips. A hook that ignores its context holds on to both.
 func TestCommandsThatNeverReturnStopNoLaterCall(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	var wg sync.WaitGroup
 	t.Cleanup(wg.Wait)
 	var hanging atomic.Bool
@@ -57,7 +60,7 @@ func TestCommandsThatNeverReturnStopNoLaterCall(t *testing.T) {
 		}
 		return nil
 	}))
-	l := locker(t, rdb, nil)
+	l := locker(t, rdb, &fencedlock.Options{ConnectTimeout: time.Second})
 	release(t, acquire(t, l, "r"))
 	hanging.Store(true)
 	for range 2 {
@@ -66,6 +69,10 @@ func TestCommandsThatNeverReturnStopNoLaterCall(t *testing.T) {
 	testenv.Eventually(t, patience, "two commands hang", func() bool { return hung.Load() == 2 })
 	hanging.Store(false)
 
+	// The first attempt times out in the queue, although the call has no deadline.
+	if err := inTime(t, "TryDo", func() error { return l.TryDo(t.Context(), "r", nil, doNothing) }); err != nil {
+		t.Fatal(err)
+	}
 	inspect := callsWithDeadline(t, l)["Inspect"]
 	testenv.Eventually(t, patience, "three calls in a row succeed", func() bool {
 		return errors.Join(inspect(), inspect(), inspect()) == nil

@@ -145,8 +145,6 @@ func skipReleases(batch []*lockRelease, outage error) {
 
 func (l *Locker) sendReleases(ctx context.Context, batch []*lockRelease) (outage error) {
 	end := time.Now().Add(cleanup.ReleaseTimeout(l.backend.Timeouts()))
-	ctx, cancel := deadline.DetachUntil(ctx, end)
-	defer cancel()
 	for attempt := 1; ; attempt++ {
 		reqs := make([]backend.ReleaseRequest, len(batch))
 		for i, r := range batch {
@@ -154,7 +152,7 @@ func (l *Locker) sendReleases(ctx context.Context, batch []*lockRelease) (outage
 			reqs[i] = r.req
 		}
 		var again []*lockRelease
-		for i, reply := range l.backend.Release(ctx, reqs) {
+		for i, reply := range l.requestReleases(ctx, reqs, end, attempt == 1) {
 			r := batch[i]
 			r.reply = reply
 			if backend.MaybeApplied(reply.Err) {
@@ -174,6 +172,16 @@ func (l *Locker) sendReleases(ctx context.Context, batch []*lockRelease) (outage
 		}
 		retry.Sleep(pause, nil, nil)
 	}
+}
+
+// requestReleases sends reqs once, and waits at most until end. It uses only the values of ctx.
+func (l *Locker) requestReleases(ctx context.Context, reqs []backend.ReleaseRequest, end time.Time, first bool) []backend.Result[backend.Status] {
+	if first && l.backend.Capabilities().TimesOutRequests { // the backend's timeout is no later than end
+		return l.backend.Release(context.WithoutCancel(ctx), reqs)
+	}
+	ctx, cancel := deadline.DetachUntil(ctx, end)
+	defer cancel()
+	return l.backend.Release(ctx, reqs)
 }
 
 // detectLosses sets foundLoss for locks that were already gone when we released them, and asks

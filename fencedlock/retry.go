@@ -207,6 +207,9 @@ func (m *member) attemptContext(ctx context.Context, first bool) (context.Contex
 }
 
 func (l *Locker) requestContext(ctx context.Context) (context.Context, context.CancelFunc) {
+	if l.backend.Capabilities().TimesOutRequests {
+		return ctx, func() {}
+	}
 	return context.WithTimeout(ctx, l.backend.Timeouts().Request())
 }
 

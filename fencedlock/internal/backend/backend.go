@@ -1,9 +1,10 @@
 // Package backend defines the lock service: its operations, keys, replies and errors. Packages
 // redisnode and quorum implement it.
 //
-// Implementations are safe for concurrent use. Requests need a context with a deadline, and are
-// idempotent, so a caller may repeat one whose reply was lost. A method that takes a slice sends
-// the requests as one batch, and returns one result for each, in order.
+// Implementations are safe for concurrent use. Requests need a context with a deadline, except with
+// [Capabilities.TimesOutRequests]. Requests are idempotent, so a caller may repeat one whose reply
+// was lost. A method that takes a slice sends the requests as one batch, and returns one result for
+// each, in order.
 //
 // A resource's counter is the Redis key with the newest fence issued. A proposal is the fence that
 // a client asks for, normally its clock in microseconds.
@@ -122,6 +123,9 @@ type Capabilities struct {
 	// UndoesLateGrants says that the backend cleans up by itself if a delayed request takes a lock
 	// after its owner has given up.
 	UndoesLateGrants bool
+	// TimesOutRequests says that the backend ends each request within Timeouts.Request, so the
+	// request's context needs no deadline. That saves a timer for each command of a shared pipeline.
+	TimesOutRequests bool
 }
 
 // ForEachServer groups items by the server of their key, and calls f for the groups in

@@ -141,6 +141,7 @@ func (b *Backend) Gap(keys backend.Keys) time.Duration { return b.gaps.take(keys
 func (b *Backend) Capabilities() backend.Capabilities {
 	c := b.Backend.Capabilities()
 	c.RepairsOnRenew = c.RepairsOnRenew || b.old.Capabilities().RepairsOnRenew
+	c.TimesOutRequests = false // the requests for legacy keys need a deadline
 	return c
 }
 

@@ -315,7 +315,7 @@ func TestNodesInTwoBubblesShareNoChannel(t *testing.T) {
 			for range 20 { // under the race detector, a pool drops items at random
 				queue.inFlight = maxInFlight
 				time.AfterFunc(time.Millisecond, queue.releasePermit)
-				_, err := n.processBatched(within(t, time.Minute), queue, inspectCommand(backendtest.Keys("r")))
+				_, err := n.processBatched(t.Context(), time.Now().Add(time.Minute), queue, inspectCommand(backendtest.Keys("r")))
 				if !errors.Is(err, redis.ErrClosed) {
 					t.Errorf("got %v, want redis.ErrClosed", err)
 				}

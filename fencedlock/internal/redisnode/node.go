@@ -91,7 +91,9 @@ func (n *Node) Inspect(ctx context.Context, keys []backend.Keys) []backend.Resul
 func (*Node) NewSession() backend.Session { return nil }
 
 // Capabilities implements [backend.Backend].
-func (*Node) Capabilities() backend.Capabilities { return backend.Capabilities{} }
+func (n *Node) Capabilities() backend.Capabilities {
+	return backend.Capabilities{TimesOutRequests: !n.durability.Enabled()}
+}
 
 // Timeouts implements [backend.Backend].
 func (n *Node) Timeouts() backend.Timeouts { return n.timeouts }
