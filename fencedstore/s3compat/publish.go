@@ -45,7 +45,8 @@ type PublishOptions struct {
 // no request of this call changes the object. Always write a key under the same resource: two
 // resources do not fence each other. There is no fenced delete, and no atomic write of several
 // keys. Concurrent calls for one key run one at a time. Under one fence, 128 calls run at once and
-// the others wait.
+// the others wait. If you publish one key many times a second, a stuck call can make the calls
+// behind it miss their deadlines until the backlog has cleared.
 //
 // Fencing has one exception (see [docs/s3.md]). If the provider is still assembling an old holder's
 // object from its parts, a claim waits for the object. The wait is limited to between 3 and 13
