@@ -323,3 +323,60 @@ func TestNodesInTwoBubblesShareNoChannel(t *testing.T) {
 		})
 	}
 }
+
+// A caller that gives up releases what it may have acquired. If a pipeline sent its acquire after
+// that release, the resource would stay locked for a TTL.
+func TestPipelineThatWaitsForAConnectionDropsTheCommandsOfCallersThatLeft(t *testing.T) {
+	t.Parallel()
+	srv := testenv.NewRedis(t)
+	rdb := redis.NewClient(&redis.Options{Addr: srv.Addr(), PoolSize: 1, PoolTimeout: time.Minute})
+	t.Cleanup(func() { _ = rdb.Close() })
+	hook := &trips{}
+	rdb.AddHook(hook)
+	n := answering(t, rdb)
+	if _, err := n.resolveKeys(within(t, time.Minute), "first"); err != nil { // otherwise the first pipeline would test the hook
+		t.Fatal(err)
+	}
+	pipelines := hook.shared.Load()
+	n.timeouts.Command = time.Minute
+	onlyConn := rdb.Conn()
+	if err := onlyConn.Ping(t.Context()).Err(); err != nil {
+		t.Fatal(err)
+	}
+	b := n.batcher.Load()
+	b.inFlight = maxInFlight
+	send := func(ctx context.Context, key string) <-chan error {
+		result := make(chan error, 1)
+		go func() {
+			_, err := n.exec(ctx, command{key: key, args: []any{"eval", "return tostring(redis.call('incr', KEYS[1]))", 1, key}})
+			result <- err
+		}()
+		return result
+	}
+	ctx, leave := context.WithCancel(within(t, 30*time.Second))
+	left := send(ctx, "left")
+	stayed := []<-chan error{send(t.Context(), "first"), send(t.Context(), "second")}
+	testenv.Eventually(t, time.Minute, "all commands wait", func() bool {
+		b.mu.Lock()
+		defer b.mu.Unlock()
+		return len(b.waiting) == 3
+	})
+	b.releasePermit()
+	testenv.Eventually(t, time.Minute, "the pipeline waits for the connection", func() bool { return hook.shared.Load() > pipelines })
+	leave()
+	if err := <-left; !errors.Is(err, context.Canceled) {
+		t.Errorf("the caller that left: got %v, want Canceled", err)
+	}
+
+	if err := onlyConn.Close(); err != nil {
+		t.Fatal(err)
+	}
+	for _, result := range stayed {
+		if err := <-result; err != nil {
+			t.Errorf("a caller that stayed: %v", err)
+		}
+	}
+	if got := fmt.Sprint(rdb.MGet(t.Context(), "left", "first", "second").Val()); got != "[<nil> 1 1]" {
+		t.Errorf("got the counts %s, want [<nil> 1 1]", got)
+	}
+}
