@@ -182,6 +182,35 @@ func TestHungConnectOfAGroupStopsNoLaterClaim(t *testing.T) {
 	t.Error("no later claim has succeeded")
 }
 
+// pgx keeps a hung connect in its pool for minutes. If each new group started another one, a short
+// outage would fill the pool.
+func TestClaimsStartFewConnectsWhileConnectsHang(t *testing.T) {
+	t.Parallel()
+	testenv.SkipIfShort(t)
+	const bursts, maxConnects = 75, 12
+	_, admin := pgtest.SetUp(t)
+	var connects atomic.Int64
+	pool := pgtest.OpenPool(t, admin.Config().ConnString(), pgtest.MaxConns(bursts), func(c *pgxpool.Config) {
+		c.BeforeConnect = func(context.Context, *pgx.ConnConfig) error {
+			connects.Add(1)
+			<-t.Context().Done()
+			return t.Context().Err()
+		}
+	})
+	s := pgtest.NewStore(t, pool, nil)
+	ctx, cancel := context.WithCancel(t.Context())
+	var wg sync.WaitGroup
+	for i := range bursts {
+		wg.Go(func() { claimAll(ctx, s, numbered(fmt.Sprint(i, "/"), 4, 1)) })
+		pgtest.Pause(ctx, 20*time.Millisecond)
+	}
+	cancel()
+	wg.Wait()
+	if got := connects.Load(); got == 0 || got > maxConnects {
+		t.Errorf("got %d connects, want 1 to %d", got, maxConnects)
+	}
+}
+
 // If slow commits keep the only connection busy, claims must still share commits. Otherwise groups
 // form faster than the connection serves them.
 func TestClaimsThatWaitForAnExhaustedPoolShareACommit(t *testing.T) {

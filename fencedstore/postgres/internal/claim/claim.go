@@ -199,6 +199,8 @@ type pool interface {
 	// the application has wrapped the pool, because the wrapper might choose the database from each
 	// caller's context.
 	shared() bool
+	// hasIdle reports whether acquire is known to find an open connection.
+	hasIdle() bool
 }
 
 type conn interface {

@@ -39,12 +39,12 @@ func (c *Claimer) canGroup() bool {
 // maxGroupAge returns how long a batch that has no connection yet accepts claims. Its dial, login
 // or ping may hang, and later claims must not wait for that.
 func (c *Claimer) maxGroupAge() time.Duration {
-	// With an exhausted pool, a long wait is normal. Batches must not form faster than a single
-	// connection can commit them.
-	if c.pool.Exhausted() {
-		return 2 * time.Second
+	if c.pool.hasIdle() {
+		return 100 * time.Millisecond
 	}
-	return 100 * time.Millisecond
+	// Another batch would wait for a busy connection, or start a connect. If connects hang, each
+	// keeps a place in a pgx pool for minutes, so start few of them.
+	return 2 * time.Second
 }
 
 func (c *Claimer) claimInGroup(ctx context.Context, f fencedstore.Fence) (claimed bool, err error) {

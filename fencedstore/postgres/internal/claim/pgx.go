@@ -35,6 +35,8 @@ func (p pgxPool) acquire(ctx context.Context, lane claimpool.Lane) (conn, func()
 
 func (pgxPool) shared() bool { return true }
 
+func (p pgxPool) hasIdle() bool { return p.pool.Stat().IdleConns() > 0 }
+
 // Acquire implements [claimpool.Pool].
 func (p pgxPool) Acquire(ctx context.Context) (conn, func(), error) { return acquirePgx(ctx, p.pool) }
 
@@ -89,6 +91,8 @@ func (p *pgxDB) acquire(ctx context.Context, _ claimpool.Lane) (conn, func(), er
 }
 
 func (*pgxDB) shared() bool { return false }
+
+func (*pgxDB) hasIdle() bool { return false }
 
 // Size implements [claimpool.Usage].
 func (*pgxDB) Size() int { return 0 }

@@ -84,6 +84,11 @@ func (p sqlPool) Exhausted() bool {
 
 func (sqlPool) shared() bool { return true }
 
+func (p sqlPool) hasIdle() bool {
+	below := p.underlyingPool()
+	return p.handle.DB.Stats().Idle > 0 || (below != nil && pgxPool{pool: below}.hasIdle())
+}
+
 type sqlConn struct {
 	*claimpool.SQLConn
 	// pgxPoolSize is the maximum size of the pgx pool behind the sql.DB, or 0 if there is none. We
