@@ -3,8 +3,10 @@ package s3compat_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"net/http"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -56,6 +58,32 @@ func TestStuckReadOfAPutStopsNoOtherPut(t *testing.T) {
 	s3test.WantErr(t, "the stuck put", finish(), nil)
 	s3test.WantValue(t, s, "later", []byte("later"))
 	s3test.WantValue(t, s, "stuck", []byte("stuck"))
+}
+
+// With a download for each call, a narrow link would finish none of them.
+func TestPutsBehindAStuckReadShareOneRead(t *testing.T) {
+	t.Parallel()
+	const calls = 100
+	s, p, srv := s3test.Wired(t, &s3compat.Options{AttemptTimeout: time.Hour})
+	f := s3test.By(s3test.Alice, 5)
+	s3test.Claim(t, s3test.Open(t, srv, &s3compat.Options{Prefix: "p"}), f) // s has no cached register
+	stallNext(t, p, isGet, s3test.Putting(t.Context(), s, f, "stuck"))
+	p.Take()
+
+	ctx, cancel := context.WithTimeout(t.Context(), s3test.Within)
+	defer cancel()
+	var wg sync.WaitGroup
+	for i := range calls {
+		wg.Go(func() { s3test.WantErr(t, "put", s3test.Putting(ctx, s, f, fmt.Sprint(i))(), nil) })
+	}
+	wg.Go(func() {
+		s3test.WantErr(t, "a stale put", s3test.Putting(ctx, s, s3test.By(s3test.Alice, 4), "stale")(), fencedstore.ErrStale)
+	})
+	wg.Wait()
+	reads := slices.DeleteFunc(p.Take(), func(r *s3test.Request) bool { return !isGet(r) })
+	if len(reads) > calls/10 {
+		t.Errorf("%d calls sent %d reads, want them to share reads", calls, len(reads))
+	}
 }
 
 // hookedBody is an empty body that calls a function when it is read.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"net/http"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -140,5 +141,22 @@ func TestStuckProbeStopsNoOtherPublish(t *testing.T) {
 	}
 	if len(scratchKeys) > calls/2 {
 		t.Errorf("%d calls ran %d probes, want them to share probes", calls, len(scratchKeys))
+	}
+}
+
+// The program may exit as soon as Publish returns.
+func TestCanceledProbeCleansUpBeforePublishReturns(t *testing.T) {
+	t.Parallel()
+	s, p, _ := s3test.Wired(t, nil)
+	f := s3test.By(s3test.Alice, 5)
+	s3test.Claim(t, s, f)
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	p.Next(func(r *s3test.Request) bool { return r.Method == http.MethodPut && strings.Contains(r.Path, "~probe") }, s3test.Stall)
+	p.After(cancel)
+
+	s3test.WantErr(t, "publish", s.Publish(ctx, f, "k", strings.NewReader("v"), nil), context.Canceled)
+	if !slices.ContainsFunc(p.Take(), func(r *s3test.Request) bool { return r.Method == http.MethodDelete }) {
+		t.Error("the probe has not removed its upload")
 	}
 }

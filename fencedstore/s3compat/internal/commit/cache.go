@@ -5,6 +5,7 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/internal/group"
 	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 )
@@ -24,6 +25,7 @@ const (
 type cacheEntry struct {
 	resource string
 	queue    *group.Queue[*pendingWrite, error]
+	peeks    *group.Queue[fencedstore.Fence, peekResult]
 	commitMu chan struct{} // a cancelable mutex, held by the commit in flight
 	streak   streak
 
@@ -34,9 +36,13 @@ type cacheEntry struct {
 	size  int64 // encoded size of state when pins last fell to 0
 }
 
+func (r *Registers) newEntry(resource string) *cacheEntry {
+	return &cacheEntry{resource: resource, queue: r.newQueue(resource), peeks: r.newPeekQueue(resource), commitMu: make(chan struct{}, 1)}
+}
+
 // registerCache is a bounded cache of registers, by resource.
 type registerCache struct {
-	newQueue func(resource string) *group.Queue[*pendingWrite, error]
+	newEntry func(resource string) *cacheEntry
 
 	mu         sync.Mutex
 	byResource map[string]*cacheEntry
@@ -44,8 +50,8 @@ type registerCache struct {
 	seen       map[string]int64 // greatest version seen, by resource
 }
 
-func newRegisterCache(newQueue func(string) *group.Queue[*pendingWrite, error]) *registerCache {
-	return &registerCache{newQueue: newQueue, byResource: map[string]*cacheEntry{}, seen: map[string]int64{}}
+func newRegisterCache(newEntry func(string) *cacheEntry) *registerCache {
+	return &registerCache{newEntry: newEntry, byResource: map[string]*cacheEntry{}, seen: map[string]int64{}}
 }
 
 // lock pins the entry of resource and acquires its commitMu. On success, the caller must call
@@ -74,7 +80,7 @@ func (c *registerCache) pin(resource string) *cacheEntry {
 	entry, ok := c.byResource[resource]
 	if !ok {
 		resource = strings.Clone(resource) // the caller may reuse the name's memory
-		entry = &cacheEntry{resource: resource, queue: c.newQueue(resource), commitMu: make(chan struct{}, 1)}
+		entry = c.newEntry(resource)
 		c.byResource[resource] = entry
 	}
 	entry.pins++

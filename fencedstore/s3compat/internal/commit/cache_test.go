@@ -7,12 +7,11 @@ import (
 	"time"
 
 	"github.com/fenced-go/fenced/fencedstore"
-	"github.com/fenced-go/fenced/fencedstore/internal/group"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
 )
 
 func newTable() *registerCache {
-	return newRegisterCache(func(string) *group.Queue[*pendingWrite, error] { return nil })
+	return newRegisterCache(new(Registers).newEntry)
 }
 
 func registerWith(t *testing.T, size int) *register.Register {

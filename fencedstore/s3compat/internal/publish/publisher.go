@@ -54,7 +54,10 @@ func New(b *bucket.Bucket, objects *object.Store, registers *commit.Registers, l
 	p := &Publisher{Bucket: b, Objects: objects, Registers: registers, Layout: layout, Now: now}
 	p.probes.MaxSize = math.MaxInt
 	p.probes.MaxDelay = time.Second // the probe in flight may be stuck
-	p.probes.Send = p.sendProbe
+	p.probes.Send = func(ctx context.Context, seal func() []struct{}) error {
+		seal()
+		return p.runProbe(ctx)
+	}
 	return p
 }
 
@@ -128,16 +131,21 @@ func (p *Publisher) probe(ctx context.Context) (conditional bool, err error) {
 	if found := p.conditional.Load(); found != nil {
 		return *found, nil
 	}
-	probeErr, _, waitErr := p.probes.Do(ctx, struct{}{})
-	if err := cmp.Or(waitErr, probeErr); err != nil {
+	var probeErr error
+	if done, ok := p.probes.TryAlone(); ok {
+		defer done()
+		probeErr = p.runProbe(ctx)
+	} else {
+		probeErr, _, err = p.probes.Do(ctx, struct{}{})
+	}
+	if err := cmp.Or(err, probeErr); err != nil {
 		return false, err
 	}
 	return *p.conditional.Load(), nil
 }
 
-// sendProbe sets p.conditional, unless an earlier probe has done so.
-func (p *Publisher) sendProbe(ctx context.Context, seal func() []struct{}) error {
-	seal()
+// runProbe sets p.conditional, unless an earlier probe has done so.
+func (p *Publisher) runProbe(ctx context.Context) error {
 	if p.conditional.Load() != nil {
 		return nil
 	}
