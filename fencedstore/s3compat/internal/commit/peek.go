@@ -12,7 +12,8 @@ import (
 )
 
 // maxPeekDelay is how long a download of the register, which may be stuck, holds back the next one.
-const maxPeekDelay = 500 * time.Millisecond
+// After a failover, each of the client's silent connections costs one such delay.
+const maxPeekDelay = 250 * time.Millisecond
 
 type peekResult struct {
 	state State
