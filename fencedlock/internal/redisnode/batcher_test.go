@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -329,20 +330,27 @@ func TestNodesInTwoBubblesShareNoChannel(t *testing.T) {
 func TestPipelineThatWaitsForAConnectionDropsTheCommandsOfCallersThatLeft(t *testing.T) {
 	t.Parallel()
 	srv := testenv.NewRedis(t)
-	rdb := redis.NewClient(&redis.Options{Addr: srv.Addr(), PoolSize: 1, PoolTimeout: time.Minute})
+	var slow atomic.Bool
+	var slowDials atomic.Int64
+	resume := make(chan struct{})
+	rdb := redis.NewClient(&redis.Options{
+		Addr: srv.Addr(), DialTimeout: time.Minute,
+		ConnMaxLifetime: time.Nanosecond, // each request dials
+		Dialer: func(ctx context.Context, network, addr string) (net.Conn, error) {
+			if slow.Load() {
+				slowDials.Add(1)
+				select {
+				case <-resume:
+				case <-ctx.Done():
+				}
+			}
+			return new(net.Dialer).DialContext(ctx, network, addr)
+		},
+	})
 	t.Cleanup(func() { _ = rdb.Close() })
-	hook := &trips{}
-	rdb.AddHook(hook)
 	n := answering(t, rdb)
-	if _, err := n.resolveKeys(within(t, time.Minute), "first"); err != nil { // otherwise the first pipeline would test the hook
-		t.Fatal(err)
-	}
-	pipelines := hook.shared.Load()
 	n.timeouts.Command = time.Minute
-	onlyConn := rdb.Conn()
-	if err := onlyConn.Ping(t.Context()).Err(); err != nil {
-		t.Fatal(err)
-	}
+	slow.Store(true)
 	b := n.batcher.Load()
 	b.inFlight = maxInFlight
 	send := func(ctx context.Context, key string) <-chan error {
@@ -362,15 +370,13 @@ func TestPipelineThatWaitsForAConnectionDropsTheCommandsOfCallersThatLeft(t *tes
 		return len(b.waiting) == 3
 	})
 	b.releasePermit()
-	testenv.Eventually(t, time.Minute, "the pipeline waits for the connection", func() bool { return hook.shared.Load() > pipelines })
+	testenv.Eventually(t, time.Minute, "the pipeline dials", func() bool { return slowDials.Load() > 0 })
 	leave()
 	if err := <-left; !errors.Is(err, context.Canceled) {
 		t.Errorf("the caller that left: got %v, want Canceled", err)
 	}
 
-	if err := onlyConn.Close(); err != nil {
-		t.Fatal(err)
-	}
+	close(resume)
 	for _, result := range stayed {
 		if err := <-result; err != nil {
 			t.Errorf("a caller that stayed: %v", err)
