@@ -71,6 +71,11 @@ type Store struct {
 
 // Open returns a store for dir, which must exist. It writes nothing. opts may be nil.
 //
+// Open resolves the symbolic links in dir once. If a deployment later switches a link such as
+// "current", the store still claims, reads and writes in the old release's directory. A store that
+// is opened after the switch has other marks, so its claims do not stop those writes. Keep dir
+// outside the releases.
+//
 // The error matches [errors.ErrUnsupported] on systems other than Linux, and on file systems
 // that are not known to be local, such as NFS, SMB and FUSE.
 func Open(dir string, opts *Options) (*Store, error) {
