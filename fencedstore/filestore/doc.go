@@ -53,6 +53,9 @@
 // are dated years ahead, and a deleted staging directory is recreated. tar may warn about the
 // future dates, and searches for recent files should skip .fenced.
 //
+// A 32-bit program cannot set a date after 19 January 2038. From that day on, it dates a mark by
+// its last use, so exclude .fenced from jobs that delete old files.
+//
 // Other jobs can delete marks. Exclude .fenced from jobs that:
 //
 //   - delete files by name

@@ -6,6 +6,7 @@ import (
 	"encoding/hex"
 	"errors"
 	"io/fs"
+	"math"
 	"os"
 	"path/filepath"
 	"strconv"
@@ -132,14 +133,23 @@ func createMarkFile(path string) error {
 // protectFromCleanup protects a mark file from external jobs that delete empty or old files. It
 // extends the file to one byte, and dates it in the future. Errors are ignored, because the mark is
 // valid without this protection.
-func protectFromCleanup(markFile string) {
+func protectFromCleanup(markFile string) { protectUpTo(markFile, math.MaxInt) }
+
+// protectUpTo is protectFromCleanup with a limit on the date, in Unix seconds. A 32-bit program
+// passes file times to the kernel in an int, so a date after January 2038 would wrap to 1901.
+func protectUpTo(markFile string, limit int64) {
 	info, err := os.Lstat(markFile)
 	if err != nil || !info.Mode().IsRegular() {
 		return
 	}
 	now := time.Now()
+	date := now.Add(markTimeOffset)
+	if date.Unix() >= limit {
+		date = time.Unix(limit, 0)
+	}
+	halfway := now.Add(date.Sub(now) / 2)
 	node := inodeOf(info)
-	isOld := info.ModTime().Before(now.Add(markTimeOffset/2)) || node.accessed.Before(now) || now.Sub(node.changed) > time.Hour
+	isOld := info.ModTime().Before(halfway) || node.accessed.Before(now) || now.Sub(node.changed) > time.Hour
 	if info.Size() == 0 {
 		if f, err := openWrite(markFile); err == nil {
 			_ = f.Truncate(1)
@@ -147,8 +157,13 @@ func protectFromCleanup(markFile string) {
 			isOld = true
 		}
 	}
-	// Only the file's owner may set a future time, so fall back to the current time.
-	if isOld && setTimes(markFile, now.Add(markTimeOffset)) != nil && info.ModTime().Before(now) {
+	if !isOld {
+		return
+	}
+	// Only the file's owner may set a future time, and no future time is left once the limit has
+	// passed. In both cases, fall back to the current time, which the kernel fills in itself.
+	isDatedAhead := date.After(now) && setTimes(markFile, date) == nil
+	if !isDatedAhead && info.ModTime().Before(now) {
 		_ = setTimes(markFile, time.Time{})
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strconv"
 	"syscall"
 	"testing"
 	"testing/synctest"
@@ -97,6 +98,94 @@ func TestWriteTouchesAMarkThatIsAnHourOld(t *testing.T) {
 	if info.ModTime().Before(later.Add(markTimeOffset - time.Minute)) {
 		t.Errorf("got the time %v, want it set again", info.ModTime())
 	}
+}
+
+// end32 is the last date that a 32-bit program can give a file.
+var end32 = time.Date(2038, 1, 19, 3, 14, 7, 0, time.UTC)
+
+func TestMarkIsDatedAsFarAheadAsTheProgramCan(t *testing.T) {
+	t.Parallel()
+	for _, now := range []time.Time{
+		end32.Add(-markTimeOffset - time.Hour),
+		end32.Add(-markTimeOffset + time.Hour),
+		end32.Add(-time.Hour),
+		end32.Add(time.Hour),
+		end32.Add(100 * day),
+	} {
+		s := open(t, t.TempDir())
+		start := time.Now()
+		synctest.Test(t, func(t *testing.T) {
+			<-time.After(time.Until(now))
+			must(t, s.Claim(t.Context(), fence(1)))
+			must(t, s.WriteFile(t.Context(), fence(1), "file", nil))
+		})
+		m, err := s.records("r").read()
+		must(t, err)
+		got := modTime(t, s.records("r").markFile(m))
+
+		want := now.Add(markTimeOffset)
+		if strconv.IntSize == 32 && now.After(end32) {
+			// The kernel dates the mark by its own clock, which synctest does not move.
+			if got.Before(start.Add(-time.Minute)) || got.After(time.Now().Add(time.Minute)) {
+				t.Errorf("at %v: got the date %v, want the kernel's current time", now, got)
+			}
+			continue
+		}
+		if strconv.IntSize == 32 && want.After(end32) {
+			want = end32
+		}
+		if want = storedDate(t, want); !got.Equal(want) {
+			t.Errorf("at %v: got the date %v, want %v", now, got, want)
+		}
+	}
+}
+
+// The next two tests put a limit near the present, so that a 64-bit program reaches it too.
+func TestMarkNearTheLimitIsDatedOnce(t *testing.T) {
+	t.Parallel()
+	path := filepath.Join(t.TempDir(), "mark")
+	must(t, os.WriteFile(path, nil, 0o600))
+	limit := time.Now().Add(10 * day).Truncate(time.Second)
+	protectUpTo(path, limit.Unix())
+	if got := modTime(t, path); !got.Equal(limit) {
+		t.Errorf("got the date %v, want the limit %v", got, limit)
+	}
+
+	almost := limit.Add(-time.Minute) // differs from the limit, so that a second dating shows
+	must(t, os.Chtimes(path, almost, almost))
+	protectUpTo(path, limit.Unix())
+	if got := modTime(t, path); !got.Equal(almost) {
+		t.Errorf("got the date %v, want it left at %v", got, almost)
+	}
+}
+
+func TestMarkPastTheLimitGetsTheCurrentTime(t *testing.T) {
+	t.Parallel()
+	path := filepath.Join(t.TempDir(), "mark")
+	must(t, os.WriteFile(path, []byte{0}, 0o600))
+	created := modTime(t, path)
+	limit := created.Add(-100 * day).Truncate(time.Second)
+	must(t, os.Chtimes(path, limit, limit))
+	protectUpTo(path, limit.Unix())
+	if got := modTime(t, path); got.Before(created) || got.After(time.Now()) {
+		t.Errorf("got the date %v, want the current time", got)
+	}
+}
+
+func modTime(t *testing.T, path string) time.Time {
+	t.Helper()
+	info, err := os.Stat(path)
+	must(t, err)
+	return info.ModTime().UTC()
+}
+
+// storedDate returns what the file system makes of date. XFS without bigtime stores no date after
+// end32, even for a 64-bit program.
+func storedDate(t *testing.T, date time.Time) time.Time {
+	t.Helper()
+	dir := t.TempDir()
+	must(t, os.Chtimes(dir, date, date))
+	return modTime(t, dir)
 }
 
 func TestCleanUpJobDuringACall(t *testing.T) {

@@ -951,8 +951,8 @@ var protections = []sabotage{
 	{
 		name:   "a mark outlives clean-up jobs",
 		file:   "fencedstore/filestore/records.go",
-		text:   "now.Add(markTimeOffset))",
-		by:     "now)",
+		text:   "date := now.Add(markTimeOffset)",
+		by:     "date := now",
 		caught: []catch{{"./fencedstore/filestore", "TestResourceSurvivesCleanUpJobs"}},
 	},
 	{
