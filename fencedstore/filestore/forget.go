@@ -168,7 +168,7 @@ func isIdle(dir string, since time.Time) bool {
 		if err != nil || path == dir {
 			return err
 		}
-		if info, err := e.Info(); err != nil || !info.ModTime().Before(since) {
+		if info, err := e.Info(); err != nil || !unwrapTime(info.ModTime()).Before(since) {
 			return errInUse
 		}
 		// Mark files are dated in the future to survive clean-up jobs, so only their directory's
@@ -180,11 +180,17 @@ func isIdle(dir string, since time.Time) bool {
 	}) == nil
 }
 
+// unwrapTime corrects a file time that has overflowed. A 32-bit program reads a time after January
+// 2038 as 1901 or later, so every resource would look idle. A 64-bit program gets t unchanged.
+func unwrapTime(t time.Time) time.Time {
+	return time.Unix(int64(uint(t.Unix())), int64(t.Nanosecond()))
+}
+
 // removeLeftover deletes the temporary directory r if it is old enough.
 func removeLeftover(ctx context.Context, r records, before time.Time) error {
 	path := string(r)
 	info, err := os.Lstat(path)
-	if err == nil && info.ModTime().Before(before) {
+	if err == nil && unwrapTime(info.ModTime()).Before(before) {
 		if strings.HasPrefix(info.Name(), draftPrefix) {
 			// The draft's creator may only be paused. Move the draft away first, so that the
 			// creator cannot wake up and rename a half-deleted directory into place.

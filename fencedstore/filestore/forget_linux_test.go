@@ -54,6 +54,16 @@ func TestForgetLeavesOnlyTheFloor(t *testing.T) {
 	wantOnlyTheFloor(t, s)
 }
 
+func TestForgetReadsFileTimesAfter2038(t *testing.T) {
+	t.Parallel()
+	for _, want := range []time.Time{end32.Add(-time.Millisecond), end32.Add(time.Second), end32.Add(3650 * day)} {
+		fromStat := time.Unix(int64(int(want.Unix())), int64(want.Nanosecond()))
+		if got := unwrapTime(fromStat); !got.Equal(want) {
+			t.Errorf("got %v, want %v", got, want)
+		}
+	}
+}
+
 func TestForgetKeepsWhatIsInUse(t *testing.T) {
 	t.Parallel()
 	s, ctx := seeded(t, t.TempDir()), t.Context()
