@@ -39,6 +39,10 @@
 // than 2,000 resources in one call, use a real Redis. TTLs expire in real time, by the clock of the
 // process.
 //
+// A test that waits for a lock must be a 64-bit program. Waiting increments the fence counter, and
+// miniredis counts in an int, which is too small for a fence in a 32-bit program. The acquire or
+// release then fails with "value is not an integer or out of range".
+//
 // Do not use the server inside testing/synctest, where the test hangs. [docs/testing.md] says why,
 // and shows tests with SQL mocks and with a database.
 //
