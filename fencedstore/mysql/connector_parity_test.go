@@ -119,7 +119,7 @@ func parityTypes() Operation {
 	moment, text := time.Date(2024, 2, 29, 23, 59, 58, 123456000, time.UTC), "pointer"
 	for _, args := range [][]any{
 		{
-			true, math.MinInt64, uint64(math.MaxUint64), float32(1.5), math.Pi, "1234567890123456.7891", "ü'\"\\;?😀", strings.Repeat("long", 3000),
+			true, int64(math.MinInt64), uint64(math.MaxUint64), float32(1.5), math.Pi, "1234567890123456.7891", "ü'\"\\;?😀", strings.Repeat("long", 3000),
 			[]byte{0, 255, '\''},
 			"2024-02-29", moment, "-838:59:59", 2155, `{"a": [1, null]}`, "y", 0b101,
 		},

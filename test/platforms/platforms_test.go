@@ -1,5 +1,5 @@
-// Package platforms_test type-checks the root module and its tests for other operating systems.
-// That takes seconds, whereas go vet would compile all dependencies for minutes.
+// Package platforms_test type-checks the root module and its tests for other operating systems, and
+// for 32 bits. That takes seconds, whereas go vet would compile all dependencies for minutes.
 package platforms_test
 
 import (
@@ -19,8 +19,8 @@ import (
 
 func TestRootModuleTypeChecks(t *testing.T) {
 	t.Parallel()
-	for goos, goarch := range map[string]string{"darwin": "arm64", "windows": "amd64"} {
-		t.Run(goos, func(t *testing.T) {
+	for goos, goarch := range map[string]string{"darwin": "arm64", "linux": "arm", "windows": "amd64"} {
+		t.Run(goos+"_"+goarch, func(t *testing.T) {
 			t.Parallel()
 			files := token.NewFileSet()
 			checked := map[string]*types.Package{"unsafe": types.Unsafe}
