@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
-# Makes the contrib modules require the root module at a commit. Run it when they start to use
-# something new of it. The commit must reach main unchanged: do not rebase or squash it.
+# Makes the contrib modules and the module in test/ require the root module at a commit. Run the script
+# when a contrib module starts to use something new in the root module. The version contains the
+# commit's hash, so the commit must reach main unchanged: do not rebase or squash it.
 #
 # usage: pin.sh [COMMIT]      the default is HEAD
 set -euo pipefail

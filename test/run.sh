@@ -1,8 +1,9 @@
 #!/usr/bin/env bash
-# Runs test suites with one line per package, and details only on failure. It installs and
-# starts what they need, as far as it may. The Makefile groups the suites into tiers.
+# Runs test suites. It prints one line per package, and details only on failure. It installs and starts
+# what the suites need, as far as the user's permissions allow. The Makefile groups the suites into
+# tiers.
 #
-# The suite short must work on macOS: with bash 3.2, and without GNU tools.
+# suite_short must also work on macOS, which has bash 3.2 and no GNU tools.
 #
 # usage: [RACE=1] run.sh SUITE...      each suite is a function suite_NAME below
 set -euo pipefail
@@ -17,35 +18,37 @@ newest_go=go1.27.3
 status=0
 engine_wanted=
 tmp=$(mktemp -d)
-remedies=$tmp/remedies # a line for each missing server or tool: how to get it
+remedies=$tmp/remedies # this file gets a line for each missing server or tool, which says how to get it
 trap '[ -z "$engine_wanted" ] || { engine_sweep; engine_stop; }; rm -rf "$tmp"' EXIT
 
 step() { printf '== %s (%s s)\n' "$*" "$SECONDS"; }
 
-# By default one package runs at a time. Linux may share the CPU between sessions, and each Postgres
-# backend is one: a package that keeps many busy would starve its neighbours until their leases
-# ran out. With flock, the next packages are built meanwhile.
+# By default, the packages take turns: only one runs its tests at a time. Linux may divide the CPU
+# evenly between process sessions, and each Postgres backend is a session. A package with many busy
+# backends would therefore starve the other packages until their leases ran out. If flock is available,
+# the next packages are built while one package runs.
 turns=(-p 1)
 filter=(cat)
 if command -v flock >/dev/null; then
 	ln -s "$PWD/test/timed.sh" "$tmp" # -exec cannot escape a quote in the clone's path
 	turns=(-p 4 -exec "flock -o '$tmp/turn' '$tmp/timed.sh'")
-	filter=(sed -uE 's/^((PASS|FAIL) +[^ ]+) \([^)]*\)/\1/') # times would include the wait
+	filter=(sed -uE 's/^((PASS|FAIL) +[^ ]+) \([^)]*\)/\1/') # drop go test's times, which include the wait for a turn
 fi
 cores=$(getconf _NPROCESSORS_ONLN)
 
 # The race detector would sleep for a second whenever a test binary or its child exits.
 export GORACE="atexit_sleep_ms=0 ${GORACE:-}"
 
-# The minutes after which a test binary times out. A long suite sets its own.
+# A test binary times out after this many minutes. A long suite sets its own limit.
 minutes=10
 [ -z "${FENCED_TEST_FULL:-}${FENCED_TEST_SOAK:-}${FENCED_TEST_FAULTS:-}" ] || minutes=60
 
-# ran_tests EVENTS succeeds if a package that passed had a test to run.
+# ran_tests EVENTS succeeds if the JSON file EVENTS shows a package that passed and ran at least one
+# test.
 ran_tests() { awk '/"Output":"ok / && !/\[no tests to run\]/ { ran = 1 } END { exit !ran }' "$1"; }
 
-# go_test DIR ARG...
-# The binary gets the limit as an argument, because the timer of go test includes the wait for a turn.
+# go_test DIR ARG... runs go test in DIR, and sets status to 1 if the run fails. The test binary gets
+# its time limit as an argument, because the timer of go test includes the wait for a turn.
 go_test() {
 	local dir=$1 events
 	shift
@@ -55,13 +58,14 @@ go_test() {
 		${RACE:+-race} "${turns[@]}" -shuffle=on -count=1 -timeout "$((3 * minutes))m" \
 		"$@" -args -test.timeout "${minutes}m") | "${filter[@]}"; then
 		status=1
-	elif [[ " $* " = *' -run '* ]] && ! ran_tests "$events"; then # go test passes if its tests were renamed
+	elif [[ " $* " = *' -run '* ]] && ! ran_tests "$events"; then # go test passes even if -run matches nothing, as after a rename
 		echo "test: FAILED, no test matches: $*"
 		status=1
 	fi
 }
 
-# go_test_in DIR 'MODULE@VERSION...' ARG...: tests the module in DIR with other dependencies.
+# go_test_in DIR 'MODULE@VERSION...' ARG... tests the module in DIR with the given versions of its
+# dependencies.
 go_test_in() {
 	local dir=$1
 	step "$2"
@@ -74,17 +78,19 @@ go_test_in() {
 
 go_test_with() { go_test_in . "$@"; }
 
-# otel VERSION: the modules of OpenTelemetry that are released together.
+# otel VERSION prints MODULE@VERSION for each of the OpenTelemetry modules that are released together.
 otel() { echo go.opentelemetry.io/otel{,/metric,/trace,/sdk,/sdk/metric}@"$1"; }
 
-# missing SERVICE WHY REMEDY: the run is incomplete, or fails if FENCED_TEST_REQUIRE demands the service.
+# missing SERVICE WHY REMEDY reports a missing service. The run then counts as incomplete, or as failed
+# if FENCED_TEST_REQUIRE demands the service.
 missing() {
 	echo "test: no $1: $2"
 	echo "$3" >>"$remedies"
 	case ,${FENCED_TEST_REQUIRE:-}, in *,all,* | *,"$1",*) status=1 ;; esac
 }
 
-# need_engine prepares Docker and the images. If it cannot, the tests say what they miss.
+# need_engine prepares Docker and the images. A failure is no error here, because the tests report what
+# is missing.
 need_engine() {
 	[ -z "$engine_wanted" ] || return 0
 	engine_wanted=1
@@ -95,15 +101,17 @@ need_engine() {
 	fi
 }
 
-# Where packages of newer Debian suites are unpacked. The users of servers must be able to read it.
+# Packages of newer Debian suites are unpacked into this folder. Under root, servers run as other users,
+# who must be able to read the folder.
 unpacked=${XDG_CACHE_HOME:-$HOME/.cache}/fenced-testenv
 [ "$(id -u)" != 0 ] || unpacked=/var/cache/fenced-testenv
 
-# The servers that the tests share in place of missing local ones.
+# The tests share the servers at these URLs in place of missing local servers.
 redis_url=${FENCED_TEST_REDIS_URL:-}
 postgres_url=${FENCED_TEST_POSTGRES_URL:-}
 
-# share_containers SERVERS starts a container for each. If it cannot, the tests say what they miss.
+# share_containers SERVERS starts a container for each named server, and sets redis_url or postgres_url.
+# A failure is no error here, because the tests report what is missing.
 share_containers() {
 	local image
 	[ "${FENCED_TEST_MODE:-auto}" = auto ] && engine_answers >/dev/null || return 0
@@ -123,7 +131,7 @@ test_packages() {
 	local lacking
 	lacking=$(go run ./internal/testenv/lacking)
 	if [ -z "$lacking" ]; then
-		if [[ $cores -ge 4 && -z $redis_url$postgres_url${FENCED_TEST_MYSQL_URL:-} ]]; then # no server is shared
+		if [[ $cores -ge 4 && -z $redis_url$postgres_url${FENCED_TEST_MYSQL_URL:-} ]]; then # no server is shared, so several packages can run at once
 			local turns=(-p $((cores > 12 ? 6 : cores / 2))) filter=(cat)
 		fi
 		go_test . "$@" ./...
@@ -133,7 +141,8 @@ test_packages() {
 	need_engine
 	go_test . "$@" .
 	share_containers "$lacking"
-	# A shared Redis serves one test at a time. Only the examples get it: other tests reconfigure their Redis.
+	# A shared Redis can serve only one test at a time. Only the examples get the shared Redis, because
+	# other tests reconfigure their Redis.
 	FENCED_TEST_REDIS_URL=$redis_url FENCED_TEST_POSTGRES_URL=$postgres_url go_test . "$@" -parallel 1 ./examples/...
 	# shellcheck disable=SC2046 # several packages
 	FENCED_TEST_POSTGRES_URL=$postgres_url go_test . "$@" $(go list ./... | grep -vx -e "$module" -e "$module/examples/.*")
@@ -154,7 +163,8 @@ beside_busy_loops() {
 	wait "${loops[@]}"
 }
 
-# The short tests again and again, to find those that depend on the machine's speed or cores.
+# suite_flakes repeats the short tests, to find those that depend on the machine's speed or number of
+# cores.
 suite_flakes() {
 	local round procs choices=(2 16 8 12 4) minutes=30
 	[[ ${ROUNDS:=20} =~ ^[1-9][0-9]*$ ]] || { echo "test: ROUNDS=$ROUNDS is not a positive number" >&2; exit 2; }
@@ -172,15 +182,17 @@ suite_flakes() {
 
 suite_packages() { test_packages; }
 
-# changed_packages prints the folder of each package that tests a file that differs from BASE, committed or not.
+# changed_packages finds the files that differ from BASE, committed or not, and prints the folders of
+# the packages that test those files.
 changed_packages() {
 	local base
 	base=$(git merge-base HEAD "${BASE:-main}") || return
 	{ git diff --name-only "$base"; git ls-files --others --exclude-standard; } | test/tested-by.sh | cut -f2
 }
 
-# The linter and the short tests for what has changed, the conventions, and the check for
-# sabotage rows whose text is gone.
+# suite_changed runs the linter and the short tests for the changed packages. It always includes
+# test/conventions, and test/sabotage, which checks that the text of each sabotage row is still in the
+# code.
 suite_changed() {
 	local dirs root packages
 	dirs=$(changed_packages && echo test/conventions && echo test/sabotage)
@@ -194,7 +206,8 @@ suite_changed() {
 	done < <(cut -d: -f1 <<<"$dirs" | sort -u)
 }
 
-# Each module with the oldest versions, in its go.mod, and with the newest, in test/go.mod.
+# suite_contrib tests each contrib module twice: with the oldest versions of its dependencies, from its
+# own go.mod, and with the newest versions, from test/go.mod.
 suite_contrib() {
 	local dir
 	internal/testenv/install.sh services
@@ -205,29 +218,32 @@ suite_contrib() {
 	go_test_in contrib/grpcfence "$(go list -C test -m -f '{{.Path}}@{{.Version}}' google.golang.org/grpc)" ./...
 }
 
-# Incidents on real services, with Prometheus and the shipped rules and dashboard.
+# suite_incidents stages incidents on real services, and watches them with Prometheus and the rules and
+# dashboard that we ship.
 suite_incidents() {
 	local minutes=60
 	internal/testenv/install.sh services
 	FENCED_TEST_INCIDENTS=1 go_test test ./telemetry
 }
 
-# The integration tests on containers, even if there are local servers.
+# suite_integration runs the integration tests on containers, even if there are local servers.
 suite_integration() {
 	need_engine
 	FENCED_TEST_MODE=docker go_test . .
 }
 
-# The module test, with one seed of the fault suite.
+# suite_system tests the Go module in the folder test. The fault suite runs with one seed, which is 1 by
+# default.
 suite_system() {
 	internal/testenv/install.sh services
 	need_engine
-	RACE='' go_test test ./model ./platforms # they have no races to find
+	RACE='' go_test test ./model ./platforms # these two packages have no races to find
 	# shellcheck disable=SC2046 # several packages
 	FENCED_TEST_SEED=${FENCED_TEST_SEED:-1} go_test test $(go list -C test ./... | grep -vx -e "$module/test/model" -e "$module/test/platforms")
 }
 
-# go.mod has the oldest supported clients, test/go.mod the newest.
+# suite_newest_clients tests with the newest supported clients, which test/go.mod names. The root go.mod
+# names the oldest.
 suite_newest_clients() {
 	local client packages newest RACE= # the other suites look for races in the same code
 	while read -r client packages; do
@@ -244,11 +260,13 @@ suite_newest_clients() {
 		github.com/go-sql-driver/mysql ./fencedstore/mysql/...
 		github.com/pressly/goose/v3 ./migrations/...
 	EOF
-	# Neither end needs the workarounds for the clones of the versions between them.
+	# Some versions of go-redis need workarounds for cloned clients. The oldest and the newest version do
+	# not, so test the workarounds on a version in between.
 	go_test_with "$go_redis@v9.17.3" -run 'Hook|Clone|Copied|Demoted' ./fencedlock/...
 }
 
-# The wrappers against bare handles, on the newest Go. Its database/sql asks more of a driver.
+# suite_newest_go_parity checks on the newest Go that wrapped database handles behave like bare handles.
+# The database/sql of that Go asks more of a driver.
 suite_newest_go_parity() {
 	local RACE= # the other suites look for races
 	GOTOOLCHAIN=$newest_go go_test . -run 'Parity|Wrappers.*Pgx/(Bare|GuardedRows)' ./fencedstore/postgres ./fencedstore/mysql
@@ -256,7 +274,8 @@ suite_newest_go_parity() {
 
 suite_newest_go() { GOTOOLCHAIN=$newest_go suite_short; }
 
-# The versions of go-redis between the ends, and the latest of every client.
+# suite_client_versions tests the versions of go-redis between the oldest and the newest, older versions
+# of lib/pq, and the latest version of every client.
 suite_client_versions() {
 	local version
 	internal/testenv/install.sh services
@@ -265,7 +284,7 @@ suite_client_versions() {
 	done
 	go_test_with 'github.com/jackc/pgx/v5@latest github.com/pressly/goose/v3@latest' ./fencedstore/postgres/... ./migrations/...
 	go_test_with github.com/go-sql-driver/mysql@latest ./fencedstore/mysql/...
-	for version in v1.10.1 v1.10.9; do # we close beside a read; before 1.10.1, cancel requests race with each other
+	for version in v1.10.1 v1.10.9; do # fenced closes a connection during a read; before 1.10.1, the cancel requests of lib/pq race with each other
 		cp test/go.mod test/go.sum "$tmp"
 		go mod edit -replace "github.com/lib/pq=github.com/lib/pq@$version" "$tmp/go.mod"
 		RACE=1 go_test test -modfile "$tmp/go.mod" -mod=mod -run '/^pq' ./silence
@@ -275,8 +294,8 @@ suite_client_versions() {
 	go_test_in contrib/grpcfence google.golang.org/grpc@latest ./...
 }
 
-# The outage tests with default renewal and failover times, on both ends of go-redis, and a
-# takeover with the default TTL.
+# suite_real_timeouts runs the outage tests with the default renewal and failover times, on the oldest
+# and the newest go-redis. It also tests a takeover with the default TTL.
 suite_real_timeouts() {
 	local newest args=(-parallel 8 -run '^TestOutage|NoOutage$' ./fencedlock)
 	newest=$(go list -C test -m "$go_redis")
@@ -285,19 +304,19 @@ suite_real_timeouts() {
 	FENCED_TEST_REAL_TIMEOUTS=1 go_test test -parallel 8 -run StoppedProcess ./takeover
 }
 
-# The crontab of docs/command.md, on two simulated hosts.
+# suite_cron runs the crontab of docs/command.md on two simulated hosts.
 suite_cron() {
 	internal/testenv/install.sh cron
 	FENCED_TEST_CRON=1 go_test . -run Crontab ./cmd/fenced
 }
 
-# fenced rehearse on each kind of deployment, and with real failovers.
+# suite_rehearse runs "fenced rehearse" on each kind of deployment, and with real failovers.
 suite_rehearse() { FENCED_TEST_REHEARSE=1 go_test . -run Rehearsal ./cmd/fenced; }
 
-# Postgres 18 and Valkey 9 of Debian unstable.
+# suite_newest_servers tests on Postgres 18 and Valkey 9, from Debian unstable.
 suite_newest_servers() {
 	local dir=$unpacked/sid-servers programs=(-p{postgres,initdb,pg_basebackup,pg_dump,psql,valkey-server})
-	if ! [ -x "$dir/bin/valkey-server" ] && # made last
+	if ! [ -x "$dir/bin/valkey-server" ] && # this wrapper is made last, so it shows that the folder is complete
 		! internal/testenv/debian13.sh -s sid "${programs[@]}" "$dir" postgresql{,-client}-18 valkey-{server,tools}; then
 		missing newest_servers 'their packages cannot be unpacked' 'unpack Postgres and Valkey of Debian sid with internal/testenv/debian13.sh'
 		return
@@ -309,10 +328,10 @@ suite_newest_servers() {
 	go_test_with "$(go list -C test -m -f '{{.Path}}@{{.Version}}' "$go_redis")" ./fencedstore/redisstore
 }
 
-# Valkey 8, Redis 8 and PgBouncer 1.24.
+# suite_debian13 tests on Valkey 8, Redis 8 and PgBouncer 1.24, from Debian 13.
 suite_debian13() {
 	local dir=$unpacked/debian13
-	if ! [ -x "$dir/bin/pgbouncer" ] && # made last
+	if ! [ -x "$dir/bin/pgbouncer" ] && # this wrapper is made last, so it shows that the folder is complete
 		! internal/testenv/debian13.sh -p valkey-server -p redis-server -p pgbouncer "$dir" valkey-{server,tools} redis-{server,tools} pgbouncer; then
 		missing debian13 'its packages cannot be unpacked' 'unpack Valkey, Redis and PgBouncer with internal/testenv/debian13.sh'
 		return
@@ -325,7 +344,7 @@ suite_debian13() {
 	FENCED_TEST_PGBOUNCER=$dir/bin/pgbouncer FENCED_TEST_REHEARSE=1 go_test . -run 'Rehearsal.*(Pooler|PgBouncer)' ./cmd/fenced
 }
 
-# Pgpool-II before a primary and a standby.
+# suite_pgpool tests the command with Pgpool-II in front of a primary and a standby.
 suite_pgpool() {
 	local dir=$unpacked/trixie-pgpool2
 	if ! [ -x "$dir/bin/pgpool" ] && ! internal/testenv/debian13.sh -p pgpool "$dir" pgpool2; then
@@ -335,13 +354,15 @@ suite_pgpool() {
 	FENCED_TEST_PGPOOL=$dir/bin/pgpool go_test . -run Pgpool ./cmd/fenced
 }
 
-# MariaDB 11 of Debian 13, and Oracle's MySQL, which only Debian unstable has.
+# suite_mysql_versions tests on MariaDB 11 from Debian 13, and on Oracle's MySQL, which only Debian
+# unstable has.
 suite_mysql_versions() {
 	test_on_mysql trixie mariadb-server-core mariadbd
 	test_on_mysql sid mysql-server-core mysqld
 }
 
-# test_on_mysql DEBIAN_SUITE PACKAGE PROGRAM
+# test_on_mysql DEBIAN_SUITE PACKAGE PROGRAM unpacks PACKAGE, and runs the MySQL tests on its server
+# PROGRAM.
 test_on_mysql() {
 	local dir=$unpacked/$1-$2
 	if ! [ -x "$dir/bin/$3" ] && ! internal/testenv/debian13.sh -s "$1" -p "$3" "$dir" "$2"; then
@@ -370,14 +391,15 @@ tests_that_call() {
 		END { visit(start) }' $(find "$2" -name '*.go') | paste -sd '|'
 }
 
-# The tests of s3compat that use a real server, on Ceph RGW.
+# suite_ceph runs the tests of s3compat that use a real server, with Ceph RGW as that server.
 suite_ceph() {
 	ln -sf "$PWD/internal/testenv/ceph.sh" "$tmp" # -exec cannot escape a quote in the clone's path
 	FENCED_TEST_MODE=url go_test . -exec "'$tmp/ceph.sh'" -p 1 \
 		-run "$(tests_that_call testenv.NewS3 fencedstore/s3compat)" ./fencedstore/s3compat
 }
 
-# Random seeds for the wrappers, and for the fault suite on the newest go-redis and on the oldest.
+# suite_seeds runs the tests of the wrappers and the fault suite with random seeds. The fault suite runs
+# on the newest go-redis and on the oldest.
 suite_seeds() {
 	FENCED_TEST_SEED=$RANDOM$RANDOM FENCED_TEST_PROGRAMS=3000 go_test test -run TestPrograms ./programs
 	FENCED_TEST_SEED=$RANDOM$RANDOM go_test test -run TestOperations ./programs
@@ -388,7 +410,8 @@ suite_seeds() {
 	go_test test -modfile "$tmp/go.mod" -mod=mod ./faults ./linearizability
 }
 
-# The other suites show that the same tests pass without sabotage.
+# suite_sabotage breaks the code on purpose, and checks that tests fail. It does not run those tests on
+# the intact code, because the other suites do that.
 suite_sabotage() {
 	local minutes=60
 	FENCED_TEST_SABOTAGE=1 go_test test -parallel 2 -run '^TestSabotageIsCaught$' ./sabotage
@@ -416,7 +439,8 @@ verdict() {
 for suite; do
 	declare -F "suite_$suite" >/dev/null || { echo "test: there is no suite $suite" >&2; exit 2; }
 done
-# The folders have only packages that the machine lacks. They come first, so that a server gets clients of its own version.
+# install.sh prints folders only for packages that the machine lacks. These folders come first on the
+# PATH, so that an unpacked server is used with clients of its own version.
 folders=$(internal/testenv/install.sh)
 [ -z "$folders" ] || PATH=${folders//$'\n'/:}:$PATH
 for suite; do

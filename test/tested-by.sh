@@ -6,8 +6,9 @@ cd "$(dirname "$0")/.."
 
 module=github.com/fenced-go/fenced
 
-# is_tested_by_nesting FILE succeeds for the code that the table of test/nesting tests: the sources
-# of fences, their way through a context, and the stores that heed every lock of a context.
+# is_tested_by_nesting FILE succeeds if the table of test/nesting tests the code in FILE. The table
+# covers the code that issues fences, the code that passes fences through a context, and the stores that
+# check every lock of a context.
 is_tested_by_nesting() {
 	case $1 in
 	*_test.go | */testdata/*) false ;;
@@ -19,8 +20,9 @@ is_tested_by_nesting() {
 	esac
 }
 
-# other_tests_of FILE prints a line with the folders that the imports do not reveal: those of other
-# modules, and those that test a public package from outside. The first matching row counts.
+# other_tests_of FILE prints one line with the folders that test FILE although the imports do not show
+# it. These folders belong to other modules, or test a public package from outside. The first matching
+# row counts.
 other_tests_of() {
 	case $1 in
 	*_test.go | fencedstore/internal/storekit/* | fencedstore/internal/group/*) echo ;;
@@ -43,7 +45,7 @@ other_tests_of() {
 # list_imports prints the imports within the root module. Each line has "code" or "test", the
 # importing folder, and the imported folder.
 list_imports() {
-	# shellcheck disable=SC2016 # a Go template
+	# shellcheck disable=SC2016 # the $ belongs to a Go template
 	go list -e -f '
 		{{- range .Imports}}{{println "code" $.ImportPath .}}{{end}}
 		{{- range .TestImports}}{{println "test" $.ImportPath .}}{{end}}

@@ -1,10 +1,12 @@
 #!/usr/bin/env bash
-# Runs a command with FENCED_TEST_S3_URL set to an empty bucket of a new Ceph RGW: a monitor,
-# an OSD that keeps up to 4 GiB in memory, and a gateway, all on 127.0.0.1. They end with the
-# command, whose exit code is returned; 125 means that Ceph could not be started.
+# Runs a command with FENCED_TEST_S3_URL set to an empty bucket of a new Ceph RGW. The script starts
+# three daemons on 127.0.0.1: a monitor, an OSD that keeps up to 4 GiB in memory, and a gateway. The
+# daemons end when the command ends. The script exits with the command's exit code, or with 125 if Ceph
+# could not be started.
 #
-# The first run unpacks the Ceph of this machine's apt-get (16 on Debian 12) into the user's
-# cache folder. Nothing is installed, so no system service starts. It needs no root.
+# The first run fetches Ceph with this machine's apt-get (version 16 on Debian 12), and unpacks it into
+# the user's cache folder. Nothing is installed, so no system service starts, and the script needs no
+# root.
 #
 # usage: ceph.sh COMMAND...
 set -euo pipefail
@@ -19,7 +21,8 @@ fail() {
 	exit 125
 }
 
-# stop asks a step or the command to end, and kills the daemons: their data is not kept.
+# stop asks the running set-up step or the user's command to end. It then kills the daemons, which need
+# no clean shutdown because their data is deleted.
 stop() {
 	trap '' HUP INT TERM
 	if [ -n "$child" ]; then
@@ -31,8 +34,8 @@ stop() {
 	rm -rf "$dir"
 } 2>/dev/null
 
-# run waits for a command in the background, where a signal interrupts the wait. The command
-# gets a process group, so that stop reaches its children too.
+# run starts a command in the background and waits for it, because a signal can interrupt only such a
+# wait. The command gets its own process group, so that stop also reaches the command's children.
 run() {
 	local status=0
 	(trap - INT QUIT && exec setsid "$@") <&0 &
@@ -61,8 +64,9 @@ unpack() {
 	touch "$root/complete"
 }
 
-# free_port FROM prints a port on which nothing listens, among the 200 that begin at FROM.
-# All ports here lie between those of ports.go and those of outgoing connections.
+# free_port FROM prints a port on which nothing listens, among the 200 that begin at FROM. To avoid
+# collisions, all ports of this script lie above the range of ports.go, and below the range that the
+# kernel gives to outgoing connections.
 free_port() {
 	local port
 	for _ in {1..100}; do
@@ -75,22 +79,24 @@ free_port() {
 	fail 'no free port'
 }
 
-# give_up fails with the end of each log.
+# give_up prints the last lines of each log, and fails with the given message.
 give_up() {
 	tail -n 15 "$dir"/*.log >&2
 	fail "$*"
 }
 
-# setup runs a step for a minute at most.
+# setup runs one of Ceph's set-up commands, and gives up if the command fails or takes over a minute.
 setup() { run timeout 60 "${ceph[@]}" "$@" >>"$dir/setup.log" 2>&1 </dev/null || give_up "$1 failed"; }
 
-# daemon starts a server in a session of its own: Ctrl-C must end the command first.
+# daemon starts a server in a session of its own, so that Ctrl-C does not reach the server. The user's
+# command must end before the servers do.
 daemon() {
 	setsid "${ceph[@]}" "$@" -d >"$dir/$1.log" 2>&1 </dev/null &
 	daemons+=($!)
 }
 
-# make_bucket signs with version 2, for which openssl is enough.
+# make_bucket creates the bucket. It signs the request with AWS Signature Version 2, because openssl is
+# enough to compute that signature.
 make_bucket() {
 	local date signature
 	date=$(LC_ALL=C date -u '+%a, %d %b %Y %T GMT')
@@ -157,7 +163,8 @@ cat >"$dir/ceph.conf" <<-EOF2
 	rgw frontends = beast endpoint=127.0.0.1:$rgw_port
 EOF2
 
-# The first map has the OSD already, which spares the command ceph and its Python.
+# The monitor's first OSD map already contains the OSD. Adding the OSD later would need the ceph
+# command, which needs Python.
 setup monmaptool --create --fsid "$fsid" --addv a "[v2:127.0.0.1:$mon_port]" "$dir/monmap"
 setup osdmaptool --createsimple 1 "$dir/osdmap"
 setup ceph-mon -i a --mkfs --monmap "$dir/monmap" --osdmap "$dir/osdmap"

@@ -1,9 +1,9 @@
 #!/usr/bin/env bash
-# Unpacks packages of Debian 13, or of the suite named with -s, into a folder, with the
-# libraries that they need.
-# apt-get fetches them from the mirror of this machine, or from FENCED_TEST_DEBIAN;
-# nothing is installed. The programs named with -p also get a wrapper in FOLDER/bin, with
-# which they run on an older system. It needs no root.
+# Unpacks packages of Debian 13, or of the suite named with -s, into a folder, with the libraries that
+# they need. apt-get fetches the packages from this machine's mirror, or from the mirror in
+# FENCED_TEST_DEBIAN. Nothing is installed, so the script needs no root. Each program named with -p also
+# gets a wrapper in FOLDER/bin. The wrapper uses the unpacked libraries, so that the program runs on an
+# older system.
 #
 # usage: debian13.sh [-s SUITE] [-p PROGRAM]... FOLDER PACKAGE...
 set -euo pipefail
@@ -45,14 +45,14 @@ for program in ${programs[@]+"${programs[@]}"}; do
 	loader=$(find "$root/usr" -name 'ld-linux*' | head -n 1)
 	[ -n "$file" ] && [ -n "$loader" ] || fail "there is no $program"
 	mkdir -p "$root/bin"
-	# The wrapper also takes the program's own place, where initdb looks for postgres.
+	# The wrapper also replaces the program at its original path, because initdb looks for postgres there.
 	mv "$file" "$file.elf"
 	printf '#!/bin/sh\nexec "%s" --library-path "%s" --argv0 "%s" "%s" "$@"\n' \
 		"$loader" "$(echo "$root"/usr/lib/*-linux-gnu)" "$file" "$file.elf" >"$file"
 	chmod +x "$file"
 	cp "$file" "$root/bin/$program"
 	"$root/bin/$program" --version >/dev/null || {
-		rm "$root/bin/$program" # callers take it for a finished folder
+		rm "$root/bin/$program" # callers would take the wrapper as a sign that the folder is complete
 		fail "$program does not run"
 	}
 done

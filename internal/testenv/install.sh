@@ -1,22 +1,22 @@
 #!/usr/bin/env bash
-# Installs what the tests use and this machine does not have, as far as it may:
-# the S3 server with go install, the rest with apt-get. For a user who is not root,
-# it unpacks the packages into the user's cache, and prints their folders for the PATH.
-# It says what is still missing, and never fails: the tests skip what they cannot run,
+# Installs the servers and tools that the tests use and this machine lacks, as far as the user's
+# permissions allow. It builds the S3 server with go install, and gets the rest with apt-get. For a user
+# who is not root, the script unpacks the packages into the user's cache, and prints their folders for
+# the PATH. The script says what is still missing, and never fails: the tests skip what they cannot run,
 # or fail if FENCED_TEST_REQUIRE says so.
 #
-# usage: install.sh [docker | services | cron]      with an argument, it unpacks nothing
-#   docker    also an engine and what its images need
-#   services  also nginx, curl, etcd, ZooKeeper, Prometheus and its Pushgateway, for the nested modules
-#   cron      also cron and faketime
+# usage: install.sh [docker | services | cron]      with an argument, the script unpacks nothing
+#   docker    also installs a Docker engine, and the packages that the test images need
+#   services  also installs nginx, curl, etcd, ZooKeeper, Prometheus and its Pushgateway, for the nested modules
+#   cron      also installs cron and faketime
 set -euo pipefail
 exec 3>&1 >&2 # only the folders go to the standard output
 cd "$(dirname "$0")"
 
-has() { [ -x "$(command -v "$1")" ]; } # bash also finds a file that is not executable
+has() { [ -x "$(command -v "$1")" ]; } # command -v alone also finds a file that is not executable
 
-# s3 builds the server into the user's cache folder, where local_s3.go looks.
-# Once built it stays; it takes a minute or two of one core.
+# s3 builds the S3 server into the user's cache folder, where local_s3.go looks for it. The build takes
+# a minute or two on one core, and later runs reuse the result.
 s3() {
 	local version cache bin
 	version=$(sed -n 's/^const GatewayVersion = "\(.*\)"$/\1/p' local_s3.go)
@@ -27,14 +27,15 @@ s3() {
 	bin=$cache/fenced-testenv/versitygw-$version
 	! has versitygw && ! [ -x "$bin/versitygw" ] || return 0
 	echo "install: versitygw $version"
-	# The standard library gets the flags of make test, which then finds it in the build cache.
-	# The rest is not optimized: that halves the build, and little of it ever runs.
+	# The standard library is built with the flags of make test, so that make test finds it in the build
+	# cache. The packages from github.com are not optimized, which halves the build time. Little of their
+	# code ever runs.
 	local flags=(-trimpath -ldflags=-s -gcflags=all=-dwarf=false -gcflags='github.com/...=-dwarf=false -N -l')
 	(cd / && GOBIN=$bin GOFLAGS='' go install "${flags[@]}" "github.com/versity/versitygw/cmd/versitygw@$version") 2>&1 |
 		sed '/^go: downloading /d' || echo "install: versitygw $version could not be built"
 }
 
-# The build runs beside apt-get, and the script ends when both are done.
+# The S3 server is built while apt-get runs, and the script ends when both are done.
 log=$(mktemp)
 trap 'wait; rm -f "$log"' EXIT
 if [ -z "${FENCED_TEST_S3_SERVER:-}${FENCED_TEST_S3_URL:-}" ]; then
@@ -45,17 +46,18 @@ packages=()
 has redis-server || packages+=(redis-server)
 compgen -G '/usr/lib/postgresql/*/bin/initdb' >/dev/null || has initdb ||
 	[ -d "${HOMEBREW_PREFIX:-}/opt/postgresql@18" ] || packages+=(postgresql)
-# The core package has no system service. It would replace a MySQL that is installed.
+# mariadb-server-core starts no system service. Installing it would replace an installed MySQL, so look
+# for MySQL too.
 has mariadbd || has mysqld || [ -x /usr/sbin/mariadbd ] || [ -x /usr/sbin/mysqld ] ||
 	[ -n "${FENCED_TEST_MYSQL_BIN:-}" ] || packages+=(mariadb-server-core)
 has mariadb-dump || has mysqldump || packages+=(mariadb-client)
 has pgbouncer || [ -x /usr/sbin/pgbouncer ] || [ -n "${FENCED_TEST_PGBOUNCER:-}" ] || packages+=(pgbouncer)
-has cc || packages+=(gcc libc6-dev) # the race detector, and clocks that tests step
+has cc || packages+=(gcc libc6-dev) # the race detector needs a C compiler, and so do tests that step a clock
 has jq || packages+=(jq)
 has openssl || packages+=(openssl)
 has pgrep || packages+=(procps)
 has make || packages+=(make)
-if [ "${1:-}" = docker ] && [ "$(id -u)" = 0 ]; then # others cannot build images or start an engine
+if [ "${1:-}" = docker ] && [ "$(id -u)" = 0 ]; then # only root can build images or start an engine
 	has docker || packages+=(docker.io)
 	has docker || has iptables || packages+=(iptables)
 	has busybox || packages+=(busybox-static)
@@ -89,15 +91,15 @@ if [ "$(id -u)" != 0 ] || ! has apt-get; then
 fi
 echo "install: ${packages[*]}"
 export DEBIAN_FRONTEND=noninteractive
-apt-get update >"$log" 2>&1 || true # an old list may do
+apt-get update >"$log" 2>&1 || true # if the update fails, the old package lists may still work
 case " ${packages[*]} " in
-*' docker.io '*) ! apt-cache show docker-cli >/dev/null 2>&1 || packages+=(docker-cli) ;; # apart since Debian 13
+*' docker.io '*) ! apt-cache show docker-cli >/dev/null 2>&1 || packages+=(docker-cli) ;; # the client is a separate package since Debian 13
 esac
 apt_install() { apt-get install -y --no-install-recommends "$@" >>"$log" 2>&1 </dev/null; }
 if apt_install "${packages[@]}"; then
 	exit 0
 fi
-for package in "${packages[@]}"; do # one that fails must not take the others along
+for package in "${packages[@]}"; do # install one at a time, so that a broken package does not block the others
 	apt_install "$package" || {
 		echo "install: $package could not be installed:"
 		tail -3 "$log"

@@ -1,17 +1,19 @@
 #!/usr/bin/env bash
-# Unpacks packages of this machine's apt sources into the user's cache, for a user who may not
-# install them. For each package that works, it prints a folder to put on the PATH. For each other,
-# it says why on the standard error. It downloads only what the cache lacks.
+# Unpacks packages of this machine's apt sources into the user's cache, for a user who may not install
+# them. For each package that works, the script prints a folder to put on the PATH. For each package
+# that does not work, it prints the reason on the standard error. It downloads only what the cache
+# lacks.
 #
-# usage: unpack.sh PACKAGE...      each is a row of describe below
+# usage: unpack.sh PACKAGE...      the function describe below lists the supported packages
 set -euo pipefail
 # shellcheck source=internal/testenv/apt.sh
 . "$(dirname "$0")/apt.sh"
 
 cache=${XDG_CACHE_HOME:-$HOME/.cache}/fenced-testenv/packages
 
-# describe PACKAGE sets check to a command that shows whether the package works, and oldest to the
-# oldest version that the tests support. It fails for a package that works only if it is installed.
+# describe PACKAGE sets two variables: $check is a command that shows whether the package works, and
+# $oldest is the oldest version that the tests support. describe fails for a package that works only if
+# it is installed.
 describe() {
 	oldest=0
 	case $1 in
@@ -27,8 +29,8 @@ describe() {
 	esac
 }
 
-# parts_of PACKAGE prints the packages that contain its programs. The machine may have some of them
-# already, but the programs look for each other in their own folder.
+# parts_of PACKAGE prints the packages that contain the programs of PACKAGE. All parts must be unpacked,
+# even installed ones, because the programs look for each other in their own folder.
 parts_of() {
 	case $1 in
 	redis-server) echo redis-server redis-tools ;;
@@ -38,7 +40,8 @@ parts_of() {
 	esac
 }
 
-# works FOLDER runs the check of the package that was last described, and shows its output if it fails.
+# works FOLDER runs $check, as set by the last call of describe, with the programs in FOLDER. If the
+# check fails, works shows its output.
 works() {
 	local output
 	output=$("$1/wrappers/${check[0]}" "${check[@]:1}" 2>&1 </dev/null) && return
@@ -79,10 +82,10 @@ unpack() {
 	fi
 	# shellcheck disable=SC2046 # several packages
 	apt_unpack "$staged" $(parts_of "$package") && wrap "$staged" && works "$staged" || return
-	if [ -e "$cache/$package" ] && ! works "$cache/$package" 2>/dev/null; then # as after an upgrade of the system
+	if [ -e "$cache/$package" ] && ! works "$cache/$package" 2>/dev/null; then # a system upgrade can break the cached copy
 		mv "$cache/$package" "$staged.broken" || return
 	fi
-	mv -T "$staged" "$cache/$package" 2>/dev/null || works "$cache/$package" # another run may have been quicker
+	mv -T "$staged" "$cache/$package" 2>/dev/null || works "$cache/$package" # another run may have put its copy there first
 }
 
 case ${FENCED_TEST_MODE:-} in url | docker) exit 0 ;; esac # these modes rule out local servers
@@ -90,7 +93,7 @@ case ${FENCED_TEST_MODE:-} in url | docker) exit 0 ;; esac # these modes rule ou
 absent=()
 for package; do
 	if [ "$package" = postgresql ] && [ -n "${FENCED_TEST_POSTGRES_BIN:-}${FENCED_TEST_POSTGRES_URL:-}" ]; then
-		continue # tests take pg_dump from the PATH, and ours may not match the version of the knob's server
+		continue # tests take pg_dump from the PATH, and an unpacked pg_dump may not match the server that these variables choose
 	elif ! describe "$package"; then
 		echo "install: missing here: $package (installed only by root)" >&2
 	elif works "$cache/$package" 2>/dev/null; then
@@ -106,7 +109,7 @@ mkdir -p "$cache"
 work=$(mktemp -d "$cache/partial-XXXXXX")
 trap 'rm -rf "$work"' EXIT
 apt_init "$work/apt"
-apt_get update || true # one broken source must not take the others along
+apt_get update || true # one broken apt source must not block the packages of the other sources
 for package in "${absent[@]}"; do
 	describe "$package"
 	if unpack "$package"; then

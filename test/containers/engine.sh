@@ -1,10 +1,11 @@
 # shellcheck shell=bash
-# A Docker engine for the tests: functions for scripts that source this file.
+# Other scripts source this file. Its functions provide a Docker engine and containers for the tests.
 
 engine_dir=${TMPDIR:-/var/tmp}/fenced-docker
 engine_pid=
 
-# engine_answers prints the engine's version, or fails within ten seconds. macOS has no timeout program.
+# engine_answers prints the engine's version, or fails within ten seconds. It polls for the deadline
+# itself, because macOS has no timeout program.
 engine_answers() {
 	local client deadline=$((SECONDS + 10))
 	docker version -f '{{.Server.Version}}' </dev/null &
@@ -16,8 +17,8 @@ engine_answers() {
 	wait "$client"
 } 2>/dev/null
 
-# engine_start uses the engine that answers, or starts one, as root. It fails,
-# and says why, when there will be none.
+# engine_start uses a running Docker engine if one answers. Otherwise it starts an engine, which needs
+# root. If neither works, engine_start fails and says why.
 engine_start() {
 	local version
 	if version=$(engine_answers); then
@@ -29,11 +30,11 @@ engine_start() {
 		return 1
 	fi
 	mkdir -p "$engine_dir"
-	rm -f "$engine_dir"/docker.{sock,pid} # left by one that was killed
-	echo '{}' >"$engine_dir/daemon.json" # not the machine's, which may contradict us
+	rm -f "$engine_dir"/docker.{sock,pid} # a killed engine leaves these files behind
+	echo '{}' >"$engine_dir/daemon.json" # the machine's own daemon.json may conflict with the flags in engine_try
 	export DOCKER_HOST=unix://$engine_dir/docker.sock
 	local driver
-	for driver in '' --storage-driver=vfs; do # an overlay does not work everywhere
+	for driver in '' --storage-driver=vfs; do # the default overlay driver does not work everywhere, so fall back to vfs
 		engine_try $driver && return 0
 	done
 	echo 'engine: dockerd does not start:'
@@ -42,7 +43,8 @@ engine_start() {
 	return 1
 }
 
-# The engine leaves the firewall and IP forwarding alone: its proxy serves ports on loopback.
+# engine_try starts dockerd with the given flags, and waits until it answers. The engine leaves the
+# firewall and IP forwarding alone, because Docker's proxy is enough to serve ports on loopback.
 engine_try() {
 	local version
 	setsid dockerd --config-file "$engine_dir/daemon.json" --data-root "$engine_dir/data" --exec-root "$engine_dir/exec" \
@@ -80,8 +82,9 @@ engine_sweep() {
 
 engine_has() { docker image inspect "$1" >/dev/null 2>&1 </dev/null; }
 
-# engine_image SERVICE OFFICIAL CHOSEN prints the image to use, and pulls it if it may. It
-# chooses as testenv.Image does.
+# engine_image SERVICE OFFICIAL CHOSEN prints the image to use. Like testenv.Image, it prefers CHOSEN,
+# then the locally built image, and then OFFICIAL. It pulls a missing image unless FENCED_TEST_NO_PULL
+# is set.
 engine_image() {
 	local image=fenced-test/$1:local
 	engine_has "$image" || image=$2
@@ -116,7 +119,8 @@ engine_postgres() {
 	for setting in fsync=off full_page_writes=off wal_level=logical max_connections=200 jit=off dynamic_shared_memory_type=mmap; do
 		args+=(-c "$setting")
 	done
-	# The probe uses TCP, because the image first starts a server for itself, on no port.
+	# The probe uses TCP, because the image first starts a temporary server for its set-up, which listens
+	# on no TCP port.
 	address=$(engine_serve 5432 'psql -h 127.0.0.1 -U postgres -c "select 1"' \
 		-e POSTGRES_HOST_AUTH_METHOD=trust "$1" postgres "${args[@]}") || return 1
 	echo "postgres://postgres@$address/postgres?sslmode=disable"

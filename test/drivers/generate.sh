@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Writes the generated code anew, with the versions that wrote it before.
-# sqlc takes some minutes to build; without cgo it needs no C compiler.
+# Regenerates the code of sqlc and ent, with the same versions of both tools as before. sqlc takes some
+# minutes to build. It is built without cgo, so that it needs no C compiler.
 set -euo pipefail
 cd "$(dirname "$0")"
 tools=$(mktemp -d)

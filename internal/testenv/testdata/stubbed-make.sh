@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Makes a target in a copy of the scripts, with stubs of go and docker. The PATH has only
-# programs that macOS has too.
+# Runs a make target in a copy of the Makefile and the test scripts, with stubs in place of go and
+# docker. The PATH has only programs that macOS has too, so a script fails if it needs another.
 #
 # usage: [LACKING='postgres redis'] [ENGINE=false] [CORES=2] [UNPACKED=FOLDERS] stubbed-make.sh DIR TARGET
 set -euo pipefail

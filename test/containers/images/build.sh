@@ -1,13 +1,12 @@
 #!/usr/bin/env bash
-# Builds the container images of the tests without a registry, from the Debian
-# packages of this machine: the programs, the libraries they are linked to, a
-# static busybox, and an entrypoint that does what tests need of the official one.
+# Builds the container images of the tests without a registry, from the Debian packages of this machine.
+# An image contains the server's programs, the libraries that they are linked to, a static busybox, and
+# an entrypoint. The entrypoint imitates the official image's entrypoint, as far as the tests need it.
 #
 # usage: build.sh [redis] [postgres]        default: both
 #
-# It needs root, for the owners of files in the image, a Docker engine, and the
-# packages redis-server, postgresql and busybox-static. An image that is up to
-# date is left alone.
+# The script needs a Docker engine, and the packages redis-server, postgresql and busybox-static. It
+# also needs root, to set the owners of files in the image. An image that is up to date is left alone.
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 [ $# -gt 0 ] || set -- redis postgres
@@ -17,7 +16,8 @@ fail() {
 	exit 1
 }
 
-# copy ROOT FILE...: files and the libraries they need, at their own paths.
+# copy ROOT FILE... copies the files and the libraries that they need into ROOT, each under its original
+# path.
 copy() {
 	local root=$1 file
 	shift
@@ -34,7 +34,7 @@ copy() {
 		done
 }
 
-# skeleton ROOT: folders, a shell, users.
+# skeleton ROOT creates the folders, the shell and the users that every image needs.
 skeleton() {
 	local root=$1 dir
 	mkdir -p "$root"/{usr/{bin,sbin,lib,lib64},etc,tmp,run,proc,sys,dev,data,var/lib}
@@ -44,7 +44,7 @@ skeleton() {
 	chmod 1777 "$root/tmp"
 	cp -L "$(command -v busybox)" "$root/usr/bin/busybox"
 	chroot "$root" /usr/bin/busybox --install -s /usr/bin
-	rm -f "$root/usr/bin/setpriv" # busybox's knows no --reuid
+	rm -f "$root/usr/bin/setpriv" # the setpriv of busybox has no --reuid
 	copy "$root" /usr/bin/setpriv
 	printf '%s\n' root:x:0:0::/:/bin/sh app:x:999:999::/data:/bin/sh postgres:x:998:998::/var/lib/postgresql:/bin/sh >"$root/etc/passwd"
 	printf '%s\n' root:x:0: app:x:999: postgres:x:998: >"$root/etc/group"
@@ -53,7 +53,8 @@ skeleton() {
 	cp -a /usr/lib/locale/C.utf8 "$root/usr/lib/locale/"
 }
 
-# import ROOT TAG CHANGE...: makes the image.
+# import ROOT TAG CHANGE... makes the image TAG from the folder ROOT. Each CHANGE is a Dockerfile
+# instruction.
 import() {
 	local root=$1 tag=$2 change changes=()
 	shift 2
@@ -82,7 +83,7 @@ build_postgres() {
 		ln -s "$bin/bin/$file" "$root/usr/bin/$file"
 	done
 	for file in "$bin"/lib/*.so; do
-		case $file in */llvmjit.so | */sepgsql.so) ;; *) files+=("$file") ;; esac # LLVM is 110 MB
+		case $file in */llvmjit.so | */sepgsql.so) ;; *) files+=("$file") ;; esac # leave out the JIT, because its LLVM libraries take 110 MB
 	done
 	copy "$root" "${files[@]}"
 	mkdir -p "$root"/usr/share/postgresql
@@ -97,18 +98,19 @@ build_postgres() {
 		'EXPOSE 5432' 'CMD ["postgres"]'
 }
 
-# new_cluster ROOT: what initdb makes, for the entrypoint to copy. That is quick, and initdb
-# in a container takes seconds, or a minute on a busy machine.
+# new_cluster ROOT runs initdb while the image is built, so that the entrypoint only has to copy the
+# result. Copying is quick, whereas initdb in a container takes seconds, or a minute on a busy machine.
 new_cluster() {
 	mkdir -m 1777 "$1/dev/shm"
-	install -m 666 /dev/null "$1/dev/null" # an empty file will do
+	install -m 666 /dev/null "$1/dev/null" # initdb needs /dev/null, but an empty file is enough
 	local said
 	said=$(chroot --userspec=998:998 "$1" /usr/bin/initdb -D /var/lib/postgresql/new --username=postgres \
 		--auth-local=trust --encoding=UTF8 --locale=C.UTF-8 --no-sync 2>&1) || fail "$said"
 	rm -r "$1"/dev/{shm,null}
 }
 
-# recipe: what decides how the image comes out.
+# recipe prints a hash of the scripts and package versions that determine an image's contents. An image
+# with the same hash in its label is up to date.
 recipe() {
 	{
 		cat "$here"/*.sh

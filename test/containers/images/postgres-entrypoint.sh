@@ -1,7 +1,8 @@
 #!/bin/sh
-# What tests need of the official image's entrypoint: POSTGRES_USER,
-# POSTGRES_PASSWORD, POSTGRES_DB and POSTGRES_HOST_AUTH_METHOD, a first start on
-# the socket only, and a second one that is announced by the same line.
+# Imitates the official image's entrypoint, as far as the tests need it. The script supports
+# POSTGRES_USER, POSTGRES_PASSWORD, POSTGRES_DB and POSTGRES_HOST_AUTH_METHOD. With a new data
+# directory, the server starts twice: first on the Unix socket only, for the set-up, and then for
+# clients. Both starts log the same line to say that the server is ready.
 set -eu
 case ${1-} in -*) set -- postgres "$@" ;; esac
 [ "$1" = postgres ] || exec "$@"

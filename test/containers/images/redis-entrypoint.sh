@@ -1,6 +1,6 @@
 #!/bin/sh
-# What tests need of the official image's entrypoint: "redis-server" may be left
-# out before options, and the server does not run as root.
+# Imitates the official image's entrypoint, as far as the tests need it. A command may leave out
+# "redis-server" before its options, and the server does not run as root.
 set -eu
 case ${1-} in -* | *.conf) set -- redis-server "$@" ;; esac
 if [ "$(id -u)" = 0 ] && [ "$1" = redis-server ]; then

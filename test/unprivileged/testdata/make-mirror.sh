@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
-# Fills a folder with an apt repository, and with a configuration in etc/config that uses only this
-# repository. The packages depend on each other as the real ones do. Each program prints its
-# library and its arguments. According to the dpkg status, the clients of Redis and Postgres are installed.
+# Fills a folder with an apt repository of stub packages, and writes an apt configuration to etc/config
+# that uses only this repository. The packages depend on each other as the real ones do. Each stub
+# program prints the contents of its stub library, and its arguments. The dpkg status file lists the
+# clients of Redis and Postgres as installed.
 #
 # usage: [REDIS_VERSION=5:7.0.15-1] [INSTALLED_CLIENT=15.1] make-mirror.sh FOLDER URL
 set -euo pipefail
@@ -11,7 +12,7 @@ chmod 755 .
 mkdir -p etc/{apt.conf.d,preferences.d,sources.list.d}
 redis_version=${REDIS_VERSION:-5:7.0.15-1}
 
-# program PACKAGE PATH
+# program PACKAGE PATH writes a stub program at PATH in the package's folder.
 program() {
 	install -D /dev/stdin "$1/$2" <<-'EOF'
 		#!/bin/sh
@@ -19,7 +20,8 @@ program() {
 	EOF
 }
 
-# package NAME VERSION [DEPENDENCY]
+# package NAME VERSION [DEPENDENCY] builds the folder NAME into a .deb file, and adds that file to the
+# repository's index.
 package() {
 	mkdir -p "$1/DEBIAN"
 	printf 'Package: %s\nVersion: %s\nArchitecture: all\nMaintainer: none\nDescription: stub\n' "$1" "$2" >"$1/DEBIAN/control"
