@@ -6,9 +6,13 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"net/url"
 	"strings"
 	"unicode"
 	"unicode/utf8"
+
+	"github.com/aws/aws-sdk-go-v2/aws"
+	"github.com/aws/aws-sdk-go-v2/service/s3/types"
 
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
@@ -28,6 +32,12 @@ type PublishOptions struct {
 	// Metadata is sent as x-amz-meta- headers, and is limited to 2,000 bytes in total. Publish
 	// always sets the entry "fenced-write" to a random write ID.
 	Metadata map[string]string
+	// StorageClass is the object's storage class, as in the SDK. Empty means the provider's
+	// default. Archive classes such as GLACIER work too, because fenced never reads the object.
+	StorageClass types.StorageClass
+	// Tagging holds the object's tags as URL query parameters, as in the SDK: "team=billing&keep=7y".
+	// Nil or empty means no tags. On AWS, tags need the right s3:PutObjectTagging.
+	Tagging *string
 	// Size is the body's length in bytes, or zero if unknown, as in [PutOptions].
 	//
 	// S3 allows 10,000 parts per upload. If the body exceeds 10,000 times Options.PartSize, you
@@ -115,10 +125,15 @@ func (o *PublishOptions) validate() error {
 		{"ContentEncoding", o.ContentEncoding},
 		{"ContentDisposition", o.ContentDisposition},
 		{"CacheControl", o.CacheControl},
+		{"StorageClass", string(o.StorageClass)},
+		{"Tagging", aws.ToString(o.Tagging)},
 	} {
 		if !isHeaderText(header[1]) {
 			return pkg.Invalid(header[0], "must be UTF-8 without control characters")
 		}
+	}
+	if _, err := url.ParseQuery(aws.ToString(o.Tagging)); err != nil {
+		return pkg.Invalid("Tagging", fmt.Sprintf("must be a URL query, as from url.Values.Encode: %v", err))
 	}
 	size := 0
 	for name, value := range o.Metadata {
@@ -162,5 +177,7 @@ func (o *PublishOptions) object(key string) bucket.Object {
 		ContentEncoding:    strings.Clone(o.ContentEncoding),
 		ContentDisposition: strings.Clone(o.ContentDisposition),
 		CacheControl:       strings.Clone(o.CacheControl),
+		StorageClass:       strings.Clone(string(o.StorageClass)),
+		Tagging:            strings.Clone(aws.ToString(o.Tagging)),
 	}
 }

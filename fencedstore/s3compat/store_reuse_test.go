@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 	"github.com/aws/aws-sdk-go-v2/service/s3/types"
 
@@ -260,6 +261,7 @@ func TestCallerMayReuseTheOptionsOfOpenAndPublish(t *testing.T) {
 	err = s.Publish(t.Context(), f, "report", strings.NewReader("body"), &s3compat.PublishOptions{
 		ContentType: buf.Lend("text/csv"), ContentEncoding: buf.Lend("identity"), ContentDisposition: buf.Lend("inline"),
 		CacheControl: buf.Lend("no-cache"), Metadata: map[string]string{buf.Lend("by"): buf.Lend("alice")},
+		StorageClass: types.StorageClass(buf.Lend("GLACIER")), Tagging: new(buf.Lend("a=b")),
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -269,8 +271,9 @@ func TestCallerMayReuseTheOptionsOfOpenAndPublish(t *testing.T) {
 	got := []string{
 		string(in.ACL), string(in.ServerSideEncryption), *in.SSEKMSKeyId,
 		*in.ContentType, *in.ContentEncoding, *in.ContentDisposition, *in.CacheControl, in.Metadata["by"],
+		string(in.StorageClass), aws.ToString(in.Tagging),
 	}
-	want := []string{"private", "aws:kms", "key-1", "text/csv", "identity", "inline", "no-cache", "alice"}
+	want := []string{"private", "aws:kms", "key-1", "text/csv", "identity", "inline", "no-cache", "alice", "GLACIER", "a=b"}
 	if !slices.Equal(got, want) {
 		t.Errorf("got the headers %q, want %q", got, want)
 	}

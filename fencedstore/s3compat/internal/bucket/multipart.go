@@ -35,6 +35,7 @@ func (b *Bucket) CreateUploadOnce(ctx context.Context, o Object) (Upload, error)
 		Bucket: in.Bucket, Key: in.Key, ContentType: in.ContentType, Metadata: in.Metadata, ACL: in.ACL,
 		ServerSideEncryption: in.ServerSideEncryption, SSEKMSKeyId: in.SSEKMSKeyId, BucketKeyEnabled: in.BucketKeyEnabled,
 		ContentEncoding: optional(o.ContentEncoding), ContentDisposition: optional(o.ContentDisposition), CacheControl: optional(o.CacheControl),
+		StorageClass: types.StorageClass(o.StorageClass), Tagging: optional(o.Tagging),
 	})
 	if err != nil {
 		return Upload{}, err

@@ -21,7 +21,7 @@ type Object struct {
 	ContentType string
 	Metadata    map[string]string
 	// Only multipart uploads get these headers.
-	ContentEncoding, ContentDisposition, CacheControl string
+	ContentEncoding, ContentDisposition, CacheControl, StorageClass, Tagging string
 }
 
 // Put creates an object with one request, and returns its ETag.
