@@ -4,6 +4,8 @@ import (
 	"context"
 	"database/sql"
 	"errors"
+	"log/slog"
+	"os"
 	"runtime/pprof"
 	"strings"
 	"sync"
@@ -26,7 +28,10 @@ import (
 // Each test here takes one locking habit from docs/moving.md. It runs the habit on redsync or
 // redislock, and then its replacement on fenced.
 
-func TestMain(m *testing.M) { testenv.MainWaiting(m) }
+func TestMain(m *testing.M) {
+	slog.SetDefault(slog.New(jobLogHandler{slog.NewTextHandler(os.Stderr, nil)}))
+	testenv.MainWaiting(m)
+}
 
 // scene has a wallet service in two versions, on redsync and on fenced. They share one Redis, but
 // use different keys.

@@ -103,7 +103,7 @@ func (n *nightScene) newReplica() replica {
 // afterThree returns a context that makes the billing job call fault once, after its third invoice.
 func afterThree(ctx context.Context, fault func(context.Context) error) context.Context {
 	calls := 0
-	return context.WithValue(ctx, beforeRenderKey{}, func(ctx context.Context) error {
+	return rendering(ctx, func(ctx context.Context, _ int64) error {
 		calls++
 		if calls != 4 {
 			return nil

@@ -38,21 +38,31 @@ type biller struct {
 }
 
 func (b biller) billNight(ctx context.Context, night string) error {
-	ctx, cancel := context.WithTimeout(ctx, 4*time.Hour)
+	ctx, cancel := context.WithTimeout(ctx, 4*time.Hour) // ample for the job, plus the old expiry
 	defer cancel()
-	opts := &fencedlock.AcquireOptions{MaxHold: b.maxHold}
+	opts := &fencedlock.AcquireOptions{MaxHold: b.maxHold} // a rival then takes over from a stuck attempt
+	pause := 5 * time.Second
 	for {
+		began := false
 		err := b.locker.Do(ctx, "billing", opts, func(ctx context.Context, f fencedstore.Fence) error {
+			began = true
 			return b.billRest(ctx, f, night)
 		})
 		if err == nil {
 			return nil
 		}
-		slog.WarnContext(ctx, "billing is not finished", "night", night, "err", err)
+		level := slog.LevelWarn
+		if !began && errors.Is(err, fencedlock.ErrHeld) && !errors.Is(err, fencedlock.ErrUnavailable) {
+			level = slog.LevelInfo // another replica is billing
+		}
+		slog.Log(ctx, level, "billing is not finished", "night", night, "err", err)
 		select {
-		case <-time.After(5 * time.Second):
+		case <-time.After(pause):
 		case <-ctx.Done():
 			return errors.Join(err, ctx.Err())
+		}
+		if began {
+			pause = min(2*pause, 5*time.Minute) // an account can fail all night
 		}
 	}
 }
@@ -67,28 +77,45 @@ func (b biller) billRest(ctx context.Context, f fencedstore.Fence, night string)
 	if err != nil {
 		return err
 	}
+	var failed error // only the last error, because an outage fails every account
 	for _, a := range unbilled {
-		pdf, err := render(ctx, a.ID, a.Fee)
-		if err != nil {
-			return err
+		if ctx.Err() != nil {
+			return errors.Join(failed, context.Cause(ctx))
 		}
-		key := fmt.Sprintf("invoices/%s/%d.pdf", night, a.ID)
-		if err := b.bucket.Publish(ctx, f, key, bytes.NewReader(pdf), nil); err != nil {
-			return err
+		err := b.billAccount(ctx, f, night, a.ID, a.Fee)
+		if err == nil {
+			continue
 		}
-		err = b.inTx(ctx, func(tx pgx.Tx) error {
-			_, err := tx.Exec(ctx, "INSERT INTO invoice (account, night, amount) VALUES ($1, $2, $3)", a.ID, night, a.Fee)
-			if err != nil {
-				return err
-			}
-			_, err = tx.Exec(ctx, "UPDATE account SET owed = owed + $2 WHERE id = $1", a.ID, a.Fee)
-			return err
-		})
-		if err != nil {
-			return err
+		slog.WarnContext(ctx, "billing an account has failed", "night", night, "account", a.ID, "err", err)
+		failed = fmt.Errorf("account %d: %w", a.ID, err)
+		refused := errors.Is(err, fencedstore.ErrStale) || errors.Is(err, fencedstore.ErrFenceReused) || errors.Is(err, fencedstore.ErrNotClaimed)
+		if refused || errors.Is(err, fencedstore.ErrUnknownOutcome) {
+			break
 		}
 	}
-	return nil
+	return failed
+}
+
+func (b biller) billAccount(ctx context.Context, f fencedstore.Fence, night string, id, fee int64) error {
+	ctx, cancel := context.WithTimeout(ctx, 5*time.Minute) // ample for one account; a stuck one then only delays the others
+	defer cancel()
+	pdf, err := render(ctx, id, fee) // your own code
+	if err != nil {
+		return err
+	}
+	key := fmt.Sprintf("invoices/%s/%d.pdf", night, id) // the same in every attempt
+	err = b.bucket.Publish(ctx, f, key, bytes.NewReader(pdf), &s3compat.PublishOptions{ContentType: "application/pdf"})
+	if err != nil {
+		return err
+	}
+	return b.inTx(ctx, func(tx pgx.Tx) error {
+		_, err := tx.Exec(ctx, "INSERT INTO invoice (account, night, amount) VALUES ($1, $2, $3)", id, night, fee)
+		if err != nil {
+			return err
+		}
+		_, err = tx.Exec(ctx, "UPDATE account SET owed = owed + $2 WHERE id = $1", id, fee)
+		return err
+	})
 }
 
 func (b biller) inTx(ctx context.Context, fn func(pgx.Tx) error) error {
@@ -116,8 +143,8 @@ type beforeRenderKey struct{}
 
 func render(ctx context.Context, account, fee int64) ([]byte, error) {
 	var err error
-	if before, ok := ctx.Value(beforeRenderKey{}).(func(context.Context) error); ok {
-		err = before(ctx)
+	if before, ok := ctx.Value(beforeRenderKey{}).(func(context.Context, int64) error); ok {
+		err = before(ctx, account)
 	}
 	return fmt.Appendf(nil, "account %d owes %d", account, fee), err
 }

@@ -1,0 +1,260 @@
+package rollout_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/aws/aws-sdk-go-v2/aws"
+	"github.com/aws/aws-sdk-go-v2/service/s3"
+
+	"github.com/fenced-go/fenced/fencedlock"
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/internal/testenv"
+)
+
+// This file tests the nightly job with accounts that fail, and what the job logs.
+
+const (
+	unfinishedWarning = "WARN billing is not finished"
+	accountWarning    = "WARN billing an account has failed"
+)
+
+// jobLog has the lines that one job has sent to the default logger.
+type jobLog struct {
+	mu    sync.Mutex
+	lines []string
+}
+
+type jobLogKey struct{}
+
+func withJobLog(ctx context.Context) (context.Context, *jobLog) {
+	log := new(jobLog)
+	return context.WithValue(ctx, jobLogKey{}, log), log
+}
+
+// matching returns the lines that contain all the texts.
+func (l *jobLog) matching(texts ...string) []string {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return slices.DeleteFunc(slices.Clone(l.lines), func(line string) bool {
+		return slices.ContainsFunc(texts, func(text string) bool { return !strings.Contains(line, text) })
+	})
+}
+
+func (l *jobLog) await(t *testing.T, texts ...string) {
+	t.Helper()
+	testenv.Eventually(t, patience, fmt.Sprintf("the job logs %q", texts), func() bool { return len(l.matching(texts...)) > 0 })
+}
+
+// jobLogHandler sends a record to the jobLog of its context, if any, because parallel tests share
+// the default logger.
+type jobLogHandler struct{ slog.Handler }
+
+func (h jobLogHandler) Handle(ctx context.Context, r slog.Record) error {
+	log, ok := ctx.Value(jobLogKey{}).(*jobLog)
+	if !ok {
+		return h.Handler.Handle(ctx, r)
+	}
+	words := []string{r.Level.String(), r.Message}
+	for attr := range r.Attrs {
+		words = append(words, attr.String())
+	}
+	log.mu.Lock()
+	defer log.mu.Unlock()
+	log.lines = append(log.lines, strings.Join(words, " "))
+	return nil
+}
+
+// rendering returns a context that makes render fail with the result of fault.
+func rendering(ctx context.Context, fault func(ctx context.Context, account int64) error) context.Context {
+	return context.WithValue(ctx, beforeRenderKey{}, fault)
+}
+
+func (r replica) attempt(ctx context.Context) error {
+	return r.locker.Do(ctx, "billing", nil, func(ctx context.Context, f fencedstore.Fence) error {
+		return r.billRest(ctx, f, tonight)
+	})
+}
+
+func TestAccountsThatAlwaysFailAreLoggedAndTheOthersBilled(t *testing.T) {
+	t.Parallel()
+	ctx, n := newNightScene(t)
+	n.query("ALTER TABLE invoice ADD CHECK (account <> 5)")
+	ctx = rendering(ctx, func(_ context.Context, account int64) error {
+		if account == 2 {
+			return errors.New("no such font")
+		}
+		return nil
+	})
+	r := n.newReplica()
+	for _, night := range []string{tonight, "2026-03-10"} {
+		process, log := withJobLog(ctx)
+		process, stop := context.WithCancel(process)
+		wait := n.start(func() error { return r.billNight(process, night) })
+		log.await(t, unfinishedWarning)
+		stop()
+		if err := wait(); !errors.Is(err, context.Canceled) {
+			t.Errorf("%s: got %v, want context.Canceled", night, err)
+		}
+		got := n.query("SELECT string_agg(account::text, ' ' ORDER BY account) FROM invoice WHERE night = '" + night + "'")[0][0]
+		if want := "1 3 4 6 7 8 9 10"; got != want {
+			t.Errorf("%s: got invoices for the accounts %q, want %q", night, got, want)
+		}
+		for account, cause := range map[string]string{"account=2 ": "no such font", "account=5 ": "23514"} {
+			if len(log.matching(accountWarning, account, cause)) == 0 {
+				t.Errorf("%s: no warning has %q and %q: %q", night, account, cause, log.matching())
+			}
+		}
+	}
+}
+
+func TestAccountThatHangsEndsBeforeTheLockDoes(t *testing.T) {
+	t.Parallel()
+	ctx, n := newNightScene(t)
+	r := n.newReplica()
+	ctx = rendering(context.WithoutCancel(ctx), func(work context.Context, account int64) error {
+		deadline, ok := work.Deadline()
+		if !ok || time.Until(deadline) > r.maxHold/2 {
+			t.Errorf("account %d may take until %v, and so use up the attempt", account, deadline)
+		}
+		if account == 1 {
+			return context.DeadlineExceeded
+		}
+		return nil
+	})
+	if err := r.attempt(ctx); !errors.Is(err, context.DeadlineExceeded) {
+		t.Errorf("got %v, want DeadlineExceeded", err)
+	}
+	n.wantWritten(9, 9)
+}
+
+func TestErrorOfAnAttemptStaysShortIfEveryAccountFails(t *testing.T) {
+	t.Parallel()
+	const accounts = 100_000
+	ctx, n := newNightScene(t)
+	n.query(fmt.Sprintf("INSERT INTO account SELECT n, 1, 0, '2026-01-01' FROM generate_series(11, %d) n", accounts))
+	errDown := errors.New("the renderer is down")
+	ctx, log := withJobLog(rendering(ctx, func(context.Context, int64) error { return errDown }))
+	err := n.newReplica().attempt(ctx)
+	if !errors.Is(err, errDown) || len(err.Error()) > 1000 {
+		t.Errorf("got %.1000v, want a short error with the cause", err)
+	}
+	if got := len(log.matching(accountWarning)); got != accounts {
+		t.Errorf("the log names %d accounts, want %d", got, accounts)
+	}
+}
+
+func TestAttemptStopsAtARefusedFenceOrAnUnknownOutcome(t *testing.T) {
+	t.Parallel()
+	ctx, n := newNightScene(t)
+	r := n.newReplica()
+	for _, cause := range []error{fencedstore.ErrStale, fencedstore.ErrFenceReused, fencedstore.ErrNotClaimed, fencedstore.ErrUnknownOutcome} {
+		calls := 0
+		err := r.attempt(rendering(ctx, func(context.Context, int64) error {
+			calls++
+			return cause
+		}))
+		if !errors.Is(err, cause) || calls != 1 {
+			t.Errorf("got %v after %d accounts, want %v after one", err, calls, cause)
+		}
+	}
+}
+
+// Each attempt publishes the object of a rejected row again, which fires the bucket's notifications.
+func TestPauseGrowsWhileAnAccountFails(t *testing.T) {
+	t.Parallel()
+	testenv.SkipIfShort(t)
+	ctx, n := newNightScene(t)
+	var attempts []time.Time
+	ctx = rendering(ctx, func(_ context.Context, account int64) error {
+		if account != 1 {
+			return nil
+		}
+		attempts = append(attempts, time.Now())
+		if len(attempts) < 3 {
+			return errors.New("no such font")
+		}
+		return nil
+	})
+	must(t, n.newReplica().billNight(ctx, tonight))
+	n.wantBilled()
+	if pause := attempts[2].Sub(attempts[1]); pause < 10*time.Second {
+		t.Errorf("the second pause took %v, want twice the first of 5 s", pause)
+	}
+}
+
+func TestReplicaThatWaitsInAHealthyNightDoesNotWarn(t *testing.T) {
+	t.Parallel()
+	ctx, n := newNightScene(t)
+	ctx, log := withJobLog(ctx)
+	first, second := n.newReplica(), n.newReplica()
+	var wait func() error
+	process := afterThree(ctx, func(context.Context) error {
+		wait = n.start(func() error { return second.billNight(ctx, tonight) })
+		log.await(t, `"billing" is held`)
+		return nil
+	})
+	must(t, first.billNight(process, tonight))
+	must(t, wait())
+	n.wantBilled()
+	if got := log.matching("WARN"); len(got) > 0 {
+		t.Errorf("got the warnings %q, want none", got)
+	}
+}
+
+func TestLostLockAndBusyInnerLockWarn(t *testing.T) {
+	t.Parallel()
+	for cause, fault := range map[string]func(*nightScene, context.Context) error{
+		"is lost": (*nightScene).restartRedis,
+		"is held": func(*nightScene, context.Context) error { return &fencedlock.HeldError{Resource: "fonts"} },
+	} {
+		t.Run(cause, func(t *testing.T) {
+			t.Parallel()
+			ctx, n := newNightScene(t)
+			ctx, log := withJobLog(ctx)
+			ctx = afterThree(ctx, func(work context.Context) error { return fault(n, work) })
+			must(t, n.newReplica().billNight(ctx, tonight))
+			if len(log.matching(unfinishedWarning, cause)) == 0 {
+				t.Errorf("no warning has %q: %q", cause, log.matching())
+			}
+		})
+	}
+}
+
+// The error of a wait that an outage has ended matches ErrHeld too.
+func TestReplicaThatWaitsWarnsOfAnOutage(t *testing.T) {
+	t.Parallel()
+	ctx, n := newNightScene(t)
+	ctx, log := withJobLog(ctx)
+	_, err := n.newReplica().locker.Acquire(ctx, "billing", nil)
+	must(t, err)
+	r := n.newReplica()
+	wait := n.start(func() error { return r.billNight(ctx, tonight) })
+	testenv.Eventually(t, patience, "the replica waits", func() bool {
+		status, err := r.locker.Inspect(ctx, "billing")
+		return err == nil && status.Queued > 0
+	})
+	n.redis.Kill(t)
+	log.await(t, unfinishedWarning, "unavailable")
+	n.redis.Start(t)
+	must(t, wait())
+	n.wantBilled()
+}
+
+func TestInvoiceHasItsContentType(t *testing.T) {
+	t.Parallel()
+	ctx, n := newNightScene(t)
+	must(t, n.newReplica().billNight(ctx, tonight))
+	object, err := n.client.HeadObject(ctx, &s3.HeadObjectInput{Bucket: &n.bucket, Key: invoiceKey(1)})
+	must(t, err)
+	if got := aws.ToString(object.ContentType); got != "application/pdf" {
+		t.Errorf("got the content type %q, want application/pdf", got)
+	}
+}
