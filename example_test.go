@@ -3,6 +3,7 @@ package fenced_test
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"time"
 
 	"github.com/fenced-go/fenced/fencedstore"
@@ -33,13 +34,17 @@ func (e *RepoError) Unwrap() error { return e.Err }
 
 // billAll goes on after a bad account, but not after the loss of the lock or an unknown outcome.
 func billAll(ctx context.Context, accounts []int64, bill func(context.Context, int64) error) error {
-	var failed error
+	var failed error // only the last error, because an outage fails every account
 	for _, account := range accounts {
 		if ctx.Err() != nil {
 			return errors.Join(failed, context.Cause(ctx))
 		}
 		err := bill(ctx, account)
-		failed = errors.Join(failed, err)
+		if err == nil {
+			continue
+		}
+		slog.WarnContext(ctx, "billing an account has failed", "account", account, "err", err)
+		failed = err
 		refused := errors.Is(err, fencedstore.ErrStale) || errors.Is(err, fencedstore.ErrFenceReused) || errors.Is(err, fencedstore.ErrNotClaimed)
 		if refused || errors.Is(err, fencedstore.ErrUnknownOutcome) {
 			break

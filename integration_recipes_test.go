@@ -3,6 +3,8 @@ package fenced_test
 import (
 	"context"
 	"errors"
+	"log"
+	"strings"
 	"testing"
 
 	"github.com/fenced-go/fenced/fencedstore"
@@ -69,5 +71,24 @@ func TestBillAllStopsAsTheGuideSays(t *testing.T) {
 	defer cancel()
 	if err := billAll(ctx, []int64{1, 2}, func(context.Context, int64) error { cancel(); return nil }); !errors.Is(err, context.Canceled) {
 		t.Errorf("an unfinished job got %v, want Canceled", err)
+	}
+}
+
+//nolint:paralleltest // replaces the default logger
+func TestBillAllLogsEachBadAccountAndReturnsAShortError(t *testing.T) {
+	var logged strings.Builder
+	defer log.SetOutput(log.Writer())
+	log.SetOutput(&logged)
+	accounts := make([]int64, 1000)
+	for i := range accounts {
+		accounts[i] = int64(i)
+	}
+	errDown := errors.New("the database is down")
+	err := billAll(t.Context(), accounts, func(context.Context, int64) error { return errDown })
+	if !errors.Is(err, errDown) || len(err.Error()) > 1000 {
+		t.Errorf("got %.100v, want a short error with the cause", err)
+	}
+	if got := strings.Count(logged.String(), " account="); got != len(accounts) {
+		t.Errorf("the log names %d accounts, want %d", got, len(accounts))
 	}
 }

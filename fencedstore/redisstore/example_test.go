@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 
 	"github.com/alicebob/miniredis/v2"
 	"github.com/redis/go-redis/v9"
@@ -13,23 +14,34 @@ import (
 )
 
 // billAll runs inside Do for the name "orders", in one goroutine. After an error, call Do again.
+// An order that fails stays pending for that call, so later orders overtake it.
 func billAll(ctx context.Context, rdb redis.Cmdable, store *redisstore.Store, f fencedstore.Fence) error {
+	var failed error
+	lastID := "0"
 	for {
-		orders, err := fetch(ctx, rdb)
+		orders, err := fetch(ctx, rdb, lastID)
 		if err != nil || len(orders) == 0 {
-			return err
+			return errors.Join(failed, err)
 		}
 		for _, order := range orders {
-			if err := bill(ctx, store, f, order); err != nil {
+			lastID = order.ID
+			err := bill(ctx, store, f, order)
+			if err == nil {
+				continue
+			}
+			slog.WarnContext(ctx, "billing an order has failed", "order", order.ID, "err", err)
+			failed = err
+			refused := errors.Is(err, fencedstore.ErrStale) || errors.Is(err, fencedstore.ErrFenceReused) || errors.Is(err, fencedstore.ErrNotClaimed)
+			if refused || errors.Is(err, fencedstore.ErrUnknownOutcome) || ctx.Err() != nil {
 				return err
 			}
 		}
 	}
 }
 
-// fetch returns the unacknowledged orders, oldest first. Every holder reads as the same consumer,
-// so it also gets what was delivered to a stalled predecessor.
-func fetch(ctx context.Context, rdb redis.Cmdable) ([]redis.XMessage, error) {
+// fetch returns the unacknowledged orders after lastID, oldest first. Every holder reads as the same
+// consumer, so it also gets what was delivered to a stalled predecessor.
+func fetch(ctx context.Context, rdb redis.Cmdable, lastID string) ([]redis.XMessage, error) {
 	read := func(from string) ([]redis.XStream, error) {
 		args := &redis.XReadGroupArgs{Group: "billing", Consumer: "holder", Streams: []string{"orders", from}, Count: 100, Block: -1}
 		return rdb.XReadGroup(ctx, args).Result()
@@ -37,7 +49,7 @@ func fetch(ctx context.Context, rdb redis.Cmdable) ([]redis.XMessage, error) {
 	if _, err := read(">"); err != nil && !errors.Is(err, redis.Nil) { // makes new orders pending
 		return nil, err
 	}
-	pending, err := read("0")
+	pending, err := read(lastID)
 	if err != nil {
 		return nil, err
 	}
@@ -75,12 +87,12 @@ func Example_consumerGroup() {
 	stalled := fencedstore.Fence{Resource: "orders", ID: 41, Holder: fencedstore.NewHolder()}
 	successor := fencedstore.Fence{Resource: "orders", ID: 42, Holder: fencedstore.NewHolder()}
 	check(store.Claim(ctx, stalled))
-	orders, err := fetch(ctx, rdb)
+	orders, err := fetch(ctx, rdb, "0")
 	check(err)
 	check(store.Claim(ctx, successor))
 	fmt.Println(bill(ctx, store, stalled, orders[0]))
 
-	orders, err = fetch(ctx, rdb)
+	orders, err = fetch(ctx, rdb, "0")
 	check(err)
 	fmt.Println("still pending:", len(orders))
 	check(billAll(ctx, rdb, store, successor))
