@@ -74,7 +74,7 @@ func TestBillAllStopsAsTheGuideSays(t *testing.T) {
 	}
 }
 
-//nolint:paralleltest // replaces the default logger
+// This test replaces the output of the default logger, so it is not parallel.
 func TestBillAllLogsEachBadAccountAndReturnsAShortError(t *testing.T) {
 	var logged strings.Builder
 	defer log.SetOutput(log.Writer())
