@@ -13,8 +13,8 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/redisstore"
 )
 
-// billAll runs inside Do for the name "orders", in one goroutine. After an error, call Do again.
-// An order that fails stays pending for that call, so later orders overtake it.
+// billAll runs inside Do for the name "orders", in one goroutine. It goes on after a bad order.
+// After an error, wait a few seconds and call Do again, which retries the unacknowledged orders.
 func billAll(ctx context.Context, rdb redis.Cmdable, store *redisstore.Store, f fencedstore.Fence) error {
 	var failed error
 	lastID := "0"
@@ -59,8 +59,12 @@ func fetch(ctx context.Context, rdb redis.Cmdable, lastID string) ([]redis.XMess
 // bill counts an order and acknowledges it in one guarded step.
 func bill(ctx context.Context, store *redisstore.Store, f fencedstore.Fence, order redis.XMessage) error {
 	return store.Pipelined(ctx, f, func(p redis.Pipeliner) error {
-		p.Incr(ctx, "{orders}:billed")
+		// If Redis rejects a command, the earlier ones have run, and a retry would repeat them. So
+		// acknowledge first, and list the order as half done until its last command has run.
+		p.SAdd(ctx, "{orders}:half-done", order.ID)
 		p.XAck(ctx, "orders", "billing", order.ID)
+		p.Incr(ctx, "{orders}:billed") // your own commands
+		p.SRem(ctx, "{orders}:half-done", order.ID)
 		return nil
 	})
 }

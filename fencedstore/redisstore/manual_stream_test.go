@@ -50,75 +50,86 @@ func TestStreamSampleBillsEachOrderOnce(t *testing.T) {
 	}
 }
 
-// badOrders is a go-redis hook that makes Redis reject the bills of some orders, by their IDs.
-type badOrders []string
-
-func (badOrders) DialHook(next redis.DialHook) redis.DialHook { return next }
-
-func (ids badOrders) ProcessHook(next redis.ProcessHook) redis.ProcessHook {
-	return func(ctx context.Context, cmd redis.Cmder) error {
-		ids.spoil(cmd)
-		return next(ctx, cmd)
-	}
+// badOrders is a go-redis hook that makes Redis reject one command in the bills of some orders.
+type badOrders struct {
+	ids      []string
+	key      string // the key of the command that fails
+	rejected int64
 }
 
-func (ids badOrders) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.ProcessPipelineHook {
+func (*badOrders) DialHook(next redis.DialHook) redis.DialHook { return next }
+
+func (*badOrders) ProcessHook(next redis.ProcessHook) redis.ProcessHook { return next }
+
+func (b *badOrders) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.ProcessPipelineHook {
 	return func(ctx context.Context, cmds []redis.Cmder) error {
 		for _, cmd := range cmds {
-			ids.spoil(cmd)
+			b.spoil(cmd.Args())
 		}
 		return next(ctx, cmds)
 	}
 }
 
-func (ids badOrders) spoil(cmd redis.Cmder) {
-	args := cmd.Args()
-	isBad := slices.ContainsFunc(ids, func(id string) bool { return slices.Contains(args, any(id)) })
+func (b *badOrders) spoil(args []any) {
+	isBad := slices.ContainsFunc(b.ids, func(id string) bool { return slices.Contains(args, any(id)) })
+	if !isBad {
+		return
+	}
+	b.rejected++
 	for i, arg := range args {
-		if isBad && arg == "{orders}:billed" {
-			args[i] = "orders" // INCR fails on a stream
+		if arg == b.key {
+			args[i] = "orders" // the command fails on a stream
 		}
 	}
 }
 
-// The bad orders fill more than one page of fetch.
 func TestStreamSampleGoesOnAfterOrdersThatAlwaysFail(t *testing.T) {
 	t.Parallel()
-	must := func(err error) {
-		t.Helper()
-		if err != nil {
-			t.Fatal(err)
+	const good, bad = 240, 110 // the bad orders fill more than one page of fetch
+	type outcome struct{ billed, pending, halfDone, rejected int64 }
+	for key, want := range map[string]outcome{
+		// Nothing of a bad order has run, so each call tries it again.
+		"{orders}:half-done": {billed: good, pending: bad, rejected: 2 * bad},
+		// Some commands of a bad order have run, so no call may repeat it.
+		"{orders}:billed": {billed: good, halfDone: bad, rejected: bad},
+	} {
+		must := func(err error) {
+			t.Helper()
+			if err != nil {
+				t.Fatalf("%s: %v", key, err)
+			}
 		}
-	}
-	ctx := t.Context()
-	rdb := redis.NewClient(&redis.Options{Addr: testenv.NewRedis(t).Addr()})
-	defer func() { _ = rdb.Close() }()
-	must(rdb.XGroupCreateMkStream(ctx, "orders", "billing", "0").Err())
-	var ids []string
-	for range 350 {
-		id, err := rdb.XAdd(ctx, &redis.XAddArgs{Stream: "orders", Values: []string{"item", "tea"}}).Result()
+		ctx := t.Context()
+		rdb := redis.NewClient(&redis.Options{Addr: testenv.NewRedis(t).Addr()})
+		t.Cleanup(func() { _ = rdb.Close() })
+		must(rdb.XGroupCreateMkStream(ctx, "orders", "billing", "0").Err())
+		var ids []string
+		for range good + bad {
+			id, err := rdb.XAdd(ctx, &redis.XAddArgs{Stream: "orders", Values: []string{"item", "tea"}}).Result()
+			must(err)
+			ids = append(ids, id)
+		}
+		hook := &badOrders{ids: ids[10 : 10+bad], key: key}
+		rdb.AddHook(hook)
+		store, err := redisstore.New(rdb, nil)
 		must(err)
-		ids = append(ids, id)
-	}
-	bad := badOrders(ids[10:120])
-	rdb.AddHook(bad)
-	store, err := redisstore.New(rdb, nil)
-	must(err)
-	f := fencedstore.Fence{Resource: "orders", ID: 1, Holder: fencedstore.NewHolder()}
-	must(store.Claim(ctx, f))
+		f := fencedstore.Fence{Resource: "orders", ID: 1, Holder: fencedstore.NewHolder()}
+		must(store.Claim(ctx, f))
 
-	for range 2 {
-		err := billAll(ctx, rdb, store, f)
+		err = billAll(ctx, rdb, store, f)
 		if _, ok := errors.AsType[*redisstore.CommandError](err); !ok {
-			t.Errorf("got %v, want a CommandError", err)
+			t.Errorf("%s: got %v, want a CommandError", key, err)
 		}
-		if got := rdb.Get(ctx, "{orders}:billed").Val(); got != "240" {
-			t.Errorf("got %s bills, want 240", got)
+		if err := billAll(ctx, rdb, store, f); (err != nil) != (want.pending > 0) {
+			t.Errorf("%s: the second call got %v, want an error only for pending orders", key, err)
 		}
-	}
-	clear(bad)
-	must(billAll(ctx, rdb, store, f))
-	if got := rdb.Get(ctx, "{orders}:billed").Val(); got != "350" {
-		t.Errorf("after the repair: got %s bills, want 350", got)
+		billed, err := rdb.Get(ctx, "{orders}:billed").Int64()
+		must(err)
+		pending, err := rdb.XPending(ctx, "orders", "billing").Result()
+		must(err)
+		got := outcome{billed, pending.Count, rdb.SCard(ctx, "{orders}:half-done").Val(), hook.rejected}
+		if got != want {
+			t.Errorf("%s: got %+v, want %+v", key, got, want)
+		}
 	}
 }
