@@ -34,7 +34,7 @@ func (e *RepoError) Unwrap() error { return e.Err }
 
 // billAll goes on after a bad account, but not after the loss of the lock or an unknown outcome.
 func billAll(ctx context.Context, accounts []int64, bill func(context.Context, int64) error) error {
-	var failed error // only the last error, because an outage fails every account
+	var failed error // keeps only the last error: in an outage, a list of all would be huge
 	for _, account := range accounts {
 		if ctx.Err() != nil {
 			return errors.Join(failed, context.Cause(ctx))

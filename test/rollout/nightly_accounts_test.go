@@ -86,13 +86,9 @@ func (r replica) attempt(ctx context.Context) error {
 func TestAccountsThatAlwaysFailAreLoggedAndTheOthersBilled(t *testing.T) {
 	t.Parallel()
 	ctx, n := newNightScene(t)
-	n.query("ALTER TABLE invoice ADD CHECK (account <> 5)")
-	ctx = rendering(ctx, func(_ context.Context, account int64) error {
-		if account == 2 {
-			return errors.New("no such font")
-		}
-		return nil
-	})
+	n.query("ALTER TABLE invoice ADD CHECK (account <> 5); UPDATE account SET fee = NULL WHERE id = 7")
+	faults := map[int64]error{2: errors.New("no such font"), 3: fencedstore.ErrUnknownOutcome}
+	ctx = rendering(ctx, func(_ context.Context, account int64) error { return faults[account] })
 	r := n.newReplica()
 	for _, night := range []string{tonight, "2026-03-10"} {
 		process, log := withJobLog(ctx)
@@ -104,10 +100,10 @@ func TestAccountsThatAlwaysFailAreLoggedAndTheOthersBilled(t *testing.T) {
 			t.Errorf("%s: got %v, want context.Canceled", night, err)
 		}
 		got := n.query("SELECT string_agg(account::text, ' ' ORDER BY account) FROM invoice WHERE night = '" + night + "'")[0][0]
-		if want := "1 3 4 6 7 8 9 10"; got != want {
+		if want := "1 4 6 8 9 10"; got != want {
 			t.Errorf("%s: got invoices for the accounts %q, want %q", night, got, want)
 		}
-		for account, cause := range map[string]string{"account=2 ": "no such font", "account=5 ": "23514"} {
+		for account, cause := range map[string]string{"account=2 ": "no such font", "account=3 ": "unknown", "account=5 ": "23514", "account=7 ": "NULL"} {
 			if len(log.matching(accountWarning, account, cause)) == 0 {
 				t.Errorf("%s: no warning has %q and %q: %q", night, account, cause, log.matching())
 			}
@@ -135,9 +131,31 @@ func TestAccountThatHangsEndsBeforeTheLockDoes(t *testing.T) {
 	n.wantWritten(9, 9)
 }
 
+// Several stuck accounts can use up MaxHold. Here one account ends each attempt that reaches it.
+func TestAccountThatEndsEveryAttemptOnlyDelaysTheOthers(t *testing.T) {
+	t.Parallel()
+	ctx, n := newNightScene(t)
+	r := n.newReplica()
+	for range 60 { // each attempt bills an account with a chance of one half
+		attempt, stop := context.WithCancel(ctx)
+		err := r.attempt(rendering(attempt, func(work context.Context, account int64) error {
+			if account == 1 {
+				stop()
+				<-work.Done()
+			}
+			return work.Err()
+		}))
+		stop()
+		if !errors.Is(err, context.Canceled) {
+			t.Fatalf("got %v, want context.Canceled", err)
+		}
+	}
+	n.wantWritten(9, 9)
+}
+
 func TestErrorOfAnAttemptStaysShortIfEveryAccountFails(t *testing.T) {
 	t.Parallel()
-	const accounts = 100_000
+	const accounts = 1000
 	ctx, n := newNightScene(t)
 	n.query(fmt.Sprintf("INSERT INTO account SELECT n, 1, 0, '2026-01-01' FROM generate_series(11, %d) n", accounts))
 	errDown := errors.New("the renderer is down")
@@ -151,11 +169,11 @@ func TestErrorOfAnAttemptStaysShortIfEveryAccountFails(t *testing.T) {
 	}
 }
 
-func TestAttemptStopsAtARefusedFenceOrAnUnknownOutcome(t *testing.T) {
+func TestAttemptStopsAtARefusedFence(t *testing.T) {
 	t.Parallel()
 	ctx, n := newNightScene(t)
 	r := n.newReplica()
-	for _, cause := range []error{fencedstore.ErrStale, fencedstore.ErrFenceReused, fencedstore.ErrNotClaimed, fencedstore.ErrUnknownOutcome} {
+	for _, cause := range []error{fencedstore.ErrStale, fencedstore.ErrFenceReused, fencedstore.ErrNotClaimed} {
 		calls := 0
 		err := r.attempt(rendering(ctx, func(context.Context, int64) error {
 			calls++

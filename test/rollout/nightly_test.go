@@ -62,43 +62,48 @@ func (b biller) billNight(ctx context.Context, night string) error {
 			return errors.Join(err, ctx.Err())
 		}
 		if began {
-			pause = min(2*pause, 5*time.Minute) // an account can fail all night
+			pause = min(2*pause, 5*time.Minute) // retry less often, because a bad account fails every attempt
 		}
 	}
 }
 
 func (b biller) billRest(ctx context.Context, f fencedstore.Fence, night string) error {
-	rows, err := b.repo.Query(ctx, `SELECT id, fee FROM account
-		WHERE opened <= $1 AND NOT EXISTS (SELECT FROM invoice WHERE account = account.id AND night = $1)`, night)
+	rows, err := b.repo.Query(ctx, `SELECT id FROM account
+		WHERE opened <= $1 AND NOT EXISTS (SELECT FROM invoice WHERE account = account.id AND night = $1)
+		ORDER BY random()`, night) // so that stuck accounts cannot use up every attempt
 	if err != nil {
 		return err
 	}
-	unbilled, err := pgx.CollectRows(rows, pgx.RowToStructByPos[struct{ ID, Fee int64 }])
+	unbilled, err := pgx.CollectRows(rows, pgx.RowTo[int64])
 	if err != nil {
 		return err
 	}
-	var failed error // only the last error, because an outage fails every account
-	for _, a := range unbilled {
+	var failed error // keeps only the last error: in an outage, a list of all would be huge
+	for _, id := range unbilled {
 		if ctx.Err() != nil {
 			return errors.Join(failed, context.Cause(ctx))
 		}
-		err := b.billAccount(ctx, f, night, a.ID, a.Fee)
+		err := b.billAccount(ctx, f, night, id)
 		if err == nil {
 			continue
 		}
-		slog.WarnContext(ctx, "billing an account has failed", "night", night, "account", a.ID, "err", err)
-		failed = fmt.Errorf("account %d: %w", a.ID, err)
-		refused := errors.Is(err, fencedstore.ErrStale) || errors.Is(err, fencedstore.ErrFenceReused) || errors.Is(err, fencedstore.ErrNotClaimed)
-		if refused || errors.Is(err, fencedstore.ErrUnknownOutcome) {
-			break
+		slog.WarnContext(ctx, "billing an account has failed", "night", night, "account", id, "err", err)
+		failed = fmt.Errorf("account %d: %w", id, err)
+		if errors.Is(err, fencedstore.ErrStale) || errors.Is(err, fencedstore.ErrFenceReused) || errors.Is(err, fencedstore.ErrNotClaimed) {
+			break // a store has refused the fence
 		}
 	}
 	return failed
 }
 
-func (b biller) billAccount(ctx context.Context, f fencedstore.Fence, night string, id, fee int64) error {
-	ctx, cancel := context.WithTimeout(ctx, 5*time.Minute) // ample for one account; a stuck one then only delays the others
+func (b biller) billAccount(ctx context.Context, f fencedstore.Fence, night string, id int64) error {
+	ctx, cancel := context.WithTimeout(ctx, 5*time.Minute) // ample for one account
 	defer cancel()
+	var fee int64
+	err := b.repo.QueryRow(ctx, "SELECT fee FROM account WHERE id = $1", id).Scan(&fee)
+	if err != nil {
+		return err
+	}
 	pdf, err := render(ctx, id, fee) // your own code
 	if err != nil {
 		return err
