@@ -5,7 +5,7 @@ import (
 	"errors"
 	"maps"
 	"net/http"
-	"net/url"
+	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -53,23 +53,51 @@ func (s *site) classOf(key string) types.StorageClass {
 	return out.StorageClass
 }
 
-// gatewaySite has a server that stores tags. Only the fake stores storage classes.
-func gatewaySite(t *testing.T) *site {
+// taggingSite has a server that stores tags. Only the fake stores storage classes.
+func taggingSite(t *testing.T) *site {
 	t.Helper()
 	one, two := s3test.NewGateways(t)
-	return newSite(t, one, two)
+	s := newSite(t, one, two)
+	if os.Getenv("FENCED_TEST_S3_URL") != "" && !s.keepsTagsOfBareUploads() {
+		t.Skip("the provider drops the tags of every multipart upload, as Ceph 16 does")
+	}
+	return s
+}
+
+func (s *site) keepsTagsOfBareUploads() bool {
+	s.t.Helper()
+	ctx, client, key := s.t.Context(), s.srv.Client(), s.key+"-upload"
+	upload, err := client.CreateMultipartUpload(ctx, &s3.CreateMultipartUploadInput{Bucket: &s.srv.Bucket, Key: &key, Tagging: new("a=b")})
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	first := new(int32(1))
+	part, err := client.UploadPart(ctx, &s3.UploadPartInput{
+		Bucket: &s.srv.Bucket, Key: &key, UploadId: upload.UploadId, PartNumber: first, Body: strings.NewReader("v"),
+	})
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	_, err = client.CompleteMultipartUpload(ctx, &s3.CompleteMultipartUploadInput{
+		Bucket: &s.srv.Bucket, Key: &key, UploadId: upload.UploadId,
+		MultipartUpload: &types.CompletedMultipartUpload{Parts: []types.CompletedPart{{PartNumber: first, ETag: part.ETag}}},
+	})
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	return len(s.tagsOf(key)) > 0
 }
 
 func TestPublishStoresTheTagsThatPutObjectStores(t *testing.T) {
 	t.Parallel()
-	s := gatewaySite(t)
+	s := taggingSite(t)
 	bare := s.key + "-bare"
 	for _, c := range []struct {
 		tagging *string
 		want    map[string]string
 	}{
 		{new("team=billing&keep=7y"), map[string]string{"team": "billing", "keep": "7y"}},
-		{new(url.Values{"cost centre": {"a+b/c"}}.Encode()), map[string]string{"cost centre": "a+b/c"}},
+		{new("cost%20centre=a%2Bb%2Fc"), map[string]string{"cost centre": "a+b/c"}},
 		{new("draft"), map[string]string{"draft": ""}},
 		{nil, nil}, // keeps no tag of the object that it replaces
 	} {
@@ -142,7 +170,7 @@ func TestUploadThatASuccessorCompletesKeepsClassAndTags(t *testing.T) {
 	if got := s.classOf(s.key); got != types.StorageClassStandardIa {
 		t.Errorf("got the class %q, want STANDARD_IA", got)
 	}
-	s = gatewaySite(t)
+	s = taggingSite(t)
 	takeOver(s, &s3compat.PublishOptions{Tagging: new("keep=7y")})
 	if got := s.tagsOf(s.key); got["keep"] != "7y" {
 		t.Errorf("got the tags %q, want keep=7y", got)
@@ -151,7 +179,7 @@ func TestUploadThatASuccessorCompletesKeepsClassAndTags(t *testing.T) {
 
 func TestRefusedClassOrTagsLeaveNoUpload(t *testing.T) {
 	t.Parallel()
-	s := gatewaySite(t)
+	s := taggingSite(t)
 	refusing := s3test.Rejecting(t, s.srv, func(r *http.Request) (int, string) {
 		switch {
 		case r.Header.Get(classHeader) == "COLD":
