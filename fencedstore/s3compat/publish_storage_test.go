@@ -180,7 +180,7 @@ func TestUploadThatASuccessorCompletesKeepsClassAndTags(t *testing.T) {
 func TestRefusedClassOrTagsLeaveNoUpload(t *testing.T) {
 	t.Parallel()
 	s := taggingSite(t)
-	refusing := s3test.Rejecting(t, s.srv, func(r *http.Request) (int, string) {
+	s.alice = s.rejecting(func(r *http.Request) (int, string) {
 		switch {
 		case r.Header.Get(classHeader) == "COLD":
 			return http.StatusBadRequest, "InvalidStorageClass"
@@ -189,7 +189,6 @@ func TestRefusedClassOrTagsLeaveNoUpload(t *testing.T) {
 		}
 		return 0, ""
 	})
-	s.alice = s3test.Open(t, refusing, &s3compat.Options{Prefix: s.prefix})
 	for want, opts := range map[string]s3compat.PublishOptions{
 		"InvalidStorageClass": {StorageClass: "COLD"},
 		"AccessDenied":        {Tagging: new("without=right")},
@@ -209,13 +208,12 @@ func TestRefusedClassOrTagsLeaveNoUpload(t *testing.T) {
 func TestPublishAndClaimNeverReadAnArchivedObject(t *testing.T) {
 	t.Parallel()
 	s := fakeSite(t)
-	archive := s3test.Rejecting(t, s.srv, func(r *http.Request) (int, string) {
+	store := s.rejecting(func(r *http.Request) (int, string) {
 		if r.Method == http.MethodGet && strings.HasSuffix(r.URL.Path, s.key) {
 			return http.StatusForbidden, "InvalidObjectState"
 		}
 		return 0, ""
 	})
-	store := s3test.Open(t, archive, &s3compat.Options{Prefix: s.prefix})
 	s.leaveCommitted()
 	s3test.Claim(t, store, s.newer)
 	s.want("after the claim", "new")
