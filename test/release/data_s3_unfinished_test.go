@@ -61,6 +61,26 @@ func checkReleasedPublish(t *testing.T, w writer) {
 	u.checkTakeover(t, fences["completed"], "new", 0)
 }
 
+// checkClassAndTags has an old version crash just before it completes a Publish with a storage class
+// and tags. The object that the current code completes must have the tags. The server stores no
+// class, so the writer checks that it has sent one.
+func checkClassAndTags(t *testing.T, w writer) {
+	t.Helper()
+	server := testenv.NewS3(t)
+	fences := w.write(t, "s3-tagged", server.DirectURL(), server.Bucket, server.AccessKey, server.SecretKey)
+	u := openUnfinishedWrites(t, server)
+	u.checkTakeover(t, fences["committed"], "new", 1)
+	out, err := u.client.GetObjectTagging(t.Context(), &s3.GetObjectTaggingInput{Bucket: &u.bucket, Key: new("committed")})
+	check(t, err)
+	var tags []string
+	for _, tag := range out.TagSet {
+		tags = append(tags, *tag.Key+"="+*tag.Value)
+	}
+	if !slices.Equal(tags, []string{"keep=7y"}) {
+		t.Errorf("got the tags %q, want keep=7y", tags)
+	}
+}
+
 // checkRecordIsKept checks that a Put preserves all fields of an old version's record of a pending
 // upload.
 func (u unfinishedWrites) checkRecordIsKept(t *testing.T, f fencedstore.Fence, fields []string) {
