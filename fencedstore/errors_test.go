@@ -144,3 +144,32 @@ func TestLogShowsResourceAndID(t *testing.T) {
 }
 
 const notClaimedCauses = "the store is missing from the lock's Options.Stores or AcquireOptions.Stores, or has lost data in a restore or failover"
+
+func TestIsRefused(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		err  error
+		want bool
+	}{
+		{fencedstore.ErrStale, true},
+		{fencedstore.ErrFenceReused, true},
+		{fencedstore.ErrNotClaimed, true},
+		{&fencedstore.StaleError{}, true},
+		{&fencedstore.FenceReusedError{}, true},
+		{&fencedstore.NotClaimedError{}, true},
+		{fmt.Errorf("account 7: %w", fencedstore.ErrNotClaimed), true},
+		{errors.Join(context.Canceled, fencedstore.ErrStale), true},
+		{nil, false},
+		{fencedstore.ErrNoFence, false},
+		{fencedstore.ErrInvalidFence, false},
+		{fencedstore.ErrNotFound, false},
+		{fencedstore.ErrUnknownOutcome, false},
+		{&fencedstore.UnknownOutcomeError{Err: &fencedstore.StaleError{}}, false},
+		{errors.Join(fencedstore.ErrStale, fencedstore.ErrUnknownOutcome), false},
+		{errors.New(fencedstore.ErrStale.Error()), false},
+	} {
+		if got := fencedstore.IsRefused(c.err); got != c.want {
+			t.Errorf("IsRefused(%v): got %v, want %v", c.err, got, c.want)
+		}
+	}
+}

@@ -126,7 +126,7 @@ func (w *worker) reportEnd(err error) {
 		return
 	}
 	w.current.setErr(err)
-	if errors.Is(err, fencedstore.ErrStale) || errors.Is(err, fencedstore.ErrFenceReused) || errors.Is(err, errPaused) {
+	if fencedstore.IsRefused(err) || errors.Is(err, errPaused) {
 		w.report(refused)
 	} else {
 		w.report(failed)
