@@ -1,0 +1,40 @@
+package runbook_test
+
+import (
+	"bufio"
+	"errors"
+	"log/slog"
+	"os/exec"
+	"testing"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/fenced-go/fenced/fencedlock"
+	"github.com/fenced-go/fenced/internal/testenv"
+)
+
+// The test takes on the environment of a real job, so it is not parallel.
+func TestJobThatLocksItsOwnRunHasItsRow(t *testing.T) {
+	server := testenv.NewRedis(t)
+	run := exec.CommandContext(t.Context(), buildCommand(t), "run", "billing", "--redis", server.Addr(), "--", "sh", "-c", "printenv FENCED_FENCES; cat")
+	stdin, err := run.StdinPipe()
+	must(t, err)
+	stdout, err := run.StdoutPipe()
+	must(t, err)
+	must(t, run.Start())
+	defer func() { must(t, errors.Join(stdin.Close(), run.Wait())) }()
+	fences, err := bufio.NewReader(stdout).ReadString('\n')
+	must(t, err)
+	t.Setenv("FENCED_FENCES", fences)
+
+	rdb := redis.NewClient(&redis.Options{Addr: server.Addr()})
+	defer func() { _ = rdb.Close() }()
+	var log testenv.Log
+	locker, err := fencedlock.New(rdb, &fencedlock.Options{Logger: slog.New(slog.NewTextHandler(&log, nil))})
+	must(t, err)
+	defer func() { _ = locker.Close() }()
+	if _, err := locker.TryAcquire(t.Context(), "billing", nil); !errors.Is(err, fencedlock.ErrHeld) {
+		t.Fatalf("got %v, want ErrHeld", err)
+	}
+	wantSection(t, log.String(), "command.md#cron", nil)
+}
