@@ -2,6 +2,8 @@ package drivers_test
 
 import (
 	"database/sql"
+	"errors"
+	"io/fs"
 	"net/http"
 	"strings"
 	"testing"
@@ -54,5 +56,29 @@ func TestSQLMigrateInstallsTheSchema(t *testing.T) {
 		if steps, err := migrate.Up(t.Context(), db); len(steps) != 0 || err != nil {
 			t.Errorf("%s: Up: got %v, %v, want nothing to do", name, steps, err)
 		}
+	}
+}
+
+func TestSQLMigrateStartsAnOlderBuildWithIgnoreUnknown(t *testing.T) {
+	t.Parallel()
+	db := emptyDatabase(t)
+	up := func(files fs.FS, ignoreUnknown bool) (int, error) {
+		set := sqlmigrate.MigrationSet{TableName: "fenced_migrations", IgnoreUnknown: ignoreUnknown}
+		source := sqlmigrate.HttpFileSystemMigrationSource{FileSystem: http.FS(files)}
+		return set.ExecContext(t.Context(), db, "postgres", source, sqlmigrate.Up)
+	}
+	older, last := withoutLastFile(t, migrations.SQLMigrateFS())
+	if n, err := up(older, true); n != last || err != nil {
+		t.Fatalf("the older build: got %d migrations, %v, want %d", n, err, last)
+	}
+	if n, err := up(migrations.SQLMigrateFS(), true); n != 1 || err != nil {
+		t.Fatalf("the newer build: got %d migrations, %v, want 1", n, err)
+	}
+	_, err := up(older, false)
+	if _, ok := errors.AsType[*sqlmigrate.PlanError](err); !ok {
+		t.Errorf("without IgnoreUnknown: got %v, want a PlanError", err)
+	}
+	if n, err := up(older, true); n != 0 || err != nil {
+		t.Errorf("with IgnoreUnknown: got %d migrations, %v, want nothing to do", n, err)
 	}
 }

@@ -2,8 +2,14 @@ package runbook_test
 
 import (
 	"database/sql"
+	"errors"
+	"io/fs"
+	"os"
+	"regexp"
 	"testing"
 
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/postgres"
 	"github.com/fenced-go/fenced/internal/testenv"
 	"github.com/fenced-go/fenced/internal/testenv/testdb"
 	"github.com/fenced-go/fenced/migrations"
@@ -28,6 +34,61 @@ func TestSchemaOfAnotherRoleHasItsRow(t *testing.T) {
 	wantErrorsSection(t, err, migrating, nil)
 	_, err = db.ExecContext(t.Context(), migrations.UpSQL())
 	wantErrorsSection(t, err, migrating, nil)
+}
+
+// The superuser has installed an older schema, and handed it over with ALTER SCHEMA alone.
+func TestRunbookHandsOverTheSchemaOfTheSuperuser(t *testing.T) {
+	t.Parallel()
+	ctx, server := t.Context(), testenv.NewPostgres(t)
+	files, err := fs.Glob(migrations.UpFS(), "*.sql")
+	must(t, err)
+	var script []byte
+	for i, name := range files {
+		script, err = fs.ReadFile(migrations.UpFS(), name)
+		must(t, err)
+		if i < len(files)-1 {
+			server.Do(t, "postgres", string(script))
+		}
+	}
+	server.Do(t, "postgres", `CREATE TABLE stock AS SELECT 'a' AS shop, 1 AS n;
+		SELECT fencedstore.protect_by('stock', 'shop', 'shop/');
+		CREATE ROLE app;
+		GRANT ALL ON stock TO app;
+		GRANT USAGE ON SCHEMA fencedstore TO app;
+		GRANT EXECUTE ON ALL FUNCTIONS IN SCHEMA fencedstore TO app;
+		CREATE ROLE bank_owner;
+		ALTER SCHEMA fencedstore OWNER TO bank_owner`)
+	owner := openPgx(t, server.DirectURL("postgres")+"&role=bank_owner")
+	_, err = owner.ExecContext(ctx, string(script))
+	wantErrorsSection(t, err, migrating, nil)
+	_, err = migrate.Up(ctx, owner)
+	wantErrorsSection(t, err, migrating, nil)
+
+	page, err := os.ReadFile("../../docs/runbook.md")
+	must(t, err)
+	server.Do(t, "postgres", regexp.MustCompile(`(?s)DO \$\$ DECLARE object .*?END \$\$;`).FindString(string(page)))
+	if steps, err := migrate.Up(ctx, owner); len(steps) != 1 || err != nil {
+		t.Fatalf("after the hand-over: got %v, %v, want one migration", steps, err)
+	}
+	const leftBehind = `SELECT relname FROM pg_class WHERE relnamespace = 'fencedstore'::regnamespace AND relowner <> 'bank_owner'::regrole
+		UNION ALL SELECT proname FROM pg_proc WHERE pronamespace = 'fencedstore'::regnamespace AND proowner <> 'bank_owner'::regrole`
+	if names := server.Do(t, "postgres", leftBehind); len(names) > 0 {
+		t.Errorf("the superuser still owns %v", names)
+	}
+
+	// The application keeps its grants, and the table its protection.
+	app, err := postgres.OpenSQL("pgx", server.DirectURL("postgres")+"&role=app", nil)
+	must(t, err)
+	defer func() { _ = app.Close() }()
+	store, err := postgres.NewSQL(app, nil)
+	must(t, err)
+	f := fencedstore.Fence{Resource: "shop/a", ID: 1, Holder: fencedstore.NewHolder()}
+	must(t, store.Claim(ctx, f))
+	_, err = app.ExecContext(fencedstore.NewContext(ctx, f), "UPDATE stock SET n = 2")
+	must(t, err)
+	if _, err := app.ExecContext(ctx, "UPDATE stock SET n = 3"); !errors.Is(err, fencedstore.ErrNoFence) {
+		t.Errorf("a write without a fence: got %v, want ErrNoFence", err)
+	}
 }
 
 func TestIdleTimeoutHasItsRow(t *testing.T) {
