@@ -3,7 +3,10 @@ package redisstore_test
 import (
 	"context"
 	"errors"
+	"os"
+	"regexp"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/redis/go-redis/v9"
@@ -48,6 +51,49 @@ func TestStreamSampleBillsEachOrderOnce(t *testing.T) {
 			t.Errorf("got %s bills, want 350", got)
 		}
 	}
+}
+
+func TestStreamSampleBillsTheOrdersOfAFormerConsumer(t *testing.T) {
+	t.Parallel()
+	must := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	ctx := t.Context()
+	server := testenv.NewRedis(t)
+	rdb := redis.NewClient(&redis.Options{Addr: server.Addr()})
+	defer func() { _ = rdb.Close() }()
+	store, err := redisstore.New(rdb, nil)
+	must(err)
+	must(rdb.XGroupCreateMkStream(ctx, "orders", "billing", "0").Err())
+	for range 400 {
+		must(rdb.XAdd(ctx, &redis.XAddArgs{Stream: "orders", Values: []string{"item", "tea"}}).Err())
+	}
+	for _, former := range []string{"pod-1", "pod-2"} {
+		args := &redis.XReadGroupArgs{Group: "billing", Consumer: former, Streams: []string{"orders", ">"}, Count: 150, Block: -1}
+		must(rdb.XReadGroup(ctx, args).Err())
+	}
+	f := fencedstore.Fence{Resource: "orders", ID: 1, Holder: fencedstore.NewHolder()}
+	must(store.Claim(ctx, f))
+	wantBilled := func(when, want string) {
+		t.Helper()
+		must(billAll(ctx, rdb, store, f))
+		if got := rdb.Get(ctx, "{orders}:billed").Val(); got != want {
+			t.Errorf("%s: got %s bills, want %s", when, got, want)
+		}
+	}
+	wantBilled("before the manual's command", "100")
+
+	page, err := os.ReadFile("../../docs/stores.md")
+	must(err)
+	var command []any
+	for word := range strings.FieldsSeq(regexp.MustCompile(`(?m)^XAUTOCLAIM .*`).FindString(string(page))) {
+		command = append(command, word)
+	}
+	must(rdb.Do(ctx, command...).Err())
+	wantBilled("after the manual's command", "400")
 }
 
 // badOrders is a go-redis hook that makes Redis reject one command in the bills of some orders.

@@ -111,6 +111,48 @@ func TestAccountsThatAlwaysFailAreLoggedAndTheOthersBilled(t *testing.T) {
 	}
 }
 
+func TestAccountThatPanicsIsLoggedAndTheOthersBilled(t *testing.T) {
+	t.Parallel()
+	ctx, n := newNightScene(t)
+	ctx, log := withJobLog(rendering(ctx, func(_ context.Context, account int64) error {
+		if account == 4 {
+			panic("no such font")
+		}
+		return nil
+	}))
+	if err := n.newReplica().attempt(ctx); err == nil {
+		t.Error("the attempt has succeeded without the account that panics")
+	}
+	n.wantWritten(9, 9)
+	if len(log.matching(accountWarning, "account=4 ", "no such font", "nightly_accounts_test.go")) != 1 {
+		t.Errorf("got the log %q, want one warning with the account, the panic and its stack", log.matching())
+	}
+}
+
+// Each stuck account reports its timeout at once, and the test adds up the time that it would take.
+func TestThirtyStuckAccountsLeaveTimeForTheOthers(t *testing.T) {
+	t.Parallel()
+	ctx, n := newNightScene(t)
+	n.query("INSERT INTO account SELECT n, 1, 0, '2026-01-01' FROM generate_series(11, 40) n")
+	r := n.newReplica()
+	var stuckFor time.Duration
+	ctx = rendering(context.WithoutCancel(ctx), func(work context.Context, account int64) error {
+		if account <= 10 {
+			return nil
+		}
+		deadline, _ := work.Deadline()
+		stuckFor += time.Until(deadline)
+		return context.DeadlineExceeded
+	})
+	if err := r.attempt(ctx); !errors.Is(err, context.DeadlineExceeded) {
+		t.Errorf("got %v, want DeadlineExceeded", err)
+	}
+	if stuckFor <= 0 || stuckFor > r.maxHold/2 {
+		t.Errorf("the stuck accounts take %v, want at most half of %v", stuckFor, r.maxHold)
+	}
+	n.wantWritten(10, 10)
+}
+
 func TestAccountThatHangsEndsBeforeTheLockDoes(t *testing.T) {
 	t.Parallel()
 	ctx, n := newNightScene(t)
