@@ -87,14 +87,13 @@ func TestClaimsRecoverAfterASlowPeriod(t *testing.T) {
 // The burst needs most of its time, so it fails if later claims overtake it.
 func TestBurstOfClaimsKeepsItsPlace(t *testing.T) {
 	t.Parallel()
-	for name, missed := range map[string]bool{"without a missed deadline": false, "long after a missed deadline": true} {
+	for name, missed := range map[string]bool{"without a missed deadline": false, "after a missed deadline": true} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			onSimulatedClock(t, func(t *testing.T, s distantStore) {
 				t.Helper()
 				if missed {
 					s.claimEach("missed", slowtest.Traffic{Calls: 1, Timeout: healthyRoundTrip})
-					<-time.After(11 * time.Second)
 				}
 				var wg sync.WaitGroup
 				defer wg.Wait()
@@ -110,4 +109,26 @@ func TestBurstOfClaimsKeepsItsPlace(t *testing.T) {
 			})
 		})
 	}
+}
+
+// The queue takes almost half of a handler's time, so FIFO order serves every handler.
+func TestMissedDeadlineLetsNoWorkerStarveTheHandlers(t *testing.T) {
+	t.Parallel()
+	onSimulatedClock(t, func(t *testing.T, s distantStore) {
+		t.Helper()
+		s.claimEach("missed", slowtest.Traffic{Calls: 1, Timeout: healthyRoundTrip})
+		var wg sync.WaitGroup
+		defer wg.Wait()
+		for worker := range 20 {
+			wg.Go(func() {
+				for i := range 10 {
+					s.claimEach(fmt.Sprint("worker/", worker, "/", i), slowtest.Traffic{Calls: 1, Timeout: time.Minute})
+				}
+			})
+		}
+		handlers := slowtest.Traffic{Calls: 30, Interval: 200 * time.Millisecond, Timeout: claimTimeout}
+		if served := s.claimEach("handler", handlers); served != handlers.Calls {
+			t.Errorf("%d of %d handlers succeeded, want all", served, handlers.Calls)
+		}
+	})
 }
