@@ -1,13 +1,17 @@
 package runbook_test
 
 import (
+	"context"
 	"database/sql"
 	"errors"
 	"io/fs"
+	"net/url"
 	"os"
 	"regexp"
 	"testing"
+	"time"
 
+	"github.com/fenced-go/fenced/fencedlock"
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/postgres"
 	"github.com/fenced-go/fenced/internal/testenv"
@@ -53,6 +57,8 @@ func TestRunbookHandsOverTheSchemaOfTheSuperuser(t *testing.T) {
 	server.Do(t, "postgres", `CREATE TABLE stock AS SELECT 'a' AS shop, 1 AS n;
 		SELECT fencedstore.protect_by('stock', 'shop', 'shop/');
 		CREATE ROLE app;
+		CREATE ROLE paused LOGIN PASSWORD 'x' IN ROLE app;
+		CREATE ROLE successor LOGIN PASSWORD 'x' IN ROLE app;
 		GRANT ALL ON stock TO app;
 		GRANT USAGE ON SCHEMA fencedstore TO app;
 		GRANT EXECUTE ON ALL FUNCTIONS IN SCHEMA fencedstore TO app;
@@ -66,7 +72,7 @@ func TestRunbookHandsOverTheSchemaOfTheSuperuser(t *testing.T) {
 
 	page, err := os.ReadFile("../../docs/runbook.md")
 	must(t, err)
-	server.Do(t, "postgres", regexp.MustCompile(`(?s)DO \$\$ DECLARE object .*?END \$\$;`).FindString(string(page)))
+	server.Do(t, "postgres", regexp.MustCompile("DO [$]+ DECLARE object [^`]*").FindString(string(page)))
 	if steps, err := migrate.Up(ctx, owner); len(steps) != 1 || err != nil {
 		t.Fatalf("after the hand-over: got %v, %v, want one migration", steps, err)
 	}
@@ -76,19 +82,43 @@ func TestRunbookHandsOverTheSchemaOfTheSuperuser(t *testing.T) {
 		t.Errorf("the superuser still owns %v", names)
 	}
 
-	// The application keeps its grants, and the table its protection.
-	app, err := postgres.OpenSQL("pgx", server.DirectURL("postgres")+"&role=app", nil)
-	must(t, err)
-	defer func() { _ = app.Close() }()
-	store, err := postgres.NewSQL(app, nil)
-	must(t, err)
-	f := fencedstore.Fence{Resource: "shop/a", ID: 1, Holder: fencedstore.NewHolder()}
-	must(t, store.Claim(ctx, f))
-	_, err = app.ExecContext(fencedstore.NewContext(ctx, f), "UPDATE stock SET n = 2")
-	must(t, err)
-	if _, err := app.ExecContext(ctx, "UPDATE stock SET n = 3"); !errors.Is(err, fencedstore.ErrNoFence) {
+	wantTakeoverBetweenRoles(t, server)
+}
+
+// wantTakeoverBetweenRoles checks that the table stock is protected, and that the role successor
+// can evict a transaction of the role paused.
+func wantTakeoverBetweenRoles(t *testing.T, server *testenv.Postgres) {
+	t.Helper()
+	ctx := t.Context()
+	open := func(role string) (*sql.DB, *postgres.SQLStore) {
+		address, err := url.Parse(server.DirectURL("postgres"))
+		must(t, err)
+		address.User = url.UserPassword(role, "x")
+		db, err := postgres.OpenSQL("pgx", address.String(), &postgres.ConnectorOptions{IdleTimeout: time.Hour})
+		must(t, err)
+		t.Cleanup(func() { _ = db.Close() })
+		store, err := postgres.NewSQL(db, nil)
+		must(t, err)
+		return db, store
+	}
+	paused, pausedStore := open("paused")
+	if _, err := paused.ExecContext(ctx, "UPDATE stock SET n = 2"); !errors.Is(err, fencedstore.ErrNoFence) {
 		t.Errorf("a write without a fence: got %v, want ErrNoFence", err)
 	}
+	f := fencedstore.Fence{Resource: "shop/a", ID: 1, Holder: fencedstore.NewHolder()}
+	must(t, pausedStore.Claim(ctx, f))
+	tx, err := paused.BeginTx(fencedstore.NewContext(ctx, f), nil)
+	must(t, err)
+	defer func() { _ = tx.Rollback() }()
+	_, err = tx.ExecContext(ctx, "UPDATE stock SET n = 3")
+	must(t, err)
+
+	successor, store := open("successor")
+	locker := newLocker(t, testenv.NewRedis(t), fencedlock.Options{Stores: []fencedstore.Claimer{store}})
+	must(t, locker.Do(ctx, f.Resource, nil, func(ctx context.Context, _ fencedstore.Fence) error {
+		_, err := successor.ExecContext(ctx, "UPDATE stock SET n = 4")
+		return err
+	}))
 }
 
 func TestIdleTimeoutHasItsRow(t *testing.T) {

@@ -56,6 +56,7 @@ func (c *slowConn) Read(b []byte) (int, error) {
 	return c.Conn.Read(b)
 }
 
+// Close also ends the delay of a read.
 func (c *slowConn) Close() error {
 	defer c.markClosed()
 	return c.Conn.Close()
