@@ -18,7 +18,7 @@ func TestLockCanBeTakenAfterCreateInBatchesOfGORM(t *testing.T) {
 		l := newLocker(w, locktest.Start(w.T))
 		err := openGORM(w.T, w.DB, false).WithContext(w.T.Context()).Transaction(func(tx *gorm.DB) error {
 			check(w.T, tx.CreateInBatches([]Account{{ID: 1}, {ID: 2}, {ID: 3}}, 2).Error)
-			return l.Do(w.T.Context(), "acct/7", nil, func(ctx context.Context, _ fencedstore.Fence) error {
+			return l.Do(w.T.Context(), w.T.Name(), nil, func(ctx context.Context, _ fencedstore.Fence) error {
 				return payGORM(tx.WithContext(ctx), 1)
 			})
 		})
