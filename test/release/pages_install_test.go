@@ -54,9 +54,11 @@ func (n newcomer) followInstalling(t *testing.T) {
 	runProgram := shellBlock("go run .", "# built")
 
 	// Run these two first: they download the dependencies that the offline subtests below need.
-	// Each downloads different versions.
-	n.follow(t, page.inClone+newModule(t)+page.inModule+importContrib+page.contrib+page.vendor+removeClone+runProgram)
-	n.follow(t, page.inClone+newModule(t)+page.inModule+page.addTool+runProgram)
+	// Each downloads different versions. Only "go mod download" fetches the version information of a
+	// module that this platform does not build.
+	download := shellBlock("go mod download")
+	n.follow(t, page.inClone+newModule(t)+page.inModule+importContrib+page.contrib+download+page.vendor+removeClone+runProgram)
+	n.follow(t, page.inClone+newModule(t)+page.inModule+page.addTool+download+runProgram)
 
 	// Simulate a colleague who has only go.mod and go.sum, and an empty module cache.
 	colleague := removeClone + shellBlock("export GOMODCACHE=$GOMODCACHE.colleague", "go mod download", "go mod tidy -diff") + runProgram
