@@ -360,6 +360,34 @@ var protections = []sabotage{
 		by:     "stopped",
 		caught: []catch{{lockPkg, "TestCloseFreesWhatACancelledAcquireTookAfterItsRelease"}},
 	},
+	{
+		name:   "a caller that left a pipeline releases after it",
+		file:   "fencedlock/internal/cleanup/worker.go",
+		text:   "r.repeatAfterPipelines(j.Orphan, j.due)",
+		by:     "_ = j",
+		caught: []catch{{lockPkg, "TestAcquireThatAPipelineSendsLateIsReleased"}},
+	},
+	{
+		name:   "the release after a pipeline waits for KeepFor",
+		file:   "fencedlock/internal/cleanup/worker.go",
+		text:   "j.due = due",
+		by:     "_ = due",
+		caught: []catch{{lockPkg, "TestEndOfAPipelineFreesNoWantedLock"}},
+	},
+	{
+		name:   "a waiter inherits the pipelines of a place",
+		file:   "fencedlock/wait.go",
+		text:   "m.pipelines = p.Pipelines",
+		by:     "m.pipelines = nil",
+		caught: []catch{{lockPkg, "TestInheritedPlaceIsReleasedAfterThePipelineAndTheHeir"}},
+	},
+	{
+		name:   "a quorum withdraws a vote after its pipeline",
+		file:   "fencedlock/internal/quorum/node.go",
+		text:   "ok && e.Pipeline != nil",
+		by:     "ok && false",
+		caught: []catch{{lockPkg, "TestAcquireThatAPipelineSendsLateIsReleased"}},
+	},
 
 	{
 		name:   "a majority, and not fewer",
