@@ -3,7 +3,9 @@ package mysql_test
 import (
 	"context"
 	"database/sql"
+	"errors"
 	"fmt"
+	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -12,6 +14,7 @@ import (
 	mysqldriver "github.com/go-sql-driver/mysql"
 
 	"github.com/fenced-go/fenced/fencedstore/mysql"
+	"github.com/fenced-go/fenced/internal/testenv"
 	"github.com/fenced-go/fenced/internal/testenv/slowtest"
 )
 
@@ -131,4 +134,25 @@ func TestMissedDeadlineLetsNoWorkerStarveTheHandlers(t *testing.T) {
 			t.Errorf("%d of %d handlers succeeded, want all", served, handlers.Calls)
 		}
 	})
+}
+
+// The first claim has the only permit, and waits for the table. The second never reaches the server.
+func TestClaimThatWaitsForAPermitNamesALockedTable(t *testing.T) {
+	t.Parallel()
+	s := newService(t).with(mysql.Options{LockTimeout: time.Hour})
+	s.db.SetMaxOpenConns(3)
+	backup := must(s.bare("").Conn(t.Context()))(t)
+	defer func() { _ = backup.Close() }()
+	check(t, exec(t.Context(), backup, "LOCK TABLES fenced_marks WRITE"))
+	first := background(func() error { return s.store.Claim(t.Context(), fence("first", 1)) })
+	testenv.Eventually(t, patience, "the first claim waits", func() bool { return s.running("fenced_marks") > 0 })
+
+	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
+	defer cancel()
+	err := s.store.Claim(ctx, fence("second", 1))
+	if !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), "fenced_marks may be locked") {
+		t.Errorf("got %v, want DeadlineExceeded with the table's name", err)
+	}
+	check(t, exec(t.Context(), backup, "UNLOCK TABLES"))
+	check(t, <-first)
 }
