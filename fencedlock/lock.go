@@ -21,7 +21,7 @@ import (
 //
 // A Lock is renewed until it is released or lost. Without [Lock.Release], it is held until the
 // process ends or Options.MaxHold has passed. The Locker warns if a held Lock is garbage collected:
-// see [Options].
+// see [Options].Logger.
 //
 // A failed Acquire returns a nil Lock. A nil or zero Lock behaves as if it had ended with an
 // ErrInvalidArgument.
@@ -81,7 +81,8 @@ func (k *Lock) check() error {
 // until a successor has claimed.
 //
 // If you never call [Lock.Context], calling Fence silences the warning "the lock guarded no write":
-// the Locker assumes that you pass the fence to a store or another process yourself. See [Options].
+// the Locker assumes that you pass the fence to a store or another process yourself. See
+// [Options].Logger.
 func (k *Lock) Fence() fencedstore.Fence {
 	if k.check() == nil {
 		k.usage.askedFence.Store(true)
