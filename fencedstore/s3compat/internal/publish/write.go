@@ -216,6 +216,7 @@ func unwrapUnknown(err error) error {
 	return err
 }
 
+// isFenceRefusal, unlike fencedstore.IsRefused, also matches a refusal inside an unknown outcome.
 func isFenceRefusal(err error) bool {
 	return errors.Is(err, fencedstore.ErrStale) || errors.Is(err, fencedstore.ErrFenceReused) || errors.Is(err, fencedstore.ErrNotClaimed)
 }
