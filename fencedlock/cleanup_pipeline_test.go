@@ -165,7 +165,7 @@ func TestEndOfAPipelineFreesNoWantedLock(t *testing.T) {
 				}
 				pass(afterRechecks)
 				p.send()
-				pass(afterRechecks)
+				pass(keep - 2*afterRechecks)
 				if _, err := d.locker(t, Options{}).TryAcquire(t.Context(), "r", nil); !errors.Is(err, ErrHeld) {
 					t.Errorf("got %v, want ErrHeld", err)
 				}
@@ -246,6 +246,43 @@ func TestInheritedPlaceIsReleasedAfterThePipelineAndTheHeir(t *testing.T) {
 				wantLocks(t, d, "after the pipeline", want)
 				pass(afterRechecks)
 				wantLocks(t, d, "later", want)
+			})
+		})
+	}
+}
+
+// The Locker itself frees these locks, so their holders need not call Release.
+func TestLateAcquireIsReleasedIfTheLockEndsWithoutRelease(t *testing.T) {
+	t.Parallel()
+	const keep = time.Minute
+	for name, c := range map[string]struct {
+		opts  AcquireOptions
+		close bool
+		want  int
+	}{
+		"Close":                {close: true},
+		"Close with KeepFor":   {opts: AcquireOptions{KeepFor: keep}, close: true, want: 1},
+		"MaxHold":              {opts: AcquireOptions{MaxHold: time.Second}},
+		"MaxHold with KeepFor": {opts: AcquireOptions{MaxHold: time.Second, KeepFor: keep}, want: 1},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			onEachBackend(t, func(t *testing.T, d deployment) {
+				t.Helper()
+				p := newStuckPipeline(t)
+				p.catchNext(d, 0)
+				l := d.locker(t, Options{})
+				if _, err := l.Acquire(t.Context(), "r", &c.opts); err != nil {
+					t.Fatal(err)
+				}
+				if c.close {
+					if err := l.Close(); err != nil {
+						t.Fatal(err)
+					}
+				}
+				pass(afterRechecks)
+				p.send()
+				wantLocks(t, d, "after the pipeline", c.want)
 			})
 		})
 	}

@@ -296,6 +296,7 @@ func (e events) LossError(fenceID int64, reason lease.Reason, renewErr error) er
 // Lost logs the loss of the lock, and calls the Lost hook.
 func (e events) Lost(err error) {
 	lost, _ := errors.AsType[*LostError](err)
+	e.lock.undoLateAcquire(lost.Reason)
 	attrs := []slog.Attr{slog.String("reason", lost.Reason.String())}
 	if lost.Err != nil {
 		attrs = append(attrs, slog.Any("err", lost.Err))

@@ -236,3 +236,11 @@ func (r *lockRelease) finish() {
 		k.releaseErr = r.err
 	}
 }
+
+// undoLateAcquire covers a lock that ends with Close or at MaxHold, whose holder need not call Release.
+func (k *Lock) undoLateAcquire(why Reason) {
+	freed := why == Closed || (why == HeldTooLong && k.lease.Terms().FreeAtMaxHold)
+	if freed && k.lateAcquire != nil {
+		k.locker.orphans.RepeatAfterPipelines(*k.lateAcquire, k.locker.now().Mono+k.lease.ReleaseRequest().KeepFor)
+	}
+}

@@ -363,7 +363,7 @@ var protections = []sabotage{
 	{
 		name:   "a caller that left a pipeline releases after it",
 		file:   "fencedlock/internal/cleanup/worker.go",
-		text:   "r.repeatAfterPipelines(j.Orphan, j.due)",
+		text:   "r.RepeatAfterPipelines(j.Orphan, j.due)",
 		by:     "_ = j",
 		caught: []catch{{lockPkg, "TestAcquireThatAPipelineSendsLateIsReleased"}},
 	},
