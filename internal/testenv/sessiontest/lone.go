@@ -67,6 +67,7 @@ func lostCommitOfASelectRaisesNoAlert(s *service) {
 
 func slowLoopGetsAllRows(s *service) {
 	testenv.SkipIfShort(s.t)
+	s.exec(s.t.Context(), s.admin, s.LargeSetup...)
 	held := s.hold()
 	conn := s.pin(held, s.db)
 	s.exec(s.t.Context(), conn, s.Impatient)

@@ -46,6 +46,9 @@ type Database struct {
 	// Impatient is a statement that sets a session timeout of at most one second. The server then
 	// ends the session if it has to wait longer for the client.
 	Impatient string
+	// LargeSetup lists statements that create the data of LargeReads. Only the case that reads the
+	// data runs them, because they are heavy for a small server.
+	LargeSetup []string
 	// LargeReads lists queries that each return LargeRows rows, more than the wrapper can buffer at
 	// once.
 	LargeReads []string
