@@ -293,7 +293,7 @@ func (e events) LossError(fenceID int64, reason lease.Reason, renewErr error) er
 	return &LostError{Fence: e.fence(fenceID), Reason: publicReasons[reason], Err: publicCause("renew", e.lock.fence.Resource, renewErr)}
 }
 
-// Lost logs the loss of the lock, and calls the Lost hook.
+// Lost schedules any extra releases that the lock needs, logs the loss, and calls the Lost hook.
 func (e events) Lost(err error) {
 	lost, _ := errors.AsType[*LostError](err)
 	e.lock.undoLateAcquire(lost.Reason)

@@ -57,6 +57,11 @@ const (
 // A node that misses the [Locker.ForceRelease] of a ticket keeps the ticket, and blocks the
 // resource while another node is down.
 //
+// A slow node can keep a ticket that is used up. If such tickets leave too few nodes free, they
+// block the resource until they expire, although [Locker.Inspect] shows no holder. To free the
+// resource, pass the FenceID of the [HeldError] to ForceRelease. That works even though
+// ForceRelease answers that the resource is already free.
+//
 // Suppose that only a bare majority has a lock, and one of those nodes does not answer within
 // Options.CommandTimeout. A hand-over then fails with [ErrLost] and the reason [RenewFailed], and
 // accepting a ticket fails with [ErrTicketGone]. Both errors wrap a *[QuorumError] that names the

@@ -237,7 +237,9 @@ func (r *lockRelease) finish() {
 	}
 }
 
-// undoLateAcquire covers a lock that ends with Close or at MaxHold, whose holder need not call Release.
+// undoLateAcquire schedules a release after each pipeline that may still send the lock's acquire,
+// which would lock the name again. It acts only if Close or MaxHold frees the lock, because the
+// holder then need not call Release, which schedules those releases in all other cases.
 func (k *Lock) undoLateAcquire(why Reason) {
 	freed := why == Closed || (why == HeldTooLong && k.lease.Terms().FreeAtMaxHold)
 	if freed && k.lateAcquire != nil {
