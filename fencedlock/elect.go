@@ -22,6 +22,10 @@ import (
 // campaigns again. If fn returns while the lock is held, it has resigned: Elect releases the lock
 // and returns fn's error. So handle temporary failures, such as a database that is down, inside fn.
 //
+// A term has one fence. If fn repeats a task after a [fencedstore.ErrUnknownOutcome], the task can
+// miss a slow commit and write twice, even if it skips finished work. So let each run of the task
+// lock its data with Do, under another name than resource. That call's claim waits for the commit.
+//
 // The lock is also lost if one of its stores no longer accepts its fence, as after "fenced raise",
 // "fenced forget" or a restore. When a write with that fence is refused, Elect waits a tenth of the
 // TTL, and then checks the fence at the lock's stores. If a store refuses the fence, the term ends

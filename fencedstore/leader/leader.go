@@ -120,6 +120,9 @@ func New(resource string, stores []fencedstore.Claimer, opts *Options) (*Fencer,
 //
 // Do returns any other result of fn, including an ErrNotClaimed from a store that was not passed to
 // [New].
+//
+// After a [fencedstore.ErrUnknownOutcome], return from fn. A repeat under the same fence can miss a
+// slow commit and write twice. The claim of the next term waits for that commit.
 func (l *Fencer) Do(ctx context.Context, confirm ConfirmFunc, fn func(ctx context.Context, f fencedstore.Fence) error) error {
 	if fn == nil {
 		return pkg.Invalid("fn", "is nil")
