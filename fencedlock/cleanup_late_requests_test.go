@@ -104,3 +104,44 @@ func leaveNothing(t *testing.T, n int, seed uint64) {
 		}
 	}
 }
+
+// A lock whose acquire went unanswered needs an extra release. If the lock passed to a local waiter
+// in memory, nobody would send that release, and the late acquire would lock the name again.
+func TestLateAcquireIsReleasedAlthoughALocalWaiterIsNext(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		m := backendtest.NewMemory()
+		rival := mustAcquire(t, testLocker(t, m, newSkewed(), nil), "r")
+		l := testLocker(t, m, newSkewed(), &Options{TTL: time.Hour})
+		late := make(chan backendtest.Call, 1)
+		m.Fault(func(_ context.Context, c *backendtest.Call) error {
+			if c.Op != backendtest.Acquire {
+				return nil
+			}
+			m.Fault(nil)
+			late <- *c
+			return backend.NoReply(errors.New("i/o timeout"))
+		})
+		turns := make(chan *Lock, 2)
+		for range cap(turns) {
+			queueUp(t, l, t.Context(), turns)
+			pass(time.Second) // the first waiter repeats its request, and stays first
+		}
+		if err := rival.Release(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		for range cap(turns) {
+			if err := (<-turns).Release(t.Context()); err != nil {
+				t.Fatal(err)
+			}
+		}
+		m.Do(t.Context(), new(<-late))
+		if m.Live() != 1 {
+			t.Fatal("the late acquire did not take the lock")
+		}
+		pass(2 * backend.RecheckAfter)
+		if m.Live() != 0 {
+			t.Errorf("nobody holds the resource, and it is locked for %v", m.Current().Until-backendtest.Now())
+		}
+	})
+}

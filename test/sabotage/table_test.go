@@ -228,6 +228,33 @@ var protections = []sabotage{
 		caught: []catch{{lockPkg, "TestSplitVoteForATicketFreesItsSet"}},
 	},
 	{
+		name:   "a loser does not count the wait for a silent node",
+		file:   "fencedlock/internal/quorum/acquire.go",
+		text:   "top, topVotes := mostCommon(r.others)",
+		by:     "r.took = q.now() - r.sentAt.Mono; top, topVotes := mostCommon(r.others)",
+		caught: []catch{{lockPkg, "TestLoserOfASlowFirstRoundDoesNotRepeatTheJob"}},
+	},
+	{
+		name:   "a loser's extra pause has a limit",
+		file:   "fencedlock/internal/quorum/acquire.go",
+		text:   "min(r.took, time.Duration(r.number)*headStartStep)",
+		by:     "r.took",
+		caught: []catch{{lockPkg, "TestLoserOfASlowFirstRoundDoesNotRepeatTheJob"}},
+	},
+	{
+		name:   "a lock with an unanswered acquire is not passed on in memory",
+		file:   "fencedlock/release.go",
+		text:   "k.lateAcquire == nil && ",
+		caught: []catch{{lockPkg, "TestLateAcquireIsReleasedAlthoughALocalWaiterIsNext"}},
+	},
+	{
+		name:   "an overtaken renewal does not shorten the lease",
+		file:   "fencedlock/internal/lease/renewal.go",
+		text:   "if sent.Mono < l.validity.Start.Mono {",
+		by:     "if false {",
+		caught: []catch{{leasePkg, "TestOvertakenRenewalDoesNotShortenTheLease"}},
+	},
+	{
 		name:   "a pass does not overtake the sender's acquire",
 		file:   "fencedlock/internal/quorum/acquire.go",
 		text:   "defer n.awaitOldHolders(reqs)()",
