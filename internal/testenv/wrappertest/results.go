@@ -69,12 +69,15 @@ func loopOverAWriteMayUpdateItsRows(w Client) {
 // A loop over rows is no transaction of the caller's, so not even an explicit limit ends it.
 func slowReaderOutlastsTheIdleTimeout(w Client) {
 	testenv.SkipIfShort(w.T)
-	const size, idle = 7000, 300 * time.Millisecond
+	const size = 7000
+	// The server counts the time in which the wrapper buffers the rows as idle. With the race detector
+	// on a busy machine, that takes several hundred milliseconds.
+	const idle = 2 * time.Second
 	w.fillTasks(size)
 	w = w.with("", fencedpg.Options{IdleTimeout: idle})
 	ctx, _ := w.lock(w.T.Context(), "r", 1)
 	for _, query := range []string{"SELECT * FROM task", "DELETE FROM task RETURNING *"} {
-		rows, pause := 0, sync.OnceFunc(func() { time.Sleep(2 * idle) })
+		rows, pause := 0, sync.OnceFunc(func() { time.Sleep(idle + 300*time.Millisecond) })
 		err := w.each(ctx, query, func(int64) error { rows++; pause(); return nil })
 		if err != nil || rows != size {
 			w.T.Errorf("%s: got %d rows, %v, want %d", query, rows, err, size)
