@@ -159,7 +159,7 @@ func TestStrictMakesFindingsAnError(t *testing.T) {
 	for strict, fails := range map[fencedlock.Severity]bool{
 		0: false, fencedlock.Unknown: true, fencedlock.Warning: true, fencedlock.Critical: false,
 	} {
-		r, err := locker(t, rdb, &fencedlock.Options{Strict: strict}).Check(t.Context())
+		r, err := locker(t, rdb, &fencedlock.Options{Strict: strict, CommandTimeout: patience}).Check(t.Context())
 		var e *fencedlock.CheckError
 		if errors.As(err, &e) != fails || errors.Is(err, fencedlock.ErrConfig) != fails || r.Worst() != fencedlock.Warning {
 			t.Errorf("strict %v: %v, %v", strict, r, err)

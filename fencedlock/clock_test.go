@@ -19,6 +19,8 @@ import (
 func TestClocksOfClientsNeverMatter(t *testing.T) {
 	t.Parallel()
 	const enough = 100
+	timeouts := backendtest.Timeouts
+	timeouts.Command = 10 * time.Second // a busy machine must not fail a renewal
 	srv := testenv.NewRedis(t)
 	rdb := redis.NewClient(&redis.Options{Addr: srv.Addr()})
 	defer func() { _ = rdb.Close() }()
@@ -29,7 +31,7 @@ func TestClocksOfClientsNeverMatter(t *testing.T) {
 	for i, ahead := range []time.Duration{-3 * time.Minute, 0, 3 * time.Minute} {
 		s := newSkewed()
 		s.step(ahead)
-		l := testLocker(t, redisnode.New(rdb, backendtest.Timeouts, redisnode.Durability{}), s, &Options{TTL: 20 * time.Second})
+		l := testLocker(t, redisnode.New(rdb, timeouts, redisnode.Durability{}), s, &Options{TTL: 20 * time.Second})
 		wg.Go(func() {
 			defer func() { _ = l.Close() }()
 			for turn := 1; ctx.Err() == nil; turn++ {

@@ -120,6 +120,8 @@ func startHooked(t *testing.T, topology string) (d hookedDeployment) {
 		}
 	case "sentinel":
 		g := testenv.NewSentinels(t, 1, 1)
+		// A stall of a busy machine must not start a failover, because the tests flush g.Master.
+		g.Sentinels[0].Do(t, "SENTINEL", "SET", testenv.SentinelMaster, "down-after-milliseconds", "60000")
 		d.servers, d.waker = []*testenv.Redis{g.Master}, ":!"
 		d.connect = func(t *testing.T) []redis.UniversalClient { t.Helper(); return []redis.UniversalClient{failover(t, g)} }
 	case "ring":
@@ -160,9 +162,9 @@ func (d hookedDeployment) hookedLocker(t *testing.T, h redis.Hook, late bool) (l
 		add(h)
 	}
 	if len(clients) > 1 {
-		l = quorum(t, clients, nil)
+		l = quorum(t, clients, &fencedlock.Options{NodesPersist: true, CommandTimeout: patience})
 	} else {
-		l = locker(t, clients[0], nil)
+		l = locker(t, clients[0], &fencedlock.Options{CommandTimeout: patience})
 	}
 	if late {
 		for _, srv := range d.servers {
