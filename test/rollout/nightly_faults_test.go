@@ -55,9 +55,7 @@ func newNightScene(t *testing.T) (context.Context, *nightScene) {
 	n.query(billingTables)
 
 	server := testenv.NewS3(t)
-	keys := aws.Credentials{AccessKeyID: server.AccessKey, SecretAccessKey: server.SecretKey}
-	provider := aws.CredentialsProviderFunc(func(context.Context) (aws.Credentials, error) { return keys, nil })
-	n.client = s3.New(s3.Options{BaseEndpoint: aws.String(server.DirectURL()), Region: "us-east-1", UsePathStyle: true, Credentials: provider})
+	n.client = newS3Client(server)
 	n.bucket = server.Bucket
 
 	ctx, cancel := context.WithTimeout(t.Context(), 4*patience)
