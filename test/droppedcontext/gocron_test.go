@@ -25,6 +25,8 @@ func leadScheduler(ctx context.Context, locker *fencedlock.Locker, schedule gocr
 			return err
 		}
 		logged := gocron.NewTask(func(ctx context.Context) {
+			ctx, cancel := context.WithTimeout(ctx, time.Minute) // the timeout must exceed your longest task
+			defer cancel()
 			if err := task(ctx); err != nil {
 				slog.ErrorContext(ctx, "the task has failed", "err", err) // gocron would drop the error
 			}
@@ -101,5 +103,26 @@ func TestGocronRunsOfASlowTaskDoNotOverlap(t *testing.T) {
 	want(t, err, nil)
 	if runs.Load() < 10 || counter.Load() != runs.Load() {
 		t.Errorf("%d runs have counted to %d, want at least 10 runs and no lost update", runs.Load(), counter.Load())
+	}
+}
+
+// A run that waits for a silent server keeps all later runs from starting, while its leader keeps
+// the lock. Only the run's deadline ends that wait.
+func TestGocronGivesEachRunItsOwnDeadline(t *testing.T) {
+	t.Parallel()
+	ctx, stop := context.WithCancel(t.Context()) // has no deadline that the runs could inherit
+	defer time.AfterFunc(time.Minute, stop).Stop()
+	var deadlines []time.Time
+	err := leadScheduler(ctx, locktest.Start(t).Locker(t, nil), gocron.DurationJob(10*time.Millisecond), func(ctx context.Context) error {
+		deadline, _ := ctx.Deadline()
+		deadlines = append(deadlines, deadline)
+		if len(deadlines) == 2 {
+			stop()
+		}
+		return nil
+	})
+	want(t, err, nil)
+	if len(deadlines) < 2 || deadlines[0].IsZero() || !deadlines[1].After(deadlines[0]) {
+		t.Errorf("got the deadlines %v, want a later one for each run", deadlines)
 	}
 }

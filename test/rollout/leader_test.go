@@ -32,7 +32,7 @@ func lead(ctx context.Context, locker *fencedlock.Locker, task func(context.Cont
 func keepLeading(ctx context.Context, locker *fencedlock.Locker, task func(context.Context) error) error {
 	for {
 		term, resign := context.WithCancel(ctx)
-		err := lead(term, locker, func(ctx context.Context) error { // for gocron, call leadScheduler here
+		err := lead(term, locker, func(ctx context.Context) error { // or leadScheduler, with your schedule
 			err := task(ctx)
 			if errors.Is(err, fencedstore.ErrUnknownOutcome) {
 				time.Sleep(time.Second) //nolint:forbidigo // the pause limits the rate of retries
