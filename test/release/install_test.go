@@ -48,16 +48,23 @@ func TestServiceKeepsItsVersions(t *testing.T) {
 	}
 }
 
+// The service starts with the minimum versions of docs/internals/dependencies.md.
 func TestServiceKeepsItsVersionsWithContrib(t *testing.T) {
-	for name, own := range map[string]struct{ pkg, version string }{
-		"otelfence": {"go.opentelemetry.io/otel", "v1.20.0"},
-		"grpcfence": {"google.golang.org/grpc", "v1.83.2"},
+	for name, own := range map[string]struct {
+		pkg, version string
+		indirect     []string // minimum versions that are higher than pkg requires
+	}{
+		"otelfence": {pkg: "go.opentelemetry.io/otel", version: "v1.20.0"},
+		"grpcfence": {pkg: "google.golang.org/grpc", version: "v1.83.2", indirect: []string{"golang.org/x/net@v0.62.0"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			dir, path := t.TempDir(), module+"/contrib/"+name
 			check(t, os.CopyFS(dir, os.DirFS("testdata/service")))
 			writeFile(t, dir, "own.go", "package main\n\nimport _ \""+own.pkg+"\"\n")
 			run(t, dir, "go", "mod", "edit", "-require="+own.pkg+"@"+own.version)
+			for _, minimum := range own.indirect {
+				run(t, dir, "go", "mod", "edit", "-require="+minimum)
+			}
 			run(t, dir, "go", "mod", "tidy")
 			before := linkedModules(t, dir)
 			if before[own.pkg] != own.version {
