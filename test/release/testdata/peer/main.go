@@ -4,7 +4,7 @@
 //	peer call PROTOCOL ADDRESS   makes a request of each kind, and prints the results
 //	peer fail PROTOCOL ADDRESS   makes requests whose handlers fail late
 //	peer set PROTOCOL ADDRESS    makes a request with more fences than one header holds
-//	peer ack PROTOCOL ADDRESS    makes a request that must be acknowledged; needs v3.go
+//	peer ack PROTOCOL ADDRESS    makes a request that must be acknowledged
 package main
 
 import (
@@ -32,8 +32,7 @@ import (
 // resource needs escaping in both headers.
 const resource = `a/ü, 100%;&`
 
-// v3.go replaces these for the command ack.
-var newHTTPClient, grpcDialOptions = httpfence.NewClient, grpcfence.DialOptions
+func needsAck() bool { return os.Args[1] == "ack" }
 
 func main() {
 	slog.SetDefault(slog.New(slog.DiscardHandler))
@@ -128,7 +127,7 @@ func serveGRPC(listener net.Listener) {
 }
 
 func dialHTTP(url string) (fencedstore.Claimer, func(context.Context) error) {
-	client := must(newHTTPClient(&http.Client{}, url))
+	client := must(httpfence.NewClientWith(&http.Client{}, &httpfence.ClientOptions{RequireAck: needsAck()}, url))
 	return must(httpfence.NewClaimer(client, url+"/claim", nil)), func(ctx context.Context) error {
 		resp, err := client.Do(must(http.NewRequestWithContext(ctx, http.MethodPost, url+"/write", nil)))
 		if err != nil {
@@ -144,7 +143,8 @@ func dialHTTP(url string) (fencedstore.Claimer, func(context.Context) error) {
 func dialGRPC(addr string) (fencedstore.Claimer, func(context.Context) error) {
 	retry := grpc.WithDefaultServiceConfig(`{"methodConfig": [{"name": [{"service": "grpc.testing.TestService"}], "retryPolicy": {"maxAttempts": 3,
 		"initialBackoff": "0.001s", "maxBackoff": "0.001s", "backoffMultiplier": 1, "retryableStatusCodes": ["UNAVAILABLE"]}}]}`)
-	conn := must(grpc.NewClient(addr, append(grpcDialOptions(), retry, grpc.WithTransportCredentials(insecure.NewCredentials()))...))
+	fencing := grpcfence.DialOptionsWith(&grpcfence.ClientOptions{RequireAck: func(string) bool { return needsAck() }})
+	conn := must(grpc.NewClient(addr, append(fencing, retry, grpc.WithTransportCredentials(insecure.NewCredentials()))...))
 	return must(grpcfence.NewClaimer(conn, nil)), func(ctx context.Context) error {
 		_, err := pb.NewTestServiceClient(conn).EmptyCall(ctx, &pb.Empty{})
 		return err

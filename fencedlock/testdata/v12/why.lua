@@ -1,9 +1,0 @@
-
-
-
-
-
-
-
-
-return redis.call('GET', KEYS[1]) == ARGV[1] and 'forced' or 'absent'

@@ -1,1 +1,0 @@
-select fencedstore.evict($1::text)

@@ -1,1 +1,0 @@
-select fencedstore.fence_rows($1::text::regclass, $2::int8)

@@ -1,1 +1,0 @@
-select fencedstore.guard_many($1::text[], $2::int8[], $3::bytea[], $4::int8)

@@ -1,1 +1,0 @@
-select fencedstore.once($1::text, $2::int8, $3::int8)

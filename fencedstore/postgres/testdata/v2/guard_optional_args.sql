@@ -1,1 +1,0 @@
-select set_config('fencedstore.resources', $1::text, true), set_config('fencedstore.ids', $2::text, true), set_config('fencedstore.holders', $3::text, true) is null, set_config('fencedstore.left_ms', $4::int8::text, true), set_config('fencedstore.required', $5::int8::text, true)

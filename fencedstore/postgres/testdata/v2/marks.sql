@@ -1,1 +1,0 @@
-select to_json(m) from fencedstore.marks($1::text::text[]) m

@@ -1,1 +1,0 @@
-select fencedstore.raise(nullif($1::int8, 0))

@@ -1,1 +1,0 @@
-select concat(current_setting('fencedstore.shown', true), current_setting('fencedstore.marked', true)) <> ''

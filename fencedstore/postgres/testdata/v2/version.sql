@@ -1,1 +1,0 @@
-select fencedstore.version()

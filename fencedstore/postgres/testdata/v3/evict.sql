@@ -1,1 +1,0 @@
-select to_json(fencedstore.evict($1::text))

@@ -1,1 +1,0 @@
-select case when setting in ('on', 'remote_apply') and current_setting('synchronous_standby_names') = '' then set_config('synchronous_commit', 'off', true) end from current_setting('synchronous_commit') setting, fencedstore.claim_many(case when setting <> '' then $1::text[] end, $2::int8[], $3::bytea[])
