@@ -46,7 +46,7 @@ type Found struct {
 	// Was holds the value's original key: the key that was given to Put, even if the value was
 	// later copied. The field is empty in these cases:
 	//   - The value is a presigned upload.
-	//   - Release 0.2.0 or older wrote the value (with some exceptions).
+	//   - The value's object has no metadata "key".
 	//   - An earlier Repair recovered the value, and could not include the original key in Key.
 	Was string
 }

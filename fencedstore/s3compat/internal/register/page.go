@@ -8,8 +8,8 @@ import (
 	"slices"
 )
 
-// A page's first line identifies its type. Leaf pages have no such line, for compatibility with an
-// older format.
+// A page's first line identifies its type. Leaf pages have no such line, because they are also the
+// key index of format 2.
 const (
 	branchMagic = "fenced-branch"
 	logMagic    = "fenced-log"
