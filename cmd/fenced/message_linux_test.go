@@ -19,7 +19,10 @@ func TestErrorsSpeakToOperators(t *testing.T) {
 	server := testenv.SharedPostgres(t)
 	s.env = append(s.env, "EMPTY="+server.DirectURL(server.NewDatabase(t)))
 	s.want(`fenced run job -- sh -c 'fenced release job --fence $FENCED_FENCE_ID --now --yes >/dev/null'`, 76, "status 0, but fence ")
-	s.start(psql+`-c begin -c 'lock fencedstore.fence' -c '\! echo ready; sleep 600'`, "ready")
+	// From now on, no claim gets an answer. A locked table would not do: the claim's own lock_timeout
+	// can end the wait before --wait does.
+	s.sql(`create function hang() returns trigger language plpgsql as 'begin perform pg_sleep(600); return new; end';
+		create trigger hang before insert on fencedstore.fence for each row execute function hang()`)
 	for _, c := range []struct {
 		args string
 		code int
@@ -64,6 +67,19 @@ func TestErrorsSpeakToOperators(t *testing.T) {
 		if out := p.Output(); goWords.MatchString(out) || strings.Count(out, c.want) != 1 {
 			t.Errorf("%s: got %q, want %q once, and no names of Go", c.args, out, c.want)
 		}
+	}
+}
+
+// The claim gives up shortly before --wait ends. On a busy machine, its answer can come too late.
+func TestWaitOnALockedTableSpeaksToOperators(t *testing.T) {
+	testenv.SkipIfShort(t)
+	t.Parallel()
+	s := newShell(t).withPostgres()
+	s.start(psql+`-c begin -c 'lock fencedstore.fence' -c '\! echo ready; sleep 600'`, "ready")
+	p := testenv.Start(t, s.command("fenced run busy --wait 1s -- true"))
+	s.wantExit(p, 125, "^fenced: [^\n]*(the table of marks may be locked|--wait of 1s has passed)[^\n]*\n$")
+	if out := p.Output(); goWords.MatchString(out) {
+		t.Errorf("got %q, want no names of Go", out)
 	}
 }
 

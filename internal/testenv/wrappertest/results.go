@@ -16,6 +16,8 @@ func (w Client) fillTasks(n int) {
 		INSERT INTO task SELECT n, 0, 0, 0 FROM generate_series(1, %d) n`, n)))
 }
 
+// A database/sql wrapper hands out the rows of a write after the commit. A Repo streams them, as the
+// bare pool does, and promises the commit only once the rows have ended without an error.
 func writeIsCommittedBeforeItsFirstRow(w Client) {
 	ctx, _ := w.lock(w.T.Context(), "r", 1)
 	for name, c := range map[string]struct {
@@ -28,22 +30,28 @@ func writeIsCommittedBeforeItsFirstRow(w Client) {
 		"WITH":      {7000, "WITH gone AS (DELETE FROM task RETURNING *) SELECT * FROM gone"},
 		"wide rows": {100, "DELETE FROM task RETURNING id, repeat('x', 50000)"},
 	} {
-		if w.Driver.isRepo() && name == "wide rows" {
-			continue // a Repo sends no COMMIT of its own, and streams as the bare pool does
-		}
 		w.subtest(name, func(w Client) {
 			w.fillTasks(c.rows)
-			other, rows, unchanged := w.Bare(), 0, int64(0)
+			other := w.Bare()
+			wantCommitted := func(when string) {
+				var unchanged int64
+				err := other.Scan(ctx, "SELECT count(*) FROM task WHERE a = 0", &unchanged)
+				if err != nil || unchanged != 0 {
+					w.T.Errorf("%s: got %d unchanged rows, %v, want 0", when, unchanged, err)
+				}
+			}
+			rows := 0
 			err := w.each(ctx, c.query, func(int64) error {
 				rows++
-				if rows > 1 {
-					return nil
+				if rows == 1 && !w.Driver.isRepo() {
+					wantCommitted("at the first row")
 				}
-				return other.Scan(ctx, "SELECT count(*) FROM task WHERE a = 0", &unchanged)
+				return nil
 			})
-			if err != nil || rows != c.rows || unchanged != 0 {
-				w.T.Errorf("got %d rows, %v, and %d unchanged at the first row, want %d rows and 0", rows, err, unchanged, c.rows)
+			if err != nil || rows != c.rows {
+				w.T.Errorf("got %d rows, %v, want %d", rows, err, c.rows)
 			}
+			wantCommitted("after the last row")
 		})
 	}
 }
