@@ -122,8 +122,6 @@ func (s *scene) loseKeys(ctx context.Context, keys ...string) error {
 // claimAhead claims a fence ID higher than any that Redis will issue during this scenario. IDs are
 // timestamps, so it picks a time after the scenario's deadline.
 func (s *scene) claimAhead(ctx context.Context, of fencedstore.Fence) (fencedstore.Fence, error) {
-	// Stay less than an hour ahead. Before schema version 9, "fenced forget" can pick up this mark
-	// after an hour, and fails if its ID is still in the future.
 	ahead := fencedstore.Fence{Resource: s.resource, Holder: fencedstore.NewHolder(), ID: of.ID + stepTimeout.Microseconds()}
 	return ahead, s.first.store.Claim(ctx, ahead)
 }

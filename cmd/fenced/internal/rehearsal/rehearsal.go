@@ -161,8 +161,7 @@ func isLockedOut(err error) bool {
 }
 
 // mainSuffix makes scratchName return the rehearsal's main resource. Reuse that resource where
-// possible, to leave few rows behind in Postgres: before schema version 9, a service's role cannot
-// delete marks.
+// possible, so that a rehearsal that is killed leaves few marks behind.
 const mainSuffix = ""
 
 // scratchName returns the name of a temporary resource, and registers it for deletion at the end.

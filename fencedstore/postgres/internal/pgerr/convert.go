@@ -57,9 +57,9 @@ func AsFenceError(f fencedstore.Fence, err error) error {
 func AsSetupError(err error) error {
 	switch code, _ := SQLState(err); code {
 	case CodeNoSchema:
-		return storekit.AlsoMatch(New.NoSchema(BaseSchema), err) // the server's text adds nothing
+		return storekit.AlsoMatch(New.NoSchema(), err) // the server's text adds nothing
 	case CodeNoFunction:
-		return fmt.Errorf("%w (%w)", New.Schema(0, BaseSchema), err)
+		return fmt.Errorf("%w (%w)", New.Schema(0), err)
 	case CodePrivilege:
 		return fmt.Errorf("%w: %w; %s", ErrRights, err, GrantsAdvice("ROLE"))
 	}
