@@ -52,7 +52,8 @@ func (r release) cloneTo(t *testing.T, dir string) {
 	run(t, dir, "git", "checkout", "--quiet", r.commit)
 }
 
-func (r release) program(t *testing.T, pkg string) string {
+// command returns the path of the release's fenced.
+func (r release) command(t *testing.T) string {
 	t.Helper()
-	return sharedPath(t, r.version+"/bin/"+filepath.Base(pkg), func(path string) { buildTo(t, r.checkout(t), path, pkg) })
+	return sharedPath(t, r.version+"/bin/fenced", func(path string) { buildTo(t, r.checkout(t), path, "./cmd/fenced") })
 }
