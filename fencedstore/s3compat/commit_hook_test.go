@@ -2,7 +2,12 @@ package s3compat_test
 
 import (
 	"bytes"
+	"crypto/tls"
+	"errors"
+	"log/slog"
 	"net"
+	"net/http"
+	"net/http/httptest"
 	"strings"
 	"syscall"
 	"testing"
@@ -39,4 +44,21 @@ func TestFailureToDialAfterARequestWasSentIsUnknown(t *testing.T) {
 	}
 	err := s.Put(t.Context(), s3test.By(s3test.Alice, 5), "k", strings.NewReader("v"), nil)
 	s3test.WantErr(t, "put", err, fencedstore.ErrUnknownOutcome)
+}
+
+func TestFailedTLSHandshakeIsNoUnknownOutcome(t *testing.T) {
+	t.Parallel()
+	srv := s3test.NewFake(t)
+	s, h := s3test.OpenHooked(t, srv, &s3compat.Options{Prefix: "p", SettleTimeout: s3test.Briefly})
+	f := s3test.By(s3test.Alice, 5)
+	s3test.Claim(t, s, f)
+	untrusted := httptest.NewUnstartedServer(http.NotFoundHandler())
+	untrusted.Config.ErrorLog = slog.NewLogLogger(slog.DiscardHandler, slog.LevelError)
+	untrusted.StartTLS()
+	defer untrusted.Close()
+	h.Client = srv.Via(untrusted.URL).Client()
+	err := s.Put(t.Context(), f, "k", strings.NewReader("v"), nil)
+	if _, ok := errors.AsType[*tls.CertificateVerificationError](err); !ok || errors.Is(err, fencedstore.ErrUnknownOutcome) {
+		t.Errorf("got %v, want a plain error of the certificate", err)
+	}
 }
