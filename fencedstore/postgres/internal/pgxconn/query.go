@@ -21,7 +21,7 @@ func Queue(b *pgx.Batch, statements ...pgsql.Statement) {
 func QueryRow(ctx context.Context, db Sender, st pgsql.Statement, dest ...any) error {
 	b := &pgx.Batch{}
 	b.Queue(st.SQL, st.Args...).QueryRow(func(row pgx.Row) error { return row.Scan(dest...) })
-	return db.SendBatch(ctx, b).Close()
+	return Send(ctx, db, b)
 }
 
 // QueryAll scans all rows of st.
@@ -34,6 +34,24 @@ func QueryAll[T any](ctx context.Context, db Sender, st pgsql.Statement, scan pg
 		all, err = pgx.CollectRows(rows, scan)
 		return err
 	})
-	err = db.SendBatch(ctx, b).Close()
+	err = Send(ctx, db, b)
 	return all, err
+}
+
+// Send sends b and runs its callbacks. The last statement must have a callback. An error that follows
+// that statement's result may come from the commit, so Send passes it through [pgerr.AtCommit].
+func Send(ctx context.Context, db Sender, b *pgx.Batch) error {
+	last := b.QueuedQueries[len(b.QueuedQueries)-1]
+	read := last.Fn
+	finished := false
+	last.Fn = func(br pgx.BatchResults) error {
+		err := read(br)
+		finished = err == nil
+		return err
+	}
+	err := db.SendBatch(ctx, b).Close()
+	if finished {
+		return pgerr.AtCommit(err)
+	}
+	return err
 }
