@@ -66,6 +66,17 @@ func (s *shell) withPostgres() *shell {
 	return s
 }
 
+// proxyPostgres sends the command's connections to Postgres through a new proxy.
+func (s *shell) proxyPostgres() *testenv.Proxy {
+	s.t.Helper()
+	server := testenv.SharedPostgres(s.t)
+	proxy, err := testenv.NewProxy(server.DirectAddr())
+	must(s.t, err)
+	s.t.Cleanup(func() { _ = proxy.Close() })
+	s.env = append(s.env, "FENCED_POSTGRES="+strings.Replace(server.DirectURL(s.db), server.DirectAddr(), proxy.Addr(), 1))
+	return proxy
+}
+
 func (s *shell) sql(query string) string {
 	s.t.Helper()
 	return fmt.Sprint(testenv.SharedPostgres(s.t).Do(s.t, s.db, query))

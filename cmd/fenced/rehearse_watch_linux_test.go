@@ -79,6 +79,24 @@ func TestRehearsalWatchesARestartOfRedis(t *testing.T) {
 	s.wantNoKeys(s.redis)
 }
 
+func TestRehearsalKeepsItsLockAfterALostCommit(t *testing.T) {
+	testenv.SkipIfShort(t)
+	t.Parallel()
+	s := newShell(t).withPostgres()
+	proxy := s.proxyPostgres()
+	p := s.start("fenced rehearse --watch 1h", watching)
+	for range 15 { // short jobs commit too, and the canary only once a second
+		select {
+		case <-proxy.LoseReply("commit\x00"):
+		case <-time.After(within):
+			t.Fatal("the rehearsal commits no more")
+		}
+	}
+	must(t, syscall.Kill(p.Pid(), syscall.SIGTERM))
+	s.await(p, "nothing is left")
+	wantNo(t, p, "lock-lost")
+}
+
 func TestRehearsalFailsIfRedisStaysDown(t *testing.T) {
 	slowRehearsal(t)
 	s := newShell(t).withPostgres()

@@ -57,6 +57,19 @@ func TestSuccessIsRecordedAfterAnOutage(t *testing.T) {
 	s.want("fenced run job -q --once day -- false", 0, "^$")
 }
 
+func TestSuccessIsRecordedAfterALostCommit(t *testing.T) {
+	t.Parallel()
+	s := newShell(t).withPostgres()
+	proxy := s.proxyPostgres()
+	p := s.start("fenced run job --once day -- sh -c 'echo ready; until [ -e go ]; do sleep .05; done'", "ready")
+	lost := proxy.LoseReply("commit")
+	s.want("touch go", 0, "")
+	s.wantExit(p, 0, "^ready\n$")
+	<-lost
+	s.redis.Do(t, "FLUSHALL")
+	s.want("fenced run job -q --once day -- false", 0, "^$")
+}
+
 func TestStatusShowsTheLastRun(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()

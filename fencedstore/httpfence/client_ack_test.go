@@ -1,6 +1,7 @@
 package httpfence_test
 
 import (
+	"context"
 	"errors"
 	"net/http"
 	"testing"
@@ -25,7 +26,9 @@ func TestClientInsistsOnAnAcknowledgement(t *testing.T) {
 	url := serve(t, mux.ServeHTTP)
 	client, err := httpfence.NewClientWith(&http.Client{Transport: &http.Transport{}}, &httpfence.ClientOptions{RequireAck: true}, url)
 	wantErr(t, err, nil)
-	ctx := fencedstore.NewContext(fencedstore.NewContext(t.Context(), fencedstore.Fence{Resource: "outer", ID: 1, Holder: "h"}), fence)
+	newHolder := func() context.Context {
+		return fencedstore.NewContext(fencedstore.NewContext(t.Context(), fencedstore.Fence{Resource: "outer", ID: 1, Holder: "h"}), fence)
+	}
 	for _, c := range []struct {
 		method, path     string
 		ignored, unknown bool
@@ -40,13 +43,13 @@ func TestClientInsistsOnAnAcknowledgement(t *testing.T) {
 		{"POST", "/bare-form", true, true},
 		{"POST", "/moved-away", true, false},
 	} {
-		_, err := send(ctx, client, c.method, url+c.path, nil)
+		_, err := send(newHolder(), client, c.method, url+c.path, nil)
 		if (err != nil) != c.ignored || errors.Is(err, remote.ErrNotAcknowledged) != c.ignored || errors.Is(err, fencedstore.ErrUnknownOutcome) != c.unknown {
 			t.Errorf("%s %s: got %v; want ErrNotAcknowledged (otherwise nil): %v, ErrUnknownOutcome: %v", c.method, c.path, err, c.ignored, c.unknown)
 		}
 	}
 	_, err = send(t.Context(), client, http.MethodPost, url+"/bare", nil)
 	wantErr(t, err, nil)
-	_, err = send(ctx, newClient(t, url), http.MethodPost, url+"/bare", nil)
+	_, err = send(newHolder(), newClient(t, url), http.MethodPost, url+"/bare", nil)
 	wantErr(t, err, nil)
 }

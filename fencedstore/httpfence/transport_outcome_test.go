@@ -242,16 +242,17 @@ func TestWriterWorksAfterRequireHasReturned(t *testing.T) {
 
 func TestRefusedCopyOfAWriteIsAnUnknownOutcome(t *testing.T) {
 	t.Parallel()
-	url := serve(t, func(w http.ResponseWriter, r *http.Request) {
-		if r.URL.Path == "/lost" {
-			panic(http.ErrAbortHandler)
+	url := serve(t, httpfence.Require(nil, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/failed" { // the fence stays usable, so the copies reach the service
+			w.WriteHeader(http.StatusInternalServerError)
+			return
 		}
 		httpfence.WriteError(w, stale)
-	})
+	})).ServeHTTP)
 	send := func(ctx context.Context, path string) error { return postAndRead(ctx, newClient(t, url), url+path) }
 	ctx := remote.OneWrite(fenced(t))
 	wantOnly(t, send(ctx, "/refused"), fencedstore.ErrStale)
-	for _, path := range []string{"/lost", "/refused", "/refused"} {
+	for _, path := range []string{"/failed", "/refused", "/refused"} {
 		wantOnly(t, send(ctx, path), fencedstore.ErrUnknownOutcome)
 	}
 	wantOnly(t, send(remote.OneWrite(ctx), "/refused"), fencedstore.ErrStale)

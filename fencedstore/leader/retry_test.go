@@ -190,23 +190,23 @@ func TestNilContextAndNilStoreAreInvalid(t *testing.T) {
 	}
 }
 
-// Do must pass on ctx without deriving a cancelable child. Each child would stay in memory until
-// ctx ends, which may be the whole time as leader.
-func TestDoDerivesNoContextThatTheTermMustKeep(t *testing.T) {
+// Each cancelable child of ctx stays in memory until ctx ends, which may be the whole time as leader.
+// So the runs must share one.
+func TestRunsOfOneLeadershipShareOneCancelableContext(t *testing.T) {
 	t.Parallel()
-	term := t.Context()
-	w, runs := &world{store: memstore.New(), fail: func(int) error { return nil }}, 0
-	wantErr(t, newFencer(t, w).Do(term, w.confirm, func(ctx context.Context, f fencedstore.Fence) error {
-		runs++
-		if ctx.Done() != term.Done() {
-			t.Errorf("run %d has a context that can end by itself", runs)
-		}
-		if runs == 1 {
+	w := &world{store: memstore.New(), fail: never}
+	fencer := newFencer(t, w)
+	var done []<-chan struct{}
+	run := func(ctx context.Context, f fencedstore.Fence) error {
+		done = append(done, ctx.Done())
+		if len(done) == 1 {
 			w.store = memstore.New()
 		}
 		return w.store.Write(ctx, f, "k", nil)
-	}), nil)
-	if runs != 2 {
-		t.Errorf("got %d runs, want a refused one and another", runs)
+	}
+	wantErr(t, fencer.Do(t.Context(), w.confirm, run), nil)
+	wantErr(t, fencer.Do(t.Context(), w.confirm, run), nil)
+	if len(done) != 3 || done[1] != done[0] || done[2] != done[0] {
+		t.Errorf("got %v, want one channel for a refused run and two others", done)
 	}
 }

@@ -419,23 +419,27 @@ func TestStatementOnThePlainDriverCommitsOnce(t *testing.T) {
 func TestLostCommitIsUnknownAndNotRetried(t *testing.T) {
 	t.Parallel()
 	s := newService(t)
-	ctx := s.hold("r", 1)
 	dsn, proxy := testenv.ProxyMySQL(t, s.dsn())
 	lossy := s.open(dsn, nil, nil)
-	for what, call := range map[string]func() error{
-		"a statement": func() error { return pay(ctx, lossy.db, 1) },
-		"a query": func() error {
+	id := int64(1)
+	for what, call := range map[string]func(context.Context) error{
+		"a statement": func(ctx context.Context) error { return pay(ctx, lossy.db, 1) },
+		"a query": func(ctx context.Context) error {
 			return lossy.db.QueryRowContext(ctx, "UPDATE account SET balance = balance - 1 WHERE id = 1").Err()
 		},
-		"a transaction": func() error {
+		"a transaction": func(ctx context.Context) error {
 			tx := lossy.begin(ctx, sql.LevelDefault)
 			check(t, pay(ctx, tx, 1))
 			return tx.Commit()
 		},
 	} {
+		ctx := s.hold("r", id)
+		id++
 		proxy.LoseReply("COMMIT")
-		wantClass(t, what, call(), fencedstore.ErrUnknownOutcome)
+		wantClass(t, what, call(ctx), fencedstore.ErrUnknownOutcome)
+		wantClass(t, "a retry after "+what, pay(ctx, lossy.db, 1), fencedstore.ErrUnknownOutcome)
 	}
+	ctx := s.hold("r", id)
 	proxy.LoseReply("RELEASE_LOCK")
 	check(t, pay(ctx, lossy.db, 2)) // succeeds, because only the reply after COMMIT is lost
 	s.wantBalances("97 99 100")

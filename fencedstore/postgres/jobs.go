@@ -33,7 +33,7 @@ var ErrInProgress = pgerr.ErrInProgress
 // An error from fn is returned unchanged. Other errors include:
 //
 //   - ErrUnknownOutcome if the reply to COMMIT was lost. Call again with the same key: ran is false
-//     if the work was committed after all.
+//     if the work was committed after all. A lock of ctx has ended, so acquire it again first.
 //   - [fencedstore.ErrInvalidArgument] for a bad argument. A key has 1 to 512 bytes.
 //   - [ErrSchema] if the function fencedstore.once is missing.
 //   - [ErrRights] if the role may not execute that function.

@@ -51,7 +51,9 @@ func TestExecWithoutArgumentsIsNotPrepared(t *testing.T) {
 func TestSelectThatTimesOutRaisesNoAlert(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)
-	repo, held, admin := heldRepo(t)
+	repo, first, admin := heldRepo(t)
+	f, err := fencedstore.FromContext(first)
+	pgtest.Must(t, err)
 	pgtest.Exec(t, admin, "create table slept (a text)")
 	var alerts atomic.Int32
 	defer fencedstore.Observe(fencedstore.Observer{OutcomeUnknown: func(_ context.Context, err *fencedstore.UnknownOutcomeError) {
@@ -72,6 +74,7 @@ func TestSelectThatTimesOutRaisesNoAlert(t *testing.T) {
 				return repo.SendBatch(ctx, b).Close()
 			},
 		} {
+			held := fencedstore.NewContext(t.Context(), f)
 			// Prepare the statement first, so that the deadline expires during its execution.
 			pgtest.Must(t, call(held, 0))
 			ctx, cancel := context.WithTimeout(held, 500*time.Millisecond)
@@ -81,6 +84,9 @@ func TestSelectThatTimesOutRaisesNoAlert(t *testing.T) {
 			// that writes. But only the INSERT must raise an alert.
 			if got := alerts.Swap(0); got != want || !errors.Is(err, fencedstore.ErrUnknownOutcome) {
 				t.Errorf("%s of %s: got %v and %d alerts, want an unknown outcome and %d", name, sql, err, got, want)
+			}
+			if isSpent := errors.Is(call(held, 0), fencedstore.ErrUnknownOutcome); isSpent != (sql == write) {
+				t.Errorf("%s of %s: the fence is spent: %t", name, sql, isSpent)
 			}
 		}
 	}

@@ -48,9 +48,9 @@ func (e *CommandError) Unwrap() error { return e.Err }
 // streams, and PUBLISH. On a Cluster, all keys need the hash tag of f.Resource. For anything else,
 // or a command with too few arguments, it returns a [fencedstore.ErrInvalidArgument].
 //
-// go-redis's retries never apply the commands twice. But if you call Pipelined again after a
-// [fencedstore.ErrUnknownOutcome], they may run twice. After an [ErrCommand], the commands before
-// the failed one have taken effect. Any other error means that no command ran.
+// go-redis's retries never apply the commands twice. After a [fencedstore.ErrUnknownOutcome], they
+// may have run. After an [ErrCommand], the commands before the failed one have taken effect. Any
+// other error means that no command ran.
 //
 // # Several locks
 //
@@ -75,7 +75,8 @@ func (s *Store) Pipelined(ctx context.Context, f fencedstore.Fence, fn func(p re
 	q := &queue{Pipeliner: s.client.Pipeline()}
 	err := fn(q)
 	cmds := q.Cmds()
-	if err = cmp.Or(err, q.err); err != nil {
+	spentMeanwhile := fencedstore.CheckSpent(ctx, fences.All...)
+	if err = cmp.Or(err, q.err, spentMeanwhile); err != nil {
 		return failAll(cmds, err)
 	}
 	b, err := newBatch(cmds, s.prefix)

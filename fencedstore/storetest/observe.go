@@ -40,7 +40,9 @@ func testReports(t *testing.T, h Harness) {
 		expect("refused write", s.Write(ctx, on(name, id, bob), key, value), want, [2]int32{1, 0})
 	}
 	if h.LoseReply != nil {
-		expect("lost write", h.LoseReply(t, s).Write(ctx, f, key, value), fencedstore.ErrUnknownOutcome, [2]int32{0, 1})
+		held := fencedstore.NewContext(ctx, f)
+		expect("lost write", h.LoseReply(t, s).Write(held, f, key, value), fencedstore.ErrUnknownOutcome, [2]int32{0, 1})
+		expect("write that CheckSpent must refuse", s.Write(held, f, key, value), fencedstore.ErrUnknownOutcome, [2]int32{})
 		expect("lost claim", h.LoseReply(t, s).Claim(ctx, on(name, 7, bob)), fencedstore.ErrUnknownOutcome, [2]int32{})
 	}
 }

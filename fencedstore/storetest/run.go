@@ -32,6 +32,7 @@ type Harness struct {
 	Parallel bool
 	// Reports enables a test of the store's calls to [fencedstore.ReportWrite]. The store must call
 	// it once for each write that is refused or whose reply is lost, and never for a claim.
+	// It must also refuse the writes that [fencedstore.CheckSpent] refuses.
 	Reports bool
 
 	// Each field below enables one optional case.

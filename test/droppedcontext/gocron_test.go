@@ -38,7 +38,10 @@ func leadScheduler(ctx context.Context, locker *fencedlock.Locker, schedule gocr
 		}
 		s.Start()
 		<-ctx.Done() // the lock is lost, or the program stops
-		return s.Shutdown()
+		if err := s.Shutdown(); err != nil {
+			slog.ErrorContext(ctx, "a task has not stopped", "err", err) // only log: returning the error can end Elect
+		}
+		return nil
 	})
 }
 

@@ -76,52 +76,40 @@ func newS3Client(server *testenv.S3, optFns ...func(*s3.Options)) *s3.Client {
 // second run has looked for it. The claim of a new term makes S3 refuse that write.
 func TestLeaderAfterALateWriteToS3(t *testing.T) {
 	t.Parallel()
-	for name, c := range map[string]struct {
-		recipe     leaderRecipe
-		lateStatus int
-		invoices   int
-	}{
-		"keepLeading issues one invoice": {recipe: keepLeading, lateStatus: http.StatusPreconditionFailed, invoices: 1},
-		"lead alone issues two":          {recipe: lead, lateStatus: http.StatusOK, invoices: 2},
-	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			server := testenv.NewS3(t)
-			link := &lateLink{delayed: make(chan *http.Request, 1)}
-			client := newS3Client(server, func(o *s3.Options) { o.HTTPClient = link })
-			store, err := s3compat.Open(t.Context(), client, server.Bucket, nil)
-			must(t, err)
-			locker := newLocker(t, newRedis(t), &fencedlock.Options{Stores: []fencedstore.Claimer{store}})
-			ctx, cancel := context.WithTimeout(t.Context(), 2*patience)
-			defer cancel()
+	server := testenv.NewS3(t)
+	link := &lateLink{delayed: make(chan *http.Request, 1)}
+	client := newS3Client(server, func(o *s3.Options) { o.HTTPClient = link })
+	store, err := s3compat.Open(t.Context(), client, server.Bucket, nil)
+	must(t, err)
+	locker := newLocker(t, newRedis(t), &fencedlock.Options{Stores: []fencedstore.Claimer{store}})
+	ctx, cancel := context.WithTimeout(t.Context(), 2*patience)
+	defer cancel()
 
-			run := 0
-			lateStatus := 0
-			leadUntilSuccess(ctx, t, c.recipe, locker, func(ctx context.Context, f fencedstore.Fence) error {
-				ctx, giveUp := context.WithCancel(ctx)
-				defer giveUp()
-				issued, err := store.List(ctx, f.Resource, "invoices/")
-				if err != nil || len(issued) > 0 {
-					return err
-				}
-				run++
-				switch run {
-				case 1:
-					link.delayNextWrite(giveUp)
-				case 2:
-					lateStatus = link.deliver(t)
-				}
-				return store.Put(ctx, f, fmt.Sprint("invoices/", run), strings.NewReader("30"), nil)
-			})
+	run := 0
+	lateStatus := 0
+	leadUntilSuccess(ctx, t, locker, func(ctx context.Context, f fencedstore.Fence) error {
+		ctx, giveUp := context.WithCancel(ctx)
+		defer giveUp()
+		issued, err := store.List(ctx, f.Resource, "invoices/")
+		if err != nil || len(issued) > 0 {
+			return err
+		}
+		run++
+		switch run {
+		case 1:
+			link.delayNextWrite(giveUp)
+		case 2:
+			lateStatus = link.deliver(t)
+		}
+		return store.Put(ctx, f, fmt.Sprint("invoices/", run), strings.NewReader("30"), nil)
+	})
 
-			if lateStatus != c.lateStatus {
-				t.Errorf("S3 answered the late write with %d, want %d", lateStatus, c.lateStatus)
-			}
-			issued, err := store.List(ctx, "scheduler", "invoices/")
-			must(t, err)
-			if len(issued) != c.invoices {
-				t.Errorf("got %d invoices, want %d", len(issued), c.invoices)
-			}
-		})
+	if lateStatus != http.StatusPreconditionFailed {
+		t.Errorf("S3 answered the late write with %d, want a refusal", lateStatus)
+	}
+	issued, err := store.List(ctx, "scheduler", "invoices/")
+	must(t, err)
+	if len(issued) != 1 {
+		t.Errorf("got %d invoices, want 1", len(issued))
 	}
 }

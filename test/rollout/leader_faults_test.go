@@ -3,7 +3,6 @@ package rollout_test
 import (
 	"context"
 	"errors"
-	"fmt"
 	"sync"
 	"testing"
 	"time"
@@ -13,17 +12,14 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
-// leaderRecipe is lead or keepLeading.
-type leaderRecipe func(ctx context.Context, locker *fencedlock.Locker, task func(context.Context) error) error
-
-// leadUntilSuccess runs the recipe until task has succeeded. The first run of task must have an
+// leadUntilSuccess runs lead until task has succeeded. The first run of task must have an
 // unknown outcome.
-func leadUntilSuccess(ctx context.Context, t *testing.T, recipe leaderRecipe, locker *fencedlock.Locker, task func(context.Context, fencedstore.Fence) error) {
+func leadUntilSuccess(ctx context.Context, t *testing.T, locker *fencedlock.Locker, task func(context.Context, fencedstore.Fence) error) {
 	t.Helper()
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
 	var results []error
-	err := recipe(ctx, locker, func(ctx context.Context) error {
+	err := lead(ctx, locker, func(ctx context.Context) error {
 		f, err := fencedstore.FromContext(ctx)
 		if err != nil {
 			return err
@@ -61,65 +57,54 @@ func TestLeaderOutlastsAFailedTask(t *testing.T) {
 	}
 }
 
-func TestKeepLeadingEndsTheTermOnlyAfterAnUnknownOutcome(t *testing.T) {
+func TestLeaderBeginsANewTermOnlyAfterAnUnknownOutcome(t *testing.T) {
 	t.Parallel()
 	ctx, stop := context.WithTimeout(t.Context(), patience)
 	defer stop()
 	results := []error{
 		errors.New("the database is down"),
-		fmt.Errorf("billing: %w", fencedstore.ErrUnknownOutcome),
+		&fencedstore.UnknownOutcomeError{Op: "commit"},
 		nil,
 	}
 	var ids []int64
-	must(t, keepLeading(ctx, locktest.Start(t).Locker(t, nil), func(ctx context.Context) error {
+	must(t, lead(ctx, locktest.Start(t).Locker(t, nil), func(ctx context.Context) error {
 		f, _ := fencedstore.FromContext(ctx)
 		ids = append(ids, f.ID)
 		if len(ids) == len(results) {
 			stop()
 		}
-		return results[len(ids)-1]
+		return fencedstore.ReportWrite(ctx, results[len(ids)-1])
 	}))
 	if len(ids) != 3 || ids[1] != ids[0] || ids[2] <= ids[1] {
 		t.Errorf("got the fence IDs %v, want a new one only for the third run", ids)
 	}
 }
 
-func TestKeepLeadingReturnsWhenElectGivesUp(t *testing.T) {
+func TestLeaderReturnsWhenElectGivesUp(t *testing.T) {
 	t.Parallel()
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
 	locker := locktest.Start(t).Locker(t, nil)
 	must(t, locker.Close())
-	err := keepLeading(ctx, locker, func(context.Context) error { return nil })
+	err := lead(ctx, locker, func(context.Context) error { return nil })
 	if !errors.Is(err, fencedlock.ErrClosed) || ctx.Err() != nil {
 		t.Errorf("got %v with the context's error %v, want ErrClosed before the deadline", err, ctx.Err())
 	}
 }
 
 // The claim of a new term waits for the commit, so the next run sees the charge.
-func TestLeaderAfterASlowCommit(t *testing.T) {
+func TestLeaderChargesOnceAfterASlowCommit(t *testing.T) {
 	t.Parallel()
-	for name, c := range map[string]struct {
-		recipe  leaderRecipe
-		balance int64
-	}{
-		"keepLeading charges once": {recipe: keepLeading, balance: 70},
-		"lead alone charges twice": {recipe: lead, balance: 40},
-	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			ctx, s := newSlowCommit(t)
-			var leader sync.WaitGroup
-			defer leader.Wait()
-			leader.Go(func() { leadUntilSuccess(ctx, t, c.recipe, s.locker, s.chargeOnce) })
+	ctx, s := newSlowCommit(t)
+	var leader sync.WaitGroup
+	defer leader.Wait()
+	leader.Go(func() { leadUntilSuccess(ctx, t, s.locker, s.chargeOnce) })
 
-			s.awaitNextBlocked(ctx) // the first run's commit
-			s.proxy.Reset()
-			s.awaitNextBlocked(ctx) // the new term's claim, or the second run's debit
-			s.finish()
+	s.awaitNextBlocked(ctx) // the first run's commit
+	s.proxy.Reset()
+	s.awaitNextBlocked(ctx) // the new term's claim
+	s.finish()
 
-			leader.Wait()
-			s.wantBalance(ctx, c.balance)
-		})
-	}
+	leader.Wait()
+	s.wantBalance(ctx, 70)
 }

@@ -2,7 +2,6 @@ package rollout_test
 
 import (
 	"context"
-	"errors"
 	"log/slog"
 	"time"
 
@@ -27,26 +26,4 @@ func lead(ctx context.Context, locker *fencedlock.Locker, task func(context.Cont
 		}
 		return nil
 	})
-}
-
-func keepLeading(ctx context.Context, locker *fencedlock.Locker, task func(context.Context) error) error {
-	for {
-		term, resign := context.WithCancel(ctx)
-		err := lead(term, locker, func(ctx context.Context) error { // or leadScheduler, with your schedule
-			err := task(ctx)
-			if errors.Is(err, fencedstore.ErrUnknownOutcome) {
-				time.Sleep(time.Second) //nolint:forbidigo // the pause limits the rate of retries
-				resign()                // the write cannot take effect after the next term's claim
-			}
-			return err
-		})
-		resigned := term.Err() != nil
-		resign() // frees the context
-		if ctx.Err() != nil {
-			return err // the program stops
-		}
-		if !resigned {
-			return err // a new campaign cannot help, as after the Locker's Close
-		}
-	}
 }

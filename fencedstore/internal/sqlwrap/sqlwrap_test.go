@@ -95,6 +95,8 @@ func (dialect) Scan(query string) sqltext.Text {
 	return sqltext.Text{Statements: 1, Writes: query == "write"}
 }
 
+func (dialect) WritesNothing(text sqltext.Text) bool { return text.Reads }
+
 func (dialect) CheckAutocommit(text sqltext.Text) error {
 	if text.Has(sqltext.MayCommit) {
 		return fencedstore.ErrInvalidArgument

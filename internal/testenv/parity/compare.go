@@ -206,7 +206,21 @@ func (c *Comparison) observe(t *testing.T, st Step) map[*Side]*Transcript {
 			t.Fatalf("%v on another connection: %v", st, err)
 		}
 	}
+	if c.Fenced.renewSpentFence() && !seen[c.Fenced].has(fencedstore.ErrUnknownOutcome) {
+		t.Errorf("%v has spent the fence without an unknown outcome: %v", st, seen[c.Fenced].firstError())
+	}
 	return seen
+}
+
+// renewSpentFence lets the side go on after a write has spent its fence, as the next holder would.
+// It reports whether the fence was spent.
+func (s *Side) renewSpentFence() bool {
+	held, _ := fencedstore.Tenures(s.Ctx)
+	if fencedstore.CheckSpent(s.Ctx, held[0].Fence) == nil {
+		return false
+	}
+	s.Ctx = fencedstore.WithTenures(fencedstore.WithoutFences(s.Ctx), held...)
+	return true
 }
 
 // run gives the step its context. A panic is an observation, unless it is a runtime error.

@@ -95,6 +95,11 @@ func (t *Transcript) Rows(maxRows int, next func() bool, scan func() ([]any, err
 	t.Value("rows", fmt.Sprintf("%d, digest %.8x", n, digest.Sum(nil)))
 }
 
+// has reports whether any error of the step matches target.
+func (t *Transcript) has(target error) bool {
+	return slices.ContainsFunc(t.seen, func(o Observation) bool { return errors.Is(o.Err, target) })
+}
+
 // firstError returns the zero Observation if the step had no error.
 func (t *Transcript) firstError() Observation {
 	for _, o := range t.seen {

@@ -17,9 +17,9 @@ import (
 
 func loneStatementReturnsAtItsDeadline(s *service) {
 	testenv.SkipIfShort(s.t)
-	held := s.hold()
 	committed := false
 	for _, text := range s.OwnStatements {
+		held := s.hold()
 		dsn, proxy := s.Proxy(s.t, s.dsn)
 		db := s.open(dsn, false)
 		s.check(db.PingContext(held))
@@ -55,12 +55,23 @@ func lostCommitOfASelectRaisesNoAlert(s *service) {
 		}
 	}})()
 	dsn, proxy := s.Proxy(s.t, s.dsn)
-	held, db := s.hold(), s.open(dsn, false)
-	for statement, want := range map[string]int32{"SELECT balance FROM wallet": 0, Pay: 1} {
+	db := s.open(dsn, false)
+	for _, c := range []struct {
+		statement string
+		alerts    int32
+		next      error // of the holder's next write
+	}{
+		{statement: "SELECT balance FROM wallet"},
+		{statement: "SELECT round(abs(balance)) FROM wallet WHERE balance IN (1, 2)"},
+		{statement: "SELECT sqrt(4)", alerts: 1, next: fencedstore.ErrUnknownOutcome}, // an unlisted function may write
+		{statement: Pay, alerts: 1, next: fencedstore.ErrUnknownOutcome},
+	} {
+		held := s.hold()
 		proxy.LoseReply(s.Commit)
-		s.want(statement, try(held, db, statement), fencedstore.ErrUnknownOutcome) // a SELECT can call a function that writes
-		if got := alerts.Swap(0); got != want {
-			s.t.Errorf("%s: got %d alerts, want %d", statement, got, want)
+		s.want(c.statement, try(held, db, c.statement), fencedstore.ErrUnknownOutcome) // a view can call a function that writes
+		s.want("the write after "+c.statement, try(held, db, Pay), c.next)
+		if got := alerts.Swap(0); got != c.alerts {
+			s.t.Errorf("%s: got %d alerts, want %d", c.statement, got, c.alerts)
 		}
 	}
 }

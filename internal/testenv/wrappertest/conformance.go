@@ -71,7 +71,7 @@ func relay(ctx context.Context, client net.Conn, upstream string, lost *atomic.B
 }
 
 func lostCommitIsUnknownAndNeverRetried(w Client) {
-	ctx := w.Hold(w.T.Context(), "r", 1)
+	var ctx context.Context
 	calls := []func(lossy Client) error{
 		func(lossy Client) error { return lossy.Exec(ctx, PayOne) },
 		func(lossy Client) error { return lossy.Exec(ctx, "SELECT 1; "+PayOne) },
@@ -84,10 +84,12 @@ func lostCommitIsUnknownAndNeverRetried(w Client) {
 		calls = append(calls, func(lossy Client) error { return PayPrepared(ctx, lossy.DB) })
 	}
 	for i, call := range calls {
+		ctx = w.Hold(w.T.Context(), "r", int64(i+1)) //nolint:fatcontext // each holder starts afresh
 		lossy := Open(w.T, w.Driver, lossyRelay(w.T, w.URL), false)
 		if err := call(lossy); !errors.Is(err, fencedstore.ErrUnknownOutcome) || errors.Is(err, driver.ErrBadConn) {
 			w.T.Errorf("call %d: got %v, want an unknown outcome that is not retried", i, err)
 		}
+		w.Want("the caller's own retry", call(lossy), fencedstore.ErrUnknownOutcome)
 		lossy.WantBalance(int64(99 - i))
 	}
 }

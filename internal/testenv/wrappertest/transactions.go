@@ -40,8 +40,9 @@ func (w Client) wantGuarded(resource string) {
 
 func fenceThatJoinsAnOpenTransactionGuardsIt(w Client) {
 	stale := w.Hold(w.T.Context(), "r", 1)
-	held := w.Hold(w.Hold(w.T.Context(), "r", 2), "inner", 1)
-	for _, began := range []context.Context{w.T.Context(), w.Hold(w.T.Context(), "other", 1)} {
+	for i, began := range []context.Context{w.T.Context(), w.Hold(w.T.Context(), "other", 1)} {
+		id := int64(i + 2) // the COMMIT as text can spend the fences
+		held := w.Hold(w.Hold(w.T.Context(), "r", id), "inner", id)
 		w.Want("held", w.InTx(began, func(tx Handle) error {
 			defer w.wantGuarded("r")
 			return errors.Join(tx.Exec(held, PayOne), tx.Exec(held, "SAVEPOINT s; ROLLBACK TO s"), tx.Exec(held, "SELECT 1"))

@@ -46,6 +46,9 @@ func CanClaim(h *sqlwrap.Handle) bool {
 // Scan implements [sqlwrap.Dialect].
 func (*Postgres) Scan(query string) sqltext.Text { return sqlscan.Classify(query) }
 
+// WritesNothing implements [sqlwrap.Dialect].
+func (*Postgres) WritesNothing(text sqltext.Text) bool { return sqlscan.WritesNothing(text) }
+
 // CheckAutocommit implements [sqlwrap.Dialect].
 func (*Postgres) CheckAutocommit(text sqltext.Text) error { return pgguard.CheckAutocommit(text) }
 

@@ -1,0 +1,146 @@
+package httpfence_test
+
+import (
+	"context"
+	"errors"
+	"io"
+	"net/http"
+	"net/http/httputil"
+	"net/url"
+	"strings"
+	"testing"
+
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/httpfence"
+	"github.com/fenced-go/fenced/fencedstore/memstore"
+)
+
+// wantCallerAfterFailure sends a write whose outcome must be unknown, and checks whether its fence is
+// still usable.
+func wantCallerAfterFailure(t *testing.T, url string, keepsFence bool) {
+	t.Helper()
+	ctx := fenced(t)
+	wantOnly(t, postAndRead(ctx, newClient(t, url), url), fencedstore.ErrUnknownOutcome)
+	if err := fencedstore.CheckSpent(ctx, fence); (err == nil) != keepsFence {
+		t.Errorf("got %v for the next call, want the fence to be usable: %t", err, keepsFence)
+	}
+}
+
+func serveRequiring(t *testing.T, h http.HandlerFunc) string {
+	t.Helper()
+	return serve(t, func(w http.ResponseWriter, r *http.Request) {
+		defer func() {
+			if recover() != nil {
+				w.WriteHeader(http.StatusInternalServerError)
+			}
+		}()
+		httpfence.Require(nil, h).ServeHTTP(w, r)
+	})
+}
+
+func claimedStore(t *testing.T) *memstore.Store {
+	t.Helper()
+	store := memstore.New()
+	wantErr(t, store.Claim(t.Context(), fence), nil)
+	return store
+}
+
+func failWith(status int) http.HandlerFunc {
+	return func(w http.ResponseWriter, _ *http.Request) { http.Error(w, "bad item", status) }
+}
+
+func TestFailureSpendsTheFenceOnlyIfTheRequestCanWriteLate(t *testing.T) {
+	t.Parallel()
+	store := claimedStore(t)
+	write := func(ctx context.Context) { _ = store.Write(ctx, fence, "k", nil) }
+	lose := func(ctx context.Context) {
+		_ = fencedstore.ReportWrite(ctx, &fencedstore.UnknownOutcomeError{Op: "write", Fence: fence})
+	}
+	failAfter := func(work func(context.Context)) http.HandlerFunc {
+		return func(w http.ResponseWriter, r *http.Request) {
+			work(r.Context())
+			w.WriteHeader(http.StatusInternalServerError)
+		}
+	}
+	for name, c := range map[string]struct {
+		handler    http.HandlerFunc
+		keepsFence bool
+	}{
+		"500":               {handler: failWith(http.StatusInternalServerError), keepsFence: true},
+		"500 after a write": {handler: failAfter(write), keepsFence: true},
+		"a panic":           {handler: failAfter(func(context.Context) { panic("bad item") }), keepsFence: true},
+		"500 with a long body": {keepsFence: true, handler: func(w http.ResponseWriter, _ *http.Request) {
+			http.Error(w, strings.Repeat("x", 100_000), http.StatusInternalServerError)
+		}},
+
+		"408":                    {handler: failWith(http.StatusRequestTimeout)},
+		"499":                    {handler: failWith(499)},
+		"502":                    {handler: failWith(http.StatusBadGateway)},
+		"504":                    {handler: failWith(http.StatusGatewayTimeout)},
+		"500 after a lost write": {handler: failAfter(lose)},
+		"500 after a lost write without the request's context": {handler: failAfter(func(context.Context) { lose(t.Context()) })},
+		"500 after a write on another goroutine": {handler: failAfter(func(ctx context.Context) {
+			done := make(chan struct{})
+			go func() {
+				defer close(done)
+				write(ctx)
+			}()
+			<-done
+		})},
+		"500 before the handler has ended": {handler: func(w http.ResponseWriter, _ *http.Request) {
+			w.WriteHeader(http.StatusInternalServerError)
+			_ = http.NewResponseController(w).Flush()
+		}},
+	} {
+		t.Run(name, func(t *testing.T) { wantCallerAfterFailure(t, serveRequiring(t, c.handler), c.keepsFence) })
+	}
+}
+
+func TestFailureOfAServiceWithoutRequireSpendsTheFence(t *testing.T) {
+	t.Parallel()
+	wantCallerAfterFailure(t, serve(t, failWith(http.StatusInternalServerError)), false)
+}
+
+// Timeout middleware answers while the real handler goes on.
+func TestHandlerCannotWriteAfterItsCallerHasKeptTheFence(t *testing.T) {
+	t.Parallel()
+	store := claimedStore(t)
+	left := make(chan context.Context, 1)
+	wantCallerAfterFailure(t, serveRequiring(t, func(w http.ResponseWriter, r *http.Request) {
+		left <- context.WithoutCancel(r.Context())
+		w.WriteHeader(http.StatusInternalServerError)
+	}), true)
+	ctx := <-left
+	wantErr(t, store.Write(ctx, fence, "k", nil), context.Canceled)
+	_, err := fencedstore.FromContext(ctx)
+	wantErr(t, err, context.Canceled)
+	_, err = store.Read(t.Context(), "k")
+	wantErr(t, err, fencedstore.ErrNotFound)
+}
+
+func TestHandlerCanWriteAfterItsSuccess(t *testing.T) {
+	t.Parallel()
+	left := make(chan context.Context, 1)
+	url := serveRequiring(t, func(_ http.ResponseWriter, r *http.Request) { left <- context.WithoutCancel(r.Context()) })
+	wantErr(t, postAndRead(fenced(t), newClient(t, url), url), nil)
+	wantErr(t, claimedStore(t).Write(<-left, fence, "k", nil), nil)
+}
+
+func TestReverseProxyKeepsTheFenceOnlyIfItsUpstreamDoes(t *testing.T) {
+	t.Parallel()
+	for name, keepsFence := range map[string]bool{"a finished failure": true, "a lost write": false} {
+		t.Run(name, func(t *testing.T) {
+			upstream, err := url.Parse(serveRequiring(t, func(w http.ResponseWriter, r *http.Request) {
+				_, _ = io.Copy(io.Discard, r.Body)
+				if !keepsFence {
+					_ = fencedstore.ReportWrite(r.Context(), &fencedstore.UnknownOutcomeError{Op: "write", Err: errors.New("lost")})
+				}
+				w.WriteHeader(http.StatusInternalServerError)
+			}))
+			wantErr(t, err, nil)
+			proxy := httputil.NewSingleHostReverseProxy(upstream)
+			proxy.Transport = &http.Transport{DisableKeepAlives: true}
+			wantCallerAfterFailure(t, serveRequiring(t, proxy.ServeHTTP), keepsFence)
+		})
+	}
+}

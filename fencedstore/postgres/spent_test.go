@@ -1,0 +1,89 @@
+package postgres_test
+
+import (
+	"context"
+	"errors"
+	"testing"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/postgres"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgtest"
+	"github.com/fenced-go/fenced/fencedstore/remote"
+)
+
+// sqlc's code passes on the error of each result, and drops that of Close.
+func TestResultOfABrokenBatchIsUnknown(t *testing.T) {
+	t.Parallel()
+	repo, first, admin := heldRepo(t)
+	pgtest.Exec(t, admin, "create function slow() returns bool language plpgsql as $$ begin raise notice 'x'; perform pg_sleep(20); return true; end $$")
+	f, err := fencedstore.FromContext(first)
+	pgtest.Must(t, err)
+	for name, read := range map[string]func(pgx.BatchResults) error{
+		"Exec":     func(br pgx.BatchResults) error { return pgtest.ErrorOf(br.Exec()) },
+		"QueryRow": func(br pgx.BatchResults) error { return br.QueryRow().Scan(new(bool)) },
+		"Query": func(br pgx.BatchResults) error {
+			rows, _ := br.Query()
+			return pgtest.ErrorOf(pgx.CollectRows(rows, pgx.RowTo[bool]))
+		},
+	} {
+		ctx, cancel := context.WithCancel(fencedstore.NewContext(t.Context(), f))
+		// The notice flushes the guard's result, so that only the caller's result breaks off.
+		br := repo.SendBatch(ctx, pgtest.BatchOf("select slow()"))
+		cancel()
+		if err := read(br); !errors.Is(err, fencedstore.ErrUnknownOutcome) {
+			t.Errorf("%s: got %v, want an unknown outcome", name, err)
+		}
+		if err := fencedstore.CheckSpent(ctx, f); !errors.Is(err, fencedstore.ErrUnknownOutcome) {
+			t.Errorf("%s: got %v before Close, want a spent fence", name, err)
+		}
+		if err := br.Close(); !errors.Is(err, fencedstore.ErrUnknownOutcome) {
+			t.Errorf("%s: got %v from Close, want an unknown outcome", name, err)
+		}
+	}
+}
+
+func TestLostCommitSpendsTheFenceUnlessTheTransactionStayedReadOnly(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		access     pgx.TxAccessMode
+		statement  string
+		keepsFence bool
+	}{
+		"read-only":                    {access: pgx.ReadOnly, statement: "select 1", keepsFence: true},
+		"made writable":                {access: pgx.ReadOnly, statement: "set transaction read write"},
+		"made read-only after a write": {statement: "insert into kv values ('k', 'v'); set transaction read only"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			url, loseReply := pgtest.NewLossyProxy(t, pgtest.Database(t))
+			s := pgtest.NewStore(t, pgtest.OpenPool(t, url, pgtest.LossyPool), nil)
+			f := pgtest.Claim(t, s, "r", 1)
+			ctx := fencedstore.NewContext(t.Context(), f)
+			tx, err := s.RepoWith(nil).BeginTx(ctx, pgx.TxOptions{AccessMode: c.access})
+			pgtest.Must(t, err)
+			pgtest.Must(t, pgtest.ErrorOf(tx.Exec(ctx, c.statement)))
+			loseReply()
+			if err := tx.Commit(t.Context()); !errors.Is(err, fencedstore.ErrUnknownOutcome) {
+				t.Errorf("got %v, want an unknown outcome", err)
+			}
+			if err := fencedstore.CheckSpent(ctx, f); (err == nil) != c.keepsFence {
+				t.Errorf("got %v for the next call, want the fence to be usable: %t", err, c.keepsFence)
+			}
+		})
+	}
+}
+
+// The handler's own commit may be under way when it fails.
+func TestRequestThatGuardsItsOwnTransactionIsNeverSettled(t *testing.T) {
+	t.Parallel()
+	s, pool := pgtest.SetUp(t)
+	f := pgtest.Claim(t, s, "r", 1)
+	remote.Serve(fencedstore.NewContext(t.Context(), f), func(ctx context.Context, settle func() bool) {
+		pgtest.Must(t, pgx.BeginFunc(ctx, pool, func(tx pgx.Tx) error { return postgres.Guard(ctx, tx, f) }))
+		if settle() {
+			t.Error("the request is settled")
+		}
+	})
+}
