@@ -28,11 +28,12 @@ func transcript(t *testing.T, s *service, conn *grpc.ClientConn) string {
 	t.Helper()
 	var b strings.Builder
 	var header, trailer metadata.MD
-	client, ctx := pb.NewTestServiceClient(conn), metadata.AppendToOutgoingContext(fenced(t), "own", "sent")
-	resp, err := client.UnaryCall(ctx, &pb.SimpleRequest{ResponseSize: 3}, grpc.Header(&header), grpc.Trailer(&trailer))
+	client := pb.NewTestServiceClient(conn)
+	newHolder := func() context.Context { return metadata.AppendToOutgoingContext(fenced(t), "own", "sent") }
+	resp, err := client.UnaryCall(newHolder(), &pb.SimpleRequest{ResponseSize: 3}, grpc.Header(&header), grpc.Trailer(&trailer))
 	fmt.Fprint(&b, len(resp.GetPayload().GetBody()), " ", s.runs.Swap(0), " ", describe(err, header, trailer))
 	for _, replies := range [][]*pb.ResponseParameters{nil, {{Size: 1}, {Size: 2}}} {
-		stream, err := client.StreamingOutputCall(ctx, &pb.StreamingOutputCallRequest{ResponseParameters: replies})
+		stream, err := client.StreamingOutputCall(newHolder(), &pb.StreamingOutputCallRequest{ResponseParameters: replies})
 		wantErr(t, err, nil)
 		for err == nil {
 			var reply *pb.StreamingOutputCallResponse
