@@ -79,7 +79,8 @@ func rendering(ctx context.Context, fault func(ctx context.Context, account int6
 
 func (r replica) attempt(ctx context.Context) error {
 	return r.locker.Do(ctx, "billing", nil, func(ctx context.Context, f fencedstore.Fence) error {
-		return r.billRest(ctx, f, tonight)
+		_, err := r.billRest(ctx, f, tonight)
+		return err
 	})
 }
 
@@ -247,6 +248,26 @@ func TestPauseGrowsWhileAnAccountFails(t *testing.T) {
 	n.wantBilled()
 	if pause := attempts[2].Sub(attempts[1]); pause < 10*time.Second {
 		t.Errorf("the second pause took %v, want twice the first of 5 s", pause)
+	}
+}
+
+func TestPauseIsShortAgainAfterProgress(t *testing.T) {
+	t.Parallel()
+	testenv.SkipIfShort(t)
+	ctx, n := newNightScene(t)
+	ctx, log := withJobLog(ctx)
+	calls := 0
+	ctx = rendering(ctx, func(work context.Context, _ int64) error {
+		calls++
+		if calls != 1 && calls != 5 { // the first attempt bills nothing, and the second three accounts
+			return nil
+		}
+		return fencedstore.ReportWrite(work, &fencedstore.UnknownOutcomeError{Op: "commit"})
+	})
+	must(t, n.newReplica().billNight(ctx, tonight))
+	n.wantBilled()
+	if got := log.matching(unfinishedWarning); len(got) != 2 || len(log.matching(unfinishedWarning, "pause=5s")) != 2 {
+		t.Errorf("got %q, want two attempts that end with a pause of 5 s", got)
 	}
 }
 
