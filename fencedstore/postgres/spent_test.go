@@ -44,6 +44,18 @@ func TestResultOfABrokenBatchIsUnknown(t *testing.T) {
 	}
 }
 
+func TestReadingPastTheEndOfABatchKeepsTheFence(t *testing.T) {
+	t.Parallel()
+	repo, ctx, _ := heldRepo(t)
+	br := repo.SendBatch(ctx, pgtest.BatchOf("insert into kv values ('k', 'v')"))
+	pgtest.Must(t, pgtest.ErrorOf(br.Exec()))
+	if _, err := br.Exec(); err == nil || errors.Is(err, fencedstore.ErrUnknownOutcome) {
+		t.Errorf("got %v, want a plain error", err)
+	}
+	pgtest.Must(t, br.Close())
+	pgtest.Must(t, pgtest.ErrorOf(repo.Exec(ctx, "select 1")))
+}
+
 func TestLostCommitSpendsTheFenceUnlessTheTransactionStayedReadOnly(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {

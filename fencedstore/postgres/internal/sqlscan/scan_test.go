@@ -245,6 +245,8 @@ func TestWritesNothing(t *testing.T) {
 		"select 1": true,
 		"(select 'debit(1)' from t) union (table u)":                         true,
 		"SELECT COUNT(*), 2 * (a + 1) FROM t WHERE a IN ($1, $2) FOR UPDATE": true,
+		"with c (n) as (select 1) select n from c, unnest($1) as u (i)":      true,
+		"select distinct on (id) debit(1) as n from t":                       false,
 		"select debit(1)":                               false,
 		`select "count" /* of mine */ (id) from t`:      false,
 		"select * from t where bank.debit(id)":          false,
