@@ -15,6 +15,9 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/memstore"
 )
 
+// These tests are not parallel. A lost write that lacks a request's context keeps every running request
+// with its holder from being settled.
+
 // wantCallerAfterFailure sends a write whose outcome must be unknown, and checks whether its fence is
 // still usable.
 func wantCallerAfterFailure(t *testing.T, url string, keepsFence bool) {
@@ -50,7 +53,6 @@ func failWith(status int) http.HandlerFunc {
 }
 
 func TestFailureSpendsTheFenceOnlyIfTheRequestCanWriteLate(t *testing.T) {
-	t.Parallel()
 	store := claimedStore(t)
 	write := func(ctx context.Context) { _ = store.Write(ctx, fence, "k", nil) }
 	lose := func(ctx context.Context) {
@@ -87,6 +89,15 @@ func TestFailureSpendsTheFenceOnlyIfTheRequestCanWriteLate(t *testing.T) {
 			}()
 			<-done
 		})},
+		"400 after a lost write": {handler: func(w http.ResponseWriter, r *http.Request) {
+			lose(r.Context())
+			http.Error(w, "bad item", http.StatusBadRequest)
+		}},
+		"a success after a lost write": {handler: func(_ http.ResponseWriter, r *http.Request) { lose(r.Context()) }},
+		"a long success before a lost write": {handler: func(w http.ResponseWriter, r *http.Request) {
+			_, _ = w.Write(make([]byte, 2<<20))
+			lose(r.Context())
+		}},
 		"500 before the handler has ended": {handler: func(w http.ResponseWriter, _ *http.Request) {
 			w.WriteHeader(http.StatusInternalServerError)
 			_ = http.NewResponseController(w).Flush()
@@ -97,13 +108,11 @@ func TestFailureSpendsTheFenceOnlyIfTheRequestCanWriteLate(t *testing.T) {
 }
 
 func TestFailureOfAServiceWithoutRequireSpendsTheFence(t *testing.T) {
-	t.Parallel()
 	wantCallerAfterFailure(t, serve(t, failWith(http.StatusInternalServerError)), false)
 }
 
 // Timeout middleware answers while the real handler goes on.
 func TestHandlerCannotWriteAfterItsCallerHasKeptTheFence(t *testing.T) {
-	t.Parallel()
 	store := claimedStore(t)
 	left := make(chan context.Context, 1)
 	wantCallerAfterFailure(t, serveRequiring(t, func(w http.ResponseWriter, r *http.Request) {
@@ -119,7 +128,6 @@ func TestHandlerCannotWriteAfterItsCallerHasKeptTheFence(t *testing.T) {
 }
 
 func TestHandlerCanWriteAfterItsSuccess(t *testing.T) {
-	t.Parallel()
 	left := make(chan context.Context, 1)
 	url := serveRequiring(t, func(_ http.ResponseWriter, r *http.Request) { left <- context.WithoutCancel(r.Context()) })
 	wantErr(t, postAndRead(fenced(t), newClient(t, url), url), nil)
@@ -127,7 +135,6 @@ func TestHandlerCanWriteAfterItsSuccess(t *testing.T) {
 }
 
 func TestReverseProxyKeepsTheFenceOnlyIfItsUpstreamDoes(t *testing.T) {
-	t.Parallel()
 	for name, keepsFence := range map[string]bool{"a finished failure": true, "a lost write": false} {
 		t.Run(name, func(t *testing.T) {
 			upstream, err := url.Parse(serveRequiring(t, func(w http.ResponseWriter, r *http.Request) {

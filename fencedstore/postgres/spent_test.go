@@ -92,10 +92,11 @@ func TestRequestThatGuardsItsOwnTransactionIsNeverSettled(t *testing.T) {
 	t.Parallel()
 	s, pool := pgtest.SetUp(t)
 	f := pgtest.Claim(t, s, "r", 1)
-	remote.Serve(fencedstore.NewContext(t.Context(), f), func(ctx context.Context, settle func() bool) {
+	err := remote.Serve(fencedstore.NewContext(t.Context(), f), func(ctx context.Context, settle func() bool) {
 		pgtest.Must(t, pgx.BeginFunc(ctx, pool, func(tx pgx.Tx) error { return postgres.Guard(ctx, tx, f) }))
 		if settle() {
 			t.Error("the request is settled")
 		}
 	})
+	pgtest.Must(t, err)
 }
