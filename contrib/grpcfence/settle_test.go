@@ -14,6 +14,9 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
+// These tests are not parallel. A lost write that lacks a call's context keeps every running call with
+// its holder from being settled.
+
 func wantFenceUsable(ctx context.Context, t *testing.T, want bool) {
 	t.Helper()
 	if err := fencedstore.CheckSpent(ctx, fence(1)); (err == nil) != want {
@@ -22,9 +25,14 @@ func wantFenceUsable(ctx context.Context, t *testing.T, want bool) {
 }
 
 func TestFailureSpendsTheFenceOnlyIfTheCallCanWriteLate(t *testing.T) {
-	t.Parallel()
 	badItem := errors.New("bad item")
 	failWith := func(err error) func(context.Context) error { return func(context.Context) error { return err } }
+	loseAndReturn := func(err error) func(context.Context) error {
+		return func(ctx context.Context) error {
+			_ = fencedstore.ReportWrite(ctx, &fencedstore.UnknownOutcomeError{Op: "write", Fence: fence(1)})
+			return err
+		}
+	}
 	for name, c := range map[string]struct {
 		handle     func(context.Context) error
 		keepsFence bool
@@ -32,12 +40,11 @@ func TestFailureSpendsTheFenceOnlyIfTheCallCanWriteLate(t *testing.T) {
 		"a plain error": {handle: failWith(badItem), keepsFence: true},
 		"Internal":      {handle: failWith(status.Error(codes.Internal, "bad item")), keepsFence: true},
 
-		"Unavailable": {handle: failWith(status.Error(codes.Unavailable, "down"))},
-		"a timeout":   {handle: failWith(context.DeadlineExceeded)},
-		"an error after a lost write": {handle: func(ctx context.Context) error {
-			_ = fencedstore.ReportWrite(ctx, &fencedstore.UnknownOutcomeError{Op: "write", Fence: fence(1)})
-			return badItem
-		}},
+		"Unavailable":                  {handle: failWith(status.Error(codes.Unavailable, "down"))},
+		"a timeout":                    {handle: failWith(context.DeadlineExceeded)},
+		"an error after a lost write":  {handle: loseAndReturn(badItem)},
+		"Aborted after a lost write":   {handle: loseAndReturn(status.Error(codes.Aborted, "try again"))},
+		"a success after a lost write": {handle: loseAndReturn(nil)},
 		"an error after a write on another goroutine": {handle: func(ctx context.Context) error {
 			began := make(chan error)
 			go func() { began <- fencedstore.CheckSpent(ctx, fence(1)) }()
@@ -56,7 +63,6 @@ func TestFailureSpendsTheFenceOnlyIfTheCallCanWriteLate(t *testing.T) {
 }
 
 func TestRecoveredPanicKeepsTheFence(t *testing.T) {
-	t.Parallel()
 	recovery := grpc.UnaryInterceptor(func(ctx context.Context, req any, _ *grpc.UnaryServerInfo, next grpc.UnaryHandler) (_ any, err error) {
 		defer func() { err = status.Errorf(codes.Internal, "%v", recover()) }()
 		return next(ctx, req)
@@ -69,7 +75,6 @@ func TestRecoveredPanicKeepsTheFence(t *testing.T) {
 
 // The last attempt's proof says nothing of the first attempt.
 func TestFailureOfARetrySpendsTheFence(t *testing.T) {
-	t.Parallel()
 	for name, retry := range map[string]grpc.DialOption{"a policy": retryPolicy(`"UNAVAILABLE"`), "an interceptor": retryUnavailable} {
 		t.Run(name, func(t *testing.T) {
 			results := make(chan error, 2)
@@ -84,7 +89,6 @@ func TestFailureOfARetrySpendsTheFence(t *testing.T) {
 }
 
 func TestFailedHealthCheckKeepsTheFence(t *testing.T) {
-	t.Parallel()
 	down := grpc.UnknownServiceHandler(func(any, grpc.ServerStream) error { return status.Error(codes.Unavailable, "down") })
 	s := startService(t, []grpc.ServerOption{down}, nil)
 	ctx := fenced(t)
