@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/fenced-go/fenced/fencedlock/locktest"
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/postgres"
 	"github.com/fenced-go/fenced/internal/testenv"
@@ -59,7 +60,7 @@ func TestRecipeForAStaleHolderIsRefused(t *testing.T) {
 func TestBillAllStopsAsTheGuideSays(t *testing.T) {
 	t.Parallel()
 	for cause, want := range map[error]int{
-		errors.New("bad account"): 3, fencedstore.ErrStale: 1, fencedstore.ErrFenceReused: 1, fencedstore.ErrNotClaimed: 1, fencedstore.ErrUnknownOutcome: 1,
+		errors.New("bad account"): 3, fencedstore.ErrStale: 1, fencedstore.ErrFenceReused: 1, fencedstore.ErrNotClaimed: 1,
 	} {
 		calls := 0
 		err := billAll(t.Context(), []int64{1, 2, 3}, func(context.Context, int64) error { calls++; return &RepoError{"bill", cause} })
@@ -71,6 +72,26 @@ func TestBillAllStopsAsTheGuideSays(t *testing.T) {
 	defer cancel()
 	if err := billAll(ctx, []int64{1, 2}, func(context.Context, int64) error { cancel(); return nil }); !errors.Is(err, context.Canceled) {
 		t.Errorf("an unfinished job got %v, want Canceled", err)
+	}
+}
+
+func TestBillAllStopsAfterAnUnknownOutcome(t *testing.T) {
+	t.Parallel()
+	locker := locktest.Start(t).Locker(t, nil)
+	calls := 0
+	var loopErr error
+	err := locker.Do(t.Context(), "billing", nil, func(ctx context.Context, f fencedstore.Fence) error {
+		loopErr = billAll(ctx, []int64{1, 2, 3}, func(ctx context.Context, _ int64) error {
+			calls++
+			return &RepoError{"bill", fencedstore.ReportWrite(ctx, &fencedstore.UnknownOutcomeError{Op: "write", Fence: f})}
+		})
+		return loopErr
+	})
+	if calls != 1 || !errors.Is(loopErr, fencedstore.ErrUnknownOutcome) {
+		t.Errorf("the loop got %v after %d calls, want an unknown outcome after 1", loopErr, calls)
+	}
+	if !errors.Is(err, fencedstore.ErrUnknownOutcome) {
+		t.Errorf("Do got %v, want an unknown outcome", err)
 	}
 }
 
