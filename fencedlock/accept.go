@@ -162,6 +162,9 @@ func (l *Locker) newAcceptance(ctx context.Context, t Ticket, opts *AcquireOptio
 		return nil, err
 	}
 	a, err := l.newAcquisition(ctx, f.Resources, opts, mode)
+	if err == nil && mode != noWait {
+		err = l.checkReentry(ctx, f.Resources...)
+	}
 	if err != nil {
 		return nil, err
 	}

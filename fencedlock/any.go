@@ -126,7 +126,7 @@ func (l *Locker) acquireAny(ctx context.Context, resources []string, opts *Acqui
 	}
 	a, err := l.newAcquisition(ctx, names[:1], opts, mode)
 	if err == nil && mode != noWait {
-		err = l.checkReentry(ctx, names[1:]...)
+		err = l.checkReentry(ctx, names...)
 	}
 	if err != nil {
 		return nil, err

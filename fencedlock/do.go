@@ -92,9 +92,10 @@ func (l *Locker) do(ctx context.Context, resource string, opts *AcquireOptions, 
 // not confirm that release, the error also matches [fencedstore.ErrUnknownOutcome], and the resource
 // may stay locked for one TTL.
 //
-// The error is an [ErrReentrant] if ctx already carries the lock on resource, and an [ErrLost] if
-// the lease ended before the stores had claimed. Other errors are [ErrInvalidArgument],
-// [ErrConfig], [ErrClosed], [ErrUnexpectedReply], [ErrNotReplicated], and those of the stores.
+// The error is an [ErrReentrant] if ctx already carries the lock on resource, or if a "fenced run"
+// that has started the program holds that lock. It is an [ErrLost] if the lease ended before the
+// stores had claimed. Other errors are [ErrInvalidArgument], [ErrConfig], [ErrClosed],
+// [ErrUnexpectedReply], [ErrNotReplicated], and those of the stores.
 //
 // # Waiting
 //
@@ -116,7 +117,7 @@ func (l *Locker) Acquire(ctx context.Context, resource string, opts *AcquireOpti
 	return handOut(l.acquireOne(ctx, resource, opts, waitForLock))
 }
 
-// TryAcquire is like Acquire, but does not wait. If somebody holds the resource, it returns a
+// TryAcquire is like Acquire, but does not wait. If somebody else holds the resource, it returns a
 // *[HeldError] at once. It never jumps the queue: a free resource goes to the first waiter, if
 // there is one.
 //
@@ -130,6 +131,9 @@ func (l *Locker) TryAcquire(ctx context.Context, resource string, opts *AcquireO
 func (l *Locker) acquireOne(ctx context.Context, resource string, opts *AcquireOptions, mode waitMode) (*Lock, error) {
 	a, err := l.newAcquisition(ctx, []string{resource}, opts, mode)
 	if err != nil {
+		return nil, err
+	}
+	if err := l.checkReentry(ctx, resource); err != nil {
 		return nil, err
 	}
 	if err := a.run(ctx); err != nil {

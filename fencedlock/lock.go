@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -229,33 +228,6 @@ func (l lockLease) IsForOneTx() bool { return l.lock.tx != nil && l.lock.tx.acqu
 
 // AcquiredAt returns the moment at which the acquire, including its claims, was complete.
 func (l lockLease) AcquiredAt() bridge.Moment { return l.lock.acquiredAt }
-
-// checkReentry returns a *ReentrantError if ctx already carries a held lock on one of the
-// resources. resources must be sorted.
-func (l *Locker) checkReentry(ctx context.Context, resources ...string) error {
-	for _, t := range slices.Concat(fencedstore.Tenures(ctx)) {
-		own, isLock := t.Lease.(lockLease)
-		_, wanted := slices.BinarySearch(resources, t.Fence.Resource)
-		if isLock && wanted && own.lock.Err() == nil && l.blockedBy(ctx, own.lock) {
-			return &ReentrantError{Fence: own.lock.fence}
-		}
-	}
-	return nil
-}
-
-// blockedBy reports whether this Locker would have to wait for k in order to lock the same name.
-// Only Redis can tell: k may use another server or prefix, or may have been lost unnoticed.
-func (l *Locker) blockedBy(ctx context.Context, k *Lock) bool {
-	status, err := l.Inspect(ctx, k.fence.Resource)
-	if err != nil {
-		return k.locker == l
-	}
-	id := k.lease.Ref().FenceID
-	if status.Held {
-		return status.FenceID == id
-	}
-	return slices.ContainsFunc(status.Nodes, func(n NodeStatus) bool { return n.FenceID == id })
-}
 
 // String describes the lock by its fence, without the holder's secret.
 func (k *Lock) String() string { return fmt.Sprintf("lock with %v", k.peekFence()) }

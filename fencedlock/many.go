@@ -87,17 +87,24 @@ func (l *Locker) newSetAcquisition(ctx context.Context, resources []string, opts
 	if len(resources) == 0 {
 		return nil, invalid("resources", "is empty")
 	}
-	if len(resources) == 1 {
-		return l.newAcquisition(ctx, resources, opts, mode)
-	}
-	distinct := make(map[string]bool)
-	for _, resource := range resources {
-		distinct[resource] = true
-		if len(distinct) > MaxResources {
-			return nil, invalid("resources", fmt.Sprintf("has more than %d distinct names", MaxResources))
+	if len(resources) > 1 {
+		distinct := make(map[string]bool)
+		for _, resource := range resources {
+			distinct[resource] = true
+			if len(distinct) > MaxResources {
+				return nil, invalid("resources", fmt.Sprintf("has more than %d distinct names", MaxResources))
+			}
 		}
+		resources = slices.Sorted(maps.Keys(distinct))
 	}
-	return l.newAcquisition(ctx, slices.Sorted(maps.Keys(distinct)), opts, mode)
+	a, err := l.newAcquisition(ctx, resources, opts, mode)
+	if err != nil {
+		return nil, err
+	}
+	if err := l.checkReentry(ctx, resources...); err != nil {
+		return nil, err
+	}
+	return a, nil
 }
 
 func (a *acquisition) lockSet() *LockSet {

@@ -138,7 +138,7 @@ func TestWaitingForALockOfTheOwnContextIsRefused(t *testing.T) {
 			"Elect":          {l.Elect(ctx, "r", nil, fn), ErrReentrant},
 			"DoMany":         {l.DoMany(ctx, []string{"a", "r"}, nil, calledMany), ErrReentrant},
 			"two deep":       {l.Do(ctx, "s", nil, func(ctx context.Context, _ fencedstore.Fence) error { return l.Do(ctx, "r", nil, fn) }), ErrReentrant},
-			"TryDo":          {l.TryDo(ctx, "r", nil, fn), ErrHeld},
+			"TryDo":          {l.TryDo(ctx, "r", nil, fn), ErrReentrant},
 			"another prefix": {testLocker(t, m, newSkewed(), &Options{Prefix: "other:"}).Do(ctx, "r", nil, fn), errCalled},
 			"another Redis":  {testLocker(t, backendtest.NewMemory(), newSkewed(), nil).Do(ctx, "r", nil, fn), errCalled},
 			"WithoutFences":  {l.Do(fencedstore.WithoutFences(ctx), "r", nil, fn), context.DeadlineExceeded},

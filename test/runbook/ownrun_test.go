@@ -3,7 +3,6 @@ package runbook_test
 import (
 	"bufio"
 	"errors"
-	"log/slog"
 	"os/exec"
 	"testing"
 
@@ -29,12 +28,12 @@ func TestJobThatLocksItsOwnRunHasItsRow(t *testing.T) {
 
 	rdb := redis.NewClient(&redis.Options{Addr: server.Addr()})
 	defer func() { _ = rdb.Close() }()
-	var log testenv.Log
-	locker, err := fencedlock.New(rdb, &fencedlock.Options{Logger: slog.New(slog.NewTextHandler(&log, nil))})
+	locker, err := fencedlock.New(rdb, nil)
 	must(t, err)
 	defer func() { _ = locker.Close() }()
-	if _, err := locker.TryAcquire(t.Context(), "billing", nil); !errors.Is(err, fencedlock.ErrHeld) {
-		t.Fatalf("got %v, want ErrHeld", err)
+	_, err = locker.TryAcquire(t.Context(), "billing", nil)
+	if !errors.Is(err, fencedlock.ErrReentrant) {
+		t.Fatalf("got %v, want ErrReentrant", err)
 	}
-	wantSection(t, log.String(), "command.md#cron", nil)
+	wantSection(t, err.Error(), "command.md#cron", nil)
 }
