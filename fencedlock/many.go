@@ -39,8 +39,11 @@ func (l *Locker) AcquireMany(ctx context.Context, resources []string, opts *Acqu
 }
 
 // TryAcquireMany is AcquireMany without the wait: if any resource is held, it gives back the other
-// locks and returns a *[HeldError] for that resource. Two calls for the same resources at the same
-// moment may both be refused.
+// locks and returns a *[HeldError] for that resource.
+//
+// If several calls with common resources start at the same moment, one of them succeeds. For that,
+// the call takes one more round trip than AcquireMany. With three resources or more, a refusal can
+// take another 50 ms and ten round trips.
 func (l *Locker) TryAcquireMany(ctx context.Context, resources []string, opts *AcquireOptions) (*LockSet, error) {
 	return handOutSet(l.acquireMany(ctx, resources, opts, noWait))
 }
@@ -52,9 +55,8 @@ func (l *Locker) DoMany(ctx context.Context, resources []string, opts *AcquireOp
 	return l.doMany(ctx, resources, opts, waitForLock, fn)
 }
 
-// TryDoMany is DoMany without the wait: if any resource is held, it gives back the other locks and
-// returns a *[HeldError] for that resource. fn is then not called. The context of fn ends when the
-// call returns.
+// TryDoMany is DoMany without the wait. If any resource is held, it fails as [Locker.TryAcquireMany]
+// does, and fn is not called. The context of fn ends when the call returns.
 func (l *Locker) TryDoMany(ctx context.Context, resources []string, opts *AcquireOptions, fn func(ctx context.Context, fences []fencedstore.Fence) error) error {
 	return l.doMany(ctx, resources, opts, noWait, fn)
 }

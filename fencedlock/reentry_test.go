@@ -12,15 +12,14 @@ import (
 
 // callsFor returns the calls that lock name, with default options.
 func callsFor(l *Locker, name string) map[string]func(context.Context) error {
-	noSetWork := func(context.Context, []fencedstore.Fence) error { return nil }
 	return map[string]func(context.Context) error{
 		"TryDo":     func(ctx context.Context) error { return l.TryDo(ctx, name, nil, noWork) },
 		"Do":        func(ctx context.Context) error { return l.Do(ctx, name, nil, noWork) },
 		"Elect":     func(ctx context.Context) error { return l.Elect(ctx, name, nil, noWork) },
 		"TryDoAny":  func(ctx context.Context) error { return l.TryDoAny(ctx, []string{name}, nil, noWork) },
 		"DoAny":     func(ctx context.Context) error { return l.DoAny(ctx, []string{"free", name}, nil, noWork) },
-		"TryDoMany": func(ctx context.Context) error { return l.TryDoMany(ctx, []string{"free", name}, nil, noSetWork) },
-		"DoMany":    func(ctx context.Context) error { return l.DoMany(ctx, []string{"free", name}, nil, noSetWork) },
+		"TryDoMany": func(ctx context.Context) error { return l.TryDoMany(ctx, []string{"free", name}, nil, noWorkOnSet) },
+		"DoMany":    func(ctx context.Context) error { return l.DoMany(ctx, []string{"free", name}, nil, noWorkOnSet) },
 		"TryAcquire": func(ctx context.Context) error {
 			_, err := l.TryAcquire(ctx, name, nil)
 			return err

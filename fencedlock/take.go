@@ -31,6 +31,8 @@ func (a *acquisition) take(ctx context.Context) (*member, error) {
 	case a.slots != nil:
 		err := a.takeAny(ctx)
 		return a.members[0], err
+	case a.mode == noWait:
+		return a.takeIfFree(ctx)
 	}
 	return a.takeAll(ctx)
 }
@@ -48,8 +50,6 @@ func (a *acquisition) takeAll(ctx context.Context) (*member, error) {
 		switch {
 		case blocker == nil || err != nil:
 			return blocker, err
-		case a.mode == noWait:
-			return blocker, blocker.lastHeld
 		case waits == 0:
 			limit = waitqueue.LimitIn(a.maxWait)
 		case limit.Reached() && blocker.lastHeld != nil:
@@ -120,7 +120,7 @@ func (a *acquisition) requestMissing(ctx context.Context) (*member, error) {
 		}
 		missing := filter(a.members, (*member).isMissing)
 		if len(missing) > 0 {
-			if failed, err := a.requestBatch(ctx, missing[:min(len(missing), backend.MaxBatch)]); failed != nil {
+			if failed, err := a.requestBatch(ctx, a.nextBatch(missing)); failed != nil {
 				return failed, err
 			}
 			continue
@@ -142,6 +142,17 @@ func (a *acquisition) requestMissing(ctx context.Context) (*member, error) {
 		}
 		a.giveBack(filter(unconfirmed, func(m *member) bool { return m.lock.Err() != nil }))
 	}
+}
+
+// nextBatch returns the locks to request in the next round trip.
+func (a *acquisition) nextBatch(missing []*member) []*member {
+	// Two tries could each get some of the locks, and both give up. So a try asks for its first lock
+	// alone, and also for a lock that it has found held: see takeIfFree.
+	first := missing[0]
+	if a.mode == noWait && (first.index == 0 || first.lastHeld != nil) {
+		return missing[:1]
+	}
+	return missing[:min(len(missing), backend.MaxBatch)]
 }
 
 // requestBatch requests the locks of batch, and retries transient failures.

@@ -86,6 +86,9 @@ type AcquireReply struct {
 	// Undecided says that a hand-over failed (Status is Absent), but might have succeeded if all
 	// quorum nodes had been available. The error names the unavailable nodes.
 	Undecided error
+	// Split says that a quorum has refused the request (Status is Held), although the caller led
+	// the vote, and no other owner had enough votes to keep a lock.
+	Split bool
 }
 
 // Snapshot is the state of one resource.
