@@ -83,8 +83,8 @@ func (a *acquisition) claimConcurrently(ctx context.Context) (failed *member, er
 	return failed, err
 }
 
-// forEachConcurrently calls fn for every member, and waits for all calls.
-func forEachConcurrently(members []*member, fn func(*member)) {
+// forEachConcurrently calls fn for every member of a set, and waits for all calls.
+func forEachConcurrently[T any](members []T, fn func(T)) {
 	var wg sync.WaitGroup
 	for first := range min(len(members), maxConcurrentClaims) {
 		wg.Go(func() {

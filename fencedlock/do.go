@@ -18,11 +18,12 @@ import (
 // error. Until fn returns, Do keeps renewing the lock, even after ctx has ended or a write was
 // refused. If fn panics or calls runtime.Goexit, the lock is released.
 //
-// Do returns the error of fn, joined with that of [Lock.Release]. Even if fn has finished its work,
-// Do can therefore return:
+// If fn fails, Do returns its error, joined with that of [Lock.Release]. If fn returns nil, so does
+// Do, which only logs a failed release. But Do returns [ErrLost] in two cases:
 //
-//   - [ErrLost], if the lock was lost meanwhile
-//   - [ErrUnavailable], if the lock could not be released
+//   - The lock ended while fn ran, so fn may have stopped early.
+//   - The release finds the lock gone, and the stores do not confirm that no successor has claimed.
+//     They get six seconds with default options. A lock without stores has no such proof.
 //
 // # Work that finishes later
 //

@@ -160,7 +160,7 @@ var behaviours = []behaviour{
 	{name: "lost unnoticed", work: func(s *scene, _ context.Context) error { s.steal(); return nil }, worked: true, want: []error{ErrLost}},
 	{name: "closed at work", work: func(s *scene, ctx context.Context) error { _ = s.l.Close(); return untilItEnds(s, ctx) }, worked: true, want: []error{ErrLost, ErrClosed}},
 	{name: "MaxHold of the call", call: AcquireOptions{MaxHold: time.Second}, work: untilItEnds, worked: true, want: []error{ErrLost}, took: time.Second},
-	{name: "release fails", before: func(s *scene) { s.failR(backendtest.Release, 2*time.Second, backendtest.ErrDown) }, worked: true, want: []error{ErrUnavailable}},
+	{name: "release fails", before: func(s *scene) { s.failR(backendtest.Release, 2*time.Second, backendtest.ErrDown) }, worked: true},
 }
 
 func allDown(context.Context, *backendtest.Call) error { return backendtest.ErrDown }

@@ -38,7 +38,8 @@ const (
 //     end, or until Close.
 //
 // A Cluster or Ring client, or a go-redis hook that retries, can send a release twice if the first
-// reply is lost. Release and Do then return ErrLost for a lock that was held throughout.
+// reply is lost. Release then returns ErrLost for a lock that was held throughout, and so does a Do
+// without stores.
 //
 // You may call Release again. After nil or a LostError, it returns the same result and sends
 // nothing. After any other error, it retries.

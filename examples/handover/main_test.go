@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -173,8 +172,8 @@ func TestClientIsToldToRetryIfTheServerDiesBeforeItsMessage(t *testing.T) {
 					}
 					return dead.rdb.Close() // the lock stays behind
 				})
-				if !errors.Is(err, redis.ErrClosed) {
-					t.Fatalf("got %v, want a release that fails with redis.ErrClosed", err)
+				if err != nil {
+					t.Fatal(err)
 				}
 			})
 			onShop(t, redisURL, postgresURL, func(s shop) {
