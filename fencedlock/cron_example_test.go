@@ -199,7 +199,10 @@ func ExampleLocker_TryDo() {
 	}
 	defer func() { _ = locker.Close() }()
 	ctx := context.Background()
-	opts := &fencedlock.AcquireOptions{KeepFor: time.Minute} // clocks of replicas differ by less
+	opts := &fencedlock.AcquireOptions{
+		KeepFor: time.Minute, // clocks of replicas differ by less
+		MaxHold: time.Hour,   // ends a job that hangs
+	}
 
 	for _, replica := range []string{"a", "b", "c"} {
 		began := false

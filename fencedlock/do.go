@@ -45,7 +45,7 @@ func (l *Locker) Do(ctx context.Context, resource string, opts *AcquireOptions, 
 //
 // Use it for a job that starts on every replica of a service, but should run on only one. With Do,
 // all replicas would run the job, one after another. Set [AcquireOptions.KeepFor] to also turn away
-// replicas that start a little late.
+// replicas that start a little late, and [AcquireOptions.MaxHold] to end a job that hangs.
 //
 // TryDo can leave a job half done. If the holder fails, dies, or loses the lock to a pause or a
 // restart of Redis, the other replicas have already left. If the job must finish, make fn skip

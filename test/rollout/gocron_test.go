@@ -22,7 +22,10 @@ import (
 // During a rollout, Legacy.Prefix plus the lock's name must equal the old Redis key. gocron locks
 // the job's name, which defaults to the full name of the task's function.
 func scheduleBilling(s gocron.Scheduler, locker *fencedlock.Locker, bill func(context.Context, fencedstore.Fence) error) (gocron.Job, error) {
-	opts := &fencedlock.AcquireOptions{KeepFor: time.Minute} // above the clock skew, below the interval
+	opts := &fencedlock.AcquireOptions{
+		KeepFor: time.Minute,    // above the clock skew, below the interval
+		MaxHold: 12 * time.Hour, // ends a job that hangs, or it would block all later runs
+	}
 	return s.NewJob(gocron.CronJob("0 2 * * *", false), gocron.NewTask(func(ctx context.Context) error {
 		began := false
 		err := locker.TryDo(ctx, "billing", opts, func(ctx context.Context, f fencedstore.Fence) error {
