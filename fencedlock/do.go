@@ -84,7 +84,7 @@ func (l *Locker) do(ctx context.Context, resource string, opts *AcquireOptions, 
 // ctx has already ended, and tries once if ctx is about to end. After [Options].MaxWait, the error
 // matches ErrHeld, but not context.DeadlineExceeded or context.Canceled.
 //
-// Acquire also waits while Redis is unavailable. If Options.Logger is set, it logs that every 15 s.
+// Acquire also waits while Redis is unavailable, and logs that every 15 s.
 // It returns [ErrUnavailable] after Options.MaxOutage, or after up to four tries if Redis has never
 // answered an acquire of this Locker. If Redis refuses a login that has worked before, Acquire
 // returns [ErrConfig] after 10 s, unless MaxOutage is set.

@@ -5,10 +5,14 @@ import (
 	"fmt"
 	"log"
 	"log/slog"
+	"sync"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/fenced-go/fenced/fencedlock/internal/backend"
+	"github.com/fenced-go/fenced/fencedlock/internal/backendtest"
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/internal/bridge"
 )
@@ -128,4 +132,30 @@ func TestJobThatItsCallerStopsIsNoMistake(t *testing.T) {
 			t.Errorf("got %d warnings about a job that outlasts its deadline, want 1", got)
 		}
 	})
+}
+
+func TestOutageIsLoggedOnceForEachLocker(t *testing.T) {
+	captured := captureDefaultLog(t)
+	for _, name := range []string{"Do", "DoAny", "DoMany", "Elect"} {
+		synctest.Test(t, func(t *testing.T) {
+			d := deployment(fakeQuorum(1))
+			l := d.locker(t, Options{})
+			if err := l.Do(t.Context(), "r", nil, noWork); err != nil {
+				t.Fatal(err)
+			}
+			d.fault(func(context.Context, *backendtest.Call) error {
+				return &backend.TransientError{Err: syscall.ECONNREFUSED}
+			})
+			before := captured.count("\n")
+			var waiters sync.WaitGroup
+			for _, resource := range numbered(20) {
+				waiters.Go(func() { _ = callsFor(l, resource)[name](expiringIn(t, 55*time.Second)) })
+			}
+			waiters.Wait()
+			d.fault(nil)
+			if got := captured.count("\n") - before; got != 4 {
+				t.Errorf("%s: got %d lines in 55 s, want 4:\n%s", name, got, captured.text.String())
+			}
+		})
+	}
 }

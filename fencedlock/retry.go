@@ -128,7 +128,7 @@ func (m *member) backOff(ctx context.Context, w *waitqueue.Waiter, run *retrySta
 		return err
 	case elapsed >= run.reportAt:
 		run.reportAt = elapsed + reportOutageEvery
-		m.events().log(slog.LevelWarn, "Redis is unavailable, still waiting", 0, slog.Duration("for", elapsed), slog.Any("err", err))
+		m.events().logTo(l.outageLogger(), slog.LevelWarn, "Redis is unavailable, still waiting", 0, slog.Duration("for", elapsed), slog.Any("err", err))
 	}
 	if w != nil {
 		w.ReportOutage(err)
@@ -137,6 +137,17 @@ func (m *member) backOff(ctx context.Context, w *waitqueue.Waiter, run *retrySta
 		return m.joinErrors(stopped, err)
 	}
 	return nil
+}
+
+// outageLogger returns the logger for one line about a call that waits through an outage. Without
+// Options.Logger, all calls of the Locker share one line in slog.Default for each reportOutageEvery.
+func (l *Locker) outageLogger() *slog.Logger {
+	now := l.now().Mono
+	due := l.logOutageAt.Load()
+	if now < time.Duration(due) || !l.logOutageAt.CompareAndSwap(due, int64(now+reportOutageEvery)) {
+		return l.opts.Logger
+	}
+	return l.opts.mistakeLogger()
 }
 
 // isWaitCutShort reports whether a waiter's request failed only because ctx has ended or is about
