@@ -152,13 +152,11 @@ func cloneNames(names []string) []string {
 // joins a queue.
 func (a *acquisition) takeAny(ctx context.Context) error {
 	l := a.locker
-	k := a.members[0].lock
 	a.beginStep()
-	r := slots.Request{Names: a.slots, Label: k.label, Terms: k.lease.Terms(), MaxWait: a.maxWait}
 	// If earlier calls are already waiting for the same slots, queue behind them. Searching for a
 	// free slot could overtake them.
 	if a.mode != noWait && !l.opts.Unfair {
-		if w := l.slots.JoinExisting(r); w != nil {
+		if w := l.slots.JoinExisting(a.slotRequest(ctx)); w != nil {
 			return a.takeFromQueue(ctx, w)
 		}
 	}
@@ -175,8 +173,16 @@ func (a *acquisition) takeAny(ctx context.Context) error {
 		a.members[0].reportHeld(states.FirstToExpire())
 		return a.members[0].lastHeld
 	}
+	r := a.slotRequest(ctx)
 	serve := func(ctx context.Context, slot slots.Slot[*member]) { l.serveSlot(ctx, slot, r) }
 	return a.takeFromQueue(ctx, l.slots.Join(r, states, serve))
+}
+
+// slotRequest describes the call's wait for a slot, which begins now.
+func (a *acquisition) slotRequest(ctx context.Context) slots.Request {
+	a.setLimit(ctx, a.slots[0])
+	k := a.members[0].lock
+	return slots.Request{Names: a.slots, Label: k.label, Terms: k.lease.Terms(), MaxWait: a.maxWait, Limit: a.limit}
 }
 
 // seeker adapts an acquisition to [slots.Seeker].

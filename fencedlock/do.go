@@ -11,8 +11,7 @@ import (
 // (see [Lock.Context]). opts may be nil.
 //
 // Do acquires as [Locker.Acquire] does, so fn is called only after every store has claimed the
-// fence. ctx bounds both the wait and the work. If ctx has a deadline, also set [Options].MaxWait,
-// which bounds the wait alone.
+// fence. ctx bounds both the wait and the work, and [Options].MaxWait the wait alone.
 //
 // fn should return soon after its context ends. If a store refuses the fence, fn should return that
 // error. Until fn returns, Do keeps renewing the lock, even after ctx has ended or a write was
@@ -102,8 +101,13 @@ func (l *Locker) do(ctx context.Context, resource string, opts *AcquireOptions, 
 //
 // Waiters are served in the order of arrival, unless Options.Unfair is set. Waiters of one Locker
 // share one position in Redis' queue, and up to eight of them get the lock in a row before the next
-// process does. Once its calls begin to exceed MaxWait, a Locker serves fewer in a row, so that an
+// process does. Once its calls begin to give up, a Locker serves fewer in a row, so that an
 // overloaded process does not starve the others.
+//
+// An overloaded name would go only to calls that are about to reach their deadlines. So once two
+// holders in a row have missed theirs after a long wait, waiters with too little time left for the
+// usual work lose their turn. They fail at their deadlines, like any call that has waited too long.
+// No call loses its turn in the first half of its timeout.
 //
 // A lock with less than half of its TTL left is renewed before Acquire returns it.
 //

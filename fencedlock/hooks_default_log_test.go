@@ -49,8 +49,7 @@ func makeMistakes(t *testing.T, logger *slog.Logger) {
 
 	_ = l.Do(t.Context(), "r", nil, ignoreRefusal)
 
-	d.occupy(t, "r", 900*time.Millisecond)
-	_ = l.Do(expiringIn(t, time.Second), "r", nil, workFor(time.Second))
+	disconnectUnder(t, l, "r")
 
 	_ = l.Do(t.Context(), "lost", nil, func(ctx context.Context, f fencedstore.Fence) error {
 		_ = l.ForceRelease(t.Context(), "lost", f.ID)
@@ -62,7 +61,7 @@ func makeMistakes(t *testing.T, logger *slog.Logger) {
 func TestOnlyMistakesAreLoggedWithoutALogger(t *testing.T) {
 	captured := captureDefaultLog(t)
 	synctest.Test(t, func(t *testing.T) { makeMistakes(t, nil) })
-	for _, warning := range []string{unusedWarning, refusedWarning, overloadWarning} {
+	for _, warning := range []string{unusedWarning, refusedWarning, canceledWarning} {
 		if got := captured.count(warning); got != 1 {
 			t.Errorf("got %d warnings %q, want 1", got, warning)
 		}

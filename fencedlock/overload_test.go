@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"log/slog"
-	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -14,6 +13,7 @@ import (
 
 	"github.com/fenced-go/fenced/fencedlock/internal/backendtest"
 	"github.com/fenced-go/fenced/fencedlock/internal/retry"
+	"github.com/fenced-go/fenced/fencedlock/internal/waitqueue"
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
@@ -59,7 +59,12 @@ func (d deployment) occupy(t *testing.T, resource string, length time.Duration) 
 	time.AfterFunc(length, func() { _ = k.Release(t.Context()) })
 }
 
-func TestWarningOfADeadlineThatEndsUnderTheLock(t *testing.T) {
+// hasMargin reports whether l takes resource to be overloaded.
+func hasMargin(l *Locker, resource string) bool {
+	return waitqueue.Limit{}.WithDeadline(time.Now().Add(time.Second), &l.margins, resource).Cap(time.Hour) < time.Hour
+}
+
+func TestTwoDeadlinesThatEndUnderTheLockShowAnOverload(t *testing.T) {
 	t.Parallel()
 	const ms = time.Millisecond
 	do := func(work time.Duration) func(context.Context, *Locker) {
@@ -75,64 +80,51 @@ func TestWarningOfADeadlineThatEndsUnderTheLock(t *testing.T) {
 	for name, c := range map[string]struct {
 		heldFor time.Duration
 		call    func(ctx context.Context, l *Locker) // ctx lasts a second
-		want    int
+		want    bool
 	}{
-		"in the work":        {900 * ms, do(200 * ms), 1},
-		"work ends in time":  {900 * ms, do(50 * ms), 0},
-		"after a short wait": {300 * ms, do(time.Second), 0},
-		"in the wait":        {1100 * ms, do(ms), 0},
+		"in the work":        {900 * ms, do(200 * ms), true},
+		"work ends in time":  {900 * ms, do(50 * ms), false},
+		"after a short wait": {300 * ms, do(time.Second), false},
+		"in the wait":        {1100 * ms, do(ms), false},
 		"in the claim": {900 * ms, func(ctx context.Context, l *Locker) {
 			slow := &claims{claim: workFor(200 * ms)}
 			_, _ = l.Acquire(ctx, "r", &AcquireOptions{Stores: []fencedstore.Claimer{slow}})
-		}, 1},
+		}, true},
 		"under a set": {900 * ms, func(ctx context.Context, l *Locker) {
 			_ = l.DoMany(ctx, []string{"a", "r"}, nil, func(ctx context.Context, f []fencedstore.Fence) error {
 				return workFor(200*ms)(ctx, f[0])
 			})
-		}, 1},
+		}, true},
 		"under a slot": {900 * ms, func(ctx context.Context, l *Locker) {
 			_ = l.DoAny(ctx, []string{"r", "s"}, nil, workFor(200*ms))
-		}, 1},
-		"under Lock.Context": {900 * ms, func(ctx context.Context, l *Locker) { acquire(ctx, ctx, l) }, 1},
+		}, true},
+		"under Lock.Context": {900 * ms, func(ctx context.Context, l *Locker) { acquire(ctx, ctx, l) }, true},
 		"deadline only for the wait": {900 * ms, func(ctx context.Context, l *Locker) {
 			acquire(ctx, context.WithoutCancel(ctx), l)
-		}, 0},
+		}, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			onEachBackend(t, func(t *testing.T, d deployment) { //nolint:thelper // it is the test
-				var log warningLog
-				l := d.locker(t, Options{Logger: log.logger()})
+				l := d.locker(t, Options{})
 				d.occupy(t, "s", time.Hour)
-				for range 2 { // a name is reported once
+				for _, want := range []bool{false, c.want} {
 					d.occupy(t, "r", c.heldFor)
 					c.call(expiringIn(t, time.Second), l)
+					if got := hasMargin(l, "r"); got != want {
+						t.Errorf("got a margin: %v, want %v", got, want)
+					}
 				}
-				if got := log.count("MaxWait"); got != c.want {
-					t.Errorf("got %d warnings, want %d", got, c.want)
+				if hasMargin(l, "a") {
+					t.Error("a name that nobody has waited for has a margin")
 				}
-				if got := log.count("resource=r "); got != c.want {
-					t.Errorf("%d warnings name the busy resource, want %d", got, c.want)
+				pass(6 * time.Second)
+				if hasMargin(l, "r") {
+					t.Error("the margin has outlasted the overload")
 				}
 			})
 		})
 	}
-}
-
-func TestWarningsHaveSeparateQuotas(t *testing.T) {
-	t.Parallel()
-	onEachBackend(t, func(t *testing.T, d deployment) { //nolint:thelper // it is the test
-		var log warningLog
-		l := d.locker(t, Options{Logger: log.logger(), Stores: []fencedstore.Claimer{&claims{}}})
-		d.occupy(t, "r", 900*time.Millisecond)
-		_ = l.Do(expiringIn(t, time.Second), "r", nil, workFor(time.Second))
-		_ = mustAcquire(t, l, "r").Release(t.Context())
-		for _, text := range []string{"MaxWait", "guarded no write"} {
-			if n := log.count(text); n != 1 {
-				t.Errorf("%d warnings say %q, want 1", n, text)
-			}
-		}
-	})
 }
 
 // stallUntil makes the servers hang until the time end.
@@ -200,131 +192,5 @@ func TestOverloadDoesNotHideAFrozenRedis(t *testing.T) {
 		}
 		wg.Wait()
 		d.fault(nil)
-	})
-}
-
-// canceledIn returns the context of a request whose client disconnects after d.
-func canceledIn(parent context.Context, d time.Duration) context.Context {
-	ctx, cancel := context.WithCancel(parent)
-	time.AfterFunc(d, cancel)
-	return ctx
-}
-
-func sendRequests(handle func(i int)) {
-	var wg sync.WaitGroup
-	for i := range 120 {
-		wg.Go(func() { handle(i) })
-		pass(25 * time.Millisecond)
-	}
-	wg.Wait()
-}
-
-func TestWarningOfClientsThatDisconnectUnderTheLock(t *testing.T) {
-	t.Parallel()
-	work := workFor(100 * time.Millisecond)
-	for name, c := range map[string]struct {
-		call func(ctx context.Context, l *Locker)
-		want int
-	}{
-		"in the work": {func(ctx context.Context, l *Locker) { _ = l.Do(ctx, "r", nil, work) }, 1},
-		"before a distant deadline": {func(ctx context.Context, l *Locker) {
-			ctx, cancel := context.WithTimeout(ctx, time.Minute)
-			defer cancel()
-			_ = l.Do(ctx, "r", nil, work)
-		}, 1},
-		"in the claim": {func(ctx context.Context, l *Locker) {
-			_ = l.Do(ctx, "r", &AcquireOptions{Stores: []fencedstore.Claimer{&claims{claim: work}}}, noWork)
-		}, 1},
-		"under a slot": {func(ctx context.Context, l *Locker) { _ = l.DoAny(ctx, []string{"r"}, nil, work) }, 1},
-		"under a set": {func(ctx context.Context, l *Locker) {
-			_ = l.DoMany(ctx, []string{"r", time.Now().String()}, nil, func(ctx context.Context, f []fencedstore.Fence) error {
-				return work(ctx, f[0])
-			})
-		}, 1},
-		"with MaxWait": {func(ctx context.Context, l *Locker) {
-			_ = l.Do(ctx, "r", &AcquireOptions{MaxWait: 500 * time.Millisecond}, work)
-		}, 0},
-		"the work cancels its own context": {func(ctx context.Context, l *Locker) {
-			ctx = context.WithoutCancel(ctx)
-			k, _ := l.Acquire(ctx, "r", nil)
-			ctx, cancel := context.WithCancel(ctx)
-			ctx, stop := k.Context(ctx)
-			defer stop()
-			_ = work(ctx, k.Fence())
-			cancel()
-			_ = k.Release(ctx)
-		}, 0},
-	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			onEachBackend(t, func(t *testing.T, d deployment) { //nolint:thelper // it is the test
-				var log warningLog
-				l := d.locker(t, Options{Logger: log.logger()})
-				sendRequests(func(int) { c.call(canceledIn(t.Context(), time.Second), l) })
-				if got := log.count(overloadWarning); got != c.want {
-					t.Errorf("got %d warnings, want %d", got, c.want)
-				}
-			})
-		})
-	}
-}
-
-func TestWarningOfABurstThatIsShorterThanItsClientsTimeout(t *testing.T) {
-	t.Parallel()
-	onEachBackend(t, func(t *testing.T, d deployment) { //nolint:thelper // it is the test
-		var log warningLog
-		l := d.locker(t, Options{Logger: log.logger()})
-		sendRequests(func(int) { _ = l.Do(canceledIn(t.Context(), 5*time.Second), "r", nil, workFor(time.Second)) })
-		if got := log.count(overloadWarning); got != 1 {
-			t.Errorf("got %d warnings, want 1", got)
-		}
-	})
-}
-
-func TestClientsThatDisconnectAreServedInOrder(t *testing.T) {
-	t.Parallel()
-	onEachBackend(t, func(t *testing.T, d deployment) { //nolint:thelper // it is the test
-		l := d.locker(t, Options{Logger: new(warningLog).logger()})
-		var order []int
-		sendRequests(func(i int) {
-			_ = l.Do(canceledIn(t.Context(), time.Second), "r", nil, func(ctx context.Context, f fencedstore.Fence) error {
-				order = append(order, i)
-				return workFor(100*time.Millisecond)(ctx, f)
-			})
-		})
-		if !slices.IsSorted(order) {
-			t.Errorf("got %v, want the order of arrival", order)
-		}
-	})
-}
-
-func TestLoneCancellationsAndShutdownsAreNoOverload(t *testing.T) {
-	t.Parallel()
-	onEachBackend(t, func(t *testing.T, d deployment) { //nolint:thelper // it is the test
-		var log warningLog
-		l := d.locker(t, Options{Logger: log.logger()})
-		names := numbered(10)
-		for range 5 {
-			d.occupy(t, names[0], 900*time.Millisecond)
-			_ = l.Do(canceledIn(t.Context(), time.Second), names[0], nil, workFor(time.Hour))
-			pass(time.Second)
-		}
-		if got := log.count(overloadWarning); got != 0 {
-			t.Errorf("got %d warnings of lone cancellations, want none", got)
-		}
-
-		// Simulate a shutdown that cancels the calls one by one, just after the locks become free.
-		// That must not be logged as overload.
-		for _, name := range names {
-			d.occupy(t, name, 4*time.Second)
-		}
-		shutdown := time.Now().Add(4100 * time.Millisecond)
-		sendRequests(func(i int) {
-			ctx := canceledIn(t.Context(), time.Until(shutdown)+time.Duration(i)*time.Millisecond)
-			_ = l.Do(ctx, names[i%len(names)], nil, workFor(time.Hour))
-		})
-		if got := log.count(overloadWarning); got != 0 {
-			t.Errorf("got %d warnings of a shutdown, want none", got)
-		}
 	})
 }

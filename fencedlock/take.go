@@ -43,7 +43,6 @@ func (a *acquisition) take(ctx context.Context) (*member, error) {
 func (a *acquisition) takeAll(ctx context.Context) (*member, error) {
 	l := a.locker
 	keep := initialKeepTime
-	var limit waitqueue.Limit
 	for waits := 0; ; waits++ {
 		a.beginStep()
 		blocker, err := a.requestMissing(ctx)
@@ -51,8 +50,8 @@ func (a *acquisition) takeAll(ctx context.Context) (*member, error) {
 		case blocker == nil || err != nil:
 			return blocker, err
 		case waits == 0:
-			limit = waitqueue.LimitIn(a.maxWait)
-		case limit.Reached() && blocker.lastHeld != nil:
+			a.setLimit(ctx, blocker.lock.fence.Resource)
+		case a.limit.Reached() && blocker.lastHeld != nil:
 			return blocker, blocker.lastHeld
 		}
 		a.freeLeftovers(ctx)
@@ -65,7 +64,7 @@ func (a *acquisition) takeAll(ctx context.Context) (*member, error) {
 			before = nil
 		}
 		began := l.now().Mono
-		if err := a.waitKeeping(ctx, blocker, before, keep, limit); err != nil {
+		if err := a.waitKeeping(ctx, blocker, before, keep); err != nil {
 			return blocker, err
 		}
 		waited := l.now().Mono - began
@@ -82,7 +81,7 @@ func (a *acquisition) takeAll(ctx context.Context) (*member, error) {
 
 // waitKeeping waits for one busy resource (blocker) while holding on to other locks (kept). After a
 // timeout (keep), it releases those locks and goes on waiting.
-func (a *acquisition) waitKeeping(ctx context.Context, blocker *member, kept []*member, keep time.Duration, limit waitqueue.Limit) error {
+func (a *acquisition) waitKeeping(ctx context.Context, blocker *member, kept []*member, keep time.Duration) error {
 	a.blocked = true
 	if done := blocker.events().blocked(); done != nil {
 		defer done()
@@ -101,9 +100,9 @@ func (a *acquisition) waitKeeping(ctx context.Context, blocker *member, kept []*
 		}()
 	}
 	if a.delivery != nil {
-		return blocker.waitUnlessTicketStays(ctx, limit)
+		return blocker.waitUnlessTicketStays(ctx, a.limit)
 	}
-	return blocker.wait(ctx, limit)
+	return blocker.wait(ctx, a.limit)
 }
 
 // requestMissing requests the locks that the call does not hold yet. It returns the first one that

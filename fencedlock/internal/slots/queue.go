@@ -24,12 +24,13 @@ const refreshPoll = 2 * time.Millisecond
 const requeueInterval = 10 * time.Millisecond
 
 // Request describes the slots and options that a call waits for. Calls share a queue if their
-// Requests are equal except for MaxWait.
+// Requests are equal except for MaxWait and Limit.
 type Request struct {
 	Names   []string // sorted
 	Label   string
 	Terms   lease.Terms
-	MaxWait time.Duration // 0 for no limit
+	MaxWait time.Duration   // 0 for no limit
+	Limit   waitqueue.Limit // when the wait ends
 }
 
 type queueKey struct {
@@ -62,7 +63,7 @@ func (s *Slots[L]) JoinExisting(r Request) *Waiter[L] {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if q := s.queues[key]; q != nil {
-		return q.add(r.MaxWait)
+		return q.add(r)
 	}
 	return nil
 }
@@ -75,12 +76,12 @@ func (s *Slots[L]) Join(r Request, states States, serve func(context.Context, Sl
 	s.mu.Lock()
 	if q := s.queues[key]; q != nil {
 		defer s.mu.Unlock()
-		return q.add(r.MaxWait)
+		return q.add(r)
 	}
 	ctx, stop := context.WithCancel(context.Background())
 	q := &queue[L]{Slots: s, Request: r, id: key, stop: stop, done: make(chan struct{}), states: states, serving: len(r.Names)}
 	s.queues[key] = q
-	w := q.add(r.MaxWait)
+	w := q.add(r)
 	s.mu.Unlock()
 	for i, name := range r.Names {
 		s.cfg.Tasks.Go(func() {
@@ -92,8 +93,8 @@ func (s *Slots[L]) Join(r Request, states States, serve func(context.Context, Sl
 }
 
 // add appends a new waiter. The caller must hold q.mu.
-func (q *queue[L]) add(maxWait time.Duration) *Waiter[L] {
-	w := &Waiter[L]{queue: q, maxWait: maxWait, result: make(chan Result[L], 1), replies: make(chan reply, maxPendingReplies)}
+func (q *queue[L]) add(r Request) *Waiter[L] {
+	w := &Waiter[L]{queue: q, maxWait: r.MaxWait, limit: r.Limit, result: make(chan Result[L], 1), replies: make(chan reply, maxPendingReplies)}
 	q.waiters = append(q.waiters, w)
 	return w
 }
@@ -214,7 +215,8 @@ func (s Slot[L]) Report(outage error) {
 	}
 }
 
-// Deliver gives the slot's lock to the first waiter, or returns false if there is none.
+// Deliver gives the slot's lock to the first waiter that is not late, or else to the last waiter. It
+// returns false if nobody waits.
 func (s Slot[L]) Deliver(lock L, fenceID int64) bool {
 	q := s.queue
 	q.mu.Lock()
@@ -223,8 +225,12 @@ func (s Slot[L]) Deliver(lock L, fenceID int64) bool {
 		return false
 	}
 	q.states[s.index] = state{held: &Held{Resource: s.Name, Label: q.Label, TTL: q.Terms.TTL, FenceID: fenceID}}
-	q.waiters[0].result <- Result[L]{Lock: lock}
-	q.remove(0)
+	i := 0
+	for i < len(q.waiters)-1 && q.waiters[i].limit.IsLate() {
+		i++
+	}
+	q.waiters[i].result <- Result[L]{Lock: lock}
+	q.remove(i)
 	return true
 }
 
@@ -257,6 +263,7 @@ type Waiter[L any] struct {
 	result  chan Result[L] // receives one value when Deliver or Fail dequeues the waiter
 	replies chan reply
 	maxWait time.Duration
+	limit   waitqueue.Limit
 }
 
 // Result is a granted lock, or the error that ends the wait.
@@ -290,8 +297,7 @@ func (w *Waiter[L]) States() States { return w.queue.currentStates() }
 //
 // Meanwhile, Await calls report on the caller's goroutine for each [Slot.Report] that it receives.
 func (w *Waiter[L]) Await(ctx context.Context, report func(slot string, outage error)) (served bool, overdue *Held) {
-	limit := waitqueue.LimitIn(w.maxWait)
-	alarm := limit.Alarm()
+	alarm := w.limit.Alarm()
 	refreshing := true
 	for {
 		select {
@@ -306,7 +312,7 @@ func (w *Waiter[L]) Await(ctx context.Context, report func(slot string, outage e
 			return true, nil
 		case <-alarm:
 			if refreshing {
-				refreshing = w.queue.refresh(limit)
+				refreshing = w.queue.refresh(w.limit)
 				// Wait once more even if no reply is pending: the last reply may have granted a
 				// lock that has not been delivered yet.
 				alarm = time.After(refreshPoll)
