@@ -26,17 +26,11 @@ import (
 // come from OpenSQL or NewConnector.
 func (s *SQLStore) Check(ctx context.Context) error {
 	findings, err := withConn(ctx, s, "check", func(c *conn) ([]Finding, error) {
-		// Check for TiDB first, because the advice of the other checks would not help on TiDB.
-		if err := c.checkNotTiDB(ctx); err != nil {
+		if err := s.checkServer(ctx, c); err != nil {
 			return nil, err
 		}
-		if _, err := c.readFloor(ctx); err != nil {
+		if err := c.checkRights(ctx); err != nil {
 			return nil, err
-		}
-		for _, check := range []func(context.Context) error{c.checkRights, c.checkTables, c.checkOnePrimary} {
-			if err := check(ctx); err != nil {
-				return nil, err
-			}
 		}
 		return c.durabilityFindings(ctx)
 	})
@@ -48,6 +42,29 @@ func (s *SQLStore) Check(ctx context.Context) error {
 	}
 	storekit.LogFindings(ctx, s.opts.logger(), pkg, findings, nil)
 	return nil
+}
+
+// checkServer refuses a server on which a guard would not hold off a claim. Not every application
+// calls Check, so each claim calls checkServer too, unless the latest call has succeeded.
+func (s *SQLStore) checkServer(ctx context.Context, c *conn) error {
+	err := c.checkGuardsHold(ctx)
+	s.serverIsSafe.Store(err == nil)
+	return err
+}
+
+func (c *conn) checkGuardsHold(ctx context.Context) error {
+	// Check for TiDB first, because the advice of the other checks would not help on TiDB.
+	if err := c.checkNotTiDB(ctx); err != nil {
+		return err
+	}
+	// readFloor fails if the tables are missing, which checkTables does not notice.
+	if _, err := c.readFloor(ctx); err != nil {
+		return err
+	}
+	if err := c.checkTables(ctx); err != nil {
+		return err
+	}
+	return c.checkOnePrimary(ctx)
 }
 
 // checkNotTiDB refuses TiDB, which either rejects a guard's shared lock or ignores it. TiDB's

@@ -286,6 +286,64 @@ func TestCheckRefusesTiDB(t *testing.T) {
 	wantAdvice(t, checkAs("8.0.11-TiDB-v8.5.0", ""), mysql.ErrUnsafe, "TiDB")
 }
 
+// withVariables returns a service on the same database, whose server seems to have the variables
+// that the query rows selects. The rows replace the answer to each query that mentions variable.
+func (s *service) withVariables(variable, rows string) *service {
+	s.tb.Helper()
+	inner := must(mysqldriver.NewConnector(must(mysqldriver.ParseDSN(s.dsn()))(s.tb)))(s.tb)
+	db := sql.OpenDB(must(mysql.NewConnector(clusterNode{inner, variable, rows}, nil))(s.tb))
+	s.tb.Cleanup(func() { _ = db.Close() })
+	return &service{tb: s.tb, server: s.server, name: s.name, db: db, store: must(mysql.NewSQL(db, nil))(s.tb)}
+}
+
+func TestClaimRefusesAnUnsafeServerWithoutCheck(t *testing.T) {
+	t.Parallel()
+	s := newService(t)
+	const group = "SELECT 'group_replication_group_name', 'a' UNION SELECT 'group_replication_single_primary_mode', "
+	for advice, unsafe := range map[string]*service{
+		"Galera":                 s.withVariables("wsrep_on", "SELECT 'wsrep_on', 'ON'"),
+		"single_primary_mode=ON": s.withVariables("wsrep_on", group+"'OFF'"),
+		"TiDB":                   s.withVariables("version_comment", "SELECT 'version', '8.0.11-TiDB-v8.5.0'"),
+	} {
+		wantAdvice(t, unsafe.takeOver("r", 1), mysql.ErrUnsafe, advice)
+		wantAdvice(t, unsafe.takeOver("r", 2), mysql.ErrUnsafe, advice)
+	}
+	s.wantMark("r", 0)
+	check(t, s.withVariables("wsrep_on", group+"'ON'").takeOver("r", 1))
+}
+
+func TestClaimRefusesTablesOutsideInnoDBUntilTheyAreConverted(t *testing.T) {
+	t.Parallel()
+	for _, table := range []string{"fenced_marks", "fenced_state"} {
+		s := newService(t)
+		s.admin("ALTER TABLE " + table + " ENGINE=MyISAM")
+		remedy := "ALTER TABLE " + table + " ENGINE=InnoDB"
+		wantAdvice(t, s.takeOver("r", 1), mysql.ErrUnsafe, remedy)
+		s.wantMark("r", 0)
+		s.admin(remedy)
+		check(t, s.takeOver("r", 1))
+	}
+}
+
+// A service may start before its migration or a restore has created the tables.
+func TestClaimChecksTablesThatAppearAfterItsFirstAttempt(t *testing.T) {
+	t.Parallel()
+	s := newService(t)
+	s.admin("RENAME TABLE fenced_marks TO dumped")
+	wantClass(t, "without the table", s.takeOver("r", 1), mysql.ErrSchema)
+	s.admin("ALTER TABLE dumped ENGINE=MyISAM, RENAME TO fenced_marks")
+	wantClass(t, "with the table in MyISAM", s.takeOver("r", 1), mysql.ErrUnsafe)
+}
+
+func TestClaimsStopAfterCheckHasFoundAnUnsafeServer(t *testing.T) {
+	t.Parallel()
+	s := newService(t)
+	check(t, s.takeOver("r", 1))
+	s.admin("ALTER TABLE fenced_marks ENGINE=MyISAM")
+	wantClass(t, "Check", s.store.Check(t.Context()), mysql.ErrUnsafe)
+	wantClass(t, "the next claim", s.takeOver("r", 2), mysql.ErrUnsafe)
+}
+
 func TestEveryCallWorksWhileAStatementHasAnEmoji(t *testing.T) {
 	t.Parallel()
 	s := newService(t).with(mysql.Options{LockTimeout: time.Millisecond})

@@ -29,6 +29,8 @@ type SQLStore struct {
 	opts   Options
 	tables atomic.Pointer[tables]
 
+	serverIsSafe atomic.Bool // the latest call of checkServer has succeeded
+
 	claims limiter
 	// A blocked claim needs a second connection to send KILL. watchMu limits the store to one such
 	// connection at a time.
