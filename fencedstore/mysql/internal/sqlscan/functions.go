@@ -24,7 +24,7 @@ func WritesNothing(text sqltext.Text) bool {
 	if !text.Reads {
 		return false
 	}
-	l := lexer{rest: strings.ToLower(text.SQL), escapesIn: `'"`}
+	l := lexer{rest: text.SQL, escapesIn: `'"`}
 	var prev, beforePrev string
 	for token := l.next(); token != ""; token = l.next() {
 		followsName := token == "(" && prev != "" && (isWordByte(prev[0]) || prev[0] == '`' || prev[0] == '"')
@@ -32,7 +32,7 @@ func WritesNothing(text sqltext.Text) bool {
 		if (followsName && !isHarmless) || token == executable {
 			return false
 		}
-		beforePrev, prev = prev, token
+		beforePrev, prev = prev, strings.ToLower(token)
 	}
 	return !l.unterminated
 }

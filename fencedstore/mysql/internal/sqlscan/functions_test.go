@@ -17,6 +17,7 @@ var writesNothing = map[string]bool{
 	"SELECT `max`(1)":              false,
 	"SELECT billing.max(1)":        false,
 	"SELECT 1 /*! + charge(1) */":  false,
+	"SELECT 1 /*M! + charge(1) */": false,
 	"SELECT 'unterminated":         false,
 	"INSERT INTO t VALUES (1)":     false,
 	"SELECT 1; UPDATE t SET a = 1": false,
