@@ -68,13 +68,8 @@ func TestParityOfLoadData(t *testing.T) {
 
 func TestParityHasIntendedDifferences(t *testing.T) {
 	t.Parallel()
-	server := testenv.SharedMySQL(t)
-	c := newComparison(t, server, "multiStatements=true")
+	c := newComparison(t, testenv.SharedMySQL(t), "multiStatements=true")
 	c.Differences = slices.Concat(c.Differences, parityDifferences)
-	if !server.IsMariaDB(t) {
-		c.Differences = append(slices.Clip(c.Differences), parityDifference("on MySQL, SHOW ERRORS and SHOW WARNINGS are empty after a failed statement",
-			`[]byte "Error"`, "rows: 0,", Begin, Duplicate, Query("SHOW ERRORS"), Rollback))
-	}
 	c.RunExamples(t)
 }
 
@@ -213,12 +208,12 @@ var parityDifferences = []Difference{
 		"int64 11", "int64 10", Exec(AddOne.SQL+"; SELECT * FROM missing"), parityCommitted),
 	parityDifference("outside a transaction, Query returns the error that the driver reports with the rows",
 		"Rows.Err: *mysql.MySQLError Error 1146", "Query: *mysql.MySQLError Error 1146", Query("SELECT 1; SELECT * FROM missing")),
-	parityDifference("outside a transaction, ROW_COUNT does not describe the last statement",
-		"int64 1", "int64 0", Pin, parityAdd, Query("SELECT ROW_COUNT() = 1"), Unpin),
-	parityDifference("outside a transaction, FOUND_ROWS does not describe the last statement",
-		"int64 1", "int64 0", Pin, Query("SELECT SQL_CALC_FOUND_ROWS name FROM tag LIMIT 1"), Query("SELECT FOUND_ROWS() = 3"), Unpin),
-	parityDifference("outside a transaction, the warnings of the last statement are gone",
-		"int64 1", "int64 0", Pin, parityIgnored, Query("SELECT @@warning_count > 0"), Unpin),
+	parityDifference("outside a transaction, ROW_COUNT is refused",
+		"int64 1", parityRefused, Pin, parityAdd, Query("SELECT ROW_COUNT() = 1"), Unpin),
+	parityDifference("outside a transaction, FOUND_ROWS is refused",
+		"int64 1", parityRefused, Pin, Query("SELECT SQL_CALC_FOUND_ROWS name FROM tag LIMIT 1"), Query("SELECT FOUND_ROWS() = 3"), Unpin),
+	parityDifference("outside a transaction, a question for warnings is refused",
+		"int64 1", parityRefused, Pin, parityIgnored, Query("SELECT @@warning_count > 0"), Unpin),
 	parityDifference("an error of BeginTx is wrapped, and names the fence",
 		"Begin: *errors.errorString", `guard with fence 1 on "r"`, BeginAt(sql.LevelSnapshot, false)),
 	parityDifference("a statement outside a transaction that is cancelled while it runs is never committed",

@@ -10,6 +10,7 @@ import (
 
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
+	"github.com/fenced-go/fenced/fencedstore/mysql/internal/sqlscan"
 	"github.com/fenced-go/fenced/internal/refusals"
 )
 
@@ -98,6 +99,7 @@ func (t *tx) readMarks(ctx context.Context, fences []fencedstore.Fence, lock boo
 			selects = append(selects, fmt.Sprintf("(SELECT %d, fence_id, HEX(holder), %s, %s FROM %s WHERE resource = %s%s)",
 				i, tagging, sessionColumns, t.tables.marks, literal(fences[i].Resource), locking))
 		}
+		t.overwritten = sqlscan.AllDiagnostics
 		rows, err := t.conn.QueryAll(ctx, noSnapshotIsolation+union(selects))
 		if err != nil {
 			return nil, asSetupError(err)

@@ -7,7 +7,6 @@ import (
 	"database/sql/driver"
 	"errors"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -56,20 +55,13 @@ type tx struct {
 	store *SQLStore
 }
 
-// diagnostics matches SQL that may ask about the previous statement, such as SHOW WARNINGS.
-var diagnostics = regexp.MustCompile(`(?is)\b(row_count|found_rows|warning_count|error_count)\b|\bshow\b.*\b(warnings|errors)\b`)
-
 // Admit implements [sqlwrap.Tx].
 func (t *tx) Admit(ctx context.Context, text sqltext.Text) error {
 	if err := checkKeepsGuard(text); err != nil {
 		return err
 	}
-	// If the user is asking for ROW_COUNT(), SHOW WARNINGS or the like, postpone checkOpen, whose
-	// own SQL would overwrite the answer.
-	//
-	// After a failed statement, checkOpen cannot wait: the server may have rolled back, and the
-	// user's SQL would run unguarded.
-	skipProbe := t.mayHaveEnded && t.statementErr == nil && diagnostics.MatchString(text.SQL)
+	asked := sqlscan.AsksFor(text.SQL)
+	skipProbe := t.mayHaveEnded && t.canPostponeCheckOpen(text, asked)
 	if !skipProbe {
 		if err := t.checkOpen(ctx); err != nil {
 			return err
@@ -79,6 +71,9 @@ func (t *tx) Admit(ctx context.Context, text sqltext.Text) error {
 		if err := t.runDelayedChecks(ctx); err != nil {
 			return err
 		}
+	}
+	if err := t.admitQuestion(asked); err != nil {
+		return err
 	}
 	t.mayHaveEnded = skipProbe || text.Has(sqltext.MayCommit)
 	t.lastSent = time.Now()
@@ -110,6 +105,7 @@ func (t *tx) checkOpen(ctx context.Context) error {
 	if !t.mayHaveEnded {
 		return nil
 	}
+	t.overwritten = sqlscan.AllDiagnostics
 	open, err := inTransaction(ctx, t.conn.Conn)
 	switch {
 	case open:
@@ -187,6 +183,7 @@ func (t *tx) limitIdle(ctx context.Context, limit time.Duration) error {
 		return nil
 	}
 	t.idleLimit = limit
+	t.overwritten = sqlscan.AllDiagnostics
 	return t.conn.Run(ctx, fmt.Sprintf("SET @fenced_wait = @@wait_timeout, @@wait_timeout = CAST(LEAST(@@wait_timeout, %d) AS UNSIGNED)", (limit-1)/time.Second+1))
 }
 
@@ -206,6 +203,7 @@ func (t *tx) restoreSession() {
 }
 
 func (t *tx) runOrDiscard(query string) {
+	t.overwritten = sqlscan.AllDiagnostics
 	if t.conn.Finish(t.ctx, query) != nil {
 		t.conn.Discard()
 	}

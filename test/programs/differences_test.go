@@ -81,6 +81,9 @@ func (r *run) isDocumented(w, b *event) bool {
 	case noFence && r.isMySQL() && w.tx.depth > 0 && r.kinds[0] != sameHandle && len(r.held) > 1:
 	// The wrapper's Rollback succeeds on a lost connection, because the server has rolled back.
 	case w.op == rollback && w.err == nil && (r.isRepo() || w.tx.touched):
+	// On MySQL, the wrapper refuses a question about the previous statement if a guard may have run
+	// since that statement.
+	case invalid && len(w.sql) > 0 && w.sql[0].is(asks) && r.mayFollowGuard(w):
 	// Without a fence, no other difference is allowed.
 	case w.fences == "" && w.locks == "" && !w.tx.touched:
 		return false
@@ -135,6 +138,21 @@ func (r *run) isDocumented(w, b *event) bool {
 		return false
 	}
 	return true
+}
+
+// mayFollowGuard reports whether the wrapper may have sent SQL between e and the previous statement.
+func (r *run) mayFollowGuard(e *event) bool {
+	i := slices.Index(r.events, e)
+	hasFence := func(e *event) bool { return e.fences != "" || e.locks != "" }
+	if !slices.ContainsFunc(r.events[:i+1], hasFence) {
+		return false
+	}
+	if i == 0 || e.tx.depth == 0 {
+		return true
+	}
+	previous := r.events[i-1]
+	isSettled := previous.op == send && previous.err == nil && !previous.has(undoes)
+	return !isSettled || previous.locks != e.locks
 }
 
 func (r *run) hasUnrelatedInnerLock(e *event) bool {

@@ -27,6 +27,7 @@ const (
 	readOnly                      // makes the transaction read-only
 	resets                        // clears the transaction's settings
 	commitsLate                   // outside a transaction, a Repo commits it only at Rows.Close
+	asks                          // asks about the previous statement
 )
 
 func (st *statement) is(traits trait) bool { return st.traits&traits != 0 }
@@ -120,7 +121,7 @@ var mysqlTopics = []topic{
 	{
 		{text: "set @v = 1"},
 		{text: "set @v = put(?)", traits: writes},
-		{text: "select row_count() is null", traits: shows},
+		{text: "select row_count() is null", traits: shows | asks},
 		{text: "drop temporary table if exists scratch"},
 		{text: "select count(*) from aria", traits: shows}, // Aria tables do not support savepoints
 	},

@@ -165,8 +165,7 @@ func (c *guardedConn) beginStatement(ctx context.Context, st statement) (*guarde
 	}
 	c.checkout.used = true
 	if tx == nil || !tx.tracker.Active() {
-		c.beginUnguarded(st.text)
-		return nil, nil
+		return nil, c.beginUnguarded(st.text)
 	}
 	return tx, nil
 }
@@ -210,14 +209,21 @@ func (c *guardedConn) beginImplicit(ctx context.Context, st statement) error {
 const mayLeaveOpen = sqltext.Begin | sqltext.End | sqltext.Standalone
 
 // beginUnguarded records that an unguarded statement may begin or end a transaction. That cannot
-// wait for the statement's end, because the next call may come while its rows are still open.
-func (c *guardedConn) beginUnguarded(text sqltext.Text) {
+// wait for the statement's end, because the next call may come while its rows are still open. It
+// returns an error if the session refuses the statement.
+func (c *guardedConn) beginUnguarded(text sqltext.Text) error {
+	if checker, ok := c.session.(UnguardedChecker); ok {
+		if err := checker.CheckUnguarded(text); err != nil {
+			return err
+		}
+	}
 	if text.Has(mayLeaveOpen) {
 		c.mayHaveStrayTx = true
 	}
 	if c.tx != nil && text.Has(sqltext.End) {
 		c.tx.endedBySQL = true
 	}
+	return nil
 }
 
 // endUnguarded records whether a failed unguarded statement may have left a transaction open. It

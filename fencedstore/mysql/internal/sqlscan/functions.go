@@ -13,10 +13,10 @@ var harmlessBeforeParenthesis = strings.Fields(`against all and any as between b
 	having in index intersect interval join key like match not on or over partition row select then union using when where
 	binary char decimal
 	abs avg bin_to_uuid cast ceil char_length coalesce concat concat_ws convert count curdate current_timestamp date
-	date_add date_format date_sub datediff day dense_rank extract field find_in_set floor from_unixtime greatest
+	date_add date_format date_sub datediff day dense_rank extract field find_in_set floor found_rows from_unixtime greatest
 	group_concat hex if ifnull isnull json_array json_arrayagg json_contains json_extract json_length json_object
-	json_unquote lag lead least left length lower lpad max md5 min mod month now nullif rand rank replace right round
-	row_number sleep substr substring sum timestampdiff trim unhex unix_timestamp upper utc_timestamp uuid_to_bin year`)
+	json_unquote lag last_insert_id lead least left length lower lpad max md5 min mod month now nullif rand rank replace right round
+	row_count row_number sleep substr substring sum timestampdiff trim unhex unix_timestamp upper utc_timestamp uuid_to_bin year`)
 
 // WritesNothing reports whether text is a query that calls no function which might write. It
 // assumes that unknown functions write. It cannot see functions that are called through a view.

@@ -8,6 +8,9 @@ type lexer struct {
 	// escapesIn lists quote characters. In text quoted with one of them, a backslash escapes the
 	// next byte.
 	escapesIn string
+	// readsExecutable makes next return the tokens inside an executable comment, followed by "*" and
+	// "/", in place of the one token executable.
+	readsExecutable bool
 	// unterminated is true if the input ended inside a quoted string or a comment.
 	unterminated bool
 }
@@ -23,6 +26,9 @@ func (l *lexer) next() string {
 			l.take(1)
 		case c == '#', strings.HasPrefix(l.rest, "--") && (len(l.rest) == 2 || l.rest[2] <= ' ' || l.rest[2] == 0x7f):
 			_, l.rest, _ = strings.Cut(l.rest, "\n")
+		case l.readsExecutable && (strings.HasPrefix(l.rest, "/*!") || strings.HasPrefix(l.rest, "/*M!")):
+			_, body, _ := strings.Cut(l.rest, "!")
+			l.rest = strings.TrimLeft(body, "0123456789") // skip the minimum version
 		case strings.HasPrefix(l.rest, "/*"):
 			body, rest, closed := strings.Cut(l.rest[2:], "*/")
 			l.rest = rest

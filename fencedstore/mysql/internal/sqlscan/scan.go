@@ -149,6 +149,7 @@ var kinds = map[[2]string]sqltext.Kind{
 	// rely on that. MayCommit makes the caller check afterwards that the transaction is still open.
 	{"show"}: sqltext.MayCommit, {"explain"}: sqltext.MayCommit, {"describe"}: sqltext.MayCommit, {"desc"}: sqltext.MayCommit,
 	{"table"}: sqltext.MayCommit, {"values"}: sqltext.MayCommit, {"load", "data"}: sqltext.MayCommit, {"load", "xml"}: sqltext.MayCommit,
+	{"get", "diagnostics"}: sqltext.MayCommit, {"get", "current"}: sqltext.MayCommit,
 	{"set"}: sqltext.MayCommit, {"set", "statement"}: sqltext.Standalone, {"set", "resource"}: sqltext.Standalone,
 	{"set", "password"}: sqltext.Standalone, {"set", "default"}: sqltext.Standalone, {"set", "role"}: sqltext.Standalone,
 }
