@@ -5,6 +5,9 @@ package mysql
 // question whose answer would describe the wrapper's statement in place of the user's.
 
 import (
+	"context"
+	"database/sql/driver"
+
 	"github.com/fenced-go/fenced/fencedstore/internal/sqltext"
 	"github.com/fenced-go/fenced/fencedstore/internal/sqlwrap"
 	"github.com/fenced-go/fenced/fencedstore/mysql/internal/sqlscan"
@@ -31,13 +34,31 @@ func (s *session) CheckUnguarded(text sqltext.Text) error {
 
 // admitQuestion refuses a guarded statement that asks for overwritten diagnostics. Call it after the
 // last of the wrapper's statements that precede the user's statement.
-func (t *tx) admitQuestion(asked sqlscan.Diagnostics) error {
+func (t *tx) admitQuestion(ctx context.Context, asked sqlscan.Diagnostics) error {
 	if asked&t.overwritten != 0 {
 		return pkg.Invalid("sql", asksAboutPrevious+"but the wrapper has had to send a statement in between: "+
 			"ask in the same transaction and under the same locks, with a query that reads no table, or use RowsAffected")
 	}
+	restore := t.restoreRowCount
+	t.restoreRowCount = ""
 	t.overwritten = 0
-	return nil
+	if asked&sqlscan.RowCount == 0 || restore == "" {
+		return nil
+	}
+	return t.conn.Run(ctx, restore)
+}
+
+// noteRowCount records that the wrapper has sent a query after the write that returned result. A
+// harmless statement can make ROW_COUNT() 0 or 1 again, but no higher.
+func (t *tx) noteRowCount(result driver.Result) {
+	switch affected, _ := result.RowsAffected(); affected {
+	case 0:
+		t.restoreRowCount = "DO 0"
+	case 1:
+		t.restoreRowCount = "SELECT 1 INTO @fenced_row LIMIT 1"
+	default:
+		t.overwritten |= sqlscan.RowCount
+	}
 }
 
 // canPostponeCheckOpen reports whether checkOpen can wait until after text, whose answer the check

@@ -42,17 +42,6 @@ import (
 // The server's errors include 1146 (no such table) and 1205 (still busy). After 1205, and after a
 // [fencedstore.ErrUnknownOutcome], call Protect again.
 //
-// # LastInsertId
-//
-// On a protected table, [sql.Result.LastInsertId] can be 0 or wrong, without an error, after a
-// statement that calls LAST_INSERT_ID with an argument. Triggers make MySQL and MariaDB omit that
-// argument from their reply. Statements without such a call are not affected.
-//
-//   - After a counter such as "SET n = LAST_INSERT_ID(n + 1)", or an upsert with "ON DUPLICATE KEY
-//     UPDATE id = LAST_INSERT_ID(id)", run SELECT LAST_INSERT_ID() in the same transaction.
-//   - ent's OnConflict sends such an upsert, and returns the ID 0 if the row is unchanged. Get the
-//     ID with a query on the unique key, and only then add the row's edges.
-//
 // # Gaps
 //
 // These changes fire no trigger, and are not refused:

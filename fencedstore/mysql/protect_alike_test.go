@@ -37,10 +37,6 @@ var alikeWrites = []string{
 	"DELETE FROM item WHERE tenant = 1",
 }
 
-// protectedInsertIDs has the known differences, as the LastInsertId of a protected table. A trigger
-// makes the server forget that the statement has called LAST_INSERT_ID with an argument.
-var protectedInsertIDs = map[string]int64{upsertUnchanged: 0, nextNumber: 0, upsertNumber: 1, insertNumber: 51}
-
 func TestHoldersSeeNoEffectOfTheTriggers(t *testing.T) {
 	t.Parallel()
 	for name, layout := range map[string]string{
@@ -54,14 +50,11 @@ func TestHoldersSeeNoEffectOfTheTriggers(t *testing.T) {
 				CREATE TABLE line (id INT AUTO_INCREMENT PRIMARY KEY, item INT, tenant INT);` + layout)
 			ctx := s.holdAll(1, "tenant/1", "tenant/2")
 			s.db.SetMaxOpenConns(1) // LAST_INSERT_ID() belongs to the connection
-			want := s.observeWrites(ctx)
-			for i, e := range want {
-				if id, isKnown := protectedInsertIDs[e.write]; isKnown {
-					want[i].insertID = id
-				}
-			}
+			bare := s.bare("")
+			bare.SetMaxOpenConns(1)
+			want := s.observeWrites(ctx, bare)
 			compare := func(protection string) {
-				for i, got := range s.observeWrites(ctx) {
+				for i, got := range s.observeWrites(ctx, s.db) {
 					if got != want[i] {
 						t.Errorf("%s:\n got %+v\nwant %+v", protection, got, want[i])
 					}
@@ -85,13 +78,13 @@ type writeEffects struct {
 	err, returned, session, data string
 }
 
-func (s *service) observeWrites(ctx context.Context) (effects []writeEffects) {
+func (s *service) observeWrites(ctx context.Context, db *sql.DB) (effects []writeEffects) {
 	s.tb.Helper()
 	for _, level := range isolationLevels {
 		s.admin("SET foreign_key_checks = 0; TRUNCATE line; TRUNCATE item")
 		for _, write := range alikeWrites {
 			e := writeEffects{level: level, write: write}
-			tx := s.begin(ctx, level)
+			tx := begin(ctx, s.tb, db, level)
 			if strings.Contains(write, "RETURNING") {
 				e.returned = valueOf(ctx, tx, write)
 			} else if result, err := tx.ExecContext(ctx, write); err != nil {
@@ -100,8 +93,11 @@ func (s *service) observeWrites(ctx context.Context) (effects []writeEffects) {
 				e.insertID = must(result.LastInsertId())(s.tb)
 				e.affected = must(result.RowsAffected())(s.tb)
 			}
-			// LAST_INSERT_ID() has no known difference, so the manual recommends it.
-			e.session = valueOf(ctx, tx, "SELECT CONCAT_WS(' ', LAST_INSERT_ID(), ROW_COUNT(), @@warning_count)")
+			rowCount := "ROW_COUNT()"
+			if strings.Contains(write, "LAST_INSERT_ID") && e.affected > 1 { // the wrapper refuses ROW_COUNT() here
+				rowCount = "NULL"
+			}
+			e.session = valueOf(ctx, tx, "SELECT CONCAT_WS(' ', LAST_INSERT_ID(), "+rowCount+", @@warning_count)")
 			check(s.tb, tx.Commit())
 			e.data = fmt.Sprint(s.admin("SELECT * FROM item ORDER BY id"), s.admin("SELECT * FROM line ORDER BY id"))
 			effects = append(effects, e)

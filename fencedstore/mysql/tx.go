@@ -40,6 +40,10 @@ type tx struct {
 	mayHaveEnded bool  // the server may have ended the transaction; checkOpen finds out
 	statementErr error // the first error that may have ended the transaction, or nil
 
+	// restoreRowCount is SQL that gives ROW_COUNT() the value of the user's last statement again. It
+	// is empty if no such SQL is needed or possible.
+	restoreRowCount string
+
 	// lateRequired has the fences that were added after the transaction's first query. That query
 	// may have taken a snapshot that misses the previous holder's last writes. runDelayedChecks
 	// still has to rule that out.
@@ -72,7 +76,7 @@ func (t *tx) Admit(ctx context.Context, text sqltext.Text) error {
 			return err
 		}
 	}
-	if err := t.admitQuestion(asked); err != nil {
+	if err := t.admitQuestion(ctx, asked); err != nil {
 		return err
 	}
 	t.mayHaveEnded = skipProbe || text.Has(sqltext.MayCommit)

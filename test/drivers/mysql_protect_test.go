@@ -91,28 +91,28 @@ func upsertWithEnt(ctx context.Context, driver dialect.Driver, balance int64) (i
 	return id, err
 }
 
-func TestUpsertOfEntOnMySQLLosesItsIDButAQueryFindsIt(t *testing.T) {
+func TestUpsertOfEntOnMySQLGetsItsIDFromAProtectedTable(t *testing.T) {
 	t.Parallel()
 	s := newMySQLService(t, "")
 	s.admin("ALTER TABLE account MODIFY id BIGINT AUTO_INCREMENT, ADD UNIQUE (balance)")
 	driver := entsql.OpenDB(dialect.MySQL, s.db)
 	client := ent.NewClient(ent.Driver(driver))
-	wantIDs := func(balance, fromUpsert, fromQuery int64) {
+	wantID := func(balance, want int64) {
 		t.Helper()
 		s.holding(t.Context(), "ledger", func(ctx context.Context) {
-			if id, err := upsertWithEnt(ctx, driver, balance); err != nil || id != fromUpsert {
-				t.Errorf("upsert of %d: got the ID %d and %v, want %d", balance, id, err, fromUpsert)
+			if id, err := upsertWithEnt(ctx, driver, balance); err != nil || id != want {
+				t.Errorf("upsert of %d: got the ID %d and %v, want %d", balance, id, err, want)
 			}
-			if id, err := client.Account.Query().Where(account.Balance(balance)).OnlyID(ctx); err != nil || id != fromQuery {
-				t.Errorf("query of %d: got the ID %d and %v, want %d", balance, id, err, fromQuery)
+			if id, err := client.Account.Query().Where(account.Balance(balance)).OnlyID(ctx); err != nil || id != want {
+				t.Errorf("query of %d: got the ID %d and %v, want %d", balance, id, err, want)
 			}
 		})
 	}
-	wantIDs(200, 8, 8)
-	wantIDs(100, 7, 7)
+	wantID(200, 8)
+	wantID(100, 7)
 	check(t, fencedmysql.Protect(t.Context(), s.db, "account", "ledger"))
-	wantIDs(100, 0, 7)
-	wantIDs(300, 11, 11) // each upsert of an existing row has used up an ID
+	wantID(100, 7)
+	wantID(300, 11) // each upsert of an existing row has used up an ID
 }
 
 // errMySQLReprepare is how MySQL fails a prepared statement whose table keeps changing.

@@ -27,7 +27,12 @@ func (c *guardedConn) exec(ctx context.Context, st statement, send func(context.
 	if err != nil {
 		return nil, err
 	}
-	result, err := sendIn(ctx, tx, send)
+	result, err := sendIn(ctx, tx, func(ctx context.Context) (driver.Result, error) {
+		if tx == nil || c.mustPrepare(st) {
+			return send(ctx)
+		}
+		return tx.exec(ctx, st.text, send)
+	})
 	if tx == nil {
 		return result, c.endUnguarded(st.text, err)
 	}
@@ -198,10 +203,15 @@ func (c *guardedConn) beginImplicit(ctx context.Context, st statement) error {
 	if err := c.connector.dialect.CheckAutocommit(st.text); err != nil {
 		return err
 	}
-	if len(st.args) > 0 && !st.prepared && c.session.PreparesArgs() {
+	if c.mustPrepare(st) {
 		return driver.ErrSkip
 	}
 	return c.begin(ctx, fs, TxOptions{Implicit: true, Text: st.text})
+}
+
+// mustPrepare reports whether the driver will answer st with driver.ErrSkip, and send nothing.
+func (c *guardedConn) mustPrepare(st statement) bool {
+	return len(st.args) > 0 && !st.prepared && c.session.PreparesArgs()
 }
 
 // mayLeaveOpen has the kinds of statement that can leave a transaction open. It includes
