@@ -67,7 +67,9 @@ func TestFenceAsAnArgumentBringsTheOtherFencesOfItsContext(t *testing.T) {
 		"inner lost, outer given":    {nest(inner, lost), inner, true},
 		"one of a set lost":          {together, inner, true},
 		"outer never claimed here":   {nest(leader, inner), inner, false},
-		"a fence the context lacks":  {nest(lost, inner), apart, false},
+		"a fence the context lacks":  {nest(lost, inner), apart, true},
+		"the same, and all are held": {nest(held, inner), apart, false},
+		"the same, and one lock":     {pgtest.LeaseContext(t.Context(), lost), apart, true},
 		"a newer fence of the outer": {nest(lost, inner), held, false},
 		"WithoutFences":              {fencedstore.WithoutFences(nest(lost, inner)), inner, false},
 	} {

@@ -28,7 +28,8 @@ func TestRowWriteIsGuardedByTheOtherFencesOfItsContext(t *testing.T) {
 		"outer held":                {held, row, nil},
 		"outer lost":                {lost, row, fencedstore.ErrStale},
 		"outer never claimed here":  {pgtest.NewFence("leader", 1), row, nil},
-		"a fence the context lacks": {lost, pgtest.NewFence("other", 1), nil},
+		"a fence the context lacks": {lost, pgtest.NewFence("other", 1), fencedstore.ErrStale},
+		"the same, and outer held":  {held, pgtest.NewFence("other", 1), nil},
 	} {
 		outer := fencedstore.Tenure{Fence: c.outer, Lease: lease{s}}
 		if c.outer.Resource == "leader" {

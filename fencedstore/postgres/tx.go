@@ -15,9 +15,10 @@ import (
 // ended. It uses one connection and as many round trips as an unguarded transaction: BEGIN and the
 // guard travel together.
 //
-// If ctx carries f, the other fences in ctx guard the transaction too; see "Nested locks" below.
-// This holds for every call that takes a fence, so under DoMany each call checks the fences of all
-// its resources. [fencedstore.WithoutFences] leaves the other fences out.
+// Every lock in ctx guards the transaction too; see "Nested locks" below. If ctx has another fence
+// of f's resource, f replaces that fence. This holds for every call that takes a fence, so under
+// DoMany each call checks the fences of all its resources. [fencedstore.WithoutFences] leaves the
+// other fences out.
 //
 // fn must send what belongs to the transaction through tx: anything else is not guarded.
 //
@@ -75,9 +76,8 @@ import (
 // A lock that is taken inside a transaction guards it from the first statement that has the lock's
 // context. The guard lasts until the transaction ends, even if the lock is released sooner.
 //
-// A statement's context may bring other locks too. InTx ignores those that were acquired before the
-// transaction, are already released, or are unrelated to Postgres. It also ignores a fence without a
-// lock, such as a request's. A [Repo], a handle from [OpenSQL] and DoTx add guards for all of these.
+// Any other fence in a statement's context guards the transaction in the same way: that of an older
+// or released lock, or of a request.
 //
 // These rules apply to a lock that is taken inside a transaction:
 //

@@ -12,8 +12,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/internal/txguard"
 )
 
-// fences returns the fences that a write with f must check. If ctx shows that f is held along with
-// other locks, as when locks are nested, their fences are included.
+// fences returns the fences that a write with f must check: f, and those of the other locks in ctx.
 func (s *Store) fences(ctx context.Context, f fencedstore.Fence) txguard.Fences {
 	return txguard.Database{Package: pkg, IsHere: s.isHere}.Given(ctx, f)
 }

@@ -105,14 +105,15 @@ func TestOtherFencesOfTheContext(t *testing.T) {
 				want = row.wantApart
 			}
 			if want == nil {
-				applied++
+				applied += 2
 			}
 			if err := incr(under(under(ctx, lease, other), claimedAt{s}, f), s, f, key); !errors.Is(err, want) {
 				t.Errorf("%s, row %d: got %v, want %v", name, i, err, want)
 			}
-			// Here the context lacks f, so the Store must check only f and ignore the context's
-			// fences.
-			wantErr(t, incr(under(ctx, lease, other), s, f, "{x}"), nil)
+			if err := incr(under(ctx, lease, other), s, f, key); !errors.Is(err, want) {
+				t.Errorf("%s, row %d, in a context that lacks f: got %v, want %v", name, i, err, want)
+			}
+			wantErr(t, incr(fencedstore.WithoutFences(under(ctx, lease, other)), s, f, "{x}"), nil)
 		}
 		wantValue(t, s, key, fmt.Sprint(applied))
 	}

@@ -54,7 +54,7 @@ func (e *CommandError) Unwrap() error { return e.Err }
 //
 // # Several locks
 //
-// If ctx carries f, the other fences in ctx are checked too. To check f alone, use
+// The fences that ctx has for other resources are checked too. To check f alone, use
 // [fencedstore.WithoutFences]. How a fence is checked depends on its lock's Options.Stores:
 //
 //   - If that list includes this store, or one with the same client and prefix, the fence is

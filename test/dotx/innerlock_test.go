@@ -117,29 +117,18 @@ func TestOvertakenLockInsideInTxRollsItBack(t *testing.T) {
 	s.wantBalance(t, "100")
 }
 
-// Each case runs a write with a stale or unclaimed fence in its context. InTx must ignore that
-// fence, so the write must succeed.
-func TestInTxIgnoresOtherLocksOfAStatementsContext(t *testing.T) {
+func TestStaleFenceOfAStatementsContextRefusesInTx(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
 	c := s.open(t, pgxQuick, config{})
 	earlier, lock := c.hold(t.Context(), t, "earlier", nil)
 	c.overtake(t, lock)
 	for what, statementContext := range map[string]func(ctx context.Context) context.Context{
-		"a lock about another store": func(ctx context.Context) context.Context {
-			ctx, _ = c.hold(ctx, t, "file", &fencedlock.AcquireOptions{Stores: []fencedstore.Claimer{memstore.New()}})
-			return ctx
-		},
 		"a lock that has ended": func(ctx context.Context) context.Context {
 			ctx, lock := c.hold(ctx, t, "ended", nil)
 			must(t, lock.Release(ctx))
 			c.overtake(t, lock)
 			return ctx
-		},
-		"WithoutFences": func(ctx context.Context) context.Context {
-			ctx, lock := c.hold(ctx, t, "left out", nil)
-			c.overtake(t, lock)
-			return fencedstore.WithoutFences(ctx)
 		},
 		"a lock from before the transaction": func(context.Context) context.Context { return earlier },
 		"an earlier lock around a new one": func(context.Context) context.Context {
@@ -149,11 +138,34 @@ func TestInTxIgnoresOtherLocksOfAStatementsContext(t *testing.T) {
 		"a fence without a lock": func(ctx context.Context) context.Context { return fencedstore.NewContext(ctx, lock.Fence()) },
 	} {
 		err := c.inTx(t.Context(), "order", func(ctx context.Context, tx handle) error { return tx.exec(statementContext(ctx), deposit) })
+		if !errors.Is(err, fencedstore.ErrStale) {
+			t.Errorf("%s: got %v, want ErrStale", what, err)
+		}
+	}
+	s.wantBalance(t, "100")
+}
+
+func TestInTxSkipsALockOfAnotherStoreAndALockThatIsLeftOut(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	c := s.open(t, pgxQuick, config{})
+	for what, statementContext := range map[string]func(ctx context.Context) context.Context{
+		"a lock about another store": func(ctx context.Context) context.Context {
+			ctx, _ = c.hold(ctx, t, "file", &fencedlock.AcquireOptions{Stores: []fencedstore.Claimer{memstore.New()}})
+			return ctx
+		},
+		"WithoutFences": func(ctx context.Context) context.Context {
+			ctx, lock := c.hold(ctx, t, "left out", nil)
+			c.overtake(t, lock)
+			return fencedstore.WithoutFences(ctx)
+		},
+	} {
+		err := c.inTx(t.Context(), "order", func(ctx context.Context, tx handle) error { return tx.exec(statementContext(ctx), deposit) })
 		if err != nil {
 			t.Errorf("%s: %v", what, err)
 		}
 	}
-	s.wantBalance(t, "106")
+	s.wantBalance(t, "102")
 }
 
 // A transaction takes the same lock twice in a row. The second acquire normally fails, because the
@@ -190,7 +202,7 @@ func TestWithoutFencesKeepsAnInnerLockOutOfInTx(t *testing.T) {
 	s.wantBalance(t, "108")
 }
 
-func TestInTxIsGuardedOnlyByTheFenceThatItWasGiven(t *testing.T) {
+func TestInTxIsGuardedOnlyByItsArgumentIfNoContextHasALock(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
 	c := s.open(t, pgxQuick, config{})
@@ -200,9 +212,11 @@ func TestInTxIsGuardedOnlyByTheFenceThatItWasGiven(t *testing.T) {
 	send := func(ctx context.Context) func(pgx.Tx) error {
 		return func(tx pgx.Tx) error { return pgxHandle{tx, tx}.exec(ctx, deposit) }
 	}
-	must(t, c.pgxStore.InTx(outer, lock.Fence(), send(outer)))
-	must(t, c.pgxStore.InTx(fencedstore.WithoutFences(both), lock.Fence(), send(both)))
-	s.wantBalance(t, "102")
+	none := fencedstore.WithoutFences(both)
+	wantOnly(t, c.pgxStore.InTx(outer, lock.Fence(), send(none)), fencedstore.ErrStale)
+	wantOnly(t, c.pgxStore.InTx(none, lock.Fence(), send(both)), fencedstore.ErrStale)
+	must(t, c.pgxStore.InTx(none, lock.Fence(), send(none)))
+	s.wantBalance(t, "101")
 }
 
 func TestInTxGoesOnAfterAStatementThatALostLockKeptFromTheServer(t *testing.T) {

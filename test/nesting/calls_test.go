@@ -28,7 +28,7 @@ const (
 )
 
 // call is one API for writing. Its write function inserts an entry with the given id. The argument
-// f is one of the fences in ctx.
+// f is a valid fence, which ctx may lack.
 type call struct {
 	name  string
 	style style

@@ -34,6 +34,7 @@ type place string
 const (
 	outside      place = "outside the anchor"
 	inside       place = "inside the anchor"
+	apart        place = "in a context that lacks the anchor"
 	afterRead    place = "in a transaction that has read"
 	afterPrepare place = "in a transaction that has only prepared"
 )
@@ -57,7 +58,6 @@ const (
 	lacksStore   exception = "lacks the store"
 	unknownStore exception = "has lost a lock's mark"
 	noStore      exception = "Calls that take a fence"
-	withoutLock  exception = "a fence without a lock"
 )
 
 type cell struct {
@@ -94,8 +94,6 @@ func (c cell) hasOldSnapshot() bool {
 // exception returns the documented reason why the write skips the lock under test, or "".
 func (c cell) exception() exception {
 	switch {
-	case c.inTx() && c.style == asArgument && !c.source.hasLease && !c.source.listsStore:
-		return withoutLock
 	case c.isRequired():
 		return ""
 	case c.route == otherDatabase:
@@ -134,7 +132,7 @@ func TestExceptionsAreDocumented(t *testing.T) {
 	page := string(must(os.ReadFile("../../docs/guarantees.md"))(t))
 	_, section, _ := strings.Cut(page, "\n## Rare failures, for users of particular features\n")
 	section, _, _ = strings.Cut(section, "\n## ")
-	for _, e := range []exception{lacksStore, unknownStore, noStore, withoutLock} {
+	for _, e := range []exception{lacksStore, unknownStore, noStore} {
 		if !strings.Contains(section, string(e)) {
 			t.Errorf("the failures without an error do not mention %q", e)
 		}
@@ -185,6 +183,13 @@ func (c cell) runNested(t *testing.T) {
 			return nil
 		})
 	}))
+	c.place = apart
+	check(t, c.lock(t.Context(), c.store, func(_ context.Context, anchor fencedstore.Fence) error {
+		return c.source.hold(c.site, t.Context(), c.claimer, func(ctx context.Context, subject fencedstore.Fence) error {
+			c.runCalls(ctx, t, anchor, subject)
+			return nil
+		})
+	}))
 }
 
 func (c cell) runCalls(ctx context.Context, t *testing.T, anchor, subject fencedstore.Fence) {
@@ -198,6 +203,10 @@ func (c cell) runCalls(ctx context.Context, t *testing.T, anchor, subject fenced
 	for _, c.state = range []state{healthy, overtaken, markLost} {
 		c.harm(t, subject)
 		for _, call := range calls {
+			getsAnchor := call.style == asArgument || call.style == withoutStore
+			if c.place == apart && !getsAnchor {
+				continue
+			}
 			c.style = call.style
 			c.judge(t, call.name, func(id int64) error { return call.write(ctx, anchor, id) })
 		}

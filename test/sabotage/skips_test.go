@@ -59,8 +59,8 @@ var skips = []sabotage{
 	{
 		name:   "row mode checks the fence of a leader",
 		file:   "fencedstore/postgres/internal/rowmode/table.go",
-		text:   "return pgsql.GuardIfPermitted(fs)",
-		by:     "return nil",
+		text:   "guard := pgsql.Guard(fs, 0)",
+		by:     "guard := pgsql.Guard(txguard.Fences{}, 0)",
 		caught: []catch{{nestingPkg, "TestEveryLockGuardsEveryWrite/pgxpool/a_leader"}},
 	},
 	{

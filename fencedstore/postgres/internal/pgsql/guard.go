@@ -15,8 +15,11 @@ import (
 const maxSmallSet = 32
 
 // Guard returns the statements that guard a transaction with fs. They also limit its idle time. The
-// first statement is always a SELECT, which callers may extend.
+// first statement is always a SELECT, which callers may extend. Without a fence, there are none.
 func Guard(fs txguard.Fences, idle time.Duration) []Statement {
+	if fs.None() {
+		return nil
+	}
 	if len(fs.All) == 1 && fs.Optional == 0 {
 		return []Statement{{guardSQL, fenceArgs(fs.First(), idle)}}
 	}
@@ -30,11 +33,6 @@ func Guard(fs txguard.Fences, idle time.Duration) []Statement {
 		block = fmt.Sprintf(orAsLoginRoleSQL, block)
 	}
 	return runBlock(block, fs, idle)
-}
-
-// GuardIfPermitted is like [Guard], but checks nothing if the role lacks the right to guard.
-func GuardIfPermitted(fs txguard.Fences) []Statement {
-	return runBlock(fmt.Sprintf(ifPermittedSQL, guardBlock(fs)), fs, 0)
 }
 
 // LookUp returns the statements of a transaction that asks, for each fence, whether it or a newer
@@ -171,8 +169,7 @@ end`
   perform set_config('fencedstore.claimed', to_json(claimed)::text, true);
 end`
 
-	// ifPermittedSQL and orAsLoginRoleSQL are formats that enclose a block.
-	ifPermittedSQL   = "begin %s; exception when insufficient_privilege then null; end"
+	// orAsLoginRoleSQL is a format that encloses a block.
 	orAsLoginRoleSQL = `declare caller text := current_setting('role'); begin
   %[1]s;
 exception when insufficient_privilege then
