@@ -9,6 +9,7 @@ import (
 
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/jobs"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgerr"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgxtx"
 )
 
 // ErrInProgress says that [RunOnce] or [Once] gave up waiting for another transaction with the same
@@ -40,8 +41,9 @@ var ErrInProgress = pgerr.ErrInProgress
 //
 // Except after an unknown outcome or a *[CallbackError], an error means that nothing was committed.
 //
-// If fn takes a lock, pass a [Repo] as db: a bare pool or connection cannot guard the transaction.
-// Unless ctx already has a fence, that Repo needs [RepoOptions].AllowUnfenced.
+// RunOnce needs no lock. But every lock in ctx, or in the context of one of fn's statements, guards
+// the transaction, with the rules and errors of [Store.InTx]. If a lock in ctx is refused, fn is not
+// called. [fencedstore.WithoutFences] leaves the locks out.
 //
 // RunOnce takes two round trips besides those of fn. A committed key stays until the schema's
 // function forget_once deletes it.
@@ -55,7 +57,21 @@ var ErrInProgress = pgerr.ErrInProgress
 //
 //	SELECT fencedstore.once('billing/2026-12', p_left_ms => 30000)
 func RunOnce(ctx context.Context, db DB, key string, fn func(tx pgx.Tx) error) (ran bool, err error) {
-	return jobs.RunOnce(ctx, db, key, fn)
+	jobDB, err := newJobDB(db)
+	if err != nil {
+		return false, err
+	}
+	return jobs.RunOnce(ctx, jobDB, key, fn)
+}
+
+// newJobDB lets RunOnce and Queue guard their calls as a Store on db does.
+func newJobDB(db DB) (pgxtx.JobDB, error) {
+	s, err := New(db, nil)
+	if err != nil {
+		return pgxtx.JobDB{}, err
+	}
+	_, isRepo := db.(*Repo)
+	return pgxtx.JobDB{Runner: s.runner, IsRepo: isRepo}, nil
 }
 
 // Once records key as done, like [RunOnce], but in the caller's transaction, such as one from
@@ -96,6 +112,9 @@ func Once(ctx context.Context, tx pgx.Tx, key string) (first bool, err error) {
 // hand out the same attempt twice. A crash cannot cause that, because Take commits durably even if
 // the session has synchronous_commit off.
 //
+// Every lock in the context of a call guards that call, as with [RunOnce]. A refusal then has the
+// lock's fence in its Fence, and not the job's.
+//
 // A Queue has no priorities, and does not use LISTEN and NOTIFY. It needs SELECT and UPDATE on the
 // table, and works without the schema fencedstore. It is safe for concurrent use if the DB is.
 type Queue struct{ queue *jobs.Queue }
@@ -119,7 +138,11 @@ type Job struct {
 // It sends nothing. A bad argument is a [fencedstore.ErrInvalidArgument].
 func NewQueue(db DB, table pgx.Identifier, opts *QueueOptions) (*Queue, error) {
 	opts = cmp.Or(opts, &QueueOptions{})
-	queue, err := jobs.NewQueue(db, table, opts.MaxAttempts)
+	jobDB, err := newJobDB(db)
+	if err != nil {
+		return nil, err
+	}
+	queue, err := jobs.NewQueue(jobDB, table, opts.MaxAttempts)
 	if err != nil {
 		return nil, err
 	}
@@ -182,9 +205,6 @@ var ErrJobDone = pgerr.ErrJobDone
 //
 // fn may be nil. It follows the same rules as the callback of [RunOnce]. Finish returns
 // [fencedstore.ErrInvalidArgument] if j.Attempt is below 1.
-//
-// If fn takes a lock, pass a [Repo] to [NewQueue]: a bare pool cannot guard the transaction.
-// Unless ctx already has a fence, that Repo needs [RepoOptions].AllowUnfenced.
 func (q *Queue) Finish(ctx context.Context, j Job, fn func(tx pgx.Tx) error) error {
 	return q.queue.Finish(ctx, jobs.Job(j), fn)
 }

@@ -25,6 +25,7 @@ const (
 	asArgument         // a store's method; it also checks the other locks in ctx
 	withoutStore       // a function such as Guard, which cannot tell if a lock lists this database
 	withOwnLock        // DoTx
+	withBareDB         // RunOnce or Queue without a Repo
 )
 
 // call is one API for writing. Its write function inserts an entry with the given id. The argument
@@ -179,6 +180,13 @@ func pgxCalls(t *testing.T, store *postgres.Store, bare postgres.DB) []call {
 		}},
 		upsert(t, store),
 	}
+}
+
+func onBareDB(name string, run func(context.Context, func(pgx.Tx) error) error) call {
+	return call{name + " on a bare DB", withBareDB, func(ctx context.Context, _ fencedstore.Fence, id int64) error {
+		// The statement has no fence, so that only the context of the call can guard it.
+		return run(ctx, func(tx pgx.Tx) error { return errorOf(tx.Exec(fencedstore.WithoutFences(ctx), insert(id))) })
+	}}
 }
 
 func upsert(t *testing.T, store *postgres.Store) call {

@@ -142,6 +142,7 @@ func (s *site) setUpPostgres(t *testing.T) {
 	s.otherDatabase = must(postgres.New(openPool(t, server.DirectURL(testdb.New(t, server))), nil))(t)
 	s.setUpAdmin(t, "pgx", "fencedstore.fence")
 	s.exec(t, tables+"SELECT fencedstore.fence_rows('entry')")
+	s.exec(t, "CREATE TABLE job (id bigint PRIMARY KEY, attempt bigint, due timestamptz, done_at timestamptz)")
 }
 
 func (s *site) usePgx(t *testing.T, db postgres.DB) {
@@ -150,6 +151,9 @@ func (s *site) usePgx(t *testing.T, db postgres.DB) {
 	s.store = s.pgx
 	s.embedded = struct{ *postgres.Store }{s.pgx}
 	s.calls = pgxCalls(t, s.pgx, db)
+	for name, run := range s.jobCalls(t, db) {
+		s.calls = append(s.calls, onBareDB(name, run))
+	}
 	s.transactions = pgxTransactions(s.locker, s.pgx)
 }
 

@@ -203,8 +203,8 @@ func (c cell) runCalls(ctx context.Context, t *testing.T, anchor, subject fenced
 	for _, c.state = range []state{healthy, overtaken, markLost} {
 		c.harm(t, subject)
 		for _, call := range calls {
-			getsAnchor := call.style == asArgument || call.style == withoutStore
-			if c.place == apart && !getsAnchor {
+			needsAnchorInContext := call.style == fromContext || call.style == withOwnLock
+			if c.place == apart && needsAnchorInContext {
 				continue
 			}
 			c.style = call.style

@@ -64,6 +64,13 @@ var skips = []sabotage{
 		caught: []catch{{nestingPkg, "TestEveryLockGuardsEveryWrite/pgxpool/a_leader"}},
 	},
 	{
+		name:   "a lock guards a job on a bare pool",
+		file:   "fencedstore/postgres/internal/pgxtx/job.go",
+		text:   "if !db.IsRepo {",
+		by:     "if false {",
+		caught: []catch{{nestingPkg, "TestStaleHolderChangesNoJob"}},
+	},
+	{
 		name:   "a leader excuses only an unrelated inner lock",
 		file:   "fencedstore/internal/txguard/fences.go",
 		text:   "return inner.seemsElsewhere()",

@@ -16,7 +16,7 @@ func Pgx(db pgxconn.DB) Client { return pgxClient{db} }
 type pgxClient struct{ db pgxconn.DB }
 
 func (c pgxClient) query(ctx context.Context, st pgsql.Statement, each func(row) error) error {
-	_, err := pgxconn.QueryAll(ctx, c.db, st, func(r pgx.CollectableRow) (struct{}, error) { return struct{}{}, each(r) })
+	_, err := pgxconn.QueryAll(ctx, c.db, &pgx.Batch{}, st, func(r pgx.CollectableRow) (struct{}, error) { return struct{}{}, each(r) })
 	return err
 }
 

@@ -18,17 +18,27 @@ import (
 )
 
 // RunOnce runs fn and records key in one transaction. It skips fn if key is already recorded.
-func RunOnce(ctx context.Context, db pgxconn.DB, key string, fn func(tx pgx.Tx) error) (ran bool, err error) {
-	if err := checkOnce(db, key, fn); err != nil {
+func RunOnce(ctx context.Context, db pgxtx.JobDB, key string, fn func(tx pgx.Tx) error) (ran bool, err error) {
+	if fn == nil {
+		return false, pgerr.Package.Invalid("fn", "is nil")
+	}
+	if err := checkKey(key); err != nil {
+		return false, err
+	}
+	guard, err := db.NewGuard(ctx)
+	if err != nil {
 		return false, err
 	}
 	call := onceCall(key)
-	conn, err := pgxconn.Acquire(ctx, db)
+	conn, err := pgxconn.Acquire(ctx, db.Runner.DB)
 	if err != nil {
 		return false, call.Wrap(ctx, err)
 	}
 	defer conn.Release()
-	tx, first, err := beginOnce(ctx, conn, key)
+	tx, first, err := beginOnce(ctx, conn, guard, key)
+	if failure := guard.Failure(ctx, err); failure != nil {
+		return false, failure
+	}
 	if err != nil {
 		return false, call.Wrap(ctx, asOnceError(ctx, err))
 	}
@@ -38,7 +48,7 @@ func RunOnce(ctx context.Context, db pgxconn.DB, key string, fn func(tx pgx.Tx) 
 		// fencedstore.once has made a dummy write.
 		fn = nil
 	}
-	committed, err := pgxtx.Run(ctx, conn, tx, call.WrapCommit, fn)
+	committed, err := guard.Run(ctx, conn, tx, call.WrapCommit, fn)
 	return first && committed, err
 }
 
@@ -69,28 +79,19 @@ func onceStatement(ctx context.Context, key string, idle time.Duration) pgsql.St
 	return pgsql.Once(key, wait, pgsql.Timeout(ctx, idle))
 }
 
-// beginOnce sends BEGIN and fencedstore.once together.
-func beginOnce(ctx context.Context, conn *pgxconn.Conn, key string) (tx pgx.Tx, first bool, err error) {
+// beginOnce sends BEGIN, the guard and fencedstore.once together.
+func beginOnce(ctx context.Context, conn *pgxconn.Conn, guard *pgxtx.JobGuard, key string) (tx pgx.Tx, first bool, err error) {
 	err = conn.Retry(ctx, func() error {
 		b := &pgx.Batch{}
 		st := onceStatement(ctx, key, pgsql.DefaultIdle)
 		b.BeginTx(pgx.TxOptions{})
+		guard.Queue(b)
 		b.Queue(st.SQL, st.Args...).QueryRow(func(row pgx.Row) error { return row.Scan(&first) })
 		b.Queue(pgsql.MarkTx)
 		tx, err = pgxconn.Begin(ctx, conn, b)
 		return err
 	})
 	return tx, first, err
-}
-
-func checkOnce(db pgxconn.DB, key string, fn func(tx pgx.Tx) error) error {
-	switch {
-	case storekit.IsNil(db):
-		return pgerr.Package.Invalid("db", "is nil")
-	case fn == nil:
-		return pgerr.Package.Invalid("fn", "is nil")
-	}
-	return checkKey(key)
 }
 
 func checkKey(key string) error {

@@ -29,8 +29,8 @@ func Guard(fs txguard.Fences, idle time.Duration) []Statement {
 	block := guardBlock(fs)
 	if fs.Required() == 0 {
 		// These locks may have nothing to do with the database, so they must not fail a transaction
-		// that has used SET ROLE. Retry as the role that has logged in.
-		block = fmt.Sprintf(orAsLoginRoleSQL, block)
+		// that has used SET ROLE, or a Queue in a database without the schema.
+		block = fmt.Sprintf(allOptionalSQL, block)
 	}
 	return runBlock(block, fs, idle)
 }
@@ -169,12 +169,15 @@ end`
   perform set_config('fencedstore.claimed', to_json(claimed)::text, true);
 end`
 
-	// orAsLoginRoleSQL is a format that encloses a block.
-	orAsLoginRoleSQL = `declare caller text := current_setting('role'); begin
+	// allOptionalSQL is a format that encloses a block. If the current role may not guard, the block
+	// is repeated as the role that has logged in. A database without the schema has no claims.
+	allOptionalSQL = `declare caller text := current_setting('role'); begin
   %[1]s;
 exception when insufficient_privilege then
   perform set_config('role', 'none', true);
   %[1]s;
   perform set_config('role', caller, true);
+when invalid_schema_name then
+  null;
 end`
 )

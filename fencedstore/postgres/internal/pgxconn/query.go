@@ -24,12 +24,11 @@ func QueryRow(ctx context.Context, db Sender, st pgsql.Statement, dest ...any) e
 	return Send(ctx, db, b)
 }
 
-// QueryAll scans all rows of st.
-func QueryAll[T any](ctx context.Context, db Sender, st pgsql.Statement, scan pgx.RowToFunc[T]) (all []T, err error) {
+// QueryAll adds st to b, sends b, and scans all rows of st.
+func QueryAll[T any](ctx context.Context, db Sender, b *pgx.Batch, st pgsql.Statement, scan pgx.RowToFunc[T]) (all []T, err error) {
 	if err := pgerr.Package.CheckContext(ctx); err != nil {
 		return nil, err
 	}
-	b := &pgx.Batch{}
 	b.Queue(st.SQL, st.Args...).Query(func(rows pgx.Rows) (err error) {
 		all, err = pgx.CollectRows(rows, scan)
 		return err

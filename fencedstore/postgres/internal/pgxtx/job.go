@@ -1,0 +1,98 @@
+package pgxtx
+
+import (
+	"context"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/fenced-go/fenced/fencedstore/internal/txguard"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgerr"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgguard"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgsql"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgxconn"
+	"github.com/fenced-go/fenced/internal/bridge"
+	"github.com/fenced-go/fenced/internal/refusals"
+)
+
+// JobDB is the DB of RunOnce or of a Queue.
+type JobDB struct {
+	Runner *Runner
+	// IsRepo says that Runner.DB guards its calls by itself.
+	IsRepo bool
+}
+
+// JobGuard guards one call of RunOnce or a Queue with the locks of the call's context. These calls
+// need no lock, so a JobGuard often has no fence, and then sends nothing.
+type JobGuard struct {
+	runner *Runner
+	fences txguard.Fences
+	began  bridge.Moment
+	passed bool // the server has accepted the fences in the latest batch
+}
+
+// NewGuard returns the guard for a call with ctx. It fails if a fence of ctx is malformed or spent.
+func (db JobDB) NewGuard(ctx context.Context) (*JobGuard, error) {
+	g := &JobGuard{runner: db.Runner, began: bridge.Now()}
+	if !db.IsRepo {
+		g.fences = db.Runner.Database.Beside(ctx)
+	}
+	if err := pgerr.Package.CheckCall(ctx, "guard", g.fences.All...); err != nil {
+		return nil, err
+	}
+	return g, nil
+}
+
+// Queue adds the guard's statements to b. Queue the call's own statements afterwards.
+func (g *JobGuard) Queue(b *pgx.Batch) {
+	if g.fences.None() {
+		return
+	}
+	g.passed = false
+	pgxconn.Queue(b, pgsql.Guard(g.fences, 0)...) // the call sets its own idle timeout
+	b.QueuedQueries[b.Len()-1].Exec(func(pgconn.CommandTag) error {
+		g.passed = true
+		return nil
+	})
+}
+
+// Failure takes the result of sending the batch. If the guard has failed, and the batch certainly
+// had no effect, Failure returns the error for the caller. Otherwise it returns nil.
+func (g *JobGuard) Failure(ctx context.Context, err error) error {
+	switch {
+	case err == nil, g.fences.None(), g.passed:
+		return nil
+	case pgguard.IsCallerPrepareError(err), !pgerr.NotCommitted(err, true):
+		return nil
+	case refusals.Is(err): // a Repo inside the application's wrapper has already reported the refusal
+		return err
+	}
+	return pgerr.Wrap(ctx, "guard", g.fences.First(), pgguard.AsGuardError(g.fences, err))
+}
+
+// Run calls fn, if not nil, and then commits or rolls back tx as [Runner.InTx] does. The caller
+// must have begun tx on conn with the guard's statements, and tagged tx with pgsql.MarkTx, so that
+// Run can detect a stray COMMIT in fn.
+func (g *JobGuard) Run(ctx context.Context, conn *pgxconn.Conn, tx pgx.Tx, wrap WrapCommitFunc, fn func(tx pgx.Tx) error) (committed bool, err error) {
+	if fn == nil {
+		fn = func(pgx.Tx) error { return nil }
+	}
+	t := g.track(ctx, conn, tx)
+	t.isJob = true
+	t.wrapCommit = wrap
+	err = t.run(ctx, fn)
+	return t.committed(), err
+}
+
+func (g *JobGuard) track(ctx context.Context, conn *pgxconn.Conn, tx pgx.Tx) *transaction {
+	// If tx comes from a Repo, reuse its state. Otherwise Run would not notice when a failed guard
+	// rolls tx back.
+	if root, ok := tx.(*rootTx); ok {
+		return root.state
+	}
+	r := g.runner
+	t := r.track(ctx, conn, tx, g.began, g.fences, r.guarder(ctx), r.Database.SourceBeside(g.fences))
+	t.ownsConn = false
+	t.tracker.DisableRestart() // a restart would undo the record of the job
+	return t
+}
