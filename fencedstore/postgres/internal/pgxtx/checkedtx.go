@@ -36,11 +36,7 @@ func (c *checkedTx) Begin(ctx context.Context) (pgx.Tx, error) {
 	if err != nil {
 		return nil, err
 	}
-	n := &nestedTx{checkedTx: checkedTx{nested, c.state}, name: name}
-	if t := c.state.tracker; t != nil {
-		n.olderFences = t.Len()
-	}
-	return n, nil
+	return &nestedTx{checkedTx: checkedTx{nested, c.state}, name: name, olderFences: c.state.tracker.Len()}, nil
 }
 
 // Exec implements pgx.Tx.
@@ -52,8 +48,8 @@ func (c *checkedTx) Exec(ctx context.Context, sql string, args ...any) (pgconn.C
 	if c.state.execErr == nil {
 		c.state.execErr = err
 	}
-	if t := c.state; err == nil && t.tracker != nil {
-		err = t.abortOn(ctx, t.tracker.After(ctx))
+	if err == nil {
+		err = c.state.abortOn(ctx, c.state.tracker.After(ctx))
 	}
 	return tag, err
 }
@@ -138,9 +134,7 @@ func (c *checkedTx) LargeObjects() pgx.LargeObjects {
 
 func (c *checkedTx) noteRawAccess() {
 	c.state.rawAccess = true
-	if t := c.state.tracker; t != nil {
-		t.DisableRestart()
-	}
+	c.state.tracker.DisableRestart()
 }
 
 // nestedTx is a savepoint.
@@ -153,10 +147,10 @@ type nestedTx struct {
 // Rollback implements pgx.Tx.
 func (n *nestedTx) Rollback(ctx context.Context) error {
 	err := n.Tx.Rollback(ctx)
-	if t := n.state; t.tracker != nil && !errors.Is(err, pgx.ErrTxClosed) {
-		_ = t.tracker.Before(ctx, sqlscan.Scan("rollback to "+n.name)) // only records the rollback, and cannot fail
+	if !errors.Is(err, pgx.ErrTxClosed) {
+		_ = n.state.tracker.Before(ctx, sqlscan.Scan("rollback to "+n.name)) // only records the rollback, and cannot fail
 		if err == nil {
-			t.tracker.NoteUndone(n.olderFences)
+			n.state.tracker.NoteUndone(n.olderFences)
 		}
 	}
 	return err
