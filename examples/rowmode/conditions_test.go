@@ -31,7 +31,9 @@ func newReplicas(t *testing.T) (server *locktest.Server, a, b *worker) {
 		t.Cleanup(func() { _ = w.locker.Close() })
 		return w
 	}
-	return server, start(), start()
+	a = start()
+	check(t, a.reset(t.Context(), 7, 100))
+	return server, a, start()
 }
 
 func noWork(fencedstore.Fence, int64) error { return nil }
@@ -117,6 +119,17 @@ func TestLockThatEndsUnnoticedFailsAfterTheDebit(t *testing.T) {
 	})
 	wantError(t, err, fencedlock.ErrLost)
 	wantBalance(t, a, 90)
+}
+
+func TestReplicasMayRepeatAReset(t *testing.T) {
+	t.Parallel()
+	_, a, b := newReplicas(t)
+	var calls sync.WaitGroup
+	for _, w := range []*worker{a, b, a, b} {
+		calls.Go(func() { wantError(t, w.reset(t.Context(), 7, 50), nil) })
+	}
+	calls.Wait()
+	wantBalance(t, a, 50)
 }
 
 func TestUnknownAccountIsNotFound(t *testing.T) {

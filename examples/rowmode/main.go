@@ -24,8 +24,7 @@ import (
 	"github.com/fenced-go/fenced/migrations/migrate"
 )
 
-const schema = `CREATE TABLE IF NOT EXISTS rowmode_account (id bigint PRIMARY KEY, balance bigint NOT NULL);
-	INSERT INTO rowmode_account VALUES (7, 100) ON CONFLICT (id) DO UPDATE SET balance = 100`
+const schema = "CREATE TABLE IF NOT EXISTS rowmode_account (id bigint PRIMARY KEY, balance bigint NOT NULL)"
 
 // install prepares the database. A service does this in its migrations.
 func install(ctx context.Context, pool *pgxpool.Pool) error {
@@ -81,6 +80,14 @@ func (w *worker) withdraw(ctx context.Context, id, amount int64, work func(f fen
 	})
 }
 
+// reset locks an account, and sets its balance to a value that depends on no read.
+func (w *worker) reset(ctx context.Context, id, balance int64) error {
+	return w.locker.Do(ctx, fmt.Sprint("rowmode_account/", id), nil, func(ctx context.Context, f fencedstore.Fence) error {
+		_, err := w.accounts.WithoutClaim().Upsert(ctx, f, map[string]any{"balance": balance}, id)
+		return err // ErrLost, or ErrStale if a newer holder has claimed or written the row
+	})
+}
+
 // overtake pauses worker a after its read, until worker b has taken the lock and finished.
 func overtake(ctx context.Context, out *log.Logger, a, b *worker) error {
 	err := a.withdraw(ctx, 7, 10, func(f fencedstore.Fence, balance int64) error {
@@ -133,6 +140,9 @@ func run(ctx context.Context, out io.Writer, redisURL, postgresURL string) error
 		return err
 	}
 	defer func() { _ = b.locker.Close() }()
+	if err := a.reset(ctx, 7, 100); err != nil {
+		return err
+	}
 	return overtake(ctx, log.New(out, "", 0), a, b)
 }
 

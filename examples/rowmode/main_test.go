@@ -44,6 +44,8 @@ func TestRowModeOnAWrappedHandleNeedsStoresOrNoFences(t *testing.T) {
 	check(t, err)
 	defer pool.Close()
 	check(t, install(t.Context(), pool))
+	_, err = pool.Exec(t.Context(), "INSERT INTO rowmode_account VALUES (7, 100)")
+	check(t, err)
 	db, err := postgres.OpenSQL("pgx", pool.Config().ConnString(), nil)
 	check(t, err)
 	defer func() { _ = db.Close() }()

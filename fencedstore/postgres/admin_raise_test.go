@@ -103,7 +103,7 @@ func TestRestoredRowsAreRaisedByAStatementOfTheirOwn(t *testing.T) {
 				t.Errorf("row %d, %v: got %v, want stale", id, f, err)
 			}
 		}
-		if _, err := rows.Update(t.Context(), pgtest.NewFence("account", time.Now().UnixMicro()), pgtest.Balance(3), id); err != nil {
+		if _, err := rows.WithoutClaim().Update(t.Context(), pgtest.NewFence("account", time.Now().UnixMicro()), pgtest.Balance(3), id); err != nil {
 			t.Errorf("row %d, a new holder: %v", id, err)
 		}
 	}

@@ -32,6 +32,7 @@ func TestCancelledCommitIsUnknown(t *testing.T) {
 	rows := pgtest.AccountRows(t, s)
 	job := pgtest.TakeJob(t, queue, time.Hour)
 	f := pgtest.Claim(t, s, "r", 1)
+	pgtest.Must(t, rows.Claim(t.Context(), f, 1))
 	for _, table := range []string{"kv", "account", "jobs", "fencedstore.fence"} {
 		pgtest.MustScript(t, pool, cancelWrites(table, "initially deferred"))
 	}

@@ -251,7 +251,8 @@ func ExampleStore_Rows() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	changed, err := accounts.Update(ctx, f, map[string]any{"balance": 12, "note": "closed"}, 7)
+	// The new values depend on no read. Otherwise, call accounts.Claim, read, and call accounts.Update.
+	changed, err := accounts.WithoutClaim().Update(ctx, f, map[string]any{"balance": 12, "note": "closed"}, 7)
 	switch {
 	case errors.Is(err, fencedstore.ErrStale):
 		log.Print("somebody newer has written the row: stop")

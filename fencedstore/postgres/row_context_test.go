@@ -20,7 +20,7 @@ func TestRowWriteIsGuardedByTheOtherFencesOfItsContext(t *testing.T) {
 	rows, pool := pgtest.SetUpAccounts(t)
 	s := pgtest.NewStore(t, pool, nil)
 	lost, held := pgtest.Claim(t, s, "outer", 1), pgtest.Claim(t, s, "outer", 2)
-	row := pgtest.NewFence("account/1", 5) // a row's fence needs no claim
+	row := pgtest.NewFence("account/1", 5) // a row's fence needs no claim at the store
 	for what, c := range map[string]struct {
 		outer, inner fencedstore.Fence
 		want         error
@@ -36,8 +36,9 @@ func TestRowWriteIsGuardedByTheOtherFencesOfItsContext(t *testing.T) {
 			outer.Lease = lease{}
 		}
 		ctx := pgtest.LeaseContext(fencedstore.WithTenures(t.Context(), outer), c.inner)
-		for _, name := range []string{"Update", "Upsert", "Delete"} {
+		for _, name := range rowWrites {
 			pgtest.MustScript(t, pool, "set fencedstore.purge = on; delete from account; insert into account values (1, 10)")
+			pgtest.Must(t, rows.Claim(t.Context(), row, 1))
 			before := getAccount(t, pool, 1)
 			_, err := pgtest.RowCalls()[name](ctx, rows, row, 1)
 			if changed := getAccount(t, pool, 1) != before; !errors.Is(err, c.want) || changed != (c.want == nil) {

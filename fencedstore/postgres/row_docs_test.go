@@ -115,6 +115,15 @@ func TestRowModeInSQLHasNeitherTrap(t *testing.T) {
 	}
 }
 
+func TestWriteInSQLNeedsAClaim(t *testing.T) {
+	t.Parallel()
+	_, pool := pgtest.SetUpAccounts(t)
+	pgtest.Exec(t, pool, "insert into account values (7, 100)")
+	samples := readSQLSamples(t)
+	wantRowCount(t, pool, 1, samples.rowClaim, 41, []byte("a"))
+	wantRowCount(t, pool, 0, samples.rowWrite, 42, []byte("b"), 70)
+}
+
 func TestScriptAdoptsAnOwnFenceColumn(t *testing.T) {
 	t.Parallel()
 	const partitioned = " partition by list (id); create table part partition of account default"
@@ -209,6 +218,7 @@ func TestUpsertOfAnExistingRowNeedsAValidNewRow(t *testing.T) {
 		rows, pool := pgtest.SetUpAccounts(t)
 		pgtest.Exec(t, pool, "alter table account "+change)
 		f := pgtest.NewFence("account/1", 5)
+		pgtest.Must(t, rows.Claim(t.Context(), f, 1))
 		note := map[string]any{"note": "n"}
 		if _, err := rows.Upsert(t.Context(), f, note, 1); pgtest.SQLState(t, err) != want {
 			t.Errorf("%s: got %v, want %q", change, err, want)

@@ -31,11 +31,23 @@ func getAccount(tb testing.TB, pool *pgxpool.Pool, id int) (a account) {
 
 func TestRowTakesNewerFencesOnly(t *testing.T) {
 	t.Parallel()
+	t.Run("after Claim", func(t *testing.T) { testRowTakesNewerFencesOnly(t, true) })
+	t.Run("WithoutClaim", func(t *testing.T) { testRowTakesNewerFencesOnly(t, false) })
+}
+
+func testRowTakesNewerFencesOnly(t *testing.T, claims bool) {
+	t.Helper()
 	for _, mode := range pgtest.ExecModes {
 		rows, pool := pgtest.SetUpAccounts(t, pgtest.ExecMode(mode))
+		if !claims {
+			rows = rows.WithoutClaim()
+		}
 		for name, call := range pgtest.RowCalls() {
 			f, other := pgtest.NewFence("account/1", 5), pgtest.NewFence("account/1", 5)
 			pgtest.MustScript(t, pool, "set fencedstore.purge = on; delete from account; insert into account values (1, 10)")
+			if claims {
+				pgtest.Must(t, rows.Claim(t.Context(), f, 1))
+			}
 			for range 2 { // a holder can write repeatedly with one fence
 				if changed, err := call(t.Context(), rows, f, 1); err != nil || !changed && name != "Delete" {
 					t.Fatalf("%v, %s: got changed %v and error %v, want a change (optional for Delete) and no error", mode, name, changed, err)
@@ -71,6 +83,7 @@ func TestStaleNotFoundAndUnchangedAreToldApart(t *testing.T) {
 			t.Errorf("%s of no row: %v, %v", name, changed, err)
 		}
 	}
+	pgtest.Must(t, rows.Claim(ctx, f, 1))
 	if changed, err := rows.Delete(ctx, f, 1); !changed || err != nil {
 		t.Fatalf("Delete: %v, %v", changed, err)
 	}
@@ -86,17 +99,22 @@ func TestStaleNotFoundAndUnchangedAreToldApart(t *testing.T) {
 	if _, err := rows.Upsert(ctx, pgtest.NewFence("account", 4), pgtest.Balance(1), 1); !errors.Is(err, fencedstore.ErrStale) || !getAccount(t, pool, 1).Deleted {
 		t.Errorf("an older holder brought the row back: %v", err)
 	}
-	if err := rows.Claim(ctx, pgtest.NewFence("account", 6), 1); !errors.Is(err, fencedstore.ErrNotFound) || getAccount(t, pool, 1).FenceID != 6 {
+	successor := pgtest.NewFence("account", 6)
+	if err := rows.Claim(ctx, successor, 1); !errors.Is(err, fencedstore.ErrNotFound) || getAccount(t, pool, 1).FenceID != 6 {
 		t.Errorf("Claim of a deleted row: %v, mark %d", err, getAccount(t, pool, 1).FenceID)
 	}
-	if changed, err := rows.Upsert(ctx, pgtest.NewFence("account", 7), pgtest.Balance(1), 1); !changed || err != nil || getAccount(t, pool, 1).Deleted {
+	if changed, err := rows.Upsert(ctx, successor, pgtest.Balance(1), 1); !changed || err != nil || getAccount(t, pool, 1).Deleted {
+		t.Errorf("Upsert after the Claim of a deleted row: %v, %v", changed, err)
+	}
+	pgtest.Must(t, pgtest.ErrorOf(rows.Delete(ctx, successor, 1)))
+	if changed, err := rows.WithoutClaim().Upsert(ctx, pgtest.NewFence("account", 7), pgtest.Balance(1), 1); !changed || err != nil || getAccount(t, pool, 1).Deleted {
 		t.Errorf("a newer Upsert: %v, %v", changed, err)
 	}
 	// A trigger suppresses the update, so no row is affected although the row exists.
 	pgtest.MustScript(t, pool, "create function swallow() returns trigger language plpgsql as 'begin return null; end';"+
 		"create trigger swallow before update on account for each row execute function swallow()")
 	for name, call := range pgtest.RowCalls() {
-		changed, err := call(ctx, rows, pgtest.NewFence("account", 8), 2)
+		changed, err := call(ctx, rows.WithoutClaim(), pgtest.NewFence("account", 8), 2)
 		if name != "Claim" && (changed || err != nil) {
 			t.Errorf("%s that a trigger swallows: %v, %v, want unchanged", name, changed, err)
 		} else if name == "Claim" && (err == nil || errors.Is(err, fencedstore.ErrNotFound)) {
@@ -116,6 +134,7 @@ func TestRowWhoseKeyTheDatabaseNumbersIsBroughtBack(t *testing.T) {
 		t.Fatal(err)
 	}
 	f := pgtest.NewFence("invoice/1", 5)
+	pgtest.Must(t, rows.Claim(t.Context(), f, 1))
 	if changed, err := rows.Delete(t.Context(), f, 1); !changed || err != nil {
 		t.Fatalf("Delete: %v, %v", changed, err)
 	}
@@ -137,7 +156,10 @@ func TestRowCallsThatWaitSeeTheOtherHolder(t *testing.T) {
 				done := make(chan error, 1)
 				err := pgx.BeginFunc(t.Context(), pool, func(tx pgx.Tx) error {
 					_, err := tx.Exec(t.Context(), "update account set balance = 11, fence_id = $1, fence_holder = sha256('y') where id = 1", first)
-					go func() { _, err := call(t.Context(), rows, pgtest.NewFence("account/1", 5), 1); done <- err }()
+					go func() {
+						_, err := call(t.Context(), rows.WithoutClaim(), pgtest.NewFence("account/1", 5), 1)
+						done <- err
+					}()
 					pgtest.UntilWaiting(t, pool)
 					return err
 				})
@@ -168,7 +190,7 @@ func TestFirstWritesOfARowMeet(t *testing.T) {
 			err := pgx.BeginFunc(t.Context(), pool, func(tx pgx.Tx) error {
 				_, err := tx.Exec(t.Context(), "insert into account values (1, 11, null, $1, sha256('y'))", first)
 				go func() {
-					_, err := rows.Upsert(t.Context(), pgtest.NewFence("account/1", 5), pgtest.Balance(77), 1)
+					_, err := rows.WithoutClaim().Upsert(t.Context(), pgtest.NewFence("account/1", 5), pgtest.Balance(77), 1)
 					done <- err
 				}()
 				pgtest.UntilWaiting(t, pool)
@@ -190,7 +212,7 @@ func TestMarksOfRowsNeverFall(t *testing.T) {
 	t.Parallel()
 	rows, pool := pgtest.SetUpAccounts(t)
 	f := pgtest.NewFence("account/1", 5)
-	if _, err := rows.Update(t.Context(), f, pgtest.Balance(1), 1); err != nil {
+	if _, err := rows.WithoutClaim().Update(t.Context(), f, pgtest.Balance(1), 1); err != nil {
 		t.Fatal(err)
 	}
 	pgtest.Try(t, pool, []pgtest.Attempt{
@@ -222,6 +244,10 @@ func TestRowCallIsOneRoundTrip(t *testing.T) {
 		call := func() error { _, err := pgtest.RowCalls()[name](t.Context(), rows, f, 2); return err }
 		if got := wire.Count(t, call); got != 1 {
 			t.Errorf("%s takes %d round trips", name, got)
+		}
+		call = func() error { _, err := pgtest.RowCalls()[name](t.Context(), rows.WithoutClaim(), f, 1); return err }
+		if got := wire.Count(t, call); got != 1 {
+			t.Errorf("%s of WithoutClaim takes %d round trips", name, got)
 		}
 	}
 }
@@ -368,6 +394,7 @@ func TestRowCallWhoseAnswerIsLostHasAnUnknownOutcome(t *testing.T) {
 	_, pool := pgtest.SetUpAccounts(t)
 	k := pgtest.OpenLossy(t, pool.Config().ConnString())
 	rows, f := pgtest.AccountRows(t, k.Store), pgtest.NewFence("account/1", 5)
+	pgtest.Must(t, rows.Claim(t.Context(), f, 1))
 	k.LoseReply()
 	if _, err := rows.Update(t.Context(), f, pgtest.Balance(3), 1); !errors.Is(err, fencedstore.ErrUnknownOutcome) {
 		t.Errorf("got %v, want an unknown outcome", err)

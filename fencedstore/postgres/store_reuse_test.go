@@ -22,7 +22,7 @@ func TestRowTableWorksAfterItsNamesAreReused(t *testing.T) {
 	rows, err := pgtest.NewStore(t, pool, nil).Rows(pgx.Identifier{buf.Lend("account")}, buf.Lend("id"))
 	pgtest.Must(t, err)
 	buf.Overwrite()
-	_, err = rows.Update(t.Context(), pgtest.NewFence("r", 1), pgtest.Balance(77), 1)
+	_, err = rows.WithoutClaim().Update(t.Context(), pgtest.NewFence("r", 1), pgtest.Balance(77), 1)
 	if got := getAccount(t, pool, 1).Balance; err != nil || got != 77 {
 		t.Errorf("got the balance %d, %v, want 77", got, err)
 	}

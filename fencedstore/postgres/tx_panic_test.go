@@ -63,6 +63,7 @@ func TestPanicBelowACallLeaksNoConnection(t *testing.T) {
 	rows := pgtest.AccountRows(t, s)
 	f := pgtest.Claim(t, s, "r", 1)
 	ctx := fencedstore.NewContext(t.Context(), f)
+	pgtest.Must(t, rows.Claim(ctx, f, 1))
 	for name, call := range map[string]func(){
 		"Claim":     func() { _ = s.Claim(ctx, f) },
 		"Exec":      func() { _, _ = s.Exec(ctx, f, "select 1", tracer) },

@@ -64,6 +64,13 @@ var skips = []sabotage{
 		caught: []catch{{nestingPkg, "TestEveryLockGuardsEveryWrite/pgxpool/a_leader"}},
 	},
 	{
+		name:   "a row write needs a claim",
+		file:   "fencedstore/postgres/internal/pgsql/row.go",
+		text:   "if r.NeedsClaim {",
+		by:     "if false {",
+		caught: []catch{{postgresPkg, "TestRowWriteWithoutAClaimLosesNoUpdate"}},
+	},
+	{
 		name:   "a lock guards a job on a bare pool",
 		file:   "fencedstore/postgres/internal/pgxtx/job.go",
 		text:   "if !db.IsRepo {",

@@ -11,7 +11,7 @@ import (
 )
 
 // A driver's error is converted in two steps. First, one of these functions classifies it:
-//   - AsFenceError, if the failed statement checks the call's fence
+//   - AsFenceError, if the failed statement checks the call's fence, or AsRowError in row mode
 //   - AsSetupError, if it only calls a function of the schema fencedstore
 //   - AsUnfencedError, if it is the application's SQL
 //
@@ -49,6 +49,20 @@ func AsFenceError(f fencedstore.Fence, err error) error {
 		return &refusal{notClaimed, err}
 	}
 	return err
+}
+
+// AsRowError is [AsFenceError] for a statement of pgsql.Row. Such a statement reports a missing
+// claim as CodeStale, with a mark that is below f.
+func AsRowError(f fencedstore.Fence, err error) error {
+	code, detail := SQLState(err)
+	mark, _ := fencedstore.ParseID(detail) // 0 if the row has no mark
+	if code != CodeStale || mark >= f.ID {
+		return AsFenceError(f, err)
+	}
+	// The text of a NotClaimedError blames the lock's Stores, which a row does not use.
+	advice := fmt.Errorf("postgres: %v has not claimed the row: call the table's Claim before you read the row,"+
+		" or use WithoutClaim for a write that depends on no read", f)
+	return &refusal{storekit.AlsoMatch(advice, &fencedstore.NotClaimedError{Fence: f, Newest: mark}), err}
 }
 
 // AsSetupError returns an ErrSchema if err reports a missing schema or function, and an ErrRights

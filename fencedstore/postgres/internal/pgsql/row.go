@@ -21,6 +21,9 @@ type Row struct {
 	Columns    []string
 	Values     []any
 	Fence      fencedstore.Fence
+	// NeedsClaim makes a statement fail unless the row already has the mark of Fence. An Upsert
+	// still inserts a missing row.
+	NeedsClaim bool
 }
 
 // Claim returns a statement that durably raises the row's mark to r.Fence.
@@ -38,7 +41,20 @@ func (r *Row) Update() Statement {
 // Delete marks the row as deleted.
 func (r *Row) Delete() Statement { return r.update("fence_deleted = true, ", "true") }
 
-// update returns a statement that locks the row, fails if the fence is stale, and writes if
+// guard returns the call of row_guard, which fails if the row refuses the fence. mark and id are
+// the expressions for the row's and the writer's fence ID, and markHash and hash those for their
+// holders.
+//
+// row_guard accepts every ID above the mark. If a claim is needed, such an ID is replaced by -1,
+// which is below every mark. row_guard then raises CodeStale, with a mark that is below the real ID.
+func (r *Row) guard(mark, markHash, id, hash string) string {
+	if r.NeedsClaim {
+		id = "case when " + id + " > " + mark + " then -1 else " + id + " end"
+	}
+	return "fencedstore.row_guard(" + mark + ", " + markHash + ", " + id + ", " + hash + ")"
+}
+
+// update returns a statement that locks the row, fails if the fence is refused, and writes if
 // condition holds. Locking first ensures that the checks and the write all see the newest version
 // of the row.
 func (r *Row) update(assignments, condition string) Statement {
@@ -48,7 +64,7 @@ func (r *Row) update(assignments, condition string) Statement {
 	}
 	where := strings.Join(terms, " and ")
 	return r.statement("with seen as materialized (select fence_deleted from " + r.Table + " where " + where +
-		" and fencedstore.row_guard(fence_id, fence_holder, $1::int8, sha256($2::bytea)) for no key update), " +
+		" and " + r.guard("fence_id", "fence_holder", "$1::int8", "sha256($2::bytea)") + " for no key update), " +
 		"done as (update " + r.Table + " set " + assignments + "fence_id = $1::int8, fence_holder = sha256($2::bytea) where " + where +
 		" and exists (select from seen where " + condition + ") returning 1) " +
 		"select (select count(*) from seen), coalesce((select fence_deleted from seen), false), (select count(*) from done)")
@@ -68,7 +84,7 @@ func (r *Row) Upsert() Statement {
 	sets = append(sets, "fence_id = excluded.fence_id", "fence_holder = excluded.fence_holder", "fence_deleted = false")
 	return r.statement("with done as (insert into " + r.Table + " as r (" + strings.Join(columns, ", ") + ", fence_id, fence_holder) overriding system value values (" +
 		strings.Join(values, ", ") + ", $1::int8, sha256($2::bytea)) on conflict (" + keys + ") do update set " + strings.Join(sets, ", ") +
-		" where fencedstore.row_guard(r.fence_id, r.fence_holder, excluded.fence_id, excluded.fence_holder) returning 1) " +
+		" where " + r.guard("r.fence_id", "r.fence_holder", "excluded.fence_id", "excluded.fence_holder") + " returning 1) " +
 		"select 1::int8, false, (select count(*) from done)")
 }
 
