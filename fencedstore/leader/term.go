@@ -5,6 +5,7 @@ import (
 	"errors"
 
 	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/internal/bridge"
 	"github.com/fenced-go/fenced/internal/spent"
 )
 
@@ -15,7 +16,9 @@ func (l *Fencer) run(ctx context.Context, f fencedstore.Fence, fn func(ctx conte
 	spent.Own(f.Holder, s)
 	defer spent.Disown(f.Holder)
 
-	err := fn(l.newContext(ctx, f), f)
+	ctx = l.newContext(ctx, f)
+	var err error
+	bridge.RunLocked(l.stores, func() { err = fn(ctx, f) })
 	if !spent.Is(f.Holder) || errors.Is(err, fencedstore.ErrUnknownOutcome) {
 		return err
 	}

@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 
 	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/internal/lockedcall"
 )
 
 // ReportingStore is a store that calls [ReportGuard] when it uses a fence. A lock can warn that it
@@ -24,6 +25,16 @@ func AnyReportsGuards(stores []fencedstore.Claimer) bool {
 		}
 	}
 	return false
+}
+
+// RunLocked calls fn, the function of a lock that has claimed at stores. If one of them is an SQL
+// store, wrapped handles refuse the writes that fn sends without the lock's context.
+func RunLocked(stores []fencedstore.Claimer, fn func()) {
+	if AnyReportsGuards(stores) {
+		lockedcall.Run(fn)
+		return
+	}
+	fn()
 }
 
 // GuardWatch records whether a holder has used any of its fences to guard a call. It is safe for

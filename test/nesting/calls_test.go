@@ -136,50 +136,60 @@ func sqlDoTx(locker *fencedlock.Locker, store *postgres.SQLStore) transaction {
 	}}
 }
 
-func pgxCalls(t *testing.T, store *postgres.Store, bare postgres.DB) []call {
-	t.Helper()
-	const query = "INSERT INTO entry (id) VALUES ($1) RETURNING id"
-	batch := func(id int64) *pgx.Batch {
-		b := &pgx.Batch{}
-		b.Queue(query, id)
-		return b
-	}
-	repo := store.RepoWith(nil)
+const insertQuery = "INSERT INTO entry (id) VALUES ($1) RETURNING id"
+
+func insertBatch(id int64) *pgx.Batch {
+	b := &pgx.Batch{}
+	b.Queue(insertQuery, id)
+	return b
+}
+
+func repoCalls(repo *postgres.Repo) []call {
 	return []call{
 		{"Repo.Exec", fromContext, func(ctx context.Context, _ fencedstore.Fence, id int64) error {
-			return errorOf(repo.Exec(ctx, query, id))
+			return errorOf(repo.Exec(ctx, insertQuery, id))
 		}},
 		{"Repo.QueryRow", fromContext, func(ctx context.Context, _ fencedstore.Fence, id int64) error {
-			return repo.QueryRow(ctx, query, id).Scan(&id)
+			return repo.QueryRow(ctx, insertQuery, id).Scan(&id)
 		}},
 		{"Repo.SendBatch", fromContext, func(ctx context.Context, _ fencedstore.Fence, id int64) error {
-			return repo.SendBatch(ctx, batch(id)).Close()
+			return repo.SendBatch(ctx, insertBatch(id)).Close()
 		}},
 		{"Repo.CopyFrom", fromContext, func(ctx context.Context, _ fencedstore.Fence, id int64) error {
 			return errorOf(repo.CopyFrom(ctx, pgx.Identifier{"entry"}, []string{"id"}, pgx.CopyFromRows([][]any{{id}})))
 		}},
 		{"RunOnce", fromContext, func(ctx context.Context, _ fencedstore.Fence, id int64) error {
-			return errorOf(postgres.RunOnce(ctx, repo, newName(), func(tx pgx.Tx) error { return errorOf(tx.Exec(ctx, query, id)) }))
+			return errorOf(postgres.RunOnce(ctx, repo, newName(), func(tx pgx.Tx) error { return errorOf(tx.Exec(ctx, insertQuery, id)) }))
 		}},
+	}
+}
+
+func pgxCalls(t *testing.T, store *postgres.Store, bare postgres.DB) []call {
+	t.Helper()
+	return append(repoCalls(store.RepoWith(nil)), []call{
 		{"Store.Exec", asArgument, func(ctx context.Context, f fencedstore.Fence, id int64) error {
-			return errorOf(store.Exec(ctx, f, query, id))
+			return errorOf(store.Exec(ctx, f, insertQuery, id))
 		}},
 		{"Store.SendBatch", asArgument, func(ctx context.Context, f fencedstore.Fence, id int64) error {
-			return store.SendBatch(ctx, f, batch(id))
+			return store.SendBatch(ctx, f, insertBatch(id))
 		}},
 		{"Store.SendBatchMany", asArgument, func(ctx context.Context, f fencedstore.Fence, id int64) error {
-			return store.SendBatchMany(ctx, []fencedstore.Fence{f}, batch(id))
+			return store.SendBatchMany(ctx, []fencedstore.Fence{f}, insertBatch(id))
 		}},
 		{"Store.InTxMany", asArgument, func(ctx context.Context, f fencedstore.Fence, id int64) error {
-			return store.InTxMany(ctx, []fencedstore.Fence{f}, func(tx pgx.Tx) error { return errorOf(tx.Exec(ctx, query, id)) })
+			return store.InTxMany(ctx, []fencedstore.Fence{f}, func(tx pgx.Tx) error { return errorOf(tx.Exec(ctx, insertQuery, id)) })
 		}},
-		{"Guard", withoutStore, func(ctx context.Context, f fencedstore.Fence, id int64) error {
-			return pgx.BeginTxFunc(ctx, bare, pgx.TxOptions{}, func(tx pgx.Tx) error {
-				return errors.Join(postgres.Guard(ctx, tx, f), errorOf(tx.Exec(ctx, query, id)))
-			})
-		}},
+		guardOn(bare),
 		upsert(t, store),
-	}
+	}...)
+}
+
+func guardOn(db postgres.DB) call {
+	return call{"Guard", withoutStore, func(ctx context.Context, f fencedstore.Fence, id int64) error {
+		return pgx.BeginTxFunc(ctx, db, pgx.TxOptions{}, func(tx pgx.Tx) error {
+			return errors.Join(postgres.Guard(ctx, tx, f), errorOf(tx.Exec(ctx, insertQuery, id)))
+		})
+	}}
 }
 
 func onBareDB(name string, run func(context.Context, func(pgx.Tx) error) error) call {

@@ -35,6 +35,7 @@ func TestMain(m *testing.M) { testenv.Main(m) }
 // site is a test fixture: one database and a client for it. Each write inserts a unique entry.
 type site struct {
 	locker *fencedlock.Locker
+	redis  *redis.Client // the client of locker
 	// A lock can be claimed at any of these. s.store uses the same database handle as the writes,
 	// and s.embedded is a struct that embeds s.store.
 	store, embedded, otherPool, otherDatabase fencedstore.Claimer
@@ -74,8 +75,8 @@ func forEach(t *testing.T, clients []string, test func(t *testing.T, s *site)) {
 func newSite(t *testing.T, client string) *site {
 	t.Helper()
 	server := testenv.NewRedis(t)
-	s := &site{}
-	s.locker = must(fencedlock.New(openRedis(t, server, 0), &fencedlock.Options{Logger: slog.New(slog.DiscardHandler)}))(t)
+	s := &site{redis: openRedis(t, server, 0)}
+	s.locker = must(fencedlock.New(s.redis, &fencedlock.Options{Logger: slog.New(slog.DiscardHandler)}))(t)
 	t.Cleanup(func() { _ = s.locker.Close() })
 	switch client {
 	case "redis":

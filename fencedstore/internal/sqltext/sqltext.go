@@ -52,6 +52,8 @@ type Text struct {
 	Unterminated bool
 	// Writes says that a statement is known to change rows.
 	Writes bool
+	// Alters says that a statement may change data in another way, as TRUNCATE, CALL and DDL do.
+	Alters bool
 	// Reads says that the text is one query that changes no row, unless it calls a function that does.
 	Reads bool
 	// Access has the access modes that the statements set, as in SET TRANSACTION READ ONLY.
@@ -117,8 +119,14 @@ func (t *Text) add(next Text) {
 	if next.Writes {
 		t.Writes = true
 	}
+	if next.Alters {
+		t.Alters = true
+	}
 	t.Access |= next.Access
 }
+
+// MayWrite reports whether a statement may change data. It misses functions that a query calls.
+func (t Text) MayWrite() bool { return t.Writes || t.Alters }
 
 // Command is a statement that has a [Kind], such as COMMIT or SAVEPOINT.
 type Command struct {

@@ -1,6 +1,7 @@
 package sqlwrap
 
 import (
+	"cmp"
 	"context"
 	"database/sql/driver"
 	"errors"
@@ -9,6 +10,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/internal/sqldriver"
 	"github.com/fenced-go/fenced/fencedstore/internal/sqltext"
+	"github.com/fenced-go/fenced/fencedstore/internal/txguard"
 )
 
 // statement is an SQL string that the application runs, with its arguments.
@@ -197,8 +199,10 @@ func (c *guardedConn) beginImplicit(ctx context.Context, st statement) error {
 		return nil
 	case err != nil:
 		return err
-	case fs.None():
+	case fs.None() && hasOuterWrapper(ctx):
 		return c.checkIdle(ctx, fs)
+	case fs.None():
+		return cmp.Or(txguard.CheckUnguarded(ctx, st.text), c.checkIdle(ctx, fs))
 	}
 	if err := c.connector.dialect.CheckAutocommit(st.text); err != nil {
 		return err

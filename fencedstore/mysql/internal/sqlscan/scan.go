@@ -3,6 +3,7 @@
 package sqlscan
 
 import (
+	"slices"
 	"strings"
 
 	"github.com/fenced-go/fenced/fencedstore/internal/sqltext"
@@ -57,6 +58,9 @@ func add(t *sqltext.Text, sql string, s statement) {
 	if writes(s.head[0]) {
 		t.Writes = true
 	}
+	if slices.Contains(alteringVerbs, s.head[0]) || s.writesAfterWith {
+		t.Alters = true
+	}
 	t.Reads = t.Statements == 1 && s.head[0] == "select" // not WITH, which can introduce an UPDATE
 	t.Prologue = sqltext.Prologue{}
 	if t.Statements == 1 && c.Kind&sqltext.Savepoint != 0 {
@@ -71,6 +75,9 @@ func writes(verb string) bool {
 	return verb == "insert" || verb == "update" || verb == "delete" || verb == "replace"
 }
 
+// alteringVerbs begin the statements for sqltext.Text.Alters.
+var alteringVerbs = []string{"alter", "call", "create", "drop", "load", "rename", "truncate"}
+
 func isOrdinary(verb string) bool { return verb == "select" || verb == "with" || writes(verb) }
 
 // statement holds the words of a statement that decide its class.
@@ -78,7 +85,9 @@ type statement struct {
 	head       [3]string // the first three tokens in lower case, skipping any leading "("
 	executable bool      // has a /*! ... */ comment, whose content the server may run
 	hasBegin   bool
-	setting    string // a word that makes a SET unsafe under a guard, such as "autocommit"
+	// writesAfterWith marks WITH t AS (...) UPDATE, or DELETE.
+	writesAfterWith bool
+	setting         string // a word that makes a SET unsafe under a guard, such as "autocommit"
 }
 
 // readStatement reads up to and including the semicolon that ends a statement. If whole is false,
@@ -109,6 +118,9 @@ func readStatement(l *lexer, whole bool) (s statement) {
 		if i < len(s.head) {
 			s.head[i] = word
 		}
+		if word == "with" && i == 0 {
+			s.writesAfterWith = isWriteAfterWith(*l)
+		}
 		if isOrdinary(s.head[0]) && !whole {
 			break
 		}
@@ -117,6 +129,19 @@ func readStatement(l *lexer, whole bool) (s statement) {
 		prev = word
 	}
 	return s
+}
+
+// isWriteAfterWith reports whether the tables of a WITH are followed by UPDATE or DELETE. l is at the
+// first table's name.
+func isWriteAfterWith(l lexer) bool {
+	var prev string
+	for token := l.next(); token != "" && token != ";"; token = l.next() {
+		if prev == ")" && (strings.EqualFold(token, "update") || strings.EqualFold(token, "delete")) {
+			return true
+		}
+		prev = token
+	}
+	return false
 }
 
 func (s *statement) note(prev, word string) {

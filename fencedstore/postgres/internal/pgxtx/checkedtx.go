@@ -20,8 +20,11 @@ type checkedTx struct {
 	state *transaction
 }
 
-// ordinaryStatement is passed to admit for calls that have no SQL string to scan, such as CopyFrom.
-var ordinaryStatement = sqltext.Text{Statements: 1}
+// These texts stand for calls that have no SQL string to scan.
+var (
+	ordinaryStatement = sqltext.Text{Statements: 1}
+	copyStatement     = sqltext.Text{Statements: 1, Alters: true}
+)
 
 // Begin implements pgx.Tx.
 func (c *checkedTx) Begin(ctx context.Context) (pgx.Tx, error) {
@@ -89,7 +92,7 @@ func (c *checkedTx) SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResult
 
 // CopyFrom implements pgx.Tx.
 func (c *checkedTx) CopyFrom(ctx context.Context, table pgx.Identifier, columns []string, src pgx.CopyFromSource) (int64, error) {
-	if err := c.state.admit(ctx, ordinaryStatement); err != nil {
+	if err := c.state.admit(ctx, copyStatement); err != nil {
 		return 0, err
 	}
 	return unfencedDB{c.Tx}.CopyFrom(ctx, table, columns, src)
@@ -103,6 +106,9 @@ func (c *checkedTx) Prepare(ctx context.Context, name, sql string) (*pgconn.Stat
 		// Preparing them has no effect on the transaction.
 		text = sqltext.Text{}
 	}
+	// Preparing a write changes no data, so it needs no fence.
+	text.Writes = false
+	text.Alters = false
 	if err := c.state.admit(ctx, text); err != nil {
 		return nil, err
 	}
