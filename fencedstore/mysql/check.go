@@ -21,9 +21,9 @@ import (
 //   - ErrUnsafe: the server is TiDB, where a guard would lock nothing.
 //   - ErrUnsafe: autocommit is off or completion_type is not NO_CHAIN, so this package cannot tell
 //     where a transaction ends.
+//   - [fencedstore.ErrInvalidArgument]: the DB is not from [OpenSQL] or [NewConnector].
 //
-// It logs the findings of [SQLStore.CheckDurability] as warnings. It also warns if the DB does not
-// come from OpenSQL or NewConnector.
+// It logs the findings of [SQLStore.CheckDurability] as warnings.
 func (s *SQLStore) Check(ctx context.Context) error {
 	findings, err := withConn(ctx, s, "check", func(c *conn) ([]Finding, error) {
 		if err := s.checkServer(ctx, c); err != nil {
@@ -37,17 +37,18 @@ func (s *SQLStore) Check(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if s.handle.Connector() == nil {
-		s.opts.logger().WarnContext(ctx, "mysql: the store's sql.DB is not from OpenSQL or NewConnector, so writes through it are not guarded")
-	}
 	storekit.LogFindings(ctx, s.opts.logger(), pkg, findings, nil)
 	return nil
 }
 
-// checkServer refuses a server on which a guard would not hold off a claim. Not every application
-// calls Check, so each claim calls checkServer too, unless the latest call has succeeded.
+// checkServer refuses a server on which a guard would not hold off a claim, and a DB that sends no
+// guard. Not every application calls Check, so each claim calls checkServer too, unless the latest
+// call has succeeded.
 func (s *SQLStore) checkServer(ctx context.Context, c *conn) error {
 	err := c.checkGuardsHold(ctx)
+	if err == nil {
+		err = s.handle.CheckWrapped(pkg)
+	}
 	s.serverIsSafe.Store(err == nil)
 	return err
 }

@@ -44,20 +44,16 @@ var (
 	_ bridge.ReportingStore = (*SQLStore)(nil)
 )
 
-// NewSQL returns an SQLStore on db, which usually comes from [OpenSQL]. The caller still owns db.
-// NewSQL does not contact the server; see [SQLStore.Check]. A bad argument is an
-// [fencedstore.ErrInvalidArgument].
+// NewSQL returns an SQLStore on db. The caller still owns db. NewSQL does not contact the server; see
+// [SQLStore.Check]. A bad argument is an [fencedstore.ErrInvalidArgument]. Check and claims return
+// that error too, unless db comes from [OpenSQL] or [NewConnector].
 //
 // Claims use at most half of db's connections, or 16 if db has no limit. Evicting older holders
 // takes one more. To keep claims out of your application's pool, pass a separate db with at least
 // two connections.
 //
-// If db comes from OpenSQL or NewConnector and stays exhausted for 100 ms, claims open up to two
-// spare connections, which close after a second without use. Leave room for them below
-// max_connections and max_user_connections.
-//
-// With a plain db from sql.Open, each claim takes two more round trips to rule out an open
-// transaction.
+// If db stays exhausted for 100 ms, claims open up to two spare connections, which close after a
+// second without use. Leave room for them below max_connections and max_user_connections.
 func NewSQL(db *sql.DB, opts *Options) (*SQLStore, error) {
 	if db == nil {
 		return nil, pkg.Invalid("db", "is nil")

@@ -85,15 +85,14 @@ func (s *Store) CheckDurability(ctx context.Context) ([]Finding, error) {
 	return s.opts.checkDurability(ctx, admin.Pgx(s.claimDB()), admin.Pgx(s.db))
 }
 
-// Check returns an error unless the database is ready, as [Store.Check] does. It also logs a
-// warning if the DB is not from [OpenSQL] or [NewConnector]. Ignore that warning if the DB serves
-// only claims or [GuardSQL].
+// Check returns an error unless the database is ready, as [Store.Check] does. It also returns a
+// [fencedstore.ErrInvalidArgument] if the DB is not from [OpenSQL] or [NewConnector].
 func (s *SQLStore) Check(ctx context.Context) error {
 	if err := admin.Check(ctx, admin.SQL(s.pool)); err != nil {
 		return err
 	}
-	if s.pool.Handle.Connector() == nil {
-		s.opts.logger().WarnContext(ctx, "postgres: the store's sql.DB is not from OpenSQL or NewConnector, so only GuardSQL guards writes through it")
+	if err := s.pool.Handle.CheckWrapped(pkg); err != nil {
+		return err
 	}
 	s.opts.warnIfCannotEvict(ctx, s.CheckEviction)
 	s.opts.warnIfNotDurable(ctx, admin.SQL(s.pool))

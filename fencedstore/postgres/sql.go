@@ -243,30 +243,26 @@ var (
 	_ bridge.ReportingStore = (*SQLStore)(nil)
 )
 
-// NewSQL returns an SQLStore that claims through db, usually the handle from [OpenSQL]. It sends
-// nothing, and the caller closes db. opts.IdleTimeout is ignored, and opts.ClaimDB must be nil. A
-// bad argument is a [fencedstore.ErrInvalidArgument].
+// NewSQL returns an SQLStore that claims through db. It sends nothing, and the caller closes db.
+// opts.IdleTimeout is ignored, and opts.ClaimDB must be nil. A bad argument is a
+// [fencedstore.ErrInvalidArgument]. Check and claims return that error too, unless db comes from
+// [OpenSQL] or [NewConnector].
 //
-// If db is guarded, meaning that it comes from OpenSQL or [NewConnector], claims open spare
-// connections when its pool is exhausted, as [Options].ClaimDB describes. If you put a tracer or
-// other layer around the connector, or set BareDriver, spare connections work only after the store
-// has sent its first statement. So call [SQLStore.Check] once at startup. To give claims a pool of
-// their own, pass a separate db.
+// Claims open spare connections when the pool of db is exhausted, as [Options].ClaimDB describes. If
+// you put a tracer or other layer around the connector, or set BareDriver, spare connections work
+// only after the store has sent its first statement. So call [SQLStore.Check] once at startup. To
+// give claims a pool of their own, pass a separate db.
 //
 // A store on a separate db has two limits:
 //
-//   - fencedlock.DoTx runs its transaction on its store's db, so that db must be guarded. For DoTx,
-//     make a second store from the guarded *sql.DB, and list only that store in
+//   - fencedlock.DoTx runs its transaction on its store's db, where it would crowd out claims. For
+//     DoTx, make a second store from the service's *sql.DB, and list only that store in
 //     AcquireOptions.Stores. Such DoTx calls claim through the service's pool, so do not make them
 //     inside another transaction.
-//   - The guarded *sql.DB cannot tell that the store uses the same database. So under nested locks,
+//   - The service's *sql.DB cannot tell that the store uses the same database. So under nested locks,
 //     the innermost lock must list the store in its Stores, or queries fail with
 //     [fencedstore.ErrNotClaimed]. A stale outer lock is still refused. But if a database restore
 //     loses an outer lock's claim, that lock goes unchecked.
-//
-// If db is not guarded, each claim first asks the server whether a transaction is open. That costs
-// a round trip, except on pgx's driver. While the database is read-only, an unguarded db from
-// stdlib.OpenDBFromPool reconnects for every claim.
 func NewSQL(db *sql.DB, opts *Options) (*SQLStore, error) {
 	if db == nil {
 		return nil, pkg.Invalid("db", "is nil")

@@ -5,6 +5,7 @@ import (
 	"database/sql"
 	"sync/atomic"
 
+	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 	"github.com/fenced-go/fenced/internal/unguarded"
 )
 
@@ -27,6 +28,15 @@ type handleKey struct{}
 // Unguarded returns a context whose calls run without a guard, even on a strict Connector.
 func (h *Handle) Unguarded(ctx context.Context) context.Context {
 	return context.WithValue(unguarded.NewContext(ctx), handleKey{}, h)
+}
+
+// CheckWrapped returns an ErrInvalidArgument unless a [Connector] wraps h.DB. A statement with
+// [Handle.Unguarded] must have run, because only that reveals a hidden Connector.
+func (h *Handle) CheckWrapped(pkg storekit.Package) error {
+	if h.Connector() == nil {
+		return pkg.Invalid("db", "of NewSQL guards no query: open it with OpenSQL in place of sql.Open, or wrap its connector with NewConnector")
+	}
+	return nil
 }
 
 // Connector returns the Connector behind h.DB, or nil if none is known.
