@@ -43,7 +43,7 @@ func (l *Locker) AcquireMany(ctx context.Context, resources []string, opts *Acqu
 //
 // If several calls with common resources start at the same moment, one of them succeeds. For that,
 // the call takes one more round trip than AcquireMany. With three resources or more, a refusal can
-// take another 50 ms and ten round trips.
+// take another 50 ms and ten round trips. If ctx ends meanwhile, the error is no ErrHeld.
 func (l *Locker) TryAcquireMany(ctx context.Context, resources []string, opts *AcquireOptions) (*LockSet, error) {
 	return handOutSet(l.acquireMany(ctx, resources, opts, noWait))
 }

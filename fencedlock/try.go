@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/fenced-go/fenced/fencedlock/internal/backend"
-	"github.com/fenced-go/fenced/fencedlock/internal/retry"
 )
 
 // A try that may have turned a rival away gives that rival rivalTime, plus rivalRoundTrips, to
@@ -33,7 +32,15 @@ func (a *acquisition) takeIfFree(ctx context.Context) (*member, error) {
 	for polls := 0; ; polls++ {
 		a.beginStep()
 		blocker, err := a.requestMissing(ctx)
-		if blocker == nil || err != nil {
+		if blocker == nil {
+			return nil, nil
+		}
+		// If ctx ends while the call outlasts a rival, perhaps nobody does the work. With lastHeld,
+		// abort would add ErrHeld to the error.
+		if err != nil && pause > 0 {
+			blocker.lastHeld = nil
+		}
+		if err != nil {
 			return blocker, err
 		}
 		if blocker.reply.Split {
@@ -50,8 +57,10 @@ func (a *acquisition) takeIfFree(ctx context.Context) (*member, error) {
 			return blocker, blocker.lastHeld
 		}
 		a.giveBack(later)
-		if !retry.Sleep(pause, ctx.Done(), a.locker.tasks.Done()) {
-			return blocker, blocker.lastHeld
+		if stopped := a.locker.sleep(ctx, pause); stopped != nil {
+			blocker.lastHeld = nil
+			a.blocked = true
+			return blocker, blocker.joinErrors(stopped)
 		}
 	}
 }

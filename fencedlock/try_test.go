@@ -97,3 +97,16 @@ func TestTryForASetGivesUpSoon(t *testing.T) {
 		})
 	}
 }
+
+func TestTryThatCannotOutlastItsRivalDoesNotReportAHolder(t *testing.T) {
+	t.Parallel()
+	onEachBackend(t, func(t *testing.T, d deployment) { //nolint:thelper // it is the test
+		d.occupy(t, "b", rivalTime/2)
+		err := d.locker(t, Options{}).TryDoMany(expiringIn(t, rivalTime/4), []string{"a", "b", "c"}, nil, noWorkOnSet)
+		if !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, ErrHeld) {
+			t.Errorf("got %v, want DeadlineExceeded without ErrHeld", err)
+		}
+		pass(time.Second)
+		d.wantLive(t, 0)
+	})
+}
