@@ -24,6 +24,8 @@ import (
 //   - The release finds the lock gone, and the stores do not confirm that no successor has claimed.
 //     They get six seconds with default options. A lock without stores has no such proof.
 //
+// Do also returns the error of the release if a store has refused the fence, and fn has ignored that.
+//
 // # Work that finishes later
 //
 // Whatever keeps the context of fn is canceled when Do returns, and Do does not report that. Examples

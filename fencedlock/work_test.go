@@ -150,6 +150,21 @@ func TestFailedJobKeepsTheErrorOfItsRelease(t *testing.T) {
 	})
 }
 
+func TestJobThatIgnoredARefusalKeepsTheErrorOfItsRelease(t *testing.T) {
+	t.Parallel()
+	onEachBackend(t, func(t *testing.T, d deployment) { //nolint:thelper // it is the test
+		err := d.locker(t, Options{}).DoMany(t.Context(), []string{"a", "r"}, nil, func(ctx context.Context, f []fencedstore.Fence) error {
+			d.fault(hang)
+			_ = fencedstore.ReportWrite(ctx, &fencedstore.StaleError{Fence: f[1], Newest: f[1].ID + 1})
+			return nil
+		})
+		d.fault(nil)
+		if !errors.Is(err, ErrUnavailable) {
+			t.Errorf("got %v, want ErrUnavailable", err)
+		}
+	})
+}
+
 func TestLeaderThatHasResignedIsNotElectedAgainAfterAFlush(t *testing.T) {
 	t.Parallel()
 	onEachBackend(t, func(t *testing.T, d deployment) { //nolint:thelper // it is the test
