@@ -108,8 +108,8 @@ func (l *Locker) do(ctx context.Context, resource string, opts *AcquireOptions, 
 //
 // An overloaded name would go only to calls that are about to reach their deadlines. So once two
 // holders in a row have missed theirs after a long wait, waiters with too little time left for the
-// usual work lose their turn. They fail at their deadlines, like any call that has waited too long.
-// No call loses its turn in the first half of its timeout.
+// usual work lose their turn. They get the lock only if nobody else waits, and otherwise fail at their
+// deadlines, like any call that has waited too long.
 //
 // A lock with less than half of its TTL left is renewed before Acquire returns it.
 //

@@ -32,6 +32,7 @@ func (s *waitStats) add(m *member, waited time.Duration) {
 
 // setLimit sets the end of the call's wait, which begins now with a holder of resource.
 func (a *acquisition) setLimit(ctx context.Context, resource string) {
+	a.hasLimit = true
 	a.limit = waitqueue.LimitIn(a.maxWait)
 	deadline, hasDeadline := ctx.Deadline()
 	if hasDeadline && a.mode == waitForLock && a.delivery == nil {
@@ -39,13 +40,27 @@ func (a *acquisition) setLimit(ctx context.Context, resource string) {
 	}
 }
 
-// sitOut delays err, the ErrHeld of a call that was late, until MaxWait or the context has ended.
-// Otherwise the caller would meet an ErrHeld with neither cause, and might retry with even less time.
-func (a *acquisition) sitOut(ctx context.Context, failed *member, err error) error {
-	if stopped := a.locker.sleep(ctx, a.limit.Unused()); stopped != nil {
-		return failed.joinErrors(stopped, err)
+// takeInTurn is takeAll for a call that may become late. Such a call leaves the queue, but asks again
+// from time to time, because the calls to which it gave way may be gone.
+func (a *acquisition) takeInTurn(ctx context.Context) (*member, error) {
+	for {
+		failed, err := a.takeAll(ctx)
+		if failed == nil || !failed.isHeld(err) {
+			return failed, err
+		}
+		pause, wasLate := a.limit.LatePause()
+		if !wasLate {
+			return failed, err
+		}
+		a.giveBack(a.members)
+		// Never reuse failed: the next waiter may have taken over its queue entry, and so its owner.
+		a.members[failed.index] = failed.replacement(failed.lock.fence.Resource)
+		a.blocked = true
+		if stopped := a.locker.sleep(ctx, pause); stopped != nil {
+			return a.members[failed.index], failed.joinErrors(stopped, err)
+		}
+		a.waits.add(failed, pause)
 	}
-	return err
 }
 
 // noteLateStart records the call's wait on the first lock, for checkOverload.

@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -38,6 +39,21 @@ type hiddenDeadline struct{ context.Context } //nolint:containedctx // it is a c
 
 func (hiddenDeadline) Deadline() (time.Time, bool) { return time.Time{}, false }
 
+// holderCount counts the jobs that are running.
+type holderCount struct{ atomic.Int64 }
+
+// limitTo returns a job that fails the test if more than limit jobs run at once.
+func (c *holderCount) limitTo(t *testing.T, limit int, job func(context.Context, fencedstore.Fence) error) func(context.Context, fencedstore.Fence) error {
+	t.Helper()
+	return func(ctx context.Context, f fencedstore.Fence) error {
+		defer c.Add(-1)
+		if running := c.Add(1); running > int64(limit) {
+			t.Errorf("%d jobs run at once, want at most %d", running, limit)
+		}
+		return job(ctx, f)
+	}
+}
+
 // serve returns the numbers of the requests that have succeeded.
 func (w workload) serve(t *testing.T, maxWait time.Duration, hideDeadline bool) map[int]bool {
 	t.Helper()
@@ -51,10 +67,11 @@ func (w workload) serve(t *testing.T, maxWait time.Duration, hideDeadline bool) 
 		random := rand.New(rand.NewPCG(w.seed, 0))
 		var mu sync.Mutex
 		var requests sync.WaitGroup
+		var holders holderCount
 		end := time.Now().Add(w.length)
 		for i := 0; time.Now().Before(end); i++ {
 			l := lockers[random.IntN(len(lockers))]
-			job := workFor(w.job(random))
+			job := holders.limitTo(t, len(w.slots), workFor(w.job(random)))
 			requests.Go(func() {
 				ctx := expiringIn(t, time.Second)
 				if hideDeadline {
@@ -108,6 +125,23 @@ func TestOverloadedNameKeepsServing(t *testing.T) {
 	}
 }
 
+func TestOverloadedNameKeepsServingUnevenWork(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		job     func(*rand.Rand) time.Duration
+		maxWait time.Duration
+	}{
+		"half of the jobs return at once": {func(r *rand.Rand) time.Duration { return time.Duration(r.IntN(2)) * meanJob }, 500 * time.Millisecond},
+		"a job takes most of its timeout": {func(*rand.Rand) time.Duration { return 6 * meanJob }, 300 * time.Millisecond},
+	} {
+		w := workload{nodes: 1, lockers: 1, slots: []string{"r"}, job: c.job, factor: 10, length: 30 * time.Second}
+		want := len(w.serve(t, c.maxWait, false)) * 9 / 10
+		if got := len(w.serve(t, 0, false)); got < want {
+			t.Errorf("%s: served %d jobs, want at least %d", name, got, want)
+		}
+	}
+}
+
 func TestOverloadedNameKeepsServingUnfairWaiters(t *testing.T) {
 	t.Parallel()
 	w := workload{nodes: 1, lockers: 4, slots: []string{"r"}, unfair: true, job: jobLengths["fixed"], factor: 10, length: 20 * time.Second}
@@ -122,7 +156,7 @@ func TestBusyNameTurnsFewCallsAway(t *testing.T) {
 	var servable, turnedAway int
 	for _, job := range jobLengths {
 		for _, lockers := range []int{1, 4} {
-			for seed, factor := range []float64{0.5, 0.7, 0.8, 0.9} {
+			for seed, factor := range slices.Repeat([]float64{0.5, 0.7, 0.8, 0.9}, 3) {
 				w := workload{nodes: 1, lockers: lockers, slots: []string{"r"}, job: job, factor: factor, length: 30 * time.Second, seed: uint64(seed)}
 				served := w.serve(t, 0, false)
 				for request := range w.serve(t, 0, true) {
@@ -154,4 +188,44 @@ func TestOverloadedNameKeepsServingSets(t *testing.T) {
 			t.Errorf("served %d jobs in 4 s, want at least 35", got)
 		}
 	})
+}
+
+func TestLateCallsGetALockThatNobodyElseWants(t *testing.T) {
+	t.Parallel()
+	for _, lockers := range []int{1, 4} {
+		t.Run(fmt.Sprint(lockers), func(t *testing.T) {
+			t.Parallel()
+			onEachBackend(t, func(t *testing.T, d deployment) { //nolint:thelper // it is the test
+				if failed := failuresAfterAStall(t, d, lockers); failed > 0 {
+					t.Errorf("%d calls have failed with time left, want none", failed)
+				}
+			})
+		})
+	}
+}
+
+// failuresAfterAStall sends a second of requests with a timeout of 2 s, while a dependency of their
+// jobs stalls for 2.3 s. It counts the failures among the requests that outlast the stall by 300 ms.
+func failuresAfterAStall(t *testing.T, d deployment, lockers int) int64 {
+	t.Helper()
+	replicas := make([]*Locker, lockers)
+	for i := range replicas {
+		replicas[i] = d.locker(t, Options{})
+	}
+	recovery := time.Now().Add(2300 * time.Millisecond)
+	job := new(holderCount).limitTo(t, 1, func(ctx context.Context, f fencedstore.Fence) error {
+		return workFor(max(time.Until(recovery), 0)+time.Millisecond)(ctx, f)
+	})
+	var failed atomic.Int64
+	var requests sync.WaitGroup
+	for i := range 100 {
+		requests.Go(func() {
+			if err := replicas[i%lockers].Do(expiringIn(t, 2*time.Second), "r", nil, job); err != nil && i >= 60 {
+				failed.Add(1)
+			}
+		})
+		pass(10 * time.Millisecond)
+	}
+	requests.Wait()
+	return failed.Load()
 }

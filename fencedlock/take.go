@@ -34,7 +34,7 @@ func (a *acquisition) take(ctx context.Context) (*member, error) {
 	case a.mode == noWait:
 		return a.takeIfFree(ctx)
 	}
-	return a.takeAll(ctx)
+	return a.takeInTurn(ctx)
 }
 
 // takeAll requests all locks together. If somebody else holds one, takeAll releases the rest, waits
@@ -49,7 +49,7 @@ func (a *acquisition) takeAll(ctx context.Context) (*member, error) {
 		switch {
 		case blocker == nil || err != nil:
 			return blocker, err
-		case waits == 0:
+		case !a.hasLimit:
 			a.setLimit(ctx, blocker.lock.fence.Resource)
 		case a.limit.Reached() && blocker.lastHeld != nil:
 			return blocker, blocker.lastHeld

@@ -1,7 +1,6 @@
 package waitqueue
 
 import (
-	"math"
 	"sync"
 	"time"
 )
@@ -11,28 +10,29 @@ const (
 	maxLoads = 4096
 	// loadTimeouts is how long a name's load is remembered after its last long wait, in timeouts of
 	// that call.
-	loadTimeouts = 5
-	// averagedHolds is roughly how many holders make up the usual hold time.
-	averagedHolds = 8
+	loadTimeouts = 4
+	// recentHolds is how many holders decide the margin.
+	recentHolds = 16
 )
 
 // Margins keep an overloaded lock from going to calls that have no time left for their work. A call
-// is late once it has waited for half of its timeout, and has less than its name's margin left. Late
-// calls give way to the others.
+// is late once it has less than its name's margin left. Late calls give way to the others.
 //
-// A name has no margin until two holders in a row have waited that long, and then missed their
-// deadlines. One miss proves nothing, because that job may have been unusually long. The margin is
-// then one and a half times the usual hold time, and ends some time after the last long wait.
+// A name has no margin until two holders in a row have waited for half of their timeouts, and then
+// missed their deadlines. One miss proves nothing, because that job may have been unusually long. The
+// margin is then the time that recent holders have needed, and ends some time after the last long wait.
 //
 // The zero value is ready, and safe for concurrent use.
 type Margins struct {
 	mu     sync.Mutex // a leaf: Queues and Slots call Limit's methods under their own mutexes
-	byName map[string]load
+	byName map[string]*load
 }
 
 // load describes the recent holders of a name for which calls wait long.
 type load struct {
-	usualHold  time.Duration // a moving average; zero until a holder has finished in time
+	holds      []time.Duration // at most recentHolds
+	needed     time.Duration   // timeNeeded of holds
+	anyInTime  bool            // a holder has finished before its deadline
 	lastMissed bool
 	overloaded bool
 	expiry     time.Time
@@ -43,26 +43,47 @@ func (l *load) addHolder(held time.Duration, missed bool) {
 		l.overloaded = true
 	}
 	l.lastMissed = missed
-	// A deadline cuts the work short, so a miss shows only the least time that the work needs.
-	switch {
-	case l.usualHold == 0 && !missed:
-		l.usualHold = held
-	case l.usualHold > 0 && (!missed || held > l.usualHold):
-		l.usualHold += (held - l.usualHold) / averagedHolds
+	if !missed {
+		l.anyInTime = true
 	}
+	// A deadline cuts the work short, so a miss shows only the least time that the work needs.
+	if missed && held <= l.needed*2/3 {
+		return
+	}
+	l.holds = append(l.holds[max(len(l.holds)-recentHolds+1, 0):], held)
+	l.needed = timeNeeded(l.holds)
 }
 
-func (ms *Margins) size(name string) time.Duration {
-	ms.mu.Lock()
-	l := ms.byName[name]
-	ms.mu.Unlock()
-	switch {
-	case !l.overloaded || time.Now().After(l.expiry):
-		return 0
-	case l.usualHold == 0:
-		return math.MaxInt64
+// timeNeeded returns the time that a call should have left, to finish like the given holders. That
+// is 1.4 times their mean. But calls that return at once can hide the real work in that
+// mean, so the result is also above the mean that weights each hold by its length.
+func timeNeeded(holds []time.Duration) time.Duration {
+	var sum, squares float64
+	for _, held := range holds {
+		sum += float64(held)
+		squares += float64(held) * float64(held)
 	}
-	return l.usualHold * 3 / 2
+	mean := sum / float64(len(holds))
+	weightedMean := squares / max(sum, 1)
+	return time.Duration(max(1.4*mean, 1.05*weightedMean))
+}
+
+// margin returns the margin for a call with the given timeout, or 0. l may be nil.
+func (l *load) margin(timeout time.Duration) time.Duration {
+	if l == nil || !l.overloaded || time.Now().After(l.expiry) {
+		return 0
+	}
+	margin := l.needed
+	if !l.anyInTime {
+		margin = max(margin, timeout/2)
+	}
+	return min(margin, timeout/10*9) // a new call is never late
+}
+
+func (ms *Margins) size(name string, timeout time.Duration) time.Duration {
+	ms.mu.Lock()
+	defer ms.mu.Unlock()
+	return ms.byName[name].margin(timeout)
 }
 
 // ReportHolder records that the call has waited for its lock, and has then held it for the given
@@ -74,25 +95,26 @@ func (l Limit) ReportHolder(held time.Duration, workDeadline time.Time) {
 	}
 	now := time.Now()
 	left := l.deadline.Sub(now)
-	waitedLong := left+held < l.timeout/2
-	missed := waitedLong && left <= 0 && workDeadline.Equal(l.deadline)
 
 	ms.mu.Lock()
 	defer ms.mu.Unlock()
 	state := ms.byName[l.name]
-	if now.After(state.expiry) {
+	waited := l.timeout - left - held
+	waitedLong := waited > min(l.timeout/2, (l.timeout-state.margin(l.timeout))*3/4) // a large margin allows only short waits
+	if state == nil || now.After(state.expiry) {
 		delete(ms.byName, l.name)
 		if !waitedLong {
 			return
 		}
 		if ms.byName == nil || len(ms.byName) == maxLoads {
-			ms.byName = make(map[string]load)
+			ms.byName = make(map[string]*load)
 		}
-		state = load{}
+		state = &load{}
+		ms.byName[l.name] = state
 	}
+	missed := waitedLong && left <= 0 && workDeadline.Equal(l.deadline)
 	state.addHolder(min(held, l.timeout), missed)
 	if waitedLong {
 		state.expiry = now.Add(loadTimeouts * l.timeout)
 	}
-	ms.byName[l.name] = state
 }
