@@ -26,6 +26,15 @@ import (
 //
 // Do also returns the error of the release if a store has refused the fence, and fn has ignored that.
 //
+// # SQL without the context
+//
+// If the lock's stores include Postgres or MySQL, wrapped handles refuse a write that fn sends with a
+// context that has no fence. The write fails with [fencedstore.ErrNoFence], which is also logged to
+// slog.Default. For a write that needs no lock, use [fencedstore.WithoutFences].
+//
+// CALL, TRUNCATE and DDL count as writes, and a SELECT never does. The check reads the call stack,
+// so it misses the goroutines that fn starts.
+//
 // # Work that finishes later
 //
 // Whatever keeps the context of fn is canceled when Do returns, and Do does not report that. Examples

@@ -17,7 +17,7 @@ import (
 // value mean the defaults.
 type ConnectorOptions struct {
 	// Strict refuses statements and transactions whose context has no fence, with an ErrNoFence. By
-	// default they run unguarded. Even with Strict, these need no fence:
+	// default only writes inside the function of a lock are refused. Even with Strict, these need no fence:
 	//   - statements in a guarded transaction
 	//   - Ping, Prepare and SELECT VERSION()
 	//   - the calls of package migrate and of an [SQLStore]
@@ -45,8 +45,8 @@ type ConnectorOptions struct {
 //
 // driverName is "mysql", or the name of a driver that wraps it. opts may be nil.
 //
-// By default, a call whose context has no fence runs unguarded. To refuse such calls, set
-// [ConnectorOptions].Strict.
+// A call runs unguarded if its context has no fence, but a write inside the function of a lock then
+// fails with [fencedstore.ErrNoFence]. To refuse all calls without a fence, set [ConnectorOptions].Strict.
 func OpenSQL(driverName, dataSourceName string, opts *ConnectorOptions) (*sql.DB, error) {
 	dataSourceName = strings.Clone(dataSourceName) // the connector keeps the DSN, and the caller may reuse its memory
 	inner, err := sqldriver.OpenConnector(driverName, dataSourceName)

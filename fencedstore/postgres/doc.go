@@ -31,7 +31,7 @@
 //
 //	repo := &InvoiceRepo{db: store.RepoWith(&fencedpg.RepoOptions{AllowUnfenced: true})}
 //
-// AllowUnfenced lets calls without the lock's context run unguarded, as they do with OpenSQL. By
+// AllowUnfenced lets calls outside a lock run unguarded, as they do with OpenSQL. By
 // default, a Repo refuses those calls.
 //
 // [NewConnector] lists how these two wrappers differ from a driver that is not wrapped.

@@ -23,7 +23,7 @@ import (
 // value mean the defaults.
 type ConnectorOptions struct {
 	// Strict makes statements and transactions fail with ErrNoFence if their context has no fence.
-	// By default they run unguarded. Strict does not affect:
+	// By default only writes inside the function of a lock do. Strict does not affect:
 	//
 	//   - statements inside a guarded transaction
 	//   - Ping and Prepare
@@ -42,9 +42,9 @@ type ConnectorOptions struct {
 // OpenSQL opens a handle as sql.Open does. The handle guards each statement and transaction with the
 // fences of its context. Pass the handle to [NewSQL], which makes the store for the Locker.
 //
-// opts may be nil. By default, a call runs unguarded if its context has no fence. To refuse such
-// calls, set [ConnectorOptions].Strict. OpenSQL wraps the driver with [NewConnector], whose comment
-// has the details.
+// opts may be nil. A call runs unguarded if its context has no fence, but a write inside the function
+// of a lock then fails with [fencedstore.ErrNoFence]. To refuse all calls without a fence, set
+// [ConnectorOptions].Strict. OpenSQL wraps the driver with [NewConnector], whose comment has the details.
 func OpenSQL(driverName, dataSourceName string, opts *ConnectorOptions) (*sql.DB, error) {
 	dataSourceName = strings.Clone(dataSourceName) // the connector keeps the DSN, and the caller may reuse its memory
 	inner, err := sqldriver.OpenConnector(driverName, dataSourceName)
