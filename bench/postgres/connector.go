@@ -9,6 +9,7 @@ import (
 	"github.com/fenced-go/fenced/bench/internal/rounds"
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/postgres"
+	"github.com/fenced-go/fenced/internal/lockedcall"
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
@@ -39,7 +40,44 @@ func connector(ctx context.Context, p *rounds.Program, server *testenv.Postgres)
 	}
 	p.Report.AtLeast("connector_unfenced_vs_bare", r.Ratio(rounds.PerSecond, "unfenced", "driver"), 0.97)
 	p.Report.AtLeast("connector_tx_vs_guardsql", r.Ratio(rounds.PerSecond, "wrapped", "guardsql"), 0.95)
+	return besideAJob(ctx, p, wrapped)
+}
+
+// besideAJob measures the search for a dropped context, which an unfenced write pays while any job
+// runs. WithoutFences skips that search.
+func besideAJob(ctx context.Context, p *rounds.Program, wrapped *sql.DB) error {
+	jobEnd := make(chan struct{})
+	defer close(jobEnd)
+	go lockedcall.Run(func() { <-jobEnd })
+
+	rows := &bank{}
+	variant := func(ctx context.Context, name string, depth int) rounds.Variant {
+		return rounds.Variant{Name: name, Do: func(context.Context, int) error {
+			return atDepth(depth, func() error {
+				_, err := wrapped.ExecContext(ctx, updateText, rows.id(0))
+				return err
+			})
+		}}
+	}
+	searched := context.WithoutCancel(ctx)
+	skipped := fencedstore.WithoutFences(searched)
+	r, err := p.Compare(ctx, rounds.Plan{
+		Name:   "database/sql beside a job, without fsync, connections: 1",
+		Rounds: rounds.Pick(p, 400, 60), Slice: 10 * time.Millisecond, Workers: 1,
+	}, variant(skipped, "skipped", 0), variant(searched, "searched", 0), variant(skipped, "deep_skipped", 100), variant(searched, "deep_searched", 100))
+	if err != nil {
+		return err
+	}
+	p.Report.AtLeast("unfenced_beside_job", r.Ratio(rounds.PerSecond, "searched", "skipped"), 0.97)
+	p.Report.AtLeast("unfenced_beside_job_deep", r.Ratio(rounds.PerSecond, "deep_searched", "deep_skipped"), 0.97)
 	return nil
+}
+
+func atDepth(frames int, fn func() error) error {
+	if frames == 0 {
+		return fn()
+	}
+	return atDepth(frames-1, fn)
 }
 
 func sqlVariants(bare, wrapped *sql.DB, f fencedstore.Fence) []rounds.Variant {
