@@ -89,10 +89,14 @@ func TestWriteThatDropsTheContextIsRefused(t *testing.T) {
 func TestOnlyStatementsThatMayWriteNeedTheContext(t *testing.T) {
 	forEach(t, sqlClients, func(t *testing.T, s *site) {
 		t.Helper()
-		writes := []string{"TRUNCATE setting", "CALL any_procedure()", "CREATE TABLE other (id int)", "DROP TABLE setting",
-			"/* comment */ delete from setting", "WITH old AS (SELECT 1 AS id) DELETE FROM setting WHERE id IN (SELECT id FROM old)"}
-		reads := []string{read, "WITH t AS (SELECT id FROM setting) SELECT 'update' FROM t", "SELECT id FROM setting FOR UPDATE",
-			"EXPLAIN " + read, "SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED"}
+		writes := []string{
+			"TRUNCATE setting", "CALL any_procedure()", "CREATE TABLE other (id int)", "DROP TABLE setting",
+			"/* comment */ delete from setting", "WITH old AS (SELECT 1 AS id) DELETE FROM setting WHERE id IN (SELECT id FROM old)",
+		}
+		reads := []string{
+			read, "WITH t AS (SELECT id FROM setting) SELECT 'update' FROM t", "SELECT id FROM setting FOR UPDATE",
+			"EXPLAIN " + read, "SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED",
+		}
 		s.inJob(t, func(context.Context, fencedstore.Fence) {
 			for _, query := range writes {
 				if err := s.execLeniently(t.Context(), query); !errors.Is(err, fencedstore.ErrNoFence) {
