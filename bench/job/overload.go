@@ -67,7 +67,7 @@ func runOverload(ctx context.Context, p *rounds.Program) (err error) {
 		return err
 	}
 	p.Printf("\nan overloaded name: jobs served ÷ its capacity; a job without a lock takes %v\n\n", job.Round(100*time.Microsecond))
-	for _, factor := range []int{2, 10} {
+	for _, factor := range []float64{0.5, 2, 10} {
 		for _, n := range []int{1, maxReplicas} {
 			o := overload{replicas: replicas[:n], factor: factor, job: job, window: rounds.Pick(p, 5*time.Second, time.Second)}
 			o.compare(ctx, p)
@@ -134,20 +134,20 @@ func fencedHandler(maxWait time.Duration) handler {
 type overload struct {
 	replicas []*replica
 	quiet    *replica // optional extra replica with little traffic
-	factor   int
+	factor   float64
 	job      time.Duration // duration of one job, without locking
 	window   time.Duration // length of the measurement
 }
 
 func (o overload) compare(ctx context.Context, p *rounds.Program) {
-	var peer, limited, unlimited, versus []float64
+	var peer, limited, byDefault, versusPeer, versusLimited []float64
 	variants := []struct {
 		handle handler
 		shares *[]float64
 	}{
 		{(*replica).redsync, &peer},
 		{fencedHandler(requestTimeout / 2), &limited},
-		{fencedHandler(0), &unlimited},
+		{fencedHandler(0), &byDefault},
 	}
 	for round := range rounds.Pick(p, 3, 1) {
 		seed := rand.Uint64()
@@ -155,13 +155,21 @@ func (o overload) compare(ctx context.Context, p *rounds.Program) {
 			v := variants[i]
 			*v.shares = append(*v.shares, o.serve(ctx, seed, v.handle).capacity)
 		}
-		versus = append(versus, limited[round]/peer[round])
+		versusPeer = append(versusPeer, byDefault[round]/peer[round])
+		versusLimited = append(versusLimited, byDefault[round]/limited[round])
 	}
-	p.Printf("  %2d times the capacity, Lockers: %d; redsync %.2f, maxwait %.2f, no_limit %.2f\n", o.factor, len(o.replicas),
-		rounds.SpreadOf(peer).Mid, rounds.SpreadOf(limited).Mid, rounds.SpreadOf(unlimited).Mid)
-	suffix := fmt.Sprintf("%dx_%d", o.factor, len(o.replicas))
-	p.Report.AtLeast("overload_vs_redsync_"+suffix, rounds.SpreadOf(versus), 1)
-	p.Report.AtLeast("overload_vs_capacity_"+suffix, rounds.SpreadOf(limited), 0.95)
+	p.Printf("  %3g times the capacity, Lockers: %d; redsync %.2f, maxwait %.2f, default %.2f\n", o.factor, len(o.replicas),
+		rounds.SpreadOf(peer).Mid, rounds.SpreadOf(limited).Mid, rounds.SpreadOf(byDefault).Mid)
+	load := fmt.Sprintf("%gx", o.factor)
+	if o.factor < 1 {
+		load = "half"
+	}
+	suffix := fmt.Sprintf("%s_%d", load, len(o.replicas))
+	p.Report.AtLeast("overload_vs_redsync_"+suffix, rounds.SpreadOf(versusPeer), 1)
+	p.Report.AtLeast("overload_vs_maxwait_"+suffix, rounds.SpreadOf(versusLimited), 0.9)
+	if o.factor > 1 {
+		p.Report.AtLeast("overload_vs_capacity_"+suffix, rounds.SpreadOf(limited), 0.95)
+	}
 }
 
 // compareWithQuiet measures fairness: it compares the success rate of requests on a replica with
@@ -226,7 +234,7 @@ func (o overload) serve(ctx context.Context, seed uint64, handle handler) shares
 		quiet := arrivals{replicas: []*replica{o.quiet}, from: from, end: end, meanGap: quietGap, seed: seed + 1}
 		wg.Go(func() { result.quiet = quiet.send(ctx, request) })
 	}
-	busy := arrivals{replicas: o.replicas, from: time.Now(), end: end, meanGap: o.job / time.Duration(o.factor), seed: seed}
+	busy := arrivals{replicas: o.replicas, from: time.Now(), end: end, meanGap: time.Duration(float64(o.job) / o.factor), seed: seed}
 	result.busy = busy.send(ctx, request)
 	wg.Wait()
 	result.capacity = float64(useful.Load()) / float64(o.window)
