@@ -7,6 +7,7 @@ import (
 
 	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/admin"
+	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgerr"
 	"github.com/fenced-go/fenced/internal/pgwarn"
 )
 
@@ -92,7 +93,7 @@ func (s *SQLStore) Check(ctx context.Context) error {
 		return err
 	}
 	if err := s.pool.Handle.CheckWrapped(pkg); err != nil {
-		return err
+		return pgerr.Call("check").Wrap(ctx, err)
 	}
 	s.opts.warnIfCannotEvict(ctx, s.CheckEviction)
 	s.opts.warnIfNotDurable(ctx, admin.SQL(s.pool))

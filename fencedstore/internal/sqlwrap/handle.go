@@ -3,6 +3,7 @@ package sqlwrap
 import (
 	"context"
 	"database/sql"
+	"errors"
 	"sync/atomic"
 
 	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
@@ -33,10 +34,12 @@ func (h *Handle) Unguarded(ctx context.Context) context.Context {
 // CheckWrapped returns an ErrInvalidArgument unless a [Connector] wraps h.DB. A statement with
 // [Handle.Unguarded] must have run, because only that reveals a hidden Connector.
 func (h *Handle) CheckWrapped(pkg storekit.Package) error {
-	if h.Connector() == nil {
-		return pkg.Invalid("db", "of NewSQL guards no query: open it with OpenSQL in place of sql.Open, or wrap its connector with NewConnector")
+	if h.Connector() != nil {
+		return nil
 	}
-	return nil
+	const reason = "of NewSQL guards no query: open it with OpenSQL in place of sql.Open, or wrap its connector with NewConnector"
+	// The caller puts the package and the operation before the message.
+	return storekit.AlsoMatch(errors.New("db "+reason), pkg.Invalid("db", reason))
 }
 
 // Connector returns the Connector behind h.DB, or nil if none is known.
