@@ -123,13 +123,10 @@ func TestServerWithReadOnlyInnoDBIsRefused(t *testing.T) {
 	s.wantMark("r", 1)
 }
 
-func TestCheckWarnsOfAHandleThatIsNotWrapped(t *testing.T) {
+func TestCheckRefusesAHandleThatIsNotWrapped(t *testing.T) {
 	t.Parallel()
-	s, log := newService(t), &testenv.Log{}
-	check(t, must(mysql.NewSQL(s.bare(""), &mysql.Options{Logger: slog.New(slog.NewTextHandler(log, nil))}))(t).Check(t.Context()))
-	if !strings.Contains(log.String(), "not guarded") {
-		t.Errorf("got the log %q, want a warning", log)
-	}
+	store := must(mysql.NewSQL(newService(t).bare(""), nil))(t)
+	wantAdvice(t, store.Check(t.Context()), fencedstore.ErrInvalidArgument, "OpenSQL")
 }
 
 // driverHider is a connector whose Driver method hides the wrapped driver, as a tracer's does.
@@ -143,12 +140,8 @@ func TestCheckFindsTheWrapperBelowATracer(t *testing.T) {
 	inner := must(mysqldriver.NewConnector(config))(t)
 	db := sql.OpenDB(driverHider{must(mysql.NewConnector(inner, nil))(t)})
 	t.Cleanup(func() { _ = db.Close() })
-	log := &testenv.Log{}
-	store := must(mysql.NewSQL(db, &mysql.Options{Logger: slog.New(slog.NewTextHandler(log, nil))}))(t)
+	store := must(mysql.NewSQL(db, &mysql.Options{Logger: slog.New(slog.DiscardHandler)}))(t)
 	check(t, store.Check(t.Context()))
-	if strings.Contains(log.String(), "not guarded") {
-		t.Errorf("got the log %q, want no warning of the handle", log)
-	}
 }
 
 func TestReadOnlyServerIsRefusedUntilThePoolFindsThePrimary(t *testing.T) {
@@ -243,7 +236,7 @@ func TestCheckRefusesSeveralPrimaries(t *testing.T) {
 	inner := must(mysqldriver.NewConnector(must(mysqldriver.ParseDSN(newService(t).dsn()))(t)))(t)
 	const group = "SELECT 'group_replication_group_name', 'a' UNION SELECT 'group_replication_single_primary_mode', "
 	for rows, advice := range map[string]string{"SELECT 'wsrep_on', 'ON'": "Galera", group + "'OFF'": "single_primary_mode=ON", group + "'ON'": ""} {
-		db := sql.OpenDB(clusterNode{inner, "wsrep_on", rows})
+		db := sql.OpenDB(must(mysql.NewConnector(clusterNode{inner, "wsrep_on", rows}, nil))(t))
 		err := must(mysql.NewSQL(db, &mysql.Options{Logger: slog.New(slog.DiscardHandler)}))(t).Check(t.Context())
 		check(t, db.Close())
 		if advice == "" {
@@ -260,7 +253,7 @@ func TestCheckRefusesTiDB(t *testing.T) {
 	inner := must(mysqldriver.NewConnector(must(mysqldriver.ParseDSN(s.dsn()))(t)))(t)
 	checkAs := func(version, comment string) error {
 		rows := "SELECT 'version', '" + version + "' UNION SELECT 'version_comment', '" + comment + "'"
-		db := sql.OpenDB(clusterNode{inner, "version_comment", rows})
+		db := sql.OpenDB(must(mysql.NewConnector(clusterNode{inner, "version_comment", rows}, nil))(t))
 		defer func() { check(t, db.Close()) }()
 		return must(mysql.NewSQL(db, &mysql.Options{Logger: slog.New(slog.DiscardHandler)}))(t).Check(t.Context())
 	}

@@ -3,14 +3,17 @@ package mysql_test
 import (
 	"context"
 	"database/sql"
+	"database/sql/driver"
 	"errors"
 	"fmt"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/internal/sqldriver"
 	"github.com/fenced-go/fenced/fencedstore/mysql"
 	"github.com/fenced-go/fenced/internal/testenv"
 )
@@ -130,12 +133,33 @@ func TestClaimThatGivesUpLeavesNothingQueued(t *testing.T) {
 	s.wantMark("r", 1)
 }
 
+// connectsOnce refuses every connection after the first, so a store gets no spare connection.
+type connectsOnce struct {
+	driver.Connector
+	used atomic.Bool
+}
+
+func (c *connectsOnce) Connect(ctx context.Context) (driver.Conn, error) {
+	if c.used.Swap(true) {
+		return nil, errors.New("too many connections")
+	}
+	return c.Connector.Connect(ctx)
+}
+
+func (s *service) openSingleConnection() *sql.DB {
+	s.tb.Helper()
+	inner := &connectsOnce{Connector: must(sqldriver.OpenConnector("mysql", s.dsn()))(s.tb)}
+	db := sql.OpenDB(must(mysql.NewConnector(inner, nil))(s.tb))
+	s.tb.Cleanup(func() { _ = db.Close() })
+	db.SetMaxOpenConns(1)
+	return db
+}
+
 func TestClaimThatCannotBeWithdrawnIsUnknown(t *testing.T) {
 	t.Parallel()
 	s := newService(t)
 	s.paused(s.hold("r", 1), 1)
-	one := s.bare("")
-	one.SetMaxOpenConns(1)
+	one := s.openSingleConnection()
 	ctx, cancel := context.WithCancel(t.Context())
 	done := background(func() error { return must(mysql.NewSQL(one, nil))(t).Claim(ctx, fence("r", 2)) })
 	s.awaitBlocked(claimText)
@@ -203,12 +227,11 @@ func TestTakeoverWorksOnAFullPool(t *testing.T) {
 	s.hold("r", 2)
 	s.wantBalances("100 100 100")
 
-	bare := s.bare("")
-	bare.SetMaxOpenConns(1)
-	begin(t.Context(), t, bare, sql.LevelDefault)
+	one := s.openSingleConnection()
+	begin(t.Context(), t, one, sql.LevelDefault)
 	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()
-	wantClass(t, "on a bare pool", must(mysql.NewSQL(bare, nil))(t).Claim(ctx, fence("r", 3)), mysql.ErrPoolExhausted)
+	wantClass(t, "without a spare connection", must(mysql.NewSQL(one, nil))(t).Claim(ctx, fence("r", 3)), mysql.ErrPoolExhausted)
 }
 
 func TestBlockedClaimsMakeWayForOthers(t *testing.T) {

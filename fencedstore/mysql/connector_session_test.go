@@ -34,7 +34,7 @@ func TestSessions(t *testing.T) {
 			return mysql.OpenSQL("mysql", dsn, &mysql.ConnectorOptions{Strict: strict})
 		},
 		NewConnector: func(inner driver.Connector) (driver.Connector, error) { return mysql.NewConnector(inner, nil) },
-		NewStore:     func(db *sql.DB) (fencedstore.Claimer, error) { return mysql.NewSQL(db, nil) },
+		NewStore:     func(db *sql.DB) (sessiontest.Store, error) { return mysql.NewSQL(db, nil) },
 		Setup: []string{
 			"CREATE PROCEDURE forgets() BEGIN START TRANSACTION; " + sessiontest.Pay + "; END",
 			"CREATE PROCEDURE fails() BEGIN CALL forgets(); SIGNAL SQLSTATE '45000'; END",

@@ -57,11 +57,9 @@ func TestOldSnapshotIsRefusedInEveryNesting(t *testing.T) {
 	stores := map[string]fencedstore.Claimer{
 		"same":      s.store,
 		"second":    s.with(mysql.Options{}).store,
-		"bare":      must(mysql.NewSQL(s.bare(""), nil))(t),
 		"decorated": &struct{ fencedstore.Claimer }{s.store},
 	}
 	if testing.Short() {
-		delete(stores, "bare")
 		delete(stores, "decorated")
 	}
 	for early, earlyStore := range stores {

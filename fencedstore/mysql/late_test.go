@@ -28,9 +28,7 @@ func payByReading(ctx context.Context, tx *sql.Tx) error {
 func TestLateLockOfAKnownNameIsRefusedThroughEveryStoreOfTheDatabase(t *testing.T) {
 	t.Parallel()
 	s := newService(t)
-	onBareHandle := *s
-	onBareHandle.store = must(mysql.NewSQL(s.bare(""), nil))(t)
-	for resource, locker := range map[string]*service{"the same store": s, "a second handle": s.with(mysql.Options{}), "a bare handle": &onBareHandle} {
+	for resource, locker := range map[string]*service{"the same store": s, "a second handle": s.with(mysql.Options{})} {
 		s.admin("UPDATE account SET balance = 100")
 		locker.hold(resource, 1)
 		outer := s.hold("outer", 1)

@@ -60,7 +60,7 @@ func TestPanicInATakeoverReachesTheCaller(t *testing.T) {
 	tracer := &fuse{Connector: must(sqldriver.OpenConnector("mysql", s.dsn()))(t)}
 	for n := int64(1); tracer.callsLeft.Load() <= 0; n++ {
 		s.paused(s.hold("r", 3*n), 1)
-		db := sql.OpenDB(tracer)
+		db := sql.OpenDB(must(mysql.NewConnector(tracer, nil))(t))
 		db.SetMaxOpenConns(3)
 		successor := *s
 		successor.store = must(mysql.NewSQL(db, &mysql.Options{EvictAfter: time.Millisecond, Logger: slog.New(slog.DiscardHandler)}))(t)

@@ -27,7 +27,7 @@ func TestCancelledCommitIsUnknown(t *testing.T) {
 	pgtest.MustScript(t, pool, "create table account (id int primary key, balance int); insert into account values (1, 10)")
 	pgtest.Must(t, postgres.FenceRows(t.Context(), pool, "account", nil))
 	s := pgtest.NewStore(t, pool, nil)
-	sqlStore, err := postgres.NewSQL(pgtest.OpenSQL(t, pool.Config().ConnString()), nil)
+	sqlStore, err := postgres.NewSQL(openWrapped(t, pool.Config().ConnString()), nil)
 	pgtest.Must(t, err)
 	rows := pgtest.AccountRows(t, s)
 	job := pgtest.TakeJob(t, queue, time.Hour)

@@ -36,7 +36,7 @@ func onPoolOfFour(t *testing.T, opts postgres.Options, test func(t *testing.T, a
 	})
 	t.Run("sql", func(t *testing.T) {
 		url := pgtest.Database(t)
-		db := pgtest.OpenSQL(t, url)
+		db := openWrapped(t, url)
 		s, err := postgres.NewSQL(db, &opts)
 		pgtest.Must(t, err)
 		db.SetMaxOpenConns(4)

@@ -5,7 +5,6 @@ import (
 	"database/sql"
 	"database/sql/driver"
 	"errors"
-	"log/slog"
 	"slices"
 	"strings"
 	"testing"
@@ -18,6 +17,14 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgtest"
 	"github.com/fenced-go/fenced/internal/testenv/wrappertest"
 )
+
+func openWrapped(t *testing.T, url string) *sql.DB {
+	t.Helper()
+	db, err := postgres.OpenSQL("pgx", url, nil)
+	pgtest.Must(t, err)
+	t.Cleanup(func() { _ = db.Close() })
+	return db
+}
 
 func wrap(t *testing.T, inner driver.Connector, opts *postgres.ConnectorOptions) *sql.DB {
 	t.Helper()
@@ -209,17 +216,12 @@ func TestCopyOfPgxsDriverIsGuardedByItsTransaction(t *testing.T) {
 	}
 }
 
-func TestCheckWarnsOfAHandleThatIsNotWrapped(t *testing.T) {
+func TestCheckRefusesAHandleThatIsNotWrapped(t *testing.T) {
 	t.Parallel()
 	w := wrappertest.Open(t, wrappertest.Pgx, wrappertest.Database(t), false)
-	for db, want := range map[*sql.DB]bool{w.DB: false, w.Bare().DB: true} {
-		var log strings.Builder
-		s, err := postgres.NewSQL(db, &postgres.Options{Logger: slog.New(slog.NewTextHandler(&log, nil))})
-		if err != nil {
-			t.Fatal(err)
-		}
-		if err := s.Check(t.Context()); err != nil || strings.Contains(log.String(), "OpenSQL") != want {
-			t.Errorf("got %v and the log %q, want a warning: %v", err, &log, want)
-		}
+	for db, want := range map[*sql.DB]error{w.DB: nil, w.Bare().DB: fencedstore.ErrInvalidArgument} {
+		s, err := postgres.NewSQL(db, nil)
+		pgtest.Must(t, err)
+		w.Want("Check", s.Check(t.Context()), want)
 	}
 }

@@ -2,7 +2,7 @@ package postgres_test
 
 import (
 	"context"
-	"database/sql"
+	"database/sql/driver"
 	"errors"
 	"strings"
 	"testing"
@@ -112,12 +112,13 @@ func TestClaimOnEachHandleSucceedsJustBeforeItsContextEnds(t *testing.T) {
 	config, err := pgx.ParseConfig(url)
 	pgtest.Must(t, err)
 	config.Tracer = tracer
-	for name, db := range map[string]*sql.DB{
-		"OpenDB":          stdlib.OpenDB(*config),
-		"OpenDB2":         stdlib.OpenDB2(url, stdlib.Options2{Connection: pgx.ConnectOptions2{Tracer: tracer}}),
-		"on a pool":       stdlib.OpenDBFromPool(pgtest.OpenPool(t, url, pgtest.Tracer(tracer))),
-		"on a newer pool": stdlib.OpenDBFromPool(pgtest.OpenPool2(t, url, pgtest.Tracer(tracer))),
+	for name, inner := range map[string]driver.Connector{
+		"GetConnector":    stdlib.GetConnector(*config),
+		"GetConnector2":   stdlib.GetConnector2(url, stdlib.Options2{Connection: pgx.ConnectOptions2{Tracer: tracer}}),
+		"on a pool":       stdlib.GetPoolConnector(pgtest.OpenPool(t, url, pgtest.Tracer(tracer))),
+		"on a newer pool": stdlib.GetPoolConnector(pgtest.OpenPool2(t, url, pgtest.Tracer(tracer))),
 	} {
+		db := wrap(t, inner, nil)
 		s, err := postgres.NewSQL(db, nil)
 		pgtest.Must(t, err)
 		ctx, cancel := context.WithCancel(t.Context())

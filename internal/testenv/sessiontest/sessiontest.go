@@ -14,6 +14,12 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
+// Store has the methods of an SQLStore that the cases call.
+type Store interface {
+	fencedstore.Claimer
+	Raise(ctx context.Context, id int64) (int64, error)
+}
+
 // Database describes the database system and the driver under test.
 type Database struct {
 	// Driver is the name for sql.Open.
@@ -27,7 +33,7 @@ type Database struct {
 	// NewConnector is the store's NewConnector.
 	NewConnector func(inner driver.Connector) (driver.Connector, error)
 	// NewStore is the store's NewSQL.
-	NewStore func(db *sql.DB) (fencedstore.Claimer, error)
+	NewStore func(db *sql.DB) (Store, error)
 
 	// Setup lists statements to run after the table wallet is created.
 	Setup []string
@@ -74,6 +80,7 @@ func Run(t *testing.T, d Database) {
 	t.Helper()
 	for name, test := range map[string]func(*service){
 		"ClaimIsCommittedBesideATransactionLeftOpen": claimIsCommittedBesideATransactionLeftOpen,
+		"RaiseOnABareHandleSkipsAnOpenTransaction":   raiseOnABareHandleSkipsAnOpenTransaction,
 		"GuardDoesNotJoinATransactionLeftOpen":       guardDoesNotJoinATransactionLeftOpen,
 		"TransactionOfAFailedStatementIsRolledBack":  transactionOfAFailedStatementIsRolledBack,
 		"TracerBelowSeesEachTransactionEnd":          tracerBelowSeesEachTransactionEnd,
@@ -108,7 +115,9 @@ func newService(t *testing.T, d Database) *service {
 	t.Helper()
 	s := &service{Database: d, t: t, dsn: d.Create(t)}
 	s.admin = s.openBare()
-	s.store = s.newStore(s.admin)
+	claimDB := s.open(s.dsn, false)
+	claimDB.SetMaxOpenConns(0)
+	s.store = s.newStore(claimDB)
 	s.db = s.open(s.dsn, false)
 	s.exec(t.Context(), s.admin, "CREATE TABLE wallet (balance INT)", "INSERT INTO wallet VALUES (100)")
 	s.exec(t.Context(), s.admin, d.Setup...)
@@ -132,7 +141,7 @@ func (s *service) openBare() *sql.DB {
 	return db
 }
 
-func (s *service) newStore(db *sql.DB) fencedstore.Claimer {
+func (s *service) newStore(db *sql.DB) Store {
 	s.t.Helper()
 	store, err := s.NewStore(db)
 	s.check(err)

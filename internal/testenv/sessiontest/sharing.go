@@ -11,21 +11,35 @@ import (
 
 func claimIsCommittedBesideATransactionLeftOpen(s *service) {
 	for _, statement := range slices.Concat(s.LeaveOpen, s.FailOpen) {
-		wrapped := s.open(s.dsn, false)
-		wrapped.SetMaxOpenConns(2)
-		for kind, db := range map[string]*sql.DB{"wrapped": wrapped, "bare": s.openBare()} {
-			what := kind + ", " + statement
-			store := s.newStore(db)
-			old := s.holdAt(store)
-			_ = try(s.t.Context(), db, statement)
-			s.holdAt(store)
+		db := s.open(s.dsn, false)
+		db.SetMaxOpenConns(2)
+		store := s.newStore(db)
+		old := s.holdAt(store)
+		_ = try(s.t.Context(), db, statement)
+		s.holdAt(store)
 
-			ctx, cancel := context.WithTimeout(old, patience/4)
-			s.want(what, try(ctx, s.db, Pay), fencedstore.ErrStale)
-			cancel()
-			s.check(db.Close())
-			s.wantBalance(what, "100")
-		}
+		ctx, cancel := context.WithTimeout(old, patience/4)
+		s.want(statement, try(ctx, s.db, Pay), fencedstore.ErrStale)
+		cancel()
+		s.check(db.Close())
+		s.wantBalance(statement, "100")
+	}
+}
+
+// No wrapper tracks the transactions of a bare handle, so the store must ask the server.
+func raiseOnABareHandleSkipsAnOpenTransaction(s *service) {
+	ctx := s.t.Context()
+	for i, statement := range slices.Concat(s.LeaveOpen, s.FailOpen) {
+		db := s.openBare()
+		floor := int64(i+1) * 100
+		_ = try(ctx, db, statement)
+		_, err := s.newStore(db).Raise(ctx, floor)
+		s.check(err)
+		s.check(db.Close())
+
+		below := fencedstore.Fence{Resource: "new", ID: floor - 1, Holder: fencedstore.NewHolder()}
+		s.want(statement, s.store.Claim(ctx, below), fencedstore.ErrStale)
+		s.wantBalance(statement, "100")
 	}
 }
 

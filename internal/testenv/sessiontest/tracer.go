@@ -61,15 +61,13 @@ func (t tracedTx) Rollback() error {
 
 func tracerBelowSeesEachTransactionEnd(s *service) {
 	below := &tracer{driver: s.admin.Driver(), dsn: s.dsn}
-	traced := sql.OpenDB(below)
-	defer func() { s.check(traced.Close()) }()
-	store := s.newStore(traced)
-	stale, held := s.holdAt(store), s.holdAt(store)
-
 	connector, err := s.NewConnector(below)
 	s.check(err)
 	db := sql.OpenDB(connector)
 	s.t.Cleanup(func() { _ = db.Close() })
+	store := s.newStore(db)
+	stale, held := s.holdAt(store), s.holdAt(store)
+
 	conn := s.pin(s.t.Context(), db)
 	if try(s.t.Context(), conn, "BEGIN") != nil { // MySQL cannot prepare it
 		s.exec(s.t.Context(), conn, s.LeaveOpen[0])

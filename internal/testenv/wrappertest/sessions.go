@@ -7,7 +7,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/fenced-go/fenced/fencedstore"
 	fencedpg "github.com/fenced-go/fenced/fencedstore/postgres"
 	"github.com/fenced-go/fenced/internal/testenv"
 	"github.com/fenced-go/fenced/internal/testenv/sessiontest"
@@ -30,7 +29,7 @@ func sessionDatabase(d Driver) sessiontest.Database {
 			return fencedpg.OpenSQL(d.Name, url, &fencedpg.ConnectorOptions{Strict: strict})
 		},
 		NewConnector: func(inner driver.Connector) (driver.Connector, error) { return fencedpg.NewConnector(inner, nil) },
-		NewStore:     func(db *sql.DB) (fencedstore.Claimer, error) { return fencedpg.NewSQL(db, nil) },
+		NewStore:     func(db *sql.DB) (sessiontest.Store, error) { return fencedpg.NewSQL(db, nil) },
 		LeaveOpen:    []string{"BEGIN; " + sessiontest.Pay},
 		FailOpen:     []string{"BEGIN; " + sessiontest.Pay + "; SELECT 1 / 0"},
 		SetTenant:    "SET search_path = a, public",

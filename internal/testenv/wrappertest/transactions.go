@@ -28,7 +28,7 @@ func (w Client) wantGuarded(resource string) {
 	w.T.Helper()
 	db := w.DB
 	if db == nil {
-		db = openSQL(w.T, Pgx, w.URL)
+		db, _ = openWrapped(w.T, Pgx, w.URL, false)
 	}
 	hasty, err := fencedpg.NewSQL(db, &fencedpg.Options{LockTimeout: 10 * time.Millisecond})
 	check(w.T, err)
