@@ -94,8 +94,6 @@ func TestPageHasTheRareCasesOfPostgres(t *testing.T) {
 		pg.openPool(t, serializable).measureClaim(t).trips,
 		pg.openSQL(t, pg.pgx(t, serializable)).measureClaim(t).trips,
 		pg.openSQL(t, pg.pq(t, serializable)).measureClaim(t).trips)
-	store := newPostgresStore(t, openDB(t, pg.pq(t, pg.address)))
-	wantSentence(t, "is not wrapped, a claim takes %d round trips with lib/pq", pg.newClient(t, store).measureClaim(t).trips)
 }
 
 func TestPageHasTheCostOfDoTxWithASynchronousStandby(t *testing.T) {
@@ -132,9 +130,6 @@ func TestOnlyPgxSavesACommitIfTheDefaultIsSerializable(t *testing.T) {
 func TestPageHasTheRareCasesOfMySQL(t *testing.T) {
 	t.Parallel()
 	my := newMySQL(t)
-	store := newMySQLStore(t, openDB(t, my.mysql(t)))
-	wantSentence(t, "with lib/pq, and %d on MySQL.", my.newClient(t, store).measureClaim(t).trips)
-
 	c := my.openMySQL(t, my.mysql(t))
 	set := c.measure(t, func(ctx context.Context) error {
 		locks, err := c.locker.AcquireMany(ctx, strings.Fields("a b c d e f g h i j"), nil)

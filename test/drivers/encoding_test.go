@@ -31,7 +31,7 @@ func TestLibpqInstallsTheSchemaInALatin1Database(t *testing.T) {
 func TestDriversShareAMarkInALatin1DatabaseOnlyInOneEncoding(t *testing.T) {
 	t.Parallel()
 	url := newLatin1Database(t)
-	onLibpq, err := postgres.NewSQL(openSQL(t, "postgres", url), nil)
+	onLibpq, err := postgres.NewSQL(openWrapped(t, "postgres", url), nil)
 	check(t, err)
 	for _, c := range []struct {
 		name, settings string

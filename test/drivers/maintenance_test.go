@@ -104,7 +104,7 @@ func TestClaimBehindMySQLMaintenanceNamesTheTable(t *testing.T) {
 				}
 				return len(done) > 0
 			})
-			other, err := fencedmysql.NewSQL(openSQL(t, "mysql", dsn+c.params), nil)
+			other, err := fencedmysql.NewSQL(openWrappedMySQL(t, dsn+c.params), nil)
 			check(t, err)
 			wantLockedTable(t, other, c.want, "fenced_marks")
 			check(t, longJob.Commit())

@@ -37,6 +37,14 @@ type mysqlService struct {
 	locker, rival *fencedlock.Locker
 }
 
+func openWrappedMySQL(t *testing.T, dsn string) *sql.DB {
+	t.Helper()
+	db, err := fencedmysql.OpenSQL("mysql", dsn, nil)
+	check(t, err)
+	closeAtEnd(t, db)
+	return db
+}
+
 func newMySQLService(t *testing.T, params string) *mysqlService {
 	t.Helper()
 	s := &mysqlService{t: t, server: testenv.SharedMySQL(t)}
@@ -392,7 +400,7 @@ func TestDeadlockInANestedGORMTransactionEndsTheOuterOneOnMySQL(t *testing.T) {
 	s.admin("INSERT INTO account VALUES (1, 0), (2, 0), (3, 0), (4, 0), (5, 0), (6, 0)")
 	for _, prepare := range []bool{false, true} {
 		s.holding(t.Context(), "acct/7", func(ctx context.Context) {
-			heavier := openMySQLGORM(t, s.db, false).Begin(&sql.TxOptions{Isolation: sql.LevelReadCommitted})
+			heavier := openMySQLGORM(t, s.db, false).WithContext(fencedstore.WithoutFences(t.Context())).Begin(&sql.TxOptions{Isolation: sql.LevelReadCommitted})
 			defer heavier.Rollback()
 			// MySQL picks the smaller transaction as the deadlock's victim, so make this one large.
 			for id := range 50 {

@@ -126,13 +126,12 @@ func TestReadOnlyPostgresCostsFewConnections(t *testing.T) {
 				driver: client.Name, readOnly: url + "&default_transaction_read_only=on", primary: url, errReadOnly: fencedpg.ErrReadOnly,
 				wrap: func(c driver.Connector) (driver.Connector, error) { return fencedpg.NewConnector(c, nil) },
 			}
-			do := func(t *testing.T, db *sql.DB) readOnlyJob {
+			d.run(t, "Do", func(t *testing.T, db *sql.DB) readOnlyJob {
 				t.Helper()
 				store, err := fencedpg.NewSQL(db, nil)
 				check(t, err)
 				return emptyJobs(t, store)
-			}
-			d.run(t, "Do", do)
+			})
 			d.run(t, "DoTx", func(t *testing.T, db *sql.DB) readOnlyJob {
 				t.Helper()
 				store, err := fencedpg.NewSQL(db, nil)
@@ -142,8 +141,6 @@ func TestReadOnlyPostgresCostsFewConnections(t *testing.T) {
 					return fencedlock.DoTx(t.Context(), locker, store, []string{resource}, nil, func(context.Context, *sql.Tx) error { return nil })
 				}
 			})
-			d.wrap = func(c driver.Connector) (driver.Connector, error) { return c, nil }
-			d.run(t, "Do on a bare handle", do)
 		})
 	}
 }
@@ -158,7 +155,7 @@ func TestReadOnlyMySQLCostsFewConnections(t *testing.T) {
 	held := fencedstore.Fence{Resource: "r", ID: 1, Holder: fencedstore.NewHolder()}
 	for _, server := range []*testenv.MySQL{former, primary} {
 		server.Do(t, name, mysqlmigrations.UpSQL())
-		store, err := fencedmysql.NewSQL(openSQL(t, "mysql", server.DirectDSN(name)), nil)
+		store, err := fencedmysql.NewSQL(openWrappedMySQL(t, server.DirectDSN(name)), nil)
 		check(t, err)
 		check(t, store.Claim(t.Context(), held))
 	}
@@ -205,12 +202,16 @@ func poolOfReadOnlySessions(t *testing.T, size int) *pgxpool.Pool {
 }
 
 // The store normally limits how often it reconnects. It cannot see the size of a pgx pool behind a
-// plain sql.DB, so there it must replace read-only sessions without that limit.
-func TestClaimsDrainAPgxPoolBelowABareHandle(t *testing.T) {
+// tracer's connector, so there it must replace read-only sessions without that limit.
+func TestClaimsDrainAPgxPoolBelowATracer(t *testing.T) {
 	t.Parallel()
 	const size = 8
-	db := stdlib.OpenDBFromPool(poolOfReadOnlySessions(t, size))
+	tracer := struct{ driver.Connector }{stdlib.GetPoolConnector(poolOfReadOnlySessions(t, size))}
+	connector, err := fencedpg.NewConnector(tracer, nil)
+	check(t, err)
+	db := sql.OpenDB(connector)
 	defer func() { _ = db.Close() }()
+	db.SetMaxIdleConns(0)
 	check(t, db.PingContext(t.Context()))
 	store, err := fencedpg.NewSQL(db, nil)
 	check(t, err)

@@ -72,7 +72,7 @@ func TestCancelledWaitForTheStandbyIsUnknownOnLibpq(t *testing.T) {
 	t.Cleanup(func() { _ = db.Close() })
 	store, err := fencedpg.NewSQL(db, nil)
 	check(t, err)
-	serializable, err := fencedpg.NewSQL(openSQL(t, "postgres", p.url+"&default_transaction_isolation=serializable"), nil)
+	serializable, err := fencedpg.NewSQL(openWrapped(t, "postgres", p.url+"&default_transaction_isolation=serializable"), nil)
 	check(t, err)
 	exec := func(query string) func(context.Context) error {
 		return func(ctx context.Context) error { return errorOf(db.ExecContext(ctx, query)) }

@@ -26,13 +26,14 @@ var mysqlQueries = registerQueries{
 }
 
 func newMySQLRegister(s faultSetup) (register, error) {
-	db, err := mysql.OpenSQL("mysql", s.MySQL, nil)
+	open := func() (*sql.DB, error) { return mysql.OpenSQL("mysql", s.MySQL, nil) }
+	db, err := open()
 	if err != nil {
 		return nil, err
 	}
 	db.SetMaxOpenConns(maxConns)
 	db.SetMaxIdleConns(maxConns)
-	claimDB, err := s.handleForClaims(db, "mysql", s.MySQL)
+	claimDB, err := s.handleForClaims(db, open)
 	if err != nil {
 		return nil, err
 	}

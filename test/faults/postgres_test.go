@@ -133,13 +133,14 @@ type postgresSQLRegister struct {
 }
 
 func newPostgresSQLRegister(driver string, s faultSetup) (txRegister, error) {
-	db, err := postgres.OpenSQL(driver, s.Postgres, nil)
+	open := func() (*sql.DB, error) { return postgres.OpenSQL(driver, s.Postgres, nil) }
+	db, err := open()
 	if err != nil {
 		return nil, err
 	}
 	db.SetMaxOpenConns(maxConns)
 	db.SetMaxIdleConns(maxConns)
-	claimDB, err := s.handleForClaims(db, driver, s.Postgres)
+	claimDB, err := s.handleForClaims(db, open)
 	if err != nil {
 		return nil, err
 	}

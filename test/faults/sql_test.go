@@ -22,11 +22,11 @@ type registerQueries struct {
 	write string // its arguments come from writeArgs
 }
 
-func (s faultSetup) handleForClaims(db *sql.DB, driver, address string) (*sql.DB, error) {
+func (s faultSetup) handleForClaims(db *sql.DB, open func() (*sql.DB, error)) (*sql.DB, error) {
 	if !s.ClaimHandle {
 		return db, nil
 	}
-	claimDB, err := sql.Open(driver, address)
+	claimDB, err := open()
 	if err != nil {
 		return nil, err
 	}

@@ -126,7 +126,8 @@ func (s *site) openPostgres(t *testing.T) {
 	server.Do(t, name, postgresSchema)
 	url := server.DirectURL(name)
 	s.admin = closeLater(t, must(sql.Open("pgx", url)))
-	s.otherStore = must(postgres.NewSQL(s.admin, &postgres.Options{LockTimeout: claimTimeout, EvictAfter: time.Millisecond}))
+	other := closeLater(t, must(postgres.OpenSQL("pgx", url, nil)))
+	s.otherStore = must(postgres.NewSQL(other, &postgres.Options{LockTimeout: claimTimeout, EvictAfter: time.Millisecond}))
 	rdb := closeLater(t, redis.NewClient(&redis.Options{Addr: testenv.NewRedis(t).DirectAddr()}))
 	locker := closeLater(t, must(fencedlock.New(rdb, &fencedlock.Options{TTL: time.Hour})))
 

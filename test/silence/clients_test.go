@@ -35,12 +35,12 @@ var (
 	libPQ        = kind{name: "pq", open: openWith("postgres")}
 	libPQWithTLS = kind{name: "pq with TLS", open: openWithTLS}
 	libPQTraced  = kind{name: "pq and a tracer", open: openTraced}
-	libPQApart   = kind{name: "pq and a bare handle for claims", open: openApart}
+	libPQApart   = kind{name: "pq and a separate handle for claims", open: openApart}
 	bunDriver    = kind{name: "pgdriver", open: openPgdriver}
 	goRedis      = kind{name: "go-redis", open: openPool, aboutRedis: true}
 
 	mysqlDriver = kind{name: "MySQL", open: openMySQL, onMySQL: true}
-	mysqlApart  = kind{name: "MySQL and a bare handle for claims", open: openMySQLApart, onMySQL: true}
+	mysqlApart  = kind{name: "MySQL and a separate handle for claims", open: openMySQLApart, onMySQL: true}
 )
 
 // client is a Locker with a store, on a pgx pool or on database/sql.
@@ -55,7 +55,7 @@ type client struct {
 
 	pool    *pgxpool.Pool
 	db      *sql.DB // wrapped by fenced
-	claimDB *sql.DB // for claims: db, or an unwrapped handle
+	claimDB *sql.DB // for claims: db, or a separate handle
 }
 
 // evictAfter is short, so that the next holder does not wait long for an abandoned transaction.
@@ -144,9 +144,9 @@ func openApart(t *testing.T, address string) *client {
 	t.Helper()
 	db, err := postgres.OpenSQL("postgres", address, nil)
 	must(t, err)
-	bare, err := sql.Open("postgres", address)
+	claimDB, err := postgres.OpenSQL("postgres", address, nil)
 	must(t, err)
-	return onPostgres(t, db, bare)
+	return onPostgres(t, db, claimDB)
 }
 
 func openPgdriver(t *testing.T, address string) *client {
@@ -168,9 +168,9 @@ func openMySQLApart(t *testing.T, address string) *client {
 	t.Helper()
 	db, err := mysql.OpenSQL("mysql", address, nil)
 	must(t, err)
-	bare, err := sql.Open("mysql", address)
+	claimDB, err := mysql.OpenSQL("mysql", address, nil)
 	must(t, err)
-	return onMySQL(t, db, bare)
+	return onMySQL(t, db, claimDB)
 }
 
 func openTraced(t *testing.T, address string) *client {
