@@ -61,6 +61,14 @@ func (c *client) depositAndAudit(ctx context.Context, tx handle) error {
 	return tx.exec(ctx, deposit)
 }
 
+// onAGoroutine calls fn outside the stack of the lock's function, where a write that lacks the
+// lock's context is not refused.
+func onAGoroutine(fn func() error) error {
+	done := make(chan error)
+	go func() { done <- fn() }()
+	return <-done
+}
+
 func TestUnguardedRepositoryGetsAWarningAsUnderDo(t *testing.T) {
 	forEach(t, allWays, func(t *testing.T, w way) {
 		s := newSite(t)
@@ -72,7 +80,7 @@ func TestUnguardedRepositoryGetsAWarningAsUnderDo(t *testing.T) {
 		outer := t.Context()
 		for name, save := range map[string]func(context.Context) error{
 			"bare pool":       func(ctx context.Context) error { return sqlHandle{db: bare}.exec(ctx, deposit) },
-			"dropped context": func(context.Context) error { return wrapped.exec(outer, deposit) },
+			"dropped context": func(context.Context) error { return onAGoroutine(func() error { return wrapped.exec(outer, deposit) }) },
 		} {
 			for _, names := range [][]string{one, two} {
 				log := c.newLog(t, s)
@@ -232,7 +240,9 @@ func TestQueryOfAnOuterConnectorDoesNotChangeTheWarning(t *testing.T) {
 	c.store = store
 	c.sqlStore = store
 
-	bypass := func(context.Context, handle) error { return sqlHandle{db: db}.exec(t.Context(), deposit) }
+	bypass := func(context.Context, handle) error {
+		return onAGoroutine(func() error { return sqlHandle{db: db}.exec(t.Context(), deposit) })
+	}
 	for want, fn := range []work{statements(deposit), bypass} {
 		log := c.newLog(t, s)
 		must(t, c.doTx(t.Context(), one, fn))

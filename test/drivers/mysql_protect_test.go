@@ -40,6 +40,13 @@ func withdrawWithoutContext(ctx context.Context, g *gorm.DB, pause func()) error
 	return g.Model(&a).Update("balance", a.Balance-1).Error
 }
 
+// withdrawOnAGoroutine drops the context where the wrapper cannot notice.
+func withdrawOnAGoroutine(ctx context.Context, g *gorm.DB, pause func()) error {
+	done := make(chan error)
+	go func() { done <- withdrawWithoutContext(ctx, g, pause) }()
+	return <-done
+}
+
 func withdrawWithContext(ctx context.Context, g *gorm.DB, pause func()) error {
 	return withdrawWithoutContext(ctx, g.WithContext(ctx), pause)
 }
@@ -62,12 +69,17 @@ func TestProtectedTableOnMySQLFindsAWriteWithoutContext(t *testing.T) {
 	s := newMySQLService(t, "")
 	g := openMySQLGORM(t, s.db, false)
 	late, successor := s.overtaken(g, withdrawWithoutContext)
+	s.want("the paused holder, in the lock's function", late, fencedstore.ErrNoFence)
+	s.want("its successor", successor, fencedstore.ErrNoFence)
+	s.wantBalance(100)
+
+	late, successor = s.overtaken(g, withdrawOnAGoroutine)
 	check(t, errors.Join(late, successor))
 	s.wantBalance(99) // without triggers, both withdrawals succeed, but one is lost
 
 	check(t, fencedmysql.ProtectBy(t.Context(), s.db, "account", "id", "account/"))
 	s.holding(t.Context(), "account/7", func(ctx context.Context) {
-		s.want("its first use, without any pause", withdrawWithoutContext(ctx, g, func() {}), fencedstore.ErrNoFence)
+		s.want("its first use, without any pause", withdrawOnAGoroutine(ctx, g, func() {}), fencedstore.ErrNoFence)
 	})
 	s.wantBalance(99)
 

@@ -98,7 +98,7 @@ func TestOuterClaimThatTheDatabaseLostIsRefused(t *testing.T) {
 	t.Parallel()
 	forClients(t, allClients, func(w wrappertest.Client) {
 		err := nest(t.Context(), newLocker(w, locktest.Start(w.T)), nil, func(ctx context.Context, _ fencedstore.Fence) error {
-			check(w.T, w.Exec(t.Context(), "DELETE FROM fencedstore.fence WHERE resource = 'acct/7'"))
+			check(w.T, w.Exec(fencedstore.WithoutFences(ctx), "DELETE FROM fencedstore.fence WHERE resource = 'acct/7'"))
 			return w.Exec(ctx, wrappertest.PayOne)
 		})
 		w.Want("write", err, fencedstore.ErrNotClaimed)

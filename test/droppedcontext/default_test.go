@@ -4,31 +4,74 @@ import (
 	"context"
 	"log/slog"
 	"testing"
+	"time"
 
 	"github.com/redis/go-redis/v9"
 
 	"github.com/fenced-go/fenced/fencedlock"
 	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/mysql"
+	"github.com/fenced-go/fenced/fencedstore/postgres"
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// This test is not parallel, because it replaces the default logger.
+const refusalLine = "a write was refused, because it lacks the context of its lock"
+
+type programConfig struct {
+	Redis, Database string
+	OnMySQL         bool
+}
+
+// defaultProgram needs a process of its own. It replaces the default logger, and a process logs only
+// ten refusals a minute, which other tests could use up.
+var defaultProgram = testenv.Role[programConfig]{Name: "default program", Run: runDefaultProgram}
+
 func TestProgramWithDefaultOptionsLogsADroppedContext(t *testing.T) {
-	defer slog.SetDefault(slog.Default())
 	for _, s := range []*service{newPostgresService(t), newMySQLService(t)} {
-		rdb := redis.NewClient(&redis.Options{Addr: testenv.NewRedis(t).DirectAddr()})
-		t.Cleanup(func() { _ = rdb.Close() })
-		s.locker = closing(fencedlock.New(rdb, &fencedlock.Options{Stores: []fencedstore.Claimer{s.store}}))(t)
-		slog.SetDefault(slog.New(slog.NewTextHandler(s.log, nil)))
+		config := programConfig{Redis: testenv.NewRedis(t).DirectAddr(), Database: s.address, OnMySQL: s.pool == nil}
+		want(t, defaultProgram.Start(t, config).Wait(t, time.Minute), nil)
+	}
+}
 
-		want(t, s.do(t.Context(), "correct", s.write), nil)
-		s.wantNoWarning(t)
+func openWithDefaultOptions(t *testing.T, config programConfig) *service {
+	t.Helper()
+	s := &service{log: &logText{}}
+	if config.OnMySQL {
+		s.db = closing(mysql.OpenSQL("mysql", config.Database, nil))(t)
+		s.store = must(mysql.NewSQL(s.db, nil))(t)
+	} else {
+		s.db = closing(postgres.OpenSQL("pgx", config.Database, nil))(t)
+		s.store = must(postgres.NewSQL(s.db, nil))(t)
+	}
+	rdb := closing(redis.NewClient(&redis.Options{Addr: config.Redis}), nil)(t)
+	s.locker = closing(fencedlock.New(rdb, &fencedlock.Options{Stores: []fencedstore.Claimer{s.store}}))(t)
+	return s
+}
 
-		outer := t.Context()
-		job := func() error { return s.write(outer) }
-		want(t, s.do(outer, "ported", func(context.Context) error { return job() }), nil)
-		if got := s.log.warnings(); len(got) != 1 {
-			t.Errorf("%T: got %q, want one warning", s.store, got)
-		}
+func runDefaultProgram(t *testing.T, config programConfig, _ *testenv.Parent) {
+	t.Helper()
+	s := openWithDefaultOptions(t, config)
+	slog.SetDefault(slog.New(slog.NewTextHandler(s.log, nil)))
+	outer := t.Context()
+
+	// The guarded read silences the lock's own warning, and the job ignores the write's error.
+	var ignored error
+	want(t, s.do(outer, "ported", func(ctx context.Context) error {
+		ignored = s.write(outer)
+		return s.read(ctx)
+	}), nil)
+	want(t, ignored, fencedstore.ErrNoFence)
+	s.wantHash(t, "old")
+	testenv.Eventually(t, 20*time.Second, "the default logger gets the refusal", func() bool { return len(s.log.linesWith(refusalLine)) > 0 })
+
+	want(t, s.do(outer, "correct", s.write), nil)
+	s.wantNoWarning(t)
+
+	want(t, s.do(outer, "background", func(context.Context) error { return s.writeOnAGoroutine(outer) }), nil)
+	if got := s.log.warnings(); len(got) != 1 {
+		t.Errorf("%T: got %q, want one warning", s.store, got)
+	}
+	if got := s.log.linesWith(refusalLine); len(got) != 1 {
+		t.Errorf("%T: got %q, want one refusal", s.store, got)
 	}
 }

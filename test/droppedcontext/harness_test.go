@@ -24,7 +24,10 @@ import (
 	"github.com/fenced-go/fenced/migrations/mysql/migrate"
 )
 
-func TestMain(m *testing.M) { testenv.Main(m) }
+func TestMain(m *testing.M) {
+	defaultProgram.RunIfChild()
+	testenv.Main(m)
+}
 
 const (
 	createUsers = "CREATE TABLE users (id int PRIMARY KEY, hash varchar(100) NOT NULL)"
@@ -36,13 +39,14 @@ const (
 // service is a test application with a Locker and a users table. Its request handlers write to the
 // table without a lock.
 type service struct {
-	db     *sql.DB // wrapped
-	bare   *sql.DB
-	strict *sql.DB
-	pool   *pgxpool.Pool // nil on MySQL
-	store  fencedstore.Claimer
-	locker *fencedlock.Locker
-	log    *logText
+	address string  // the database's URL or DSN
+	db      *sql.DB // wrapped
+	bare    *sql.DB
+	strict  *sql.DB
+	pool    *pgxpool.Pool // nil on MySQL
+	store   fencedstore.Claimer
+	locker  *fencedlock.Locker
+	log     *logText
 	// protect makes the table refuse unfenced writes, as the manual shows.
 	protect func(t *testing.T, db *sql.DB)
 }
@@ -52,6 +56,7 @@ func newPostgresService(t *testing.T) *service {
 	server := testenv.SharedPostgres(t)
 	url := server.DirectURL(testdb.New(t, server))
 	s := &service{
+		address: url,
 		bare:    closing(sql.Open("pgx", url))(t),
 		strict:  closing(openForJob(url))(t),
 		pool:    must(pgxpool.New(t.Context(), url))(t),
@@ -68,6 +73,7 @@ func newMySQLService(t *testing.T) *service {
 	t.Helper()
 	dsn := testenv.MySQLDatabase(t)
 	s := &service{
+		address: dsn,
 		db:      closing(mysql.OpenSQL("mysql", dsn, nil))(t),
 		bare:    closing(sql.Open("mysql", dsn))(t),
 		strict:  closing(mysql.OpenSQL("mysql", dsn, &mysql.ConnectorOptions{Strict: true}))(t),
@@ -108,6 +114,14 @@ func (s *service) do(ctx context.Context, name string, job func(context.Context)
 
 func (s *service) write(ctx context.Context) error { return exec(ctx, s.db, writeHash) }
 
+// writeOnAGoroutine writes outside the stack of the lock's function, where the wrapper cannot tell
+// that ctx lacks the lock.
+func (s *service) writeOnAGoroutine(ctx context.Context) error {
+	done := make(chan error)
+	go func() { done <- s.write(ctx) }()
+	return <-done
+}
+
 func (s *service) read(ctx context.Context) error {
 	var hash string
 	return s.db.QueryRowContext(ctx, readHash).Scan(&hash)
@@ -139,11 +153,13 @@ func (l *logText) Write(p []byte) (int, error) {
 	return l.text.Write(p)
 }
 
-func (l *logText) warnings() (lines []string) {
+func (l *logText) warnings() []string { return l.linesWith("the lock guarded no write") }
+
+func (l *logText) linesWith(text string) (lines []string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for line := range strings.Lines(l.text.String()) {
-		if strings.Contains(line, "the lock guarded no write") {
+		if strings.Contains(line, text) {
 			lines = append(lines, line)
 		}
 	}

@@ -43,7 +43,7 @@ func TestTableThatATestProtectsCatchesEveryDroppedContext(t *testing.T) {
 		t.Helper()
 		jobs := s.mistakes()
 		jobs["one write"] = func(ctx context.Context) error {
-			return errors.Join(s.read(ctx), s.write(t.Context()))
+			return errors.Join(s.read(ctx), s.writeOnAGoroutine(t.Context()))
 		}
 		t.Run("job", func(t *testing.T) {
 			s.protect(t, s.db)
@@ -85,7 +85,7 @@ func TestOnlyAConditionKeepsAHolderFromOverwritingAHandler(t *testing.T) {
 	conditional := func(ctx context.Context) error { return replaceHash(ctx, s.db, 1, "old", "rehashed") }
 	for result, write := range map[string]func(context.Context) error{"rehashed": s.write, "handler": conditional} {
 		want(t, s.do(t.Context(), "rehash", func(ctx context.Context) error {
-			want(t, exec(t.Context(), s.db, "UPDATE users SET hash = 'handler'"), nil)
+			want(t, exec(fencedstore.WithoutFences(ctx), s.db, "UPDATE users SET hash = 'handler'"), nil)
 			return write(ctx)
 		}), nil)
 		s.wantHash(t, result)
