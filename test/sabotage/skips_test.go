@@ -64,6 +64,27 @@ var skips = []sabotage{
 		caught: []catch{{nestingPkg, "TestEveryLockGuardsEveryWrite/pgxpool/a_leader"}},
 	},
 	{
+		name:   "Postgres refuses a claim on a bare handle",
+		file:   "fencedstore/postgres/internal/claim/sql.go",
+		text:   "p.handle.CheckWrapped(pgerr.Package)",
+		by:     "nil",
+		caught: []catch{{nestingPkg, "TestStoreOnABareHandleIsRefused/pgx"}},
+	},
+	{
+		name:   "the check of Postgres refuses a bare handle",
+		file:   "fencedstore/postgres/check.go",
+		text:   "s.pool.Handle.CheckWrapped(pkg)",
+		by:     "error(nil)",
+		caught: []catch{{nestingPkg, "TestStoreOnABareHandleIsRefused/pgx"}},
+	},
+	{
+		name:   "MySQL refuses a bare handle",
+		file:   "fencedstore/mysql/check.go",
+		text:   "s.handle.CheckWrapped(pkg)",
+		by:     "nil",
+		caught: []catch{{nestingPkg, "TestStoreOnABareHandleIsRefused/mysql"}},
+	},
+	{
 		name:   "a row write needs a claim",
 		file:   "fencedstore/postgres/internal/pgsql/row.go",
 		text:   "if r.NeedsClaim {",
