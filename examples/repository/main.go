@@ -1,6 +1,6 @@
 // Command repository fences an ordinary pgx repository. A holder pauses before its write, a successor
 // takes over, and Postgres refuses the late write. It then protects the table, which refuses a write
-// without the lock's context. README.md has the steps for your own repository.
+// without a lock. README.md has the steps for your own repository.
 //
 //	go run ./examples/repository -redis redis://127.0.0.1:6379 -postgres postgres://postgres@127.0.0.1:5432/postgres
 package main
@@ -94,12 +94,9 @@ func writeWithoutFence(ctx context.Context, out *log.Logger, pool *pgxpool.Pool,
 	if _, err := pool.Exec(ctx, "SELECT fencedstore.protect_by('demo_account', 'id', 'account/')"); err != nil {
 		return err
 	}
-	out.Print("the table is protected, and C forgets the context")
+	out.Print("the table is protected, and C takes no lock")
 	accounts := &Accounts{db: store.RepoWith(&postgres.RepoOptions{AllowUnfenced: true})}
-	//nolint:contextcheck // the mistake that the demo shows
-	err = locker.Do(ctx, "account/7", nil, func(context.Context, fencedstore.Fence) error {
-		return accounts.SetBalance(context.Background(), 7, 0) // wrong: not the lock's context
-	})
+	err = accounts.SetBalance(ctx, 7, 0) // wrong: outside Do
 	if errors.Is(err, fencedstore.ErrNoFence) {
 		out.Print("C is refused with ErrNoFence")
 	} else if err != nil {
