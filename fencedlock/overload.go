@@ -52,9 +52,8 @@ func (a *acquisition) takeInTurn(ctx context.Context) (*member, error) {
 		if !wasLate {
 			return failed, err
 		}
-		a.giveBack(a.members)
-		// Never reuse failed: the next waiter may have taken over its queue entry, and so its owner.
-		a.members[failed.index] = failed.replacement(failed.lock.fence.Resource)
+		// Start afresh. The next waiter may have taken over the queue entry of failed, and so its owner.
+		a.replace(a.members)
 		a.blocked = true
 		if stopped := a.locker.sleep(ctx, pause); stopped != nil {
 			return a.members[failed.index], failed.joinErrors(stopped, err)

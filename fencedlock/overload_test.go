@@ -11,6 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/fenced-go/fenced/fencedlock/internal/backend"
 	"github.com/fenced-go/fenced/fencedlock/internal/backendtest"
 	"github.com/fenced-go/fenced/fencedlock/internal/retry"
 	"github.com/fenced-go/fenced/fencedlock/internal/waitqueue"
@@ -193,4 +194,44 @@ func TestOverloadDoesNotHideAFrozenRedis(t *testing.T) {
 		wg.Wait()
 		d.fault(nil)
 	})
+}
+
+func TestDelayedRequestOfALateCallLeavesNoLock(t *testing.T) {
+	t.Parallel()
+	for name, opts := range map[string]Options{"fair": {}, "unfair": {Unfair: true}} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				m := backendtest.NewMemory()
+				d := deployment{m}
+				l := d.locker(t, opts)
+				for range 2 {
+					deadline := time.Now().Add(time.Second)
+					missed := waitqueue.Limit{}.WithDeadline(deadline, &l.margins, "r")
+					pass(time.Second)
+					missed.ReportHolder(time.Millisecond, deadline)
+				}
+				if !hasMargin(l, "r") {
+					t.Fatal("the name is not overloaded")
+				}
+				holder := mustAcquire(t, d.locker(t, Options{}), "r")
+				var delayed atomic.Pointer[backendtest.Call]
+				m.Fault(func(_ context.Context, c *backendtest.Call) error {
+					if c.Op == backendtest.Acquire && delayed.CompareAndSwap(nil, new(*c)) {
+						return backend.NoReply(errors.New("i/o timeout"))
+					}
+					return nil
+				})
+				if err := l.Do(expiringIn(t, time.Second), "r", nil, noWork); !errors.Is(err, ErrHeld) {
+					t.Fatalf("got %v, want ErrHeld", err)
+				}
+				if err := holder.Release(t.Context()); err != nil {
+					t.Fatal(err)
+				}
+				m.Do(t.Context(), delayed.Load())
+				pass(10 * backend.RecheckAfter)
+				d.wantLive(t, 0)
+			})
+		})
+	}
 }

@@ -186,7 +186,11 @@ func (a *acquisition) requestBatch(ctx context.Context, batch []*member) (*membe
 // giveBack releases any locks that we may hold on the given resources, and resets their state so
 // that they can be requested again.
 func (a *acquisition) giveBack(members []*member) {
-	members = filter(members, func(m *member) bool { return m.footprint.MayHaveLock() })
+	a.replace(filter(members, func(m *member) bool { return m.footprint.MayHaveLock() }))
+}
+
+// replace removes all that members may have left in Redis, and gives their resources a new owner.
+func (a *acquisition) replace(members []*member) {
 	a.locker.abandon(&a.releases, members)
 	for _, m := range members {
 		a.members[m.index] = m.replacement(m.lock.fence.Resource)
