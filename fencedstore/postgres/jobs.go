@@ -116,7 +116,8 @@ func Once(ctx context.Context, tx pgx.Tx, key string) (first bool, err error) {
 // lock's fence in its Fence, and not the job's.
 //
 // A Queue has no priorities, and does not use LISTEN and NOTIFY. It needs SELECT and UPDATE on the
-// table, and works without the schema fencedstore. It is safe for concurrent use if the DB is.
+// table, and works without the schema fencedstore. Under a lock that may claim in Postgres, it also
+// needs the right to guard. It is safe for concurrent use if the DB is.
 type Queue struct{ queue *jobs.Queue }
 
 // QueueOptions configures a [Queue]. A nil *QueueOptions and the zero value mean the defaults.

@@ -10,6 +10,7 @@ import (
 	"net/http/httptest"
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 
@@ -257,4 +258,28 @@ func TestCopyOfLibpqThatDropsTheContextIsRefused(t *testing.T) {
 			t.Errorf("got %v, want ErrNoFence", err)
 		}
 	})
+}
+
+func TestJobCallThatDropsTheContextIsRefused(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, "pgxpool")
+	pool := openPool(t, s.url)
+	queue := must(postgres.NewQueue(pool, pgx.Identifier{"job"}, nil))(t)
+	job := s.newJob(t)
+	before := s.jobRows(t)
+	s.inJob(t, func(context.Context, fencedstore.Fence) {
+		for name, err := range map[string]error{
+			"Take":     errorOf(queue.Take(t.Context(), 1, time.Minute)),
+			"Postpone": queue.Postpone(t.Context(), job, time.Minute),
+			"Finish":   queue.Finish(t.Context(), job, nil),
+			"RunOnce":  errorOf(postgres.RunOnce(t.Context(), pool, newName(), func(pgx.Tx) error { return nil })),
+		} {
+			if !errors.Is(err, fencedstore.ErrNoFence) {
+				t.Errorf("%s: got %v, want ErrNoFence", name, err)
+			}
+		}
+	})
+	if after := s.jobRows(t); after != before {
+		t.Errorf("the jobs have changed from %s to %s", before, after)
+	}
 }

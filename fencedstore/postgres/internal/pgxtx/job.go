@@ -6,6 +6,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/fenced-go/fenced/fencedstore/internal/sqltext"
 	"github.com/fenced-go/fenced/fencedstore/internal/txguard"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgerr"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgguard"
@@ -31,13 +32,17 @@ type JobGuard struct {
 	passed bool // the server has accepted the fences in the latest batch
 }
 
-// NewGuard returns the guard for a call with ctx. It fails if a fence of ctx is malformed or spent.
+// NewGuard returns the guard for a call with ctx. It fails if a fence of ctx is malformed or spent,
+// or if the function of a lock has dropped its context.
 func (db JobDB) NewGuard(ctx context.Context) (*JobGuard, error) {
 	g := &JobGuard{runner: db.Runner, began: bridge.Now()}
 	if !db.IsRepo {
 		g.fences = db.Runner.Database.Beside(ctx)
 	}
 	if err := pgerr.Package.CheckCall(ctx, "guard", g.fences.All...); err != nil {
+		return nil, err
+	}
+	if err := txguard.CheckUnguarded(ctx, sqltext.Text{Writes: true}); err != nil {
 		return nil, err
 	}
 	return g, nil
