@@ -82,7 +82,7 @@ func writeLate(ctx context.Context, out *log.Logger, pool *pgxpool.Pool, rdb *re
 	return printBalance(ctx, out, pool)
 }
 
-// writeWithoutFence protects the table, and shows that a write without the lock's context is
+// writeWithoutFence protects the table, and shows that a write without a lock is
 // refused.
 func writeWithoutFence(ctx context.Context, out *log.Logger, pool *pgxpool.Pool, rdb *redis.Client) error {
 	store, locker, err := setUp(ctx, pool, rdb)

@@ -37,7 +37,8 @@ func (s *session) CheckUnguarded(text sqltext.Text) error {
 func (t *tx) admitQuestion(ctx context.Context, asked sqlscan.Diagnostics) error {
 	if asked&t.overwritten != 0 {
 		return pkg.Invalid("sql", asksAboutPrevious+"but the wrapper has had to send a statement in between: "+
-			"ask in the same transaction and under the same locks, with a query that reads no table, or use RowsAffected")
+			"after a write with LAST_INSERT_ID(expr), use RowsAffected and LastInsertId; "+
+			"otherwise ask under the same locks, with a query that reads no table")
 	}
 	restore := t.restoreRowCount
 	t.restoreRowCount = ""

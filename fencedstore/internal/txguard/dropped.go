@@ -14,7 +14,9 @@ import (
 	"github.com/fenced-go/fenced/internal/lockedcall"
 )
 
-const droppedAdvice = "pass the context that the function gets; only for a write that needs no lock, use fencedstore.WithoutFences"
+const droppedAdvice = "pass the context that the function gets; " +
+	"if the lock does not cover this write or its database, use fencedstore.WithoutFences, " +
+	"or a handle from sql.Open for a library that takes no context"
 
 var errDropped = storekit.AlsoMatch(
 	errors.New("fencedstore: no fence in context, but this write is inside the function of a lock: "+droppedAdvice),
