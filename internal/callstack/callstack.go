@@ -20,7 +20,8 @@ func MarkOf(run func(fn func())) Mark {
 
 // OnStack reports whether the caller was called, directly or not, by the function of m.
 func (m Mark) OnStack() bool {
-	var callers [128]uintptr
+	// Each call of runtime.Callers unwinds the skipped frames again, so one call should cover any usual stack.
+	var callers [512]uintptr
 	for skip := 0; ; skip += len(callers) {
 		n := runtime.Callers(skip, callers[:])
 		if slices.Contains(callers[:n], uintptr(m)) {

@@ -28,7 +28,7 @@ func TestMarkIsFoundOnlyBelowItsFunction(t *testing.T) {
 			t.Errorf("%s: got %t, want %t", where, got, want)
 		}
 	}
-	for depth := range 300 {
+	for depth := range 1100 {
 		marked(func() { below(depth, func() { want("below the function", true) }) })
 		other(func() { below(depth, func() { want("below another function", false) }) })
 	}
