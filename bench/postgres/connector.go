@@ -59,12 +59,11 @@ func besideAJob(ctx context.Context, p *rounds.Program, wrapped *sql.DB) error {
 			})
 		}}
 	}
-	searched := context.WithoutCancel(ctx)
-	skipped := fencedstore.WithoutFences(searched)
+	skipped := fencedstore.WithoutFences(ctx)
 	r, err := p.Compare(ctx, rounds.Plan{
 		Name:   "database/sql beside a job, without fsync, connections: 1",
 		Rounds: rounds.Pick(p, 400, 60), Slice: 10 * time.Millisecond, Workers: 1,
-	}, variant(skipped, "skipped", 0), variant(searched, "searched", 0), variant(skipped, "deep_skipped", 100), variant(searched, "deep_searched", 100))
+	}, variant(skipped, "skipped", 0), variant(ctx, "searched", 0), variant(skipped, "deep_skipped", 100), variant(ctx, "deep_searched", 100))
 	if err != nil {
 		return err
 	}
