@@ -42,7 +42,7 @@ var insertIDWrites = []write{
 	{query: "UPDATE counter SET n = LAST_INSERT_ID(n + 1) WHERE name = 'b'"}, // the same value again
 	{query: "UPDATE counter SET n = LAST_INSERT_ID(n + 1) WHERE name = 'z'"}, // no row
 	{query: "UPDATE counter SET n = LAST_INSERT_ID(n - 1) WHERE name = 'c'"}, // zero
-	{query: "UPDATE counter SET n = last_insert_id (?) WHERE name = 'c'", args: []any{1 << 40}},
+	{query: "UPDATE counter SET n = last_insert_id (?) WHERE name = 'c'", args: []any{int64(1) << 40}},
 	{query: "UPDATE counter SET id = LAST_INSERT_ID(id) WHERE name = 'c'"},
 	{query: "UPDATE counter SET n = IF(n < 0, LAST_INSERT_ID(9), 5) WHERE name = 'c'"}, // not evaluated
 	{query: "UPDATE counter SET n = LAST_INSERT_ID(-5) > 0 WHERE name = 'c'"},
