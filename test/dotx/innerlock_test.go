@@ -35,8 +35,9 @@ var formsOfInTx = map[string]inTxFunc{
 	},
 }
 
-func (c *client) inTx(ctx context.Context, name string, fn work) error {
-	return c.locker.Do(ctx, name, nil, func(ctx context.Context, f fencedstore.Fence) error {
+// inTx runs fn in InTx, under the lock "order".
+func (c *client) inTx(ctx context.Context, fn work) error {
+	return c.locker.Do(ctx, "order", nil, func(ctx context.Context, f fencedstore.Fence) error {
 		return c.pgxStore.InTx(ctx, f, func(tx pgx.Tx) error { return fn.onPgx(ctx, tx) })
 	})
 }
@@ -104,7 +105,7 @@ func TestOvertakenLockInsideInTxRollsItBack(t *testing.T) {
 			return ctx
 		},
 	} {
-		err := c.inTx(t.Context(), "order", afterDeposit(func(ctx context.Context, tx handle) error {
+		err := c.inTx(t.Context(), afterDeposit(func(ctx context.Context, tx handle) error {
 			ctx, lock := c.hold(ctx, t, t.Name()+what, nil)
 			c.overtake(t, lock)
 			_ = tx.exec(further(ctx), deposit)
@@ -137,7 +138,7 @@ func TestStaleFenceOfAStatementsContextRefusesInTx(t *testing.T) {
 		},
 		"a fence without a lock": func(ctx context.Context) context.Context { return fencedstore.NewContext(ctx, lock.Fence()) },
 	} {
-		err := c.inTx(t.Context(), "order", func(ctx context.Context, tx handle) error { return tx.exec(statementContext(ctx), deposit) })
+		err := c.inTx(t.Context(), func(ctx context.Context, tx handle) error { return tx.exec(statementContext(ctx), deposit) })
 		if !errors.Is(err, fencedstore.ErrStale) {
 			t.Errorf("%s: got %v, want ErrStale", what, err)
 		}
@@ -160,7 +161,7 @@ func TestInTxSkipsALockOfAnotherStoreAndALockThatIsLeftOut(t *testing.T) {
 			return fencedstore.WithoutFences(ctx)
 		},
 	} {
-		err := c.inTx(t.Context(), "order", func(ctx context.Context, tx handle) error { return tx.exec(statementContext(ctx), deposit) })
+		err := c.inTx(t.Context(), func(ctx context.Context, tx handle) error { return tx.exec(statementContext(ctx), deposit) })
 		if err != nil {
 			t.Errorf("%s: %v", what, err)
 		}
@@ -223,7 +224,7 @@ func TestInTxGoesOnAfterAStatementThatALostLockKeptFromTheServer(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
 	c := s.open(t, pgxQuick, config{})
-	must(t, c.inTx(t.Context(), "order", afterDeposit(func(ctx context.Context, tx handle) error {
+	must(t, c.inTx(t.Context(), afterDeposit(func(ctx context.Context, tx handle) error {
 		err := c.locker.Do(ctx, t.Name(), &fencedlock.AcquireOptions{MaxHold: fencedlock.MinTTL}, func(ctx context.Context, _ fencedstore.Fence) error {
 			<-ctx.Done()
 			return tx.exec(ctx, deposit)
