@@ -52,12 +52,11 @@ func evaluatesExpressions(head [3]string) bool {
 
 func (w words) asksFor() (asked Diagnostics) {
 	for i, word := range w {
-		isBareCall := w.isCall(i) && w.at(i+2) == ")"
 		isCounter := word == "warning_count" || word == "error_count"
 		switch {
-		case word == "row_count" && isBareCall:
+		case word == "row_count" && w.isBareCall(i):
 			asked |= RowCount
-		case word == "found_rows" && isBareCall:
+		case word == "found_rows" && w.isBareCall(i):
 			asked |= FoundRows
 		case isCounter && w.isSystemVariable(i):
 			asked |= Warnings

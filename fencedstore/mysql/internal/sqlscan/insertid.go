@@ -35,7 +35,7 @@ func FindInsertIDUse(sql string) InsertIDUse {
 // passesInsertID reports whether w calls LAST_INSERT_ID with an argument.
 func (w words) passesInsertID() bool {
 	for i, word := range w {
-		if word == "last_insert_id" && w.isCall(i) && w.at(i+2) != ")" {
+		if word == "last_insert_id" && w.isCall(i) && !w.isBareCall(i) {
 			return true
 		}
 	}
@@ -44,9 +44,9 @@ func (w words) passesInsertID() bool {
 
 func (w words) readsInsertID() bool {
 	for i, word := range w {
-		isBareCall := word == "last_insert_id" && w.isCall(i) && w.at(i+2) == ")"
+		isFunction := word == "last_insert_id" && w.isBareCall(i)
 		isVariable := (word == "last_insert_id" || word == "identity") && w.isSystemVariable(i)
-		if isBareCall || isVariable {
+		if isFunction || isVariable {
 			return true
 		}
 	}

@@ -47,6 +47,9 @@ func (w words) isCall(i int) bool {
 	return w.at(i+1) == "(" && w.at(i-1) != "." && w.at(i-1) != "into"
 }
 
+// isBareCall is isCall for a call without arguments.
+func (w words) isBareCall(i int) bool { return w.isCall(i) && w.at(i+2) == ")" }
+
 // isSystemVariable reports whether the word at index i follows "@@", "@@session." or "@@local.".
 func (w words) isSystemVariable(i int) bool {
 	if w.at(i-1) == "." {
