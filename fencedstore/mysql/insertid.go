@@ -28,12 +28,12 @@ var _ sqlwrap.ResultCorrector = (*tx)(nil)
 // into such a column, the write fails in the default sql_mode.
 const unsetID uint64 = 0xfe9ced00_00000001
 
-// Exec implements [sqlwrap.ResultCorrector]. It sends two more queries if text calls
+// BeforeExec implements [sqlwrap.ResultCorrector]. It costs two more queries if text calls
 // LAST_INSERT_ID(expr), because the wrapper does not know which tables are protected.
-func (t *tx) Exec(ctx context.Context, text sqltext.Text, send func(context.Context) (driver.Result, error)) (driver.Result, error) {
+func (t *tx) BeforeExec(ctx context.Context, text sqltext.Text) (sqlwrap.Correction, error) {
 	use := sqlscan.FindInsertIDUse(text.SQL)
 	if !use.Reports {
-		return send(ctx)
+		return nil, nil
 	}
 	if sqlscan.AsksFor(text.SQL) != 0 {
 		return nil, pkg.Invalid("sql", asksAboutPrevious+"and also calls LAST_INSERT_ID(expr): ask in a query of its own")
@@ -42,7 +42,13 @@ func (t *tx) Exec(ctx context.Context, text sqltext.Text, send func(context.Cont
 	if err != nil {
 		return nil, err
 	}
-	result, err := send(ctx)
+	return func(result driver.Result, err error) (driver.Result, error) {
+		return t.correctInsertID(ctx, use, before, result, err)
+	}, nil
+}
+
+// correctInsertID takes the outcome of a write, and the result of saveInsertID from before that write.
+func (t *tx) correctInsertID(ctx context.Context, use sqlscan.InsertIDUse, before uint64, result driver.Result, err error) (driver.Result, error) {
 	after, readErr := t.readInsertID(ctx, before)
 	if readErr != nil {
 		// The write may have run, and the session may still have unsetID. Close the connection, so
