@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"sync"
 
+	"github.com/fenced-go/fenced/fencedlock/internal/quota"
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/internal/bridge"
 )
@@ -21,11 +22,15 @@ func (k *Lock) warnIfRefused(fenceID int64) {
 	if refusal == nil || k.Err() != nil || k.refusalLogged.Swap(true) {
 		return
 	}
-	// Many locks may be refused at once, so rate-limit warnings that go to the default logger.
-	hasLogger := k.locker.opts.Logger != noLogger
-	if hasLogger || k.locker.refusedWarnings.Allow(k.fence.Resource, k.locker.now().Mono) {
+	if k.mayWarn(&k.locker.refusedWarnings) {
 		k.events().warnOfMistake(refusedWarning, fenceID, slog.Any("err", refusal))
 	}
+}
+
+// mayWarn reports whether to log a warning that many locks can have at once. limit applies only to
+// slog.Default: Options.Logger gets every warning.
+func (k *Lock) mayWarn(limit *quota.Names) bool {
+	return k.locker.opts.Logger != noLogger || limit.Allow(k.fence.Resource, k.locker.now().Mono)
 }
 
 var observeRefusals = sync.OnceFunc(func() {
