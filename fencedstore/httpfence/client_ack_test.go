@@ -24,8 +24,7 @@ func TestClientInsistsOnAnAcknowledgement(t *testing.T) {
 	mux.Handle("/fenced-form", httpfence.Require(nil, http.RedirectHandler("/bare", http.StatusSeeOther)))
 	mux.Handle("/bare-form", http.RedirectHandler("/fenced", http.StatusSeeOther))
 	url := serve(t, mux.ServeHTTP)
-	client, err := httpfence.NewClientWith(&http.Client{Transport: &http.Transport{}}, &httpfence.ClientOptions{RequireAck: true}, url)
-	wantErr(t, err, nil)
+	client := newClient(t, url)
 	newHolder := func() context.Context {
 		return fencedstore.NewContext(fencedstore.NewContext(t.Context(), fencedstore.Fence{Resource: "outer", ID: 1, Holder: "h"}), fence)
 	}
@@ -48,8 +47,34 @@ func TestClientInsistsOnAnAcknowledgement(t *testing.T) {
 			t.Errorf("%s %s: got %v; want ErrNotAcknowledged (otherwise nil): %v, ErrUnknownOutcome: %v", c.method, c.path, err, c.ignored, c.unknown)
 		}
 	}
-	_, err = send(t.Context(), client, http.MethodPost, url+"/bare", nil)
+	_, err := send(fencedstore.WithoutFences(newHolder()), client, http.MethodPost, url+"/bare", nil)
 	wantErr(t, err, nil)
-	_, err = send(newHolder(), newClient(t, url), http.MethodPost, url+"/bare", nil)
+}
+
+func TestEveryAnswerFromBelowRequireIsAcknowledged(t *testing.T) {
+	t.Parallel()
+	for name, answer := range map[string]func(http.ResponseWriter){
+		"nothing":         func(http.ResponseWriter) {},
+		"204":             func(w http.ResponseWriter) { w.WriteHeader(http.StatusNoContent) },
+		"304":             func(w http.ResponseWriter) { w.WriteHeader(http.StatusNotModified) },
+		"a stream":        func(w http.ResponseWriter) { documentWriters["after a flush"](w, "line") },
+		"cleared headers": func(w http.ResponseWriter) { clear(w.Header()) },
+		"the stored answer of an earlier holder": func(w http.ResponseWriter) {
+			w.Header().Set("Fence-Ack", "4")
+			w.WriteHeader(http.StatusCreated)
+		},
+	} {
+		url := serve(t, httpfence.Require(nil, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { answer(w) })).ServeHTTP)
+		if err := postAndRead(fenced(t), newClient(t, url), url); err != nil {
+			t.Errorf("%s: got %v, want no error", name, err)
+		}
+	}
+}
+
+func TestAllowNoAckAcceptsARouteWithoutRequire(t *testing.T) {
+	t.Parallel()
+	url := serve(t, func(http.ResponseWriter, *http.Request) {})
+	client, err := httpfence.NewClientWith(&http.Client{Transport: &http.Transport{}}, &httpfence.ClientOptions{AllowNoAck: true}, url)
 	wantErr(t, err, nil)
+	wantErr(t, postAndRead(fenced(t), client, url), nil)
 }

@@ -33,7 +33,9 @@ func TestFencesGoOnlyToListedOrigins(t *testing.T) {
 		seen <- r.Header.Get("Fence")
 	}
 	listed, other := serve(t, h), serve(t, h)
-	client := newClient(t, " "+strings.ToUpper(listed)+"/\n")
+	// Without AllowNoAck, the client would not even follow the redirect to the other origin.
+	client, err := httpfence.NewClientWith(&http.Client{Transport: &http.Transport{}}, &httpfence.ClientOptions{AllowNoAck: true}, " "+strings.ToUpper(listed)+"/\n")
+	wantErr(t, err, nil)
 	for url, want := range map[string]string{
 		listed: "5:h:r", listed + "?to=/moved": "5:h:r", other: "", listed + "?to=" + other: "", other + "?to=" + listed: "",
 	} {
@@ -60,7 +62,7 @@ func (l leaseAt) Stores() []fencedstore.Claimer { return []fencedstore.Claimer{l
 func TestEnclosingLockIsRequiredWhereItClaimed(t *testing.T) {
 	t.Parallel()
 	seen := make(chan string, 1)
-	url := serve(t, func(_ http.ResponseWriter, r *http.Request) { seen <- r.Header.Get("Fence") })
+	url := serve(t, httpfence.Require(nil, http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { seen <- r.Header.Get("Fence") })).ServeHTTP)
 	there, err := httpfence.NewClaimer(nil, url+"/claim", nil)
 	wantErr(t, err, nil)
 	for want, store := range map[string]fencedstore.Claimer{"1:h:o,5:h:r": there, "1:h:o;outer,5:h:r": memstore.New()} {
@@ -143,6 +145,8 @@ func TestRefusedReplayIsAnUnknownOutcome(t *testing.T) {
 	var requests atomic.Int32
 	url := serve(t, func(w http.ResponseWriter, _ *http.Request) {
 		switch requests.Add(1) {
+		case 1:
+			w.Header().Set("Fence-Ack", "5")
 		case 2: // drop the reused connection, so that net/http resends a write that may be applied
 			panic(http.ErrAbortHandler)
 		case 3:

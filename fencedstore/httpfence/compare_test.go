@@ -76,7 +76,7 @@ var plainHandlers = map[string]http.HandlerFunc{
 	"hijack": func(w http.ResponseWriter, r *http.Request) {
 		_, _ = io.Copy(io.Discard, r.Body)
 		if conn, _, err := http.NewResponseController(w).Hijack(); err == nil {
-			_, _ = fmt.Fprint(conn, "HTTP/1.1 202 Accepted\r\nConnection: close\r\n\r\nraw")
+			_, _ = fmt.Fprintf(conn, "HTTP/1.1 202 Accepted\r\nFence-Ack: %s\r\nConnection: close\r\n\r\nraw", w.Header().Get("Fence-Ack"))
 			_ = conn.Close()
 		}
 	},

@@ -14,7 +14,6 @@ func TestOpenResponseFreesWhatItHasSent(t *testing.T) {
 		"a long write":  func(r *response) { _, _ = r.Write(make([]byte, maxHeld)) },
 	} {
 		r := &response{
-			// A recorder has no SetWriteDeadline, so the response buffers up to maxHeld bytes.
 			ResponseWriter: httptest.NewRecorder(),
 			req:            httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/", nil),
 		}

@@ -82,9 +82,9 @@ func TestDecoderGetsADocumentOnlyIfNoErrorFollows(t *testing.T) {
 	}
 }
 
-func TestRecoveredPanicKeepsTheEndOfAResponseUnlessItWasRefused(t *testing.T) {
+func TestRecoveredPanicKeepsTheEndOfAReadUnlessItWasRefused(t *testing.T) {
 	t.Parallel()
-	for refusal, want := range map[error]error{nil: nil, stale: fencedstore.ErrUnknownOutcome} {
+	for refusal, want := range map[error]error{nil: nil, stale: io.ErrUnexpectedEOF} {
 		h := httpfence.Require(nil, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 			_, _ = io.WriteString(w, strconv.Quote(document(10_000)))
 			httpfence.WriteError(w, refusal)
@@ -94,7 +94,7 @@ func TestRecoveredPanicKeepsTheEndOfAResponseUnlessItWasRefused(t *testing.T) {
 			defer func() { _ = recover() }()
 			h.ServeHTTP(w, r)
 		}))
-		req, err := http.NewRequestWithContext(fenced(t), http.MethodPost, url, nil)
+		req, err := http.NewRequestWithContext(fenced(t), http.MethodGet, url, nil)
 		wantErr(t, err, nil)
 		resp, err := client.Do(req)
 		if err == nil {

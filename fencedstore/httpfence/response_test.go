@@ -104,6 +104,44 @@ func TestLateRefusalArrivesWhereAnAbortWouldNot(t *testing.T) {
 	}
 }
 
+// Many callers look only at the status, and some gateways hide an aborted body.
+func TestLateRefusalReachesACallerThatReadsNoBody(t *testing.T) {
+	t.Parallel()
+	for _, size := range []int{4097, mebibyte} {
+		url := serve(t, httpfence.Require(nil, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			documentWriters["in pieces"](w, strings.Repeat("a", size))
+			httpfence.WriteError(w, stale)
+		})).ServeHTTP)
+		req, err := http.NewRequestWithContext(fenced(t), http.MethodPost, url, nil)
+		wantErr(t, err, nil)
+		resp, err := newClient(t, url).Do(req)
+		if err == nil {
+			_ = resp.Body.Close()
+		}
+		wantOnly(t, err, fencedstore.ErrStale)
+	}
+}
+
+func TestRefusalAfterAFlushArrivesWithoutChunks(t *testing.T) {
+	t.Parallel()
+	for name, want := range map[string]error{"a proxy with HTTP 1.0": fencedstore.ErrStale, "no chunks": fencedstore.ErrUnknownOutcome} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			url := abortHiders[name](t, httpfence.Require(nil, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				_, _ = io.WriteString(w, "working")
+				if err := http.NewResponseController(w).Flush(); err != nil {
+					t.Errorf("the flush: got %v, want no error", err)
+				}
+				if r.URL.Path == "/refused" {
+					httpfence.WriteError(w, stale)
+				}
+			})))
+			wantErr(t, postAndRead(fenced(t), newClient(t, url), url), nil)
+			wantOnly(t, postAndRead(fenced(t), newClient(t, url), url+"/refused"), want)
+		})
+	}
+}
+
 func TestPanicAfterAHeldResponseIsNoSuccess(t *testing.T) {
 	t.Parallel()
 	h := httpfence.Require(nil, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
@@ -122,6 +160,17 @@ func TestPanicAfterAHeldResponseIsNoSuccess(t *testing.T) {
 	}
 }
 
+func TestPanicIsNoSuccessIfRecoveryOnlyLogsIt(t *testing.T) {
+	t.Parallel()
+	for _, size := range []int{0, 10, 16_000} {
+		url := serve(t, recovering(httpfence.Require(nil, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			documentWriters["in pieces"](w, strings.Repeat("a", size))
+			panic("cannot commit")
+		}))))
+		wantOnly(t, postAndRead(fenced(t), newClient(t, url), url), fencedstore.ErrUnknownOutcome)
+	}
+}
+
 func TestReadsAndLargeOrFlushedResponsesAreNotHeldBack(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
@@ -133,8 +182,6 @@ func TestReadsAndLargeOrFlushedResponsesAreNotHeldBack(t *testing.T) {
 		{http.MethodPost, "at once", mebibyte + 1},
 		{http.MethodPost, "in pieces", mebibyte + 16_000},
 	} {
-		// A recorder has no SetWriteDeadline, so Require may buffer up to 1 MiB. The cases above
-		// must be streamed anyway.
 		recorder := httptest.NewRecorder()
 		req := httptest.NewRequestWithContext(t.Context(), c.method, "/", nil)
 		req.Header.Set("Fence", fence.String())
@@ -196,6 +243,9 @@ func TestHeldResponsesAgreeWithBareOnes(t *testing.T) {
 		return describe(t, resp)
 	}
 	for setting, start := range abortHiders {
+		if setting == "no chunks" {
+			continue // differs on purpose: the answer to a write gets chunks
+		}
 		bare := start(t, recovering(mux))
 		wrapped := start(t, recovering(httpfence.Require(nil, mux)))
 		for name := range handlers {

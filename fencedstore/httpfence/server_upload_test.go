@@ -50,15 +50,16 @@ func (s uploadServer) upload(t *testing.T) *multipart.FileHeader {
 		h = httpfence.Require(nil, h)
 	}
 	forms := make(chan *multipart.Form, 1)
-	url, _, client := serveProtocol(t, s.http2, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	url, client, _ := serveProtocol(t, s.http2, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		recovering(h)(w, r)
 		if err := openUpload(parsed.File["f"][0]); err != nil {
 			t.Errorf("outer middleware got %v, want the file", err)
 		}
 		forms <- parsed
 	}))
-	req, err := http.NewRequestWithContext(fenced(t), http.MethodPost, url, strings.NewReader(body))
+	req, err := http.NewRequestWithContext(t.Context(), http.MethodPost, url, strings.NewReader(body))
 	wantErr(t, err, nil)
+	req.Header.Set("Fence", fence.String())
 	req.Header.Set("Content-Type", "multipart/form-data; boundary=b")
 	resp, err := client.Do(req)
 	wantErr(t, err, nil)

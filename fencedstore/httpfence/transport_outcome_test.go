@@ -157,7 +157,7 @@ func TestErrorAfterTheResponseHasBegun(t *testing.T) {
 		"a lost commit":    {require(after(fencedstore.ErrUnknownOutcome, line)), fencedstore.ErrUnknownOutcome},
 		"an earlier error": {require(after(stale, func(w http.ResponseWriter) { httpfence.WriteError(w, fencedstore.ErrUnknownOutcome) })), fencedstore.ErrUnknownOutcome},
 		"a flush":          {require(after(stale, flush)), fencedstore.ErrUnknownOutcome},
-		"a long body":      {require(after(stale, func(w http.ResponseWriter) { _, _ = w.Write(make([]byte, 1<<16)) })), fencedstore.ErrUnknownOutcome},
+		"a long body":      {require(after(stale, func(w http.ResponseWriter) { _, _ = w.Write(make([]byte, 2*mebibyte)) })), fencedstore.ErrUnknownOutcome},
 		"Require twice":    {require(require(after(stale, line))), fencedstore.ErrStale},
 		"inner buffering":  {require(http.TimeoutHandler(after(stale, line), time.Minute, "")), fencedstore.ErrStale},
 		"inner wrapper": {require(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

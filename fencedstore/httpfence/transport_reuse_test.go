@@ -14,7 +14,7 @@ type requestKeeper struct{ last *http.Request }
 
 func (k *requestKeeper) RoundTrip(req *http.Request) (*http.Response, error) {
 	k.last = req
-	return &http.Response{StatusCode: http.StatusNoContent, Header: http.Header{"Fence-Claimed": {"1"}}, Body: http.NoBody}, nil
+	return &http.Response{StatusCode: http.StatusNoContent, Header: http.Header{"Fence-Claimed": {"1"}, "Fence-Ack": {"1"}}, Body: http.NoBody}, nil
 }
 
 func TestCallerMayReuseOriginsAndTheClaimURL(t *testing.T) {

@@ -15,8 +15,8 @@ import (
 var ErrForbidden = errors.New("remote: the caller may not claim this resource")
 
 // ErrNotAcknowledged says that a service did not confirm that it took the request's fences, so it
-// may have ignored them. Only clients that insist on an acknowledgment return it. If the request
-// was sent, the error is also a [fencedstore.ErrUnknownOutcome].
+// may have ignored them. If the request was sent, the error is also a
+// [fencedstore.ErrUnknownOutcome].
 var ErrNotAcknowledged = errors.New("remote: the service did not acknowledge the fence")
 
 const pkg storekit.Package = "remote"

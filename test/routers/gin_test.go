@@ -24,7 +24,7 @@ func addCloseRoute(router *gin.Engine, db *sql.DB) {
 		ctx := c.Request.Context() // carries the fence, which c does not
 		_, err := db.ExecContext(ctx, "INSERT INTO closed_month VALUES ($1) ON CONFLICT DO NOTHING", c.Param("month"))
 		if err != nil && !httpfence.WriteError(c.Writer, err) {
-			c.String(http.StatusInternalServerError, "cannot close the month")
+			http.Error(c.Writer, "cannot close the month", http.StatusInternalServerError)
 		}
 	})
 }

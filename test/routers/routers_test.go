@@ -111,7 +111,7 @@ func TestRefusalAfterAResponseReachesTheDecoder(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				for _, size := range []int{10, 20_000, 1 << 20} {
+				for _, size := range []int{10, 20_000, 500_000, 1 << 20} {
 					url := fmt.Sprintf("%s?size=%d", server.URL, size)
 					if got, err := decode(t, client, url); err != nil || len(got) != 1 || len(got[0]) != size {
 						t.Errorf("%d bytes: got %.20q, %v; want 1 value of that size and no error", size, got, err)

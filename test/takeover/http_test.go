@@ -152,7 +152,9 @@ func TestLateRefusalPassesNginx(t *testing.T) {
 	}{
 		{"1.0", 16_000, false, fencedstore.ErrStale}, // HTTP/1.0 is nginx 1.22's default
 		{"1.0", 1 << 20, false, fencedstore.ErrStale},
-		{"1.1", 16_000, true, fencedstore.ErrUnknownOutcome}, // docs/guarantees.md advises HTTP/1.1
+		{"1.0", 16_000, true, fencedstore.ErrStale},
+		{"1.1", 1 << 20, false, fencedstore.ErrStale},
+		{"1.1", 16_000, true, fencedstore.ErrUnknownOutcome},
 		{"1.1", 2 << 20, false, fencedstore.ErrUnknownOutcome},
 	} {
 		service := httptest.NewServer(httpfence.Require(nil, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
@@ -164,7 +166,7 @@ func TestLateRefusalPassesNginx(t *testing.T) {
 		})))
 		t.Cleanup(service.Close)
 		url := testenv.NewNginxWith(t, "proxy_http_version "+c.version+";", service.Listener.Addr().String())
-		client, err := httpfence.NewClientWith(service.Client(), &httpfence.ClientOptions{RequireAck: true}, url)
+		client, err := httpfence.NewClient(service.Client(), url)
 		must(t, err)
 		req, err := http.NewRequestWithContext(fencedstore.NewContext(t.Context(), f), http.MethodPost, url, nil)
 		must(t, err)

@@ -127,7 +127,7 @@ func serveGRPC(listener net.Listener) {
 }
 
 func dialHTTP(url string) (fencedstore.Claimer, func(context.Context) error) {
-	client := must(httpfence.NewClientWith(&http.Client{}, &httpfence.ClientOptions{RequireAck: needsAck()}, url))
+	client := must(httpfence.NewClient(&http.Client{}, url))
 	return must(httpfence.NewClaimer(client, url+"/claim", nil)), func(ctx context.Context) error {
 		resp, err := client.Do(must(http.NewRequestWithContext(ctx, http.MethodPost, url+"/write", nil)))
 		if err != nil {
