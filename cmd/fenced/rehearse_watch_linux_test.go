@@ -58,8 +58,8 @@ func TestRehearsalWatchesASentinelFailover(t *testing.T) {
 		}
 	}
 	// The outage lasts at least a second, the sentinels' down-after-milliseconds.
-	if ttl := events["ttl"]; ttl.TookMS < 1000 || ttl.EnoughTTLMS < ttl.TookMS*3/2 || !events["outage"].Time.Before(events["recovery"].Time) {
-		t.Errorf("got %+v, want a ttl event with TookMS >= 1000 and EnoughTTLMS >= 1.5 * TookMS, and the outage before the recovery", events)
+	if ttl := events["ttl"]; ttl.TookMS < 1000 || ttl.EnoughTTLMS < ttl.TookMS*2 || !events["outage"].Time.Before(events["recovery"].Time) {
+		t.Errorf("got %+v, want a ttl event with TookMS >= 1000 and EnoughTTLMS >= 2 * TookMS, and the outage before the recovery", events)
 	}
 	s.endWatch(short, terminated, `\n\d\d:\d\d:\d\d\.\d{3}\S+ info +outage: Redis.*warning +lock-lost: .*warning +lock: [^\n]*\n +remedy: raise the TTL.*`+
 		`passed +claims: .*warning +ttl: [^\n]*a TTL of \d+s would have been enough; it is 1s.*`+nothingIsLeft)

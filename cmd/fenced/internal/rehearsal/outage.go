@@ -125,8 +125,8 @@ func (o *outageTracker) totals() (count int, longest time.Duration, down bool) {
 // At worst, the outage begins just before a renewal, when only two thirds of the TTL are left. The
 // TTL must therefore be 1.5 times the outage.
 func enoughTTL(outage time.Duration) time.Duration {
-	// Use a factor of 1.6, to also cover the lease's safety margin and the retry delay.
-	return (outage * 8 / 5).Truncate(time.Second) + time.Second
+	// Use the manual's factor of 2, to also cover the lease's safety margin and the retry delay.
+	return (2 * outage).Truncate(time.Second) + time.Second
 }
 
 // enoughTTLForRun returns a TTL with which a job of "fenced run" survives an outage. Such a job

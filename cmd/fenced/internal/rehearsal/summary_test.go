@@ -13,10 +13,11 @@ func TestTTLMustAlsoSuitAJobOfRun(t *testing.T) {
 		outcome     Outcome
 		remedy      string
 	}{
-		{10 * time.Second, 30 * time.Second, Passed, ""},
-		{17 * time.Second, 30 * time.Second, Warning, "--ttl of fenced run to 37s"},
-		{17 * time.Second, 37 * time.Second, Passed, ""},
-		{17 * time.Second, 20 * time.Second, Warning, "your services to 28s"},
+		// The manual asks for twice the outage, and for a job 2 × (outage + --kill-after).
+		{9 * time.Second, 30 * time.Second, Passed, ""},
+		{12 * time.Second, 30 * time.Second, Warning, "--ttl of fenced run to 36s"},
+		{12 * time.Second, 36 * time.Second, Passed, ""},
+		{17 * time.Second, 30 * time.Second, Warning, "your services to 35s"},
 	} {
 		w := &watch{rehearsal: &rehearsal{}, monitors: []*monitor{{outageTracker: &outageTracker{count: 1, longest: c.outage}, canary: &canary{}}}}
 		w.Lock.TTL = c.ttl
