@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"regexp"
 	"slices"
 	"strings"
 	"text/tabwriter"
@@ -24,7 +25,7 @@ func newRuns(s *servers) *cobra.Command {
 	cmd := &cobra.Command{Use: "runs [PREFIX]", Short: "Show each job's last success, and the failed runs that still need a retry", Long: runsHelp, Args: optionalPrefix}
 	var maxAge time.Duration
 	asJSON := cmd.Flags().Bool("json", false, "print one JSON object for each job")
-	cmd.Flags().Var((*userinput.Duration)(&maxAge), "max-age", "exit with 1 if a job has not succeeded within this time; see above for the other two cases")
+	cmd.Flags().Var((*userinput.Duration)(&maxAge), "max-age", "exit with 1 if a job has not succeeded within this time; see above for the other cases")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if cmd.Flags().Changed("max-age") && maxAge <= 0 {
 			return errors.New("--max-age must be positive, as in --max-age 26h")
@@ -47,8 +48,14 @@ func newRuns(s *servers) *cobra.Command {
 			warnf("no job matches %q under the --prefix %q: check both, and --redis; records also expire, and are gone if Redis has lost its data",
 				prefix, cmp.Or(s.lockOptions.Prefix, fencedlock.DefaultPrefix))
 		}
-		healthy := warnOfJobs(jobs, maxAge) && len(jobs) > 0
-		if !healthy && maxAge > 0 {
+		if maxAge == 0 {
+			return readErr
+		}
+		alerts := alertsOf(jobs, prefix, maxAge)
+		for _, alert := range alerts {
+			warnf("%s", alert)
+		}
+		if len(alerts) > 0 || len(jobs) == 0 {
 			return &exitcode.Error{Code: exitcode.Failure, Err: readErr}
 		}
 		return readErr
@@ -83,25 +90,33 @@ func (s *servers) jobs(ctx context.Context, prefix string) (jobs []runlog.Job, _
 	return jobs, scanErr
 }
 
-// warnOfJobs warns of jobs that have not succeeded within maxAge, and of --once runs that failed in
-// that period and still need a retry. A maxAge of 0 disables both checks.
-func warnOfJobs(jobs []runlog.Job, maxAge time.Duration) (healthy bool) {
-	var problems []string
+// maxClockSkew is how far in the future a success may lie. A later one would silence the alert.
+const maxClockSkew = time.Minute
+
+// wholeName matches an argument that names one job. A prefix of several ends with a separator.
+var wholeName = regexp.MustCompile(`[\pL\pM\pN]$`)
+
+// alertsOf returns the problems of the sorted jobs that begin with prefix: a missing job, a job that
+// has not succeeded within maxAge, and a key that has failed in that time and still needs a retry.
+func alertsOf(jobs []runlog.Job, prefix string, maxAge time.Duration) (alerts []string) {
+	if wholeName.MatchString(prefix) && len(jobs) > 0 && jobs[0].Name != prefix {
+		alerts = append(alerts, fmt.Sprintf("no job is named %q: it has never run, or its records are gone; "+
+			"to check several jobs, end the argument with a separator such as /", prefix))
+	}
 	for _, job := range jobs {
-		isOverdue := job.LastSuccess == nil || time.Since(job.LastSuccess.Time()) > maxAge
-		if maxAge > 0 && isOverdue {
-			problems = append(problems, fmt.Sprintf("%q has not succeeded within %v", job.Name, maxAge))
+		switch last := job.LastSuccess; {
+		case last == nil || time.Since(last.Time()) > maxAge:
+			alerts = append(alerts, fmt.Sprintf("%q has not succeeded within %v", job.Name, maxAge))
+		case time.Until(last.Time()) > maxClockSkew:
+			alerts = append(alerts, fmt.Sprintf("the last success of %q is in the future: check the clocks of this host and of %q", job.Name, cmp.Or(last.Host, last.Label)))
 		}
 		for _, run := range job.Failures {
-			if maxAge > 0 && run.Once != "" && time.Since(run.Time()) <= maxAge {
-				problems = append(problems, fmt.Sprintf("%q has failed with the key %q: run it again", job.Name, run.Once))
+			if run.Once != "" && time.Since(run.Time()) <= maxAge {
+				alerts = append(alerts, fmt.Sprintf("%q has failed with the key %q: run it again", job.Name, run.Once))
 			}
 		}
 	}
-	for _, problem := range problems {
-		warnf("%s", problem)
-	}
-	return len(problems) == 0
+	return alerts
 }
 
 func jobTable(jobs []runlog.Job) []string {

@@ -45,6 +45,26 @@ func TestOldFailureIsListedButRaisesNoAlert(t *testing.T) {
 	s.want("fenced run job --once new -- true; fenced runs --max-age 1h", 0, "succeeded +new .*failed +old ")
 }
 
+func TestOtherJobDoesNotVouchForAMissingOne(t *testing.T) {
+	t.Parallel()
+	s := newShell(t)
+	s.want("fenced run billing-report -- true; fenced runs billing --max-age 1h", 1, `no job is named "billing"`)
+	s.want("fenced runs billing", 0, "^NAME[^\n]*\nbilling-report [^\n]*\n$")
+	s.want("fenced runs billing- --max-age 1h && fenced runs --max-age 1h", 0, "")
+	s.want("fenced run billing -- true; fenced runs billing --max-age 1h", 0, "")
+}
+
+func TestSuccessFromTheFutureRaisesAnAlert(t *testing.T) {
+	t.Parallel()
+	s := newShell(t)
+	for ahead, code := range map[time.Duration]int{5 * time.Second: 0, 20 * time.Hour: 1, 9000 * time.Hour: 1} {
+		record := fmt.Sprintf(`1:{"fence":1,"host":"h","once":"k","done":true,"started_at":%q}`, time.Now().Add(ahead).Format(time.RFC3339))
+		s.redis.Do(t, "SET", "fenced:run/job/once/k", record)
+		s.want("fenced runs job --max-age 26h", code, []string{"succeeded", "in the future"}[code])
+	}
+	s.want("fenced run job --once next -- true; fenced runs job --max-age 26h", 0, "succeeded +next")
+}
+
 func TestRetryAtWorkIsNoFailure(t *testing.T) {
 	t.Parallel()
 	s := newShell(t)
