@@ -54,9 +54,13 @@ bash -o pipefail -c '...'
 Use --once KEY for work that must succeed only once. The key is a text that you
 choose, such as today's date. If a run with the same NAME and key has succeeded
 on any host, fenced skips the command and exits with 0. Redis remembers the
-success for the time that --remember sets. With --postgres, Postgres remembers
-the success too. MySQL does not remember successes. A key that is plainly an
-unexpanded expression, such as the text $(date +%F), is refused.
+success until 40 days after the key's last start, or for the time that
+--remember sets. With --postgres, Postgres remembers the success too. MySQL
+does not remember successes.
+
+fenced refuses a key that is plainly an unexpanded expression, such as the text
+$(date +%F). It also refuses a NAME, key or prefix with a carriage return, a
+byte order mark or outer spaces, and a FENCED_ variable that it does not read.
 
 The command gets these environment variables:
 
@@ -105,22 +109,23 @@ For each job, the output shows these runs:
 A run that is still in progress does not count as failed. While a run retries a
 key, the earlier failures of that key are not shown.
 
-Use --max-age for alerts. With --max-age 26h, the exit code is 1 in three
+Use --max-age for alerts. With --max-age 26h, the exit code is 1 in these
 cases:
 
   * A job has not succeeded in the last 26 hours.
   * A run with a key has failed in the last 26 hours, and that key has not
     succeeded yet. If you never retry the key, this failure stops counting
     after 26 hours.
+  * A job's last success is more than a minute in the future.
   * No job matches PREFIX.
+  * PREFIX ends with a letter or a digit, and no job has exactly that name.
 
 PREFIX is the beginning of a job's name, not a pattern. For example, "bill"
 matches the jobs bill and bill-report.
 
 A job is not listed if it has never run, or if its records in Redis have
-expired. --max-age does not notice the missing job as long as another job
-matches PREFIX. So check each important job by its full name, and let no other
-job's name begin with that name.
+expired. A prefix such as "orders/" does not notice that one of its jobs is
+missing, so check each important job by its full name.
 
 If a record of a job cannot be read, the job is not listed, and the exit code
 is 1.

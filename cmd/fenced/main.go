@@ -85,8 +85,10 @@ see a command's arguments.`,
 				return !strings.Contains(arg, "://") && !strings.Contains(arg, "=") && !userinput.IsMySQL(arg)
 			})
 			learnSecrets(slices.Concat(suspects, s.redis.addrs, s.legacyAddrs, []string{s.postgresURL, s.mysqlURL}))
-			err := cmp.Or(checkNotEmpty(cmd.Flags()), setFromEnvironment(cmd.Root().PersistentFlags()))
-			warnOfStrayCharacters("--prefix or FENCED_PREFIX", s.lockOptions.Prefix)
+			err := cmp.Or(checkNotEmpty(cmd.Flags()), s.repeated, setFromEnvironment(cmd.Root().PersistentFlags()))
+			if cmd.Name() != "run" { // run makes a stricter check
+				warnOfStrayCharacters(prefixFlag, s.lockOptions.Prefix)
+			}
 			return err
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -104,10 +106,6 @@ see a command's arguments.`,
 	return root
 }
 
-func variableOf(f *pflag.Flag) string {
-	return "FENCED_" + strings.ToUpper(strings.ReplaceAll(f.Name, "-", "_"))
-}
-
 // checkNotEmpty rejects an empty flag, as in --postgres "$UNSET", if the empty value would silently
 // turn off a protection or override the flag's environment variable.
 func checkNotEmpty(flags *pflag.FlagSet) (err error) {
@@ -120,24 +118,6 @@ func checkNotEmpty(flags *pflag.FlagSet) (err error) {
 		needsValue := protects || os.Getenv(variableOf(f)) != ""
 		if needsValue && slices.ContainsFunc(values, func(v string) bool { return strings.TrimSpace(v) == "" }) {
 			err = fmt.Errorf("--%s is empty: is a shell variable unset?", f.Name)
-		}
-	})
-	return err
-}
-
-// setFromEnvironment sets each omitted flag from its FENCED_ variable. The variables are not used
-// as flag defaults, because --help would then print their passwords.
-func setFromEnvironment(flags *pflag.FlagSet) (err error) {
-	flags.VisitAll(func(f *pflag.Flag) {
-		name := variableOf(f)
-		if value := strings.TrimSpace(os.Getenv(name)); value != "" && !f.Changed && err == nil {
-			err = f.Value.Set(value)
-			if err != nil && f.Value.Type() == "bool" {
-				err = errors.New("write true or false")
-			}
-			if err != nil {
-				err = fmt.Errorf("%s: %w", name, err)
-			}
 		}
 	})
 	return err

@@ -1,9 +1,11 @@
 package main
 
 import (
-	"os"
+	"fmt"
 	"regexp"
 	"strings"
+	"unicode"
+	"unicode/utf8"
 )
 
 // These patterns detect arguments such as $(date) that were never expanded, because the command was
@@ -51,47 +53,53 @@ func warnIfUnexpanded(name, value string) {
 	}
 }
 
-const byteOrderMark = "\ufeff"
+const (
+	byteOrderMark = "\ufeff"
+	prefixFlag    = "--prefix or FENCED_PREFIX"
+)
 
-// warnOfStrayCharacters warns if value has quotes or invisible characters, which often come from an
-// env file. Stripping them would be unsafe: a service that reads the same file would then use a
-// different lock name or prefix.
-func warnOfStrayCharacters(name, value string) {
-	const invisible = "%s is %q, with %s, and so differs from the same text without it: remove it, unless your other programs have it too"
+// invisibleCharacter names a character of value that a saved list or an env file has probably left
+// there, or returns "". Stripping it would be unsafe: a service that reads the same file would then
+// use a different lock name or prefix.
+func invisibleCharacter(value string) string {
 	switch {
 	case strings.Contains(value, "\r"):
-		warnf(invisible, name, value, "a carriage return as from a file with CRLF")
+		return "a carriage return as from a file with CRLF"
 	case strings.Contains(value, byteOrderMark):
-		warnf(invisible, name, value, "a byte order mark")
+		return "a byte order mark"
+	case strings.HasPrefix(value, "\xff\xfe"), strings.HasPrefix(value, "\xfe\xff"):
+		return "the byte order mark of UTF-16"
 	case strings.TrimSpace(value) != value:
-		warnf(invisible, name, value, "white space at its start or end")
+		return "white space at its start or end"
 	}
+	first, _ := utf8.DecodeRuneInString(value)
+	last, _ := utf8.DecodeLastRuneInString(value)
+	for _, r := range []rune{first, last} {
+		if unicode.Is(unicode.Cf, r) {
+			return fmt.Sprintf("the invisible character %U", r)
+		}
+	}
+	return ""
+}
+
+// checkCharacters refuses a value with an invisible character, and warns of quotes.
+func checkCharacters(name, value string) error {
+	if character := invisibleCharacter(value); character != "" {
+		return fmt.Errorf("%s is %q, with %s, and so differs from the same text without it: remove it", name, value, character)
+	}
+	// Quotes may be meant, as in an ETag.
 	for _, quote := range []string{`"`, `'`} {
 		if len(value) >= 2 && strings.HasPrefix(value, quote) && strings.HasSuffix(value, quote) {
 			warnf("%s is %s with its quotes, and so differs from the same text without them; only a shell removes quotes, "+
 				"and Docker's --env-file does not: remove them, unless your other programs have them too", name, value)
 		}
 	}
+	return nil
 }
 
-var (
-	databaseVariable = regexp.MustCompile(`^FENCED_(POSTGRES|PG|MYSQL|MARIADB|DATABASE|DB|DSN)`)
-	// serviceVariable matches the variables that Kubernetes sets for a Service, such as
-	// FENCED_POSTGRES_SERVICE_HOST. They are not a user's mistake.
-	serviceVariable = regexp.MustCompile(`_SERVICE_(HOST|PORT)|_PORT($|_\d)`)
-)
-
-// warnOfUnreadDatabase warns if no database is configured although a misnamed variable, such as
-// FENCED_DATABASE_URL, is set.
-func (s *servers) warnOfUnreadDatabase() {
-	if s.hasDatabase() {
-		return
-	}
-	for _, entry := range os.Environ() {
-		name, value, _ := strings.Cut(entry, "=")
-		if strings.TrimSpace(value) != "" && databaseVariable.MatchString(name) && !serviceVariable.MatchString(name) {
-			warnf("%s is set, but fenced does not read it, so no database checks the fence: %s", name, databaseFlagHint("the database"))
-			return
-		}
+// warnOfStrayCharacters is checkCharacters for the commands that must reach every existing lock.
+func warnOfStrayCharacters(name, value string) {
+	if err := checkCharacters(name, value); err != nil {
+		warnf("%v, unless your other programs have it too", err)
 	}
 }

@@ -6,9 +6,13 @@ import (
 	"net/url"
 	"os"
 	"regexp"
+	"strconv"
 	"strings"
 	"testing"
 
+	"github.com/redis/go-redis/v9"
+
+	"github.com/fenced-go/fenced/fencedlock"
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
@@ -95,25 +99,27 @@ func TestDateThatSystemdHasReplacedIsRefused(t *testing.T) {
 	s.want(line, 0, `^run/billing/once/\d{4}-\d\d-\d\d\n$`)
 }
 
-func TestDatabaseInAVariableThatIsNotReadGetsAWarning(t *testing.T) {
+func TestRunRefusesAVariableThatItDoesNotRead(t *testing.T) {
 	t.Parallel()
 	s := newShell(t)
-	const job = "=postgres://u:sesame@127.0.0.1:1/db fenced run job -q -- echo ran"
-	for _, name := range []string{"FENCED_POSTGRES_URL", "FENCED_POSTGRESQL", "FENCED_PG_DSN", "FENCED_MYSQL_DSN", "FENCED_DATABASE_URL", "FENCED_DB", "FENCED_DSN"} {
-		s.want(name+job, 0, `^fenced: `+name+` is set[^\n]*FENCED_POSTGRES[^\n]*\nran\n$`)
+	const job = "=postgres://u:sesame@127.0.0.1:1/db' fenced run job -q -- echo ran"
+	for _, name := range []string{
+		"FENCED_POSTGRES_URL", "FENCED_DATABASE_URL", "FENCED_MYSQL_DSN", "FENCED_PREFX", "FENCED_ONCE", "FENCED_MAX_HOLD",
+		"FENCED_REDIS_PORT", "fenced_postgres", "FENCED_POSTGRES ", " FENCED_POSTGRES", "\ufeffFENCED_POSTGRES", "export FENCED_POSTGRES",
+	} {
+		s.want("env '"+name+job, 125, "^fenced: "+regexp.QuoteMeta(strconv.Quote(name))+" is set[^\n]*FENCED_POSTGRES[^\n@]*\n$")
 	}
-
 	s.want("FENCED_POSTGRES_URL=x fenced grants app", 0, "^(--|GRANT)")
 
 	// Kubernetes sets these variables for Services named fenced-postgres and fenced-mysql-rw.
-	// fenced must not warn about them.
 	for _, service := range []string{"FENCED_POSTGRES", "FENCED_MYSQL_RW"} {
 		for _, suffix := range []string{"_SERVICE_HOST", "_SERVICE_PORT", "_SERVICE_PORT_SQL", "_PORT", "_PORT_5432_TCP", "_PORT_5432_TCP_ADDR"} {
 			s.env = append(s.env, service+suffix+"=tcp://127.0.0.1:1")
 		}
 	}
-	s.want("FENCED_POSTGRES_URL= FENCED_VERSION"+job, 0, "^ran\n$")
-	s.withPostgres().want("FENCED_POSTGRES_URL"+job, 0, "^ran\n$")
+	s.want("env FENCED_POSTGRES_URL= UNFENCED_JOBS=1 APP_FENCED_URL=x 'FENCED_VERSION"+job, 0, "^ran\n$")
+	s.want("fenced run outer --once day -- fenced run inner -- echo ran", 0, "^ran\n$")
+	s.withPostgres().want("env 'FENCED_POSTGRES_URL"+job, 125, "FENCED_POSTGRES_URL")
 }
 
 func TestEveryCommandThatMissesADatabaseNamesTheUnreadVariable(t *testing.T) {
@@ -121,7 +127,7 @@ func TestEveryCommandThatMissesADatabaseNamesTheUnreadVariable(t *testing.T) {
 	s := newShell(t)
 	s.env = append(s.env, "FENCED_POSTGRES_URL=x")
 	for _, command := range []string{
-		"run job --pg-env -- true", "check", "status job", "list", "release job --fence 1", "evict job",
+		"check", "status job", "list", "release job --fence 1", "evict job",
 		"raise", "forget --older-than 48h", "migrate up", "migrate status", "rehearse --redis 127.0.0.1:1",
 	} {
 		s.want("grep -c '^fenced: FENCED_POSTGRES_URL is set' <(fenced "+command+" 2>&1) || echo "+command, 0, "^1\n$")
@@ -129,17 +135,50 @@ func TestEveryCommandThatMissesADatabaseNamesTheUnreadVariable(t *testing.T) {
 	s.want("FENCED_POSTGRES_URL= FENCED_MYSQL=x fenced run job --pg-env -- true", 125, "^fenced: --pg-env needs")
 }
 
-func TestInvisibleCharacterInANameGetsAWarningAndStays(t *testing.T) {
+func TestRunRefusesAnInvisibleCharacter(t *testing.T) {
 	t.Parallel()
 	s := newShell(t)
+	for text, character := range map[string]string{
+		"billing\r": "carriage return", "billing\r/7": "carriage return", "\ufeffbilling": "byte order mark", "\xff\xfebilling": "byte order mark",
+		"billing ": "white space", "\tbilling": "white space", "billing\u00a0": "white space", "billing\u200b": "U\\+200B",
+	} {
+		for what, args := range map[string]string{"NAME": "%s", "--once": "job --once %s", "--prefix": "job --prefix %s"} {
+			s.want("fenced run "+fmt.Sprintf(args, shellWords(text))+" -- echo ran", 125, "^fenced: "+what+" [^\n]*"+character+"[^\n]*\n$")
+		}
+	}
+	if got := fmt.Sprint(s.redis.Do(t, "KEYS", "*")); got != "[]" {
+		t.Errorf("refused calls have left the keys %.200s", got)
+	}
+	for _, text := range []string{"große Rechnung", "می\u200cخواهم"} {
+		s.want("fenced run "+shellWords(text, "--once", text)+" -- true", 0, "^$")
+	}
+}
+
+func TestOtherCommandsAddressANameWithAnInvisibleCharacter(t *testing.T) {
+	t.Parallel()
+	s := newShell(t)
+	client := redis.NewClient(&redis.Options{Addr: s.redis.DirectAddr()})
+	defer func() { _ = client.Close() }()
+	locker, err := fencedlock.New(client, nil)
+	must(t, err)
+	defer func() { _ = locker.Close() }()
+	lock, err := locker.Acquire(t.Context(), "billing\r", nil)
+	must(t, err)
 	s.write("env", "JOB=billing\r")
-	s.want(`. ./env; fenced run billing -- fenced run "$JOB" --no-wait -- echo ran`, 0, `^fenced: NAME is "billing\\r", with a carriage return[^\n]*\nran\n$`)
-	for _, command := range []string{`run job --once "$JOB" -- true`, `list --prefix "$JOB"`, `status "$JOB/7"`, `triggers stock "$JOB"`} {
+	s.want(`. ./env; fenced status "$JOB"`, 0, `^fenced: NAME is "billing\\r", with a carriage return.*state +held`)
+	s.want(fmt.Sprintf(`. ./env; fenced release "$JOB" --fence %d --now --yes`, lock.Fence().ID), 0, "Released")
+	for _, command := range []string{`list --prefix "$JOB"`, `triggers stock "$JOB"`} {
 		s.want(". ./env; fenced "+command, 0, "^fenced: [^\n]*carriage return")
 	}
-	s.want("fenced run \ufeffjob -- true", 0, "^fenced: NAME [^\n]*byte order mark")
-	s.want("fenced run 'job ' -- true", 0, "^fenced: NAME [^\n]*white space")
-	s.want("fenced run 'große Rechnung' -- true", 0, "^$")
+}
+
+func TestSecondDatabaseIsRefused(t *testing.T) {
+	t.Parallel()
+	s := newShell(t).withPostgres()
+	s.want(`fenced raise --postgres postgres://u:sesame@127.0.0.1:1/db --postgres "$FENCED_POSTGRES"`, 1, "^fenced: --postgres[^\n@]*once for each\n$")
+	s.want("fenced --mysql 'u:sesame@tcp(127.0.0.1:1)/a' run job --mysql 'u:sesame@tcp(127.0.0.1:1)/b' -- true", 125, "^fenced: --mysql[^\n@]*once for each\n$")
+	s.want(`fenced run job --postgres "$FENCED_POSTGRES" --postgres "$FENCED_POSTGRES" -- true`, 0, "^$")
+	s.want(`FENCED_POSTGRES=postgres://127.0.0.1:1/db fenced run job --postgres "$FENCED_POSTGRES" -- true`, 0, "^$")
 }
 
 // Docker does not strip quotes from the values in an env file, so stray quotes are a likely

@@ -53,6 +53,10 @@ func newRun(s *servers) *cobra.Command {
 			if cmd.Flags().Changed("wait") && f.Wait == 0 {
 				f.NoWait = true
 			}
+			f.RenewsSuccess = !cmd.Flags().Changed("remember")
+			if err := checkVariables(cmd.Root().PersistentFlags()); err != nil {
+				return err
+			}
 			if err := f.check(s, args[0]); err != nil {
 				return err
 			}
@@ -77,7 +81,7 @@ func (f *runFlags) addTo(flags *pflag.FlagSet) {
 	flags.VarP((*userinput.Duration)(&f.Wait), "wait", "w", "wait at most this long for the lock (default no limit)")
 	flags.Uint8VarP(&f.HeldCode, "held-exit-code", "E", exitcode.Held, "exit with this `code` if another holder has the lock")
 	flags.StringVar(&f.Once, "once", "", "skip the command and exit with 0 if a run of NAME with this `key` has succeeded on any host")
-	flags.Var((*userinput.Duration)(&f.Remember), "remember", "how long Redis remembers this run; without --postgres, --once runs the same key again after this time")
+	flags.Var((*userinput.Duration)(&f.Remember), "remember", "how long Redis remembers this run; without --postgres, --once runs the same key again after this time; unless you pass this flag, each skipped start restarts the time")
 	flags.Var((*userinput.Duration)(&f.Acquire.KeepFor), "keep-for", "if the job succeeds, fenced exits but leaves the lock held until this long after it got the lock; meanwhile, other hosts with --no-wait skip the job; choose less than the job's interval, such as half")
 	flags.BoolVar(&f.KeepFailed, "keep-failed", false, "apply --keep-for after a failure too")
 	flags.Var((*userinput.Duration)(&f.MaxHold), "max-hold", "end the job if it runs for longer than this time (default no limit)")
@@ -112,15 +116,16 @@ func (f *runFlags) check(s *servers, name string) error {
 		return fmt.Errorf("--once got %s, which systemd has made from a date format, so the key would never change and the job would run only once: "+
 			"in the unit, write %%%% for each %%", f.Once)
 	case f.PGEnv && s.postgresURL == "":
-		s.warnOfUnreadDatabase()
 		return errors.New("--pg-env needs --postgres or FENCED_POSTGRES")
 	case f.legacyKey == "" && len(s.legacyAddrs) > 0:
 		return errors.New("--legacy-redis needs --legacy-key")
 	case f.legacyKey != "" && !endsWithName:
 		return fmt.Errorf("--legacy-key must end with the lock's name %q", name)
 	}
-	warnOfStrayCharacters("NAME", name)
-	warnOfStrayCharacters("--once", f.Once)
+	err := cmp.Or(checkCharacters(prefixFlag, s.lockOptions.Prefix), checkCharacters("NAME", name), checkCharacters("--once", f.Once))
+	if err != nil {
+		return err
+	}
 	warnIfUnexpanded("NAME", name)
 	warnIfUnexpanded("--once", f.Once)
 	if f.legacyKey != "" {

@@ -35,6 +35,27 @@ func TestOnceSucceedsOnce(t *testing.T) {
 	}
 }
 
+func TestSkippedStartRenewsTheSuccess(t *testing.T) {
+	t.Parallel()
+	const key, day = "fenced:run/job/once/2027-Q1", 24 * 3600
+	s := newShell(t)
+	s.want("fenced run job --once 2027-Q1 -- echo ran", 0, "^ran\n$")
+	for _, c := range []struct {
+		flags         string
+		before, after int // whole days left
+	}{
+		{"", 1, 39},
+		{"", 400, 399},           // the run that has succeeded had a long --remember
+		{"--remember 48h", 1, 0}, // whoever chooses the time wants the key to run again after it
+	} {
+		s.redis.Do(t, "EXPIRE", key, fmt.Sprint(c.before*day))
+		s.want("fenced run job -q --once 2027-Q1 "+c.flags+" -- echo again", 0, "^$")
+		if got := fmt.Sprint(s.redis.Do(t, "EVAL", "return (redis.call('PTTL', KEYS[1]) - 1) / 86400000", "1", key)); got != fmt.Sprint(c.after) {
+			t.Errorf("%+v: the record has %s days left", c, got)
+		}
+	}
+}
+
 func TestStaleRunRecordsNoSuccess(t *testing.T) {
 	testenv.SkipIfShort(t)
 	t.Parallel()

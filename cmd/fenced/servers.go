@@ -51,6 +51,9 @@ type servers struct {
 	postgresURL string
 	mysqlURL    string
 	lockOptions fencedlock.Options
+	// repeated is the error for two different addresses of a database. If Set returned it, pflag would
+	// quote the address.
+	repeated error
 
 	clients  []redis.UniversalClient
 	locker   *fencedlock.Locker
@@ -73,9 +76,31 @@ func (s *servers) addFlags(flags *pflag.FlagSet) {
 	flags.IntVar(&s.lockOptions.Lossy, "quorum-lossy", 0, "how many quorum servers may restart empty without a fence being issued twice; with 1 or 2, a lock needs 4 of 5 servers; it must equal Options.Lossy in your services")
 	flags.StringVar(&s.lockOptions.Prefix, "prefix", fencedlock.DefaultPrefix, "prefix of the Redis keys; it must equal Options.Prefix in your services")
 	flags.Var((*userinput.Duration)(&s.lockOptions.TTL), "ttl", "time after which a lock expires if its holder stops renewing it")
-	flags.StringVar(&s.postgresURL, "postgres", "", "Postgres `address`: a URL, or key=value pairs")
-	flags.StringVar(&s.mysqlURL, "mysql", "", "MySQL or MariaDB `address`, in place of --postgres: a mysql:// URL, or a DSN of the Go driver")
+	flags.Var(addressFlag{"postgres", &s.postgresURL, &s.repeated}, "postgres", "Postgres `address`: a URL, or key=value pairs")
+	flags.Var(addressFlag{"mysql", &s.mysqlURL, &s.repeated}, "mysql", "MySQL or MariaDB `address`, in place of --postgres: a mysql:// URL, or a DSN of the Go driver")
 }
+
+// addressFlag is the address of a database. It notices a second address, because the command would
+// otherwise skip the first database in silence.
+type addressFlag struct {
+	name     string
+	address  *string
+	repeated *error
+}
+
+// Set implements pflag.Value.
+func (f addressFlag) Set(address string) error {
+	if *f.address != "" && *f.address != address {
+		*f.repeated = fmt.Errorf("--%s names two databases, but a command works on one: run it once for each", f.name)
+	}
+	*f.address = address
+	return nil
+}
+
+func (f addressFlag) String() string { return *f.address }
+
+// Type implements pflag.Value.
+func (addressFlag) Type() string { return "string" }
 
 // connect connects to Redis, and to the database if one was named.
 func (s *servers) connect(ctx context.Context) error {

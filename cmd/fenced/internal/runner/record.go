@@ -123,6 +123,11 @@ func (r *runner) skipIfDone(ctx context.Context) error {
 	if !done {
 		return nil
 	}
+	if r.RenewsSuccess {
+		if err := r.Runs.Renew(ctx, r.Once, r.Remember); err != nil { // the next start tries again
+			r.Warnf("the record of the success is not renewed: %s", r.Describe(err))
+		}
+	}
 	r.notef("skipped: %q has already succeeded with the key %q", r.Name, r.Once)
 	return &exitcode.Error{}
 }

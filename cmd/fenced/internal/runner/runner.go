@@ -49,6 +49,9 @@ type Config struct {
 	KeepFailed, KillLeftovers               bool
 	HeldCode                                uint8                     // the flag --held-exit-code
 	Acquire                                 fencedlock.AcquireOptions // the flags --keep-for and --label
+	// RenewsSuccess restarts Remember at each skipped start, so that the key of a quarter does not run
+	// again. It is false if the user has chosen --remember.
+	RenewsSuccess bool
 
 	// Connect connects to the servers, and is called at most once. The returned Locker must use the
 	// given hooks, and have the database among its Stores.

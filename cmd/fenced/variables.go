@@ -1,0 +1,92 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/spf13/pflag"
+)
+
+func variableOf(f *pflag.Flag) string {
+	return "FENCED_" + strings.ToUpper(strings.ReplaceAll(f.Name, "-", "_"))
+}
+
+// setFromEnvironment sets each omitted flag from its FENCED_ variable. The variables are not used
+// as flag defaults, because --help would then print their passwords.
+func setFromEnvironment(flags *pflag.FlagSet) (err error) {
+	flags.VisitAll(func(f *pflag.Flag) {
+		name := variableOf(f)
+		if value := strings.TrimSpace(os.Getenv(name)); value != "" && !f.Changed && err == nil {
+			err = f.Value.Set(value)
+			if err != nil && f.Value.Type() == "bool" {
+				err = errors.New("write true or false")
+			}
+			if err != nil {
+				err = fmt.Errorf("%s: %w", name, err)
+			}
+		}
+	})
+	return err
+}
+
+var (
+	// ourVariable matches a name that is meant for fenced, also in lower case or with the remains of an
+	// env file, such as a byte order mark. The match ends before any value, which may have a password.
+	ourVariable = regexp.MustCompile(`(?i)^(\W|export )*FENCED_[\w-]*\s*`)
+	// harmlessVariable matches what "fenced run" gives its job, the version that an image installs,
+	// and the settings of fenced's own tests.
+	harmlessVariable = regexp.MustCompile(`^FENCED_(FENCES?|FENCE_ID|ONCE_KEY|VERSION|TEST_\w+)$`)
+	// serviceVariable matches the form of the variables that Kubernetes sets for a Service, such as
+	// FENCED_POSTGRES_PORT_5432_TCP. The group is the Service's name.
+	serviceVariable  = regexp.MustCompile(`^(\w+?)_(?:SERVICE_HOST|SERVICE_PORT(?:_\w+)?|PORT(?:_\d\w*)?)$`)
+	databaseVariable = regexp.MustCompile(`^FENCED_(POSTGRES|PG|MYSQL|MARIADB|DATABASE|DB|DSN)`)
+)
+
+// otherVariables returns the variables that seem to be meant for a flag, but are not in read.
+func otherVariables(read []string) (names []string) {
+	for _, entry := range os.Environ() {
+		name, value, _ := strings.Cut(entry, "=")
+		shown := ourVariable.FindString(name)
+		if shown == "" || strings.TrimSpace(value) == "" {
+			continue
+		}
+		if !slices.Contains(read, name) && !harmlessVariable.MatchString(name) && !isOfService(name) {
+			names = append(names, shown)
+		}
+	}
+	return names
+}
+
+// isOfService reports whether Kubernetes has set the variable. A user's FENCED_REDIS_PORT has the same
+// form, but comes without FENCED_REDIS_SERVICE_HOST.
+func isOfService(name string) bool {
+	match := serviceVariable.FindStringSubmatch(name)
+	return match != nil && os.Getenv(match[1]+"_SERVICE_HOST") != ""
+}
+
+// checkVariables refuses a variable such as FENCED_PREFX or FENCED_DATABASE_URL. Without the intended
+// setting, a job would take another lock, or no database would check its fence.
+func checkVariables(globalFlags *pflag.FlagSet) error {
+	var read []string
+	globalFlags.VisitAll(func(f *pflag.Flag) { read = append(read, variableOf(f)) })
+	if unread := otherVariables(read); len(unread) > 0 {
+		return fmt.Errorf("%q is set, but fenced does not read it: correct or unset it; fenced reads %s", unread[0], strings.Join(read, ", "))
+	}
+	return nil
+}
+
+// warnOfUnreadDatabase warns if no database is configured although a misnamed variable, such as
+// FENCED_DATABASE_URL, is set.
+func (s *servers) warnOfUnreadDatabase() {
+	if s.hasDatabase() {
+		return
+	}
+	names := otherVariables(nil)
+	if i := slices.IndexFunc(names, databaseVariable.MatchString); i >= 0 {
+		warnf("%s is set, but fenced does not read it, so no database checks the fence: %s", names[i], databaseFlagHint("the database"))
+	}
+}
