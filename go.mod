@@ -15,6 +15,8 @@ require (
 	github.com/redis/go-redis/v9 v9.14.1
 	github.com/spf13/cobra v1.8.0
 	github.com/spf13/pflag v1.0.5
+	golang.org/x/sys v0.47.0
+	golang.org/x/term v0.41.0
 )
 
 require (

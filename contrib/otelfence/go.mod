@@ -18,7 +18,7 @@ require (
 	github.com/dgryski/go-rendezvous v0.0.0-20200823014737-9f7001d12a5f // indirect
 	github.com/go-logr/logr v1.3.0 // indirect
 	github.com/go-logr/stdr v1.2.2 // indirect
-	golang.org/x/sys v0.14.0 // indirect
+	golang.org/x/sys v0.47.0 // indirect
 )
 
 // Importers ignore this, and get the version above. contrib/pin.sh sets it.

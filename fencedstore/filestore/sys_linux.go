@@ -8,17 +8,8 @@ import (
 	"strconv"
 	"syscall"
 	"time"
-	"unsafe"
-)
 
-// Package syscall does not export these on every architecture.
-const (
-	atFDCWD           = -100
-	atSymlinkNofollow = 0x100
-	atEaccess         = 0x200
-	atSymlinkFollow   = 0x400
-	oPath             = 0x200000
-	oTmpfile          = 0x400000 | syscall.O_DIRECTORY
+	"golang.org/x/sys/unix"
 )
 
 const aclAttribute = "system.posix_acl_access"
@@ -47,7 +38,7 @@ func checkFileSystem(dir string) error {
 // openAt opens name in dir, or an absolute name if dir is nil. Unlike os.Root it follows no
 // symbolic link, because a link into .fenced would let a write damage the store's own files.
 func openAt(dir *os.File, name string, flags int, perm fs.FileMode) (*os.File, error) {
-	dirfd := atFDCWD
+	dirfd := unix.AT_FDCWD
 	path := name
 	if dir != nil {
 		dirfd = int(dir.Fd())
@@ -80,7 +71,7 @@ func openWrite(path string) (*os.File, error) {
 
 // openPath opens name with O_PATH, which needs no permission on the file and gives access only to
 // its metadata.
-func openPath(dir *os.File, name string) (*os.File, error) { return openAt(dir, name, oPath, 0) }
+func openPath(dir *os.File, name string) (*os.File, error) { return openAt(dir, name, unix.O_PATH, 0) }
 
 func createFile(dir *os.File, name string, perm fs.FileMode) (*os.File, error) {
 	return openAt(dir, name, syscall.O_WRONLY|syscall.O_CREAT|syscall.O_EXCL, perm)
@@ -89,18 +80,13 @@ func createFile(dir *os.File, name string, perm fs.FileMode) (*os.File, error) {
 // createUnnamed creates an O_TMPFILE file, which inherits dir's default ACL and setgid group but
 // has no name yet.
 func createUnnamed(dir *os.File, perm fs.FileMode) (*os.File, error) {
-	return openAt(dir, ".", syscall.O_WRONLY|oTmpfile, perm)
+	return openAt(dir, ".", syscall.O_WRONLY|unix.O_TMPFILE, perm)
 }
 
 // linkUnnamed gives a name to the result of createUnnamed. It needs /proc.
 func linkUnnamed(f *os.File, path string) error {
-	cwd := atFDCWD
-	from := cString(procPath(f))
-	to := cString(path)
 	return retryEINTR(func() error {
-		_, _, errno := syscall.Syscall6(syscall.SYS_LINKAT,
-			uintptr(cwd), uintptr(unsafe.Pointer(from)), uintptr(cwd), uintptr(unsafe.Pointer(to)), atSymlinkFollow, 0)
-		return asError(errno)
+		return unix.Linkat(unix.AT_FDCWD, procPath(f), unix.AT_FDCWD, path, unix.AT_SYMLINK_FOLLOW)
 	})
 }
 
@@ -109,23 +95,16 @@ func procPath(f *os.File) string { return "/proc/self/fd/" + strconv.Itoa(int(f.
 // setTimes sets a file's atime and mtime to t, without following a symbolic link. A zero t means
 // now, and needs only write permission on the file. os.Chtimes would require ownership.
 func setTimes(path string, t time.Time) error {
-	var times *[2]syscall.Timespec
+	var times []unix.Timespec
 	if !t.IsZero() {
-		spec := syscall.NsecToTimespec(t.UnixNano())
-		times = &[2]syscall.Timespec{spec, spec}
+		spec := unix.NsecToTimespec(t.UnixNano())
+		times = []unix.Timespec{spec, spec}
 	}
-	cwd := atFDCWD
-	_, _, errno := syscall.Syscall6(syscall.SYS_UTIMENSAT,
-		uintptr(cwd), uintptr(unsafe.Pointer(cString(path))), uintptr(unsafe.Pointer(times)), atSymlinkNofollow, 0, 0)
-	return asError(errno)
+	return unix.UtimesNanoAt(unix.AT_FDCWD, path, times, unix.AT_SYMLINK_NOFOLLOW)
 }
 
 func readACL(f *os.File) (acl, error) {
-	return getACL(func(value []byte) (int, error) {
-		n, _, errno := syscall.Syscall6(syscall.SYS_FGETXATTR,
-			f.Fd(), uintptr(unsafe.Pointer(cString(aclAttribute))), uintptr(unsafe.Pointer(&value[0])), uintptr(len(value)), 0, 0)
-		return int(n), asError(errno)
-	})
+	return getACL(func(value []byte) (int, error) { return unix.Fgetxattr(int(f.Fd()), aclAttribute, value) })
 }
 
 func readACLAt(path string) (acl, error) {
@@ -148,10 +127,7 @@ func getACL(getxattr func(value []byte) (int, error)) (acl, error) {
 
 // writeACL sets the ACL of f. An empty ACL removes the existing one.
 func writeACL(f *os.File, a acl) error {
-	value := a.encode()
-	_, _, errno := syscall.Syscall6(syscall.SYS_FSETXATTR,
-		f.Fd(), uintptr(unsafe.Pointer(cString(aclAttribute))), uintptr(unsafe.Pointer(&value[0])), uintptr(len(value)), 0, 0)
-	return asError(errno)
+	return unix.Fsetxattr(int(f.Fd()), aclAttribute, a.encode(), 0)
 }
 
 func inodeOf(info fs.FileInfo) inode {
@@ -164,20 +140,10 @@ func inodeOf(info fs.FileInfo) inode {
 
 // checkWritable returns an error unless this process can list dir and create files there.
 func checkWritable(dir string) error {
-	if err := syscall.Faccessat(atFDCWD, dir+"/.", 0o7, atEaccess); err != nil {
+	if err := syscall.Faccessat(unix.AT_FDCWD, dir+"/.", 0o7, unix.AT_EACCESS); err != nil {
 		return &fs.PathError{Op: "access", Path: dir, Err: err}
 	}
 	return nil
-}
-
-// cString returns s as a C string. s must not contain NUL.
-func cString(s string) *byte { return &append([]byte(s), 0)[0] }
-
-func asError(errno syscall.Errno) error {
-	if errno == 0 {
-		return nil
-	}
-	return errno
 }
 
 func mkdirAt(dir *os.File, name string, perm fs.FileMode) error {

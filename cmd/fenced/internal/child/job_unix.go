@@ -11,6 +11,8 @@ import (
 	"slices"
 	"strings"
 	"syscall"
+
+	"golang.org/x/sys/unix"
 )
 
 // startCommand starts c in a process group of its own.
@@ -58,10 +60,10 @@ func newLivenessPipe() *livenessPipe {
 	syscall.CloseOnExec(ends[0])
 	_ = syscall.SetNonblock(ends[0], true)
 	const aboveScripts = 100 // stay clear of the low descriptor numbers that shell scripts use
-	high, _, errno := syscall.Syscall(syscall.SYS_FCNTL, uintptr(ends[1]), syscall.F_DUPFD, aboveScripts)
-	if errno == 0 {
+	high, err := unix.FcntlInt(uintptr(ends[1]), unix.F_DUPFD, aboveScripts)
+	if err == nil {
 		_ = syscall.Close(ends[1])
-		ends[1] = int(high)
+		ends[1] = high
 	}
 	return &livenessPipe{ends[0], ends[1]}
 }

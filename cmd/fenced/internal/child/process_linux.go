@@ -10,6 +10,8 @@ import (
 	"sync"
 	"syscall"
 	"time"
+
+	"golang.org/x/sys/unix"
 )
 
 // groupAttr returns attributes that start the command in its own process group, and kill it if the
@@ -31,10 +33,7 @@ func executable() (string, error) {
 func setName(name string) { _ = os.WriteFile("/proc/self/comm", []byte(name), 0) }
 
 // adoptOrphans makes this process the parent of every descendant whose own parent ends.
-func adoptOrphans() {
-	const setChildSubreaper = 36 // PR_SET_CHILD_SUBREAPER
-	_, _, _ = syscall.RawSyscall(syscall.SYS_PRCTL, setChildSubreaper, 1, 0)
-}
+func adoptOrphans() { _ = unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0) }
 
 // flushSignals waits until the Go runtime has handled any pending SIGTERM or lower-numbered signal,
 // such as SIGINT. It gives up after a second.
@@ -74,14 +73,14 @@ func listProcesses() (all []process) {
 	if !canListProcesses() {
 		return nil
 	}
-	session, _, _ := syscall.RawSyscall(syscall.SYS_GETSID, 0, 0, 0)
+	session, _ := unix.Getsid(0)
 	entries, _ := os.ReadDir("/proc")
 	for _, entry := range entries {
 		if _, err := strconv.Atoi(entry.Name()); err != nil {
 			continue
 		}
 		stat, _ := os.ReadFile("/proc/" + entry.Name() + "/stat") // the process may be gone
-		if p, ok := parseStat(string(stat), int(session)); ok {
+		if p, ok := parseStat(string(stat), session); ok {
 			all = append(all, p)
 		}
 	}
