@@ -27,6 +27,9 @@ func (s *Store) Claim(ctx context.Context, f fencedstore.Fence) error {
 	if err := checkCall(ctx, f); err != nil {
 		return fmt.Errorf("filestore: claim: %w", err)
 	}
+	if err := s.checkRoot(); err != nil {
+		return fmt.Errorf("filestore: claim: %w", err)
+	}
 	r := s.records(f.Resource)
 	err := s.raiseMark(ctx, r, f)
 	if isFull(err) && r.revokeUpTo(ctx, f.ID-1) == nil {

@@ -24,6 +24,9 @@ func (s *Store) ReadFile(ctx context.Context, name string) (_ []byte, err error)
 	if err := pkg.CheckContext(ctx); err != nil {
 		return nil, err
 	}
+	if err := s.checkRoot(); err != nil {
+		return nil, err
+	}
 	t, err := s.resolve(name, openDir)
 	if err != nil {
 		return nil, err
@@ -67,6 +70,9 @@ type view struct{ store *Store }
 func (v view) Open(name string) (fs.File, error) {
 	if !fs.ValidPath(name) {
 		return nil, &fs.PathError{Op: "open", Path: name, Err: fs.ErrInvalid}
+	}
+	if err := v.store.checkRoot(); err != nil {
+		return nil, &fs.PathError{Op: "open", Path: name, Err: err}
 	}
 	f, err := v.open(name)
 	if errors.Is(err, fencedstore.ErrInvalidArgument) || errors.Is(err, syscall.ELOOP) {

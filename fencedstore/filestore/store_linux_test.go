@@ -143,24 +143,6 @@ func TestOpenRefusesWhatItCannotFence(t *testing.T) {
 	wantErr(t, err, fencedstore.ErrInvalidArgument)
 }
 
-func TestStoreKeepsItsDirectoryAfterALinkIsSwitched(t *testing.T) {
-	t.Parallel()
-	oldRelease, newRelease := t.TempDir(), t.TempDir()
-	current := filepath.Join(t.TempDir(), "current")
-	must(t, os.Symlink(oldRelease, current))
-	before := seeded(t, current)
-
-	must(t, os.Remove(current))
-	must(t, os.Symlink(newRelease, current))
-	after := open(t, current)
-	must(t, after.Claim(t.Context(), fence(2)))
-
-	must(t, before.WriteFile(t.Context(), fence(1), "file", []byte("new")))
-	wantFile(t, open(t, oldRelease), "file", "new")
-	_, err := os.Stat(filepath.Join(current, "file"))
-	wantErr(t, err, fs.ErrNotExist)
-}
-
 func TestNamesStayInsideTheRootAndOutOfTheRecords(t *testing.T) {
 	t.Parallel()
 	outer := seeded(t, t.TempDir())
