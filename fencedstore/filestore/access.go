@@ -58,8 +58,8 @@ func accessWithoutACL(info fs.FileInfo) access {
 	return a
 }
 
-// apply sets the owner, group, mode and ACL of f, which this process must own. A denied chown is
-// not an error:
+// apply sets the owner, group, mode and ACL of f, which this process must own. Unlike preserve,
+// apply may take rights away, so a denied chown is not an error:
 //   - If the group cannot be set, f keeps its group, with no more rights than "others" have.
 //   - If the owner cannot be set and the file has an ACL, the intended owner is added to the ACL.
 func (a access) apply(f *os.File) error {
@@ -90,7 +90,7 @@ func (a access) applyFrom(current access, f *os.File) error {
 	if len(a.acl) == 0 || a.uid == 0 {
 		return nil
 	}
-	a.acl = a.acl.withUser(a.uid, a.mode>>6&7)
+	a.acl = a.acl.with(tagNamedUser, uint32(a.uid), a.mode>>6&7)
 	return a.applyMode(f, current)
 }
 
@@ -109,19 +109,25 @@ func (a access) withoutGroup() access {
 	return a
 }
 
-// applyMode gives f the ACL and mode in a. current describes f as it is now, and is used to skip
-// needless system calls.
+// applyMode is setMode, but drops an ACL that the kernel rejects.
 func (a access) applyMode(f *os.File, current access) error {
+	err := a.setMode(f, current)
+	if !errors.Is(err, syscall.EINVAL) {
+		return err
+	}
+	if err := writeACL(f, nil); err != nil {
+		return err
+	}
+	// Clear the mode's group bits too. With an ACL they were only an upper limit (the mask), but
+	// without one they would grant rights to the group.
+	return f.Chmod(a.mode &^ 0o070)
+}
+
+// setMode gives f the ACL and mode in a. current describes f as it is now, and is used to skip
+// needless system calls.
+func (a access) setMode(f *os.File, current access) error {
 	if want := a.acl.withMode(a.mode); !slices.Equal(want, current.acl) {
-		err := writeACL(f, want)
-		if errors.Is(err, syscall.EINVAL) {
-			// The kernel rejects the ACL, so drop it. Clear the mode's group bits too. With an ACL
-			// they were only an upper limit (the mask), but without one they would grant rights to
-			// the group.
-			a.mode &^= 0o070
-			err = writeACL(f, nil)
-		}
-		if err != nil {
+		if err := writeACL(f, want); err != nil {
 			return err
 		}
 	} else if a.mode == current.mode {

@@ -108,29 +108,6 @@ func compareWithOS(t *testing.T, s *Store, writer user, name string, old *place)
 	}
 }
 
-func TestWriterWhoCannotKeepTheOwnerGivesNothingAway(t *testing.T) {
-	t.Parallel()
-	s := open(t, testRoots["group"].mkdir(t, sharedDisk(t).Path+"/root"))
-	for i, c := range []struct{ old, want place }{
-		{place{uid: alice.id, gid: team, mode: 0o660}, place{uid: bob.id, gid: team, mode: 0o660}},
-		{place{uid: alice.id, gid: guests, mode: 0o664}, place{uid: bob.id, gid: bob.id, mode: 0o644}},
-		{
-			place{uid: bob.id, gid: guests, acl: aclWith(0o640, stranger, 6)},
-			place{uid: bob.id, gid: bob.id, acl: aclWith(0o600, stranger, 6)},
-		},
-	} {
-		name := fmt.Sprint("file", i)
-		must(t, errors.Join(os.WriteFile(s.root+"/"+name, nil, 0o600), os.WriteFile(s.root+"/want", nil, 0o600)))
-		path := c.old.apply(t, s.root+"/"+name)
-		must(t, bob.do(func() error {
-			return errors.Join(s.Claim(t.Context(), fence(1)), s.WriteFile(t.Context(), fence(1), name, nil))
-		}))
-		if got, want := describe(t, path), describe(t, c.want.apply(t, s.root+"/want")); got != want {
-			t.Errorf("%s: got %s, want %s", name, got, want)
-		}
-	}
-}
-
 func TestWhoeverCanWriteTheRootCanTakeOver(t *testing.T) {
 	t.Parallel()
 	disk, ctx := sharedDisk(t), t.Context()

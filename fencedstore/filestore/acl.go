@@ -5,19 +5,24 @@ import (
 	"encoding/binary"
 	"errors"
 	"io/fs"
+	"math"
 	"slices"
 )
 
 // The tags of ACL entries, in the order that the kernel requires.
 const (
-	tagOwner     = 0x01
-	tagNamedUser = 0x02
-	tagGroup     = 0x04
-	tagMask      = 0x10
-	tagOthers    = 0x20
+	tagOwner      = 0x01
+	tagNamedUser  = 0x02
+	tagGroup      = 0x04
+	tagNamedGroup = 0x08
+	tagMask       = 0x10
+	tagOthers     = 0x20
 )
 
 const aclVersion = 2
+
+// noID is the ID of the entries that name neither a user nor a group.
+const noID = math.MaxUint32
 
 type aclEntry struct {
 	Tag, Perm uint16
@@ -70,11 +75,20 @@ func (a acl) limitGroup(perm fs.FileMode) acl {
 	return a
 }
 
-// withUser gives perm to uid.
-func (a acl) withUser(uid int, perm fs.FileMode) acl {
-	user := aclEntry{Tag: tagNamedUser, Perm: uint16(perm), ID: uint32(uid)}
-	a = slices.DeleteFunc(slices.Clone(a), func(e aclEntry) bool { return e.Tag == user.Tag && e.ID == user.ID })
-	a = append(a, user)
+// find returns the permissions of an entry, and whether that entry exists.
+func (a acl) find(tag uint16, id uint32) (fs.FileMode, bool) {
+	for _, e := range a {
+		if e.Tag == tag && e.ID == id {
+			return fs.FileMode(e.Perm), true
+		}
+	}
+	return 0, false
+}
+
+// with adds or replaces an entry.
+func (a acl) with(tag uint16, id uint32, perm fs.FileMode) acl {
+	a = slices.DeleteFunc(slices.Clone(a), func(e aclEntry) bool { return e.Tag == tag && e.ID == id })
+	a = append(a, aclEntry{Tag: tag, Perm: uint16(perm), ID: id})
 	slices.SortFunc(a, func(x, y aclEntry) int { return cmp.Or(cmp.Compare(x.Tag, y.Tag), cmp.Compare(x.ID, y.ID)) })
 	return a
 }

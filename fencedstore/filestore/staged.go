@@ -160,18 +160,21 @@ func (f *stagedFile) seal(t *target, path []access) (err error) {
 	})
 	if f.gid != f.staging.gid && f.finalAccess.gid != f.staging.gid {
 		// The file may still have the staging directory's group, which prepare sets. Restore the
-		// original group as a fallback, in case a.apply below is not permitted to set the final
+		// original group as a fallback, in case preserve below is not permitted to set the final
 		// group.
 		_ = f.file.Chown(-1, f.gid)
 	}
-	a := f.finalAccess
+	// A private file gets its ACL now too, with an empty mask, so that a refusal comes before the
+	// rename.
+	limit := fs.ModePerm
 	if f.keepPrivate {
-		a.mode &= 0o700
-		a.acl = nil
+		limit = 0o700
 	}
-	if err := a.apply(f.file); err != nil {
+	kept, err := f.finalAccess.preserve(f.file, limit)
+	if err != nil {
 		return err
 	}
+	f.finalAccess = kept
 	return f.file.Sync()
 }
 
