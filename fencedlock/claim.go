@@ -8,11 +8,11 @@ import (
 
 	"github.com/fenced-go/fenced/fencedlock/internal/backend"
 	"github.com/fenced-go/fenced/fencedlock/internal/lease"
-	"github.com/fenced-go/fenced/fencedlock/internal/retry"
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/internal/lockerr"
 	"github.com/fenced-go/fenced/internal/panics"
 	"github.com/fenced-go/fenced/internal/phrase"
+	"github.com/fenced-go/fenced/internal/retry"
 )
 
 const (

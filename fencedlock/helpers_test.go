@@ -16,8 +16,8 @@ import (
 	"github.com/fenced-go/fenced/fencedlock/internal/cleanup"
 	"github.com/fenced-go/fenced/fencedlock/internal/clock"
 	"github.com/fenced-go/fenced/fencedlock/internal/quorum"
-	"github.com/fenced-go/fenced/fencedlock/internal/retry"
 	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/internal/retry"
 )
 
 // skewed is a clock whose wall time a test can shift.

@@ -15,8 +15,8 @@ import (
 	"github.com/fenced-go/fenced/fencedlock/internal/legacy"
 	"github.com/fenced-go/fenced/fencedlock/internal/quorum"
 	"github.com/fenced-go/fenced/fencedlock/internal/redisnode"
-	"github.com/fenced-go/fenced/fencedlock/internal/retry"
 	"github.com/fenced-go/fenced/fencedlock/internal/waitqueue"
+	"github.com/fenced-go/fenced/internal/retry"
 )
 
 // legacyPoll is the mean interval at which a waiter polls for the old library's key

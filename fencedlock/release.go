@@ -10,7 +10,7 @@ import (
 	"github.com/fenced-go/fenced/fencedlock/internal/backend"
 	"github.com/fenced-go/fenced/fencedlock/internal/cleanup"
 	"github.com/fenced-go/fenced/fencedlock/internal/deadline"
-	"github.com/fenced-go/fenced/fencedlock/internal/retry"
+	"github.com/fenced-go/fenced/internal/retry"
 )
 
 // releaseState tracks the progress of removing a lock from Redis. It never goes back to an earlier

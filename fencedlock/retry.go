@@ -7,8 +7,8 @@ import (
 
 	"github.com/fenced-go/fenced/fencedlock/internal/backend"
 	"github.com/fenced-go/fenced/fencedlock/internal/deadline"
-	"github.com/fenced-go/fenced/fencedlock/internal/retry"
 	"github.com/fenced-go/fenced/fencedlock/internal/waitqueue"
+	"github.com/fenced-go/fenced/internal/retry"
 )
 
 const (

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/fenced-go/fenced/fencedlock/internal/cleanup"
-	"github.com/fenced-go/fenced/fencedlock/internal/retry"
 	"github.com/fenced-go/fenced/internal/lockerr"
+	"github.com/fenced-go/fenced/internal/retry"
 )
 
 // claimGrace is how long a store may take to return after the context of its claim has ended.

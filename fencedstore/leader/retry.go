@@ -9,6 +9,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 	"github.com/fenced-go/fenced/fencedstore/remote"
 	"github.com/fenced-go/fenced/internal/refusals"
+	"github.com/fenced-go/fenced/internal/retry"
 )
 
 const (
@@ -16,10 +17,10 @@ const (
 	maxRetryDelay = 2 * time.Second
 )
 
-// retry calls attempt until it succeeds, its error is final, or ctx ends.
-func retry(ctx context.Context, attempt func() error) error {
+// withRetry calls attempt until it succeeds, its error is final, or ctx ends.
+func withRetry(ctx context.Context, attempt func() error) error {
 	var previous error
-	for delay := minRetryDelay; ; delay = min(2*delay, maxRetryDelay) {
+	for i := 0; ; i++ {
 		err := attempt()
 		if err == nil || isFinal(err) {
 			return err
@@ -31,9 +32,7 @@ func retry(ctx context.Context, attempt func() error) error {
 			return errors.Join(err, ended)
 		}
 		previous = err
-		select {
-		case <-time.After(delay):
-		case <-ctx.Done():
+		if !retry.Wait(ctx, retry.Exponential(minRetryDelay, maxRetryDelay, i)) {
 			return errors.Join(err, storekit.ContextErr(ctx))
 		}
 	}

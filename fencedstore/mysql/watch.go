@@ -14,6 +14,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/internal/txguard"
 	"github.com/fenced-go/fenced/internal/bridge"
 	"github.com/fenced-go/fenced/internal/panics"
+	"github.com/fenced-go/fenced/internal/retry"
 )
 
 const (
@@ -62,7 +63,7 @@ func (w *watch) start(ctx context.Context, abandon func()) (stop func()) {
 	// As a last resort, close the connection if KILL QUERY does not stop the statement in time.
 	overdue := time.AfterFunc(max(time.Until(w.GiveUpAt), 0)+giveUpGrace, abandon)
 	stopAbandon := context.AfterFunc(ctx, func() {
-		if sleep(pending, cancelGrace) {
+		if retry.Wait(pending, cancelGrace) {
 			abandon()
 		}
 	})
@@ -72,7 +73,7 @@ func (w *watch) start(ctx context.Context, abandon func()) (stop func()) {
 		defer close(done)
 		defer abandon() // if poll panics, stop the claim from waiting for its row lock
 		defer relay.Catch()
-		for w.poll(ctx, pending); sleep(pending, pollInterval); {
+		for w.poll(ctx, pending); retry.Wait(pending, pollInterval); {
 			w.poll(ctx, pending)
 		}
 	})
@@ -84,16 +85,6 @@ func (w *watch) start(ctx context.Context, abandon func()) (stop func()) {
 			<-done
 		}
 		relay.Raise()
-	}
-}
-
-// sleep waits for d. It returns false if ctx ends first.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-		return true
-	case <-ctx.Done():
-		return false
 	}
 }
 

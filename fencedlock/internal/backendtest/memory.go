@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/fenced-go/fenced/fencedlock/internal/backend"
-	"github.com/fenced-go/fenced/fencedlock/internal/retry"
+	"github.com/fenced-go/fenced/internal/retry"
 )
 
 // Hook runs around a call. Its error becomes the call's result.

@@ -7,7 +7,7 @@ import (
 
 	"github.com/fenced-go/fenced/fencedlock/internal/backend"
 	"github.com/fenced-go/fenced/fencedlock/internal/clock"
-	"github.com/fenced-go/fenced/fencedlock/internal/retry"
+	"github.com/fenced-go/fenced/internal/retry"
 )
 
 // renewalState is the renewal plan of one lease. Times are by the monotonic clock.

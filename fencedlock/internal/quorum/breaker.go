@@ -4,7 +4,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/fenced-go/fenced/fencedlock/internal/retry"
+	"github.com/fenced-go/fenced/internal/retry"
 )
 
 const (
@@ -80,7 +80,7 @@ func (b *breaker) allow(now time.Duration, force bool) bool {
 }
 
 func (b *breaker) cooldown() time.Duration {
-	d := min(minCooldown<<min(b.failures-1, 10), MaxCooldown)
+	d := retry.Exponential(minCooldown, MaxCooldown, b.failures-1)
 	return d*3/4 + retry.Jitter(d/2)
 }
 

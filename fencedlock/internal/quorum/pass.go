@@ -4,7 +4,7 @@ import (
 	"time"
 
 	"github.com/fenced-go/fenced/fencedlock/internal/backend"
-	"github.com/fenced-go/fenced/fencedlock/internal/retry"
+	"github.com/fenced-go/fenced/internal/retry"
 )
 
 // passRound counts the votes on a proposal that passes the lock from one holder to another.

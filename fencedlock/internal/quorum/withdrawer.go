@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/fenced-go/fenced/fencedlock/internal/backend"
-	"github.com/fenced-go/fenced/fencedlock/internal/retry"
 	"github.com/fenced-go/fenced/fencedlock/internal/task"
+	"github.com/fenced-go/fenced/internal/retry"
 )
 
 // Deleting leftover locks from a node is best effort. These constants limit how many deletions may

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/fenced-go/fenced/fencedlock/internal/lease"
-	"github.com/fenced-go/fenced/fencedlock/internal/retry"
 	"github.com/fenced-go/fenced/fencedlock/internal/waitqueue"
+	"github.com/fenced-go/fenced/internal/retry"
 )
 
 // maxPendingReplies is the buffer size of Waiter.replies. Replies that do not fit are dropped.

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/fenced-go/fenced/internal/panics"
+	"github.com/fenced-go/fenced/internal/retry"
 )
 
 // Usage describes how full a pool is.
@@ -111,10 +112,8 @@ func awaitSpare[C any](ctx context.Context, pool Usage, source SpareSource[C], l
 			}
 			pause = spareRetryInterval
 		}
-		select {
-		case <-ctx.Done():
+		if !retry.Wait(ctx, pause) {
 			return nil
-		case <-time.After(pause):
 		}
 	}
 }

@@ -6,6 +6,8 @@ import (
 	"database/sql/driver"
 	"fmt"
 	"time"
+
+	"github.com/fenced-go/fenced/internal/retry"
 )
 
 // LockTimeout is how long [Up] waits for another process that migrates. A context may end the wait
@@ -38,10 +40,8 @@ func (locker) SessionLock(ctx context.Context, conn *sql.Conn) error {
 		if locked == 1 {
 			return nil
 		}
-		select {
-		case <-ctx.Done():
+		if !retry.Wait(ctx, lockPoll) {
 			return fmt.Errorf("another process is still migrating: %w", ctx.Err())
-		case <-time.After(lockPoll):
 		}
 	}
 }

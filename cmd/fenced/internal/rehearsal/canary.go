@@ -9,6 +9,7 @@ import (
 	"github.com/fenced-go/fenced/fencedlock"
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/internal/refusals"
+	"github.com/fenced-go/fenced/internal/retry"
 )
 
 const canaryWritesEvery = time.Second
@@ -39,7 +40,7 @@ func (c *canary) run(ctx context.Context) {
 		}
 		_ = c.lock.Release(ctx)
 		for c.acquire(ctx) != nil {
-			if !sleep(ctx, retryPause) {
+			if !retry.Wait(ctx, retryPause) {
 				return
 			}
 		}
@@ -174,7 +175,7 @@ type jobLoop struct {
 }
 
 func (j *jobLoop) run(ctx context.Context) {
-	for sleep(ctx, jobEvery) {
+	for retry.Wait(ctx, jobEvery) {
 		began := time.Now()
 		// Use TryAcquire, because Acquire would retry and hide the cause of an outage. ErrHeld is
 		// not an outage: it means that an earlier job's release was lost.

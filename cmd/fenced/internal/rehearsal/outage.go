@@ -9,6 +9,7 @@ import (
 
 	"github.com/fenced-go/fenced/cmd/fenced/internal/explain"
 	"github.com/fenced-go/fenced/cmd/fenced/internal/runner"
+	"github.com/fenced-go/fenced/internal/retry"
 )
 
 var errSilent = errors.New("no answer")
@@ -151,7 +152,7 @@ type pauseDetector struct {
 }
 
 func (p *pauseDetector) run(ctx context.Context) {
-	for sleep(ctx, probeEvery) {
+	for retry.Wait(ctx, probeEvery) {
 		p.check()
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/fenced-go/fenced/fencedstore/postgres"
+	"github.com/fenced-go/fenced/internal/retry"
 )
 
 const minSilenceLimit = time.Second
@@ -173,7 +174,7 @@ func (w *watch) observe(ctx context.Context, length time.Duration) {
 	for _, m := range w.monitors {
 		wg.Go(func() { m.run(ctx) })
 	}
-	for sleep(ctx, probeEvery) {
+	for retry.Wait(ctx, probeEvery) {
 		for _, o := range all {
 			o.checkSilence(w.silenceLimit)
 		}
@@ -182,7 +183,7 @@ func (w *watch) observe(ctx context.Context, length time.Duration) {
 }
 
 func (m *monitor) run(ctx context.Context) {
-	for sleep(ctx, probeEvery) {
+	for retry.Wait(ctx, probeEvery) {
 		began := time.Now()
 		attempt, cancel := context.WithTimeout(ctx, probeTimeout)
 		err := m.probe(attempt)

@@ -21,6 +21,7 @@ import (
 	"github.com/fenced-go/fenced/fencedlock"
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/postgres"
+	"github.com/fenced-go/fenced/internal/retry"
 )
 
 // StopInterval is how often a run polls for a stop request from "fenced release".
@@ -314,12 +315,7 @@ func (r *runner) remaining() time.Duration {
 var errStopRequested = errors.New("the lock was released by force")
 
 func (r *runner) awaitStopRequest(ctx context.Context, stop context.CancelCauseFunc) {
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-time.After(StopInterval):
-		}
+	for retry.Wait(ctx, StopInterval) {
 		// Ignore errors, because the lock's failed renewals already report an outage.
 		if requested, _ := r.Runs.StopRequested(ctx, r.lock.Fence().ID); requested {
 			stop(&exitcode.Error{Code: exitcode.Lost, Err: errStopRequested})

@@ -25,6 +25,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/internal/txguard"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgerr"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgsql"
+	"github.com/fenced-go/fenced/internal/retry"
 )
 
 // Config is the part of the store's options that concerns claims, with the defaults filled in.
@@ -121,9 +122,7 @@ func (c *Claimer) claimAlone(ctx context.Context, t *pendingClaim) error {
 		if !errors.Is(err, pgerr.ErrBusy) || t.Lease == nil || time.Until(t.GiveUpAt) < busyPause {
 			return err
 		}
-		select {
-		case <-time.After(busyPause):
-		case <-ctx.Done():
+		if !retry.Wait(ctx, busyPause) {
 			return storekit.WithCause(ctx, err)
 		}
 	}

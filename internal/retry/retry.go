@@ -2,16 +2,25 @@
 package retry
 
 import (
+	"context"
 	"math/rand/v2"
 	"time"
 )
 
 const maxBackoff = time.Second
 
-// Backoff returns how long to sleep after the given number of failed attempts: about 50, 100, 200
-// ms, up to 1 s.
+// Exponential returns first, doubled n times, but at most limit.
+func Exponential(first, limit time.Duration, n int) time.Duration {
+	if first > limit>>n { // first<<n may overflow
+		return limit
+	}
+	return first << n
+}
+
+// Backoff returns how long the lock sleeps after the given number of failed attempts: about 50, 100,
+// 200 ms, up to 1 s.
 func Backoff(attempts int) time.Duration {
-	d := 25 * time.Millisecond << min(attempts, 10)
+	d := Exponential(25*time.Millisecond, 2*maxBackoff, attempts)
 	return min(d/2+Jitter(d), maxBackoff)
 }
 
@@ -21,6 +30,12 @@ func Jitter(d time.Duration) time.Duration {
 		return 0
 	}
 	return rand.N(d)
+}
+
+// Wait waits for d, or until ctx ends. It returns false if ctx has ended.
+func Wait(ctx context.Context, d time.Duration) bool {
+	Sleep(d, ctx.Done(), nil)
+	return ctx.Err() == nil
 }
 
 // Sleep waits for d. It returns false early if it receives from either channel. Both may
