@@ -17,6 +17,7 @@ import (
 	"github.com/fenced-go/fenced/fencedlock/internal/redisnode"
 	"github.com/fenced-go/fenced/fencedlock/internal/waitqueue"
 	"github.com/fenced-go/fenced/internal/retry"
+	"github.com/fenced-go/fenced/internal/shorten"
 )
 
 // legacyPoll is the mean interval at which a waiter polls for the old library's key
@@ -57,8 +58,8 @@ type Legacy struct {
 	// client of any kind, or one for each redsync pool. A lock must set the old library's key on a
 	// majority of the servers. The caller closes the clients.
 	Servers []redis.UniversalClient
-	// Prefix is the old library's key prefix: its Redis key is Prefix + resource. The default is
-	// none.
+	// Prefix is the old library's key prefix: its Redis key is Prefix + resource. It has at most
+	// 8 KiB. The default is none.
 	Prefix string
 }
 
@@ -71,6 +72,9 @@ func (o *Legacy) validate() error {
 	}
 	if i := slices.IndexFunc(o.Servers, func(c redis.UniversalClient) bool { return isNil(c) }); i >= 0 {
 		return invalid(fmt.Sprintf("Options.Legacy.Servers[%d]", i), "is nil")
+	}
+	if len(o.Prefix) > shorten.Limit {
+		return invalid("Options.Legacy.Prefix", shorten.Reason(o.Prefix))
 	}
 	return nil
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/fenced-go/fenced/internal/phrase"
+	"github.com/fenced-go/fenced/internal/shorten"
 )
 
 // MaxResource and MaxHolder are the greatest lengths, in bytes, that [Fence.Validate] accepts for a
@@ -86,7 +87,7 @@ func (f Fence) Time() time.Time { return time.UnixMicro(f.ID) }
 // a struct, the JSON handler calls [Fence.MarshalText] and so prints the holder's secret. Log
 // several fences with [LogFences]. If a struct contains a Fence, implement LogValue on the struct.
 func (f Fence) LogValue() slog.Value {
-	return slog.GroupValue(slog.String("resource", f.Resource), slog.Int64("id", f.ID))
+	return slog.GroupValue(slog.String("resource", shorten.Text(f.Resource)), slog.Int64("id", f.ID))
 }
 
 // LogFences returns a log value that lists the resource and ID of each fence, without the
@@ -94,7 +95,7 @@ func (f Fence) LogValue() slog.Value {
 func LogFences(fences ...Fence) slog.Value {
 	list := make([]loggedFence, len(fences))
 	for i, f := range fences {
-		list[i] = loggedFence{f.Resource, f.ID}
+		list[i] = loggedFence{shorten.Text(f.Resource), f.ID}
 	}
 	return slog.AnyValue(list)
 }
@@ -116,5 +117,5 @@ func (f loggedFence) String() string { return fmt.Sprint(Fence{Resource: f.Resou
 // Only [Fence.String] and [Fence.MarshalText] include the secret. But beware of printing a struct
 // with an unexported Fence field: package fmt cannot call Format there, and reveals the secret.
 func (f Fence) Format(s fmt.State, _ rune) {
-	_, _ = fmt.Fprintf(s, "fence %d on %q", f.ID, f.Resource)
+	_, _ = fmt.Fprintf(s, "fence %d on %q", f.ID, shorten.Text(f.Resource))
 }

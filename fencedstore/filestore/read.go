@@ -12,6 +12,7 @@ import (
 	"syscall"
 
 	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/internal/shorten"
 )
 
 // ReadFile returns a file's contents. It needs no fence. A missing file matches both
@@ -69,7 +70,7 @@ type view struct{ store *Store }
 // Open reports .fenced, symbolic links and special files as fs.ErrNotExist.
 func (v view) Open(name string) (fs.File, error) {
 	if !fs.ValidPath(name) {
-		return nil, &fs.PathError{Op: "open", Path: name, Err: fs.ErrInvalid}
+		return nil, &fs.PathError{Op: "open", Path: shorten.Text(name), Err: fs.ErrInvalid}
 	}
 	if err := v.store.checkRoot(); err != nil {
 		return nil, &fs.PathError{Op: "open", Path: name, Err: err}
@@ -79,7 +80,7 @@ func (v view) Open(name string) (fs.File, error) {
 		err = fs.ErrNotExist
 	}
 	if err != nil {
-		return nil, &fs.PathError{Op: "open", Path: name, Err: err}
+		return nil, &fs.PathError{Op: "open", Path: shorten.Text(name), Err: err}
 	}
 	return viewFile{f}, nil
 }

@@ -48,6 +48,9 @@ type ConnectorOptions struct {
 // A call runs unguarded if its context has no fence, but a write inside the function of a lock then
 // fails with [fencedstore.ErrNoFence]. To refuse all calls without a fence, set [ConnectorOptions].Strict.
 func OpenSQL(driverName, dataSourceName string, opts *ConnectorOptions) (*sql.DB, error) {
+	if err := pkg.CheckLength("driverName", driverName); err != nil {
+		return nil, err
+	}
 	dataSourceName = strings.Clone(dataSourceName) // the connector keeps the DSN, and the caller may reuse its memory
 	inner, err := sqldriver.OpenConnector(driverName, dataSourceName)
 	if err != nil {

@@ -46,6 +46,9 @@ type ConnectorOptions struct {
 // of a lock then fails with [fencedstore.ErrNoFence]. To refuse all calls without a fence, set
 // [ConnectorOptions].Strict. OpenSQL wraps the driver with [NewConnector], whose comment has the details.
 func OpenSQL(driverName, dataSourceName string, opts *ConnectorOptions) (*sql.DB, error) {
+	if err := pkg.CheckLength("driverName", driverName); err != nil {
+		return nil, err
+	}
 	dataSourceName = strings.Clone(dataSourceName) // the connector keeps the DSN, and the caller may reuse its memory
 	inner, err := sqldriver.OpenConnector(driverName, dataSourceName)
 	if err != nil {

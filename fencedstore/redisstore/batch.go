@@ -6,6 +6,8 @@ import (
 	"strings"
 
 	"github.com/redis/go-redis/v9"
+
+	"github.com/fenced-go/fenced/internal/shorten"
 )
 
 // batch is a list of checked commands, in the form that exec.lua takes. A command of more than
@@ -28,7 +30,7 @@ func newBatch(cmds []redis.Cmder, prefix string) (*batch, error) {
 	b := &batch{cmds: cmds, partCounts: make([]int, 0, len(cmds)), keys: make([]string, 0, len(cmds)), args: make([]any, 0, 6*len(cmds))}
 	for _, cmd := range cmds {
 		if err := b.add(cmd, prefix); err != nil {
-			return nil, pkg.Invalid(fmt.Sprintf("command %.40q", cmd.Name()), err.Error())
+			return nil, pkg.Invalid(fmt.Sprintf("command %q", shorten.Text(cmd.Name())), err.Error())
 		}
 	}
 	return b, nil
@@ -52,7 +54,7 @@ func (b *batch) add(cmd redis.Cmder, prefix string) error {
 			return fmt.Errorf("has a key of type %T, not string", word)
 		}
 		if strings.HasPrefix(key, prefix+"{") {
-			return fmt.Errorf("names the store's own key %q", key)
+			return fmt.Errorf("names the store's own key %q", shorten.Text(key))
 		}
 		b.keys = append(b.keys, key)
 	}
@@ -77,7 +79,7 @@ func (b *batch) checkTag(tag string) error {
 	for _, names := range [][]string{b.keys, b.channels} {
 		for _, name := range names {
 			if hashTag(name) != tag {
-				return pkg.Invalid(fmt.Sprintf("key %q", name), fmt.Sprintf("lacks the resource's hash tag %q", "{"+tag+"}"))
+				return pkg.Invalid(fmt.Sprintf("key %q", shorten.Text(name)), fmt.Sprintf("lacks the resource's hash tag %q", "{"+tag+"}"))
 			}
 		}
 	}

@@ -33,7 +33,7 @@ var ErrCorrupt = errors.New("redisstore: unreadable mark")
 // Options configure a [Store].
 type Options struct {
 	// Prefix is prepended to the store's own Redis keys. All holders must use the same prefix. It
-	// must not contain braces. The default is DefaultPrefix.
+	// must not contain braces, or exceed 8 KiB. The default is DefaultPrefix.
 	Prefix string
 	// ContinueOnError also runs the commands after a failed one, as MULTI does.
 	ContinueOnError bool
@@ -81,6 +81,9 @@ func New(client redis.UniversalClient, opts *Options) (*Store, error) {
 	}
 	if _, ok := client.(*redis.Ring); ok {
 		return nil, pkg.Invalid("client", "is a Ring, which moves keys between servers without their marks: use one server, Sentinel or a Cluster")
+	}
+	if err := pkg.CheckLength("Options.Prefix", s.prefix); err != nil {
+		return nil, err
 	}
 	if strings.ContainsAny(s.prefix, "{}") {
 		return nil, pkg.Invalid("Options.Prefix", "must not contain braces")

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"net/netip"
 	"strings"
+
+	"github.com/fenced-go/fenced/internal/shorten"
 )
 
 // Finding is a warning about a client's settings.
@@ -23,7 +25,7 @@ func PlaintextFindings(host string) []Finding {
 	}
 	return []Finding{{
 		Name:   "tls",
-		Text:   fmt.Sprintf("fences go to %s without TLS, and whoever reads one can write as its holder", host),
+		Text:   fmt.Sprintf("fences go to %s without TLS, and whoever reads one can write as its holder", shorten.Text(host)),
 		Advice: "use TLS, unless the network or a sidecar encrypts the traffic",
 	}}
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 	"github.com/fenced-go/fenced/internal/refusals"
+	"github.com/fenced-go/fenced/internal/shorten"
 )
 
 // ErrForbidden says that the service does not let the caller claim the resource.
@@ -30,7 +31,7 @@ func (e *missingError) Error() string {
 	if e.resource == "" {
 		return "remote: the request has no fence"
 	}
-	return fmt.Sprintf("remote: the request has no fence for %q", e.resource)
+	return fmt.Sprintf("remote: the request has no fence for %q", shorten.Text(e.resource))
 }
 
 func (*missingError) Unwrap() error { return fencedstore.ErrNoFence }

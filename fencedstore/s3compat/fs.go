@@ -14,6 +14,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/commit"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/s3err"
+	"github.com/fenced-go/fenced/internal/shorten"
 )
 
 // ErrSnapshotExpired says that a file system from [Store.FS] is too old: data that it needs was
@@ -125,5 +126,5 @@ func (snap *snapshot) pathError(op, name string, err error) error {
 			err = cmp.Or(failed, ErrSnapshotExpired)
 		}
 	}
-	return &fs.PathError{Op: op, Path: name, Err: err}
+	return &fs.PathError{Op: op, Path: shorten.Text(name), Err: err}
 }

@@ -44,6 +44,9 @@ type DownloadOptions struct {
 // the writers.
 func (s *Store) PresignGet(ctx context.Context, resource, key string, expires time.Duration, opts *DownloadOptions) (Download, error) {
 	opts = cmp.Or(opts, new(DownloadOptions))
+	if err := pkg.CheckLength("ContentDisposition", opts.ContentDisposition); err != nil {
+		return Download{}, err
+	}
 	if !printable(opts.ContentDisposition) {
 		return Download{}, pkg.Invalid("ContentDisposition", "is not printable ASCII")
 	}

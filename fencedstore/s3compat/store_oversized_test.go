@@ -33,24 +33,14 @@ func TestOversizedArgumentsAreRefusedWithoutACopy(t *testing.T) {
 		"Get":            {s3compat.ErrInvalidKey, func() error { return s3test.Second(s.Get(ctx, f.Resource, huge, nil)) }},
 		"Head":           {s3compat.ErrInvalidKey, func() error { return s3test.Second(s.Head(ctx, f.Resource, huge)) }},
 		"PresignGet":     {s3compat.ErrInvalidKey, func() error { return s3test.Second(s.PresignGet(ctx, f.Resource, huge, time.Minute, nil)) }},
+		"Publish":        {s3compat.ErrInvalidKey, func() error { return s.Publish(ctx, f, huge, nil, nil) }},
+		"List":           {fencedstore.ErrInvalidFence, func() error { return s3test.Second(s.List(ctx, huge, "")) }},
+		"FS":             {fencedstore.ErrInvalidFence, func() error { return s3test.Second(s.FS(ctx, huge)) }},
 		"file name":      {fs.ErrInvalid, func() error { return s3test.Second(files.Open(absolute)) }},
 		"long file name": {fs.ErrNotExist, func() error { return s3test.Second(files.Open(huge)) }},
 		"upload's name":  {fencedstore.ErrInvalidArgument, func() error { return s.CommitUpload(ctx, f, "k", huge, nil) }},
 		"holder":         {fencedstore.ErrInvalidFence, func() error { return s.CommitUpload(ctx, s3test.By(huge, 5), "k", "n", nil) }},
 	} {
 		testenv.WantRefusalWithoutCopy(t, name, c.want, c.call)
-	}
-}
-
-// Rejecting a huge resource name takes some memory. FS must not need much more than List.
-func TestOversizedResourceCostsFSNoMoreThanList(t *testing.T) {
-	s := s3test.Open(t, s3test.NewFake(t), nil)
-	huge := testenv.Oversized()[:8<<20]
-	byList := testenv.Allocated(func() {
-		s3test.WantErr(t, "List", s3test.Second(s.List(t.Context(), huge, "")), fencedstore.ErrInvalidFence)
-	})
-	byFS := testenv.Allocated(func() { s3test.WantErr(t, "FS", s3test.Second(s.FS(t.Context(), huge)), fencedstore.ErrInvalidFence) })
-	if byFS > byList+uint64(len(huge))/2 {
-		t.Errorf("FS allocated %d bytes, want about the %d of List", byFS, byList)
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/internal/shorten"
 )
 
 // SQLState is the SQLSTATE with which a trigger refuses a write. Our Postgres triggers use the same
@@ -173,6 +174,8 @@ func checkName(argument, name string) error {
 	switch {
 	case name == "":
 		return invalid(argument, "is empty")
+	case len(name) > shorten.Limit:
+		return invalid(argument, shorten.Reason(name))
 	case !utf8.ValidString(name) || strings.ContainsRune(name, 0):
 		return invalid(argument, "must be UTF-8 without NUL")
 	}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/internal/shorten"
 )
 
 // maxSegment limits the length of a resource's folder name. File systems allow 255 bytes per name,
@@ -21,6 +22,7 @@ const truncatedLen = 100
 // Segment encodes a resource's name as one path segment. A long name is truncated, and followed by
 // "~" and a hash of the full name. Any other "~" is escaped.
 func Segment(resource string) string {
+	resource = shorten.Text(resource) // the error that refuses an oversized name includes its segment
 	name := Escape(resource)
 	if len(name) <= maxSegment {
 		return name
@@ -30,7 +32,7 @@ func Segment(resource string) string {
 
 // SegmentPrefix converts a prefix of resource names to a prefix of their folder names, for listing.
 func SegmentPrefix(prefix string) string {
-	name := Escape(prefix)
+	name := Escape(prefix[:min(len(prefix), truncatedLen)])
 	return name[:min(len(name), truncatedLen)]
 }
 
