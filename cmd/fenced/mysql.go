@@ -9,9 +9,11 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"net"
 	"net/url"
 	"regexp"
+	"slices"
 	"strings"
 	"time"
 
@@ -231,9 +233,7 @@ func mysqlConfig(address string) (*mysqldriver.Config, error) {
 	if err != nil {
 		return nil, err
 	}
-	// Give ParseDSN only the settings, so that its errors cannot quote the password. Keep commas
-	// literal, because the driver does not unescape the charset list.
-	config, err := mysqldriver.ParseDSN("/?" + strings.ReplaceAll(a.Params.Encode(), url.QueryEscape(","), ","))
+	config, err := parseMySQLSettings(a.Params)
 	if err != nil {
 		return nil, err
 	}
@@ -244,7 +244,7 @@ func mysqlConfig(address string) (*mysqldriver.Config, error) {
 	config.DBName = a.Database
 	config.Timeout = cmp.Or(config.Timeout, connectTimeout)
 	config.Logger = &mysqldriver.NopLogger{} // the driver also returns its failures as errors
-	if a.TLS.Mode == userinput.TLSPreferred {
+	if a.TLS.Mode == userinput.TLSPreferred && !a.Params.Has("allowFallbackToPlaintext") {
 		config.AllowFallbackToPlaintext = true
 	}
 	if a.TLS.Mode > userinput.TLSDisabled {
@@ -252,6 +252,29 @@ func mysqlConfig(address string) (*mysqldriver.Config, error) {
 		config.TLS, err = mysqlTLS(a.TLS, cmp.Or(host, "localhost"))
 	}
 	return config, err
+}
+
+// notVariable matches a name that no variable of the server has, such as readTimout or read-timeout.
+var notVariable = regexp.MustCompile(`[a-z][A-Z]|-`)
+
+// parseMySQLSettings gives the driver only the settings, so that its errors cannot quote the password.
+func parseMySQLSettings(settings url.Values) (*mysqldriver.Config, error) {
+	parse := func(settings url.Values) (*mysqldriver.Config, error) {
+		// Keep commas literal, because the driver does not unescape the charset list.
+		return mysqldriver.ParseDSN("/?" + strings.ReplaceAll(settings.Encode(), url.QueryEscape(","), ","))
+	}
+	// The driver's errors do not name the setting, so try each setting alone first.
+	for _, name := range slices.Sorted(maps.Keys(settings)) {
+		config, err := parse(url.Values{name: settings[name]})
+		if err != nil {
+			return nil, fmt.Errorf("the setting %s: %w", name, err)
+		}
+		// The driver takes each setting that it does not know for a session variable.
+		if len(config.Params) > 0 && notVariable.MatchString(name) {
+			return nil, fmt.Errorf("the setting %s is unknown: correct its spelling, or remove it if only another client needs it", name)
+		}
+	}
+	return parse(settings)
 }
 
 func mysqlTLS(want userinput.MySQLTLS, host string) (*tls.Config, error) {

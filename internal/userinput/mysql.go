@@ -27,8 +27,6 @@ var (
 	// the password may contain @: it extends to the last possible @.
 	mysqlDSN  = regexp.MustCompile(`(?s)^(?:(.*)@)?(tcp[46]?|unix)?(?:\(([^()]*)\))?(/[^/?]*)?(\?.*)?$`)
 	mysqlHost = regexp.MustCompile(`^(?:([\pL\pN_.-]*)|\[([0-9A-Za-z:.%]+)\])(?::(\d*))?$`)
-
-	errEscape = errors.New("the address has a % that begins no escape: write it as %25")
 )
 
 // IsMySQL reports whether text is a MySQL URL, or a DSN that names its network.

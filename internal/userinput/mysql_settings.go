@@ -50,114 +50,122 @@ var tlsModes = map[string]map[string]TLSMode{
 	"sslverifyidentity":       {"false": 0, "true": TLSVerifyIdentity},
 }
 
-// foreignSettings lists settings that only other MySQL clients understand. We drop them, because
-// the Go driver would send them to the server as session variables.
-var foreignSettings = []string{
-	"reconnect", "pool", "encoding", "connectionlimit", "pooltimeout", "connecttimeout", "sockettimeout",
-	"statementcachesize", "schema", "xmigrationstable",
+// ignoredSettings lists the usual settings of other MySQL clients. Each tunes only that client's
+// pool, retries, caches or conversion of values. A setting that selects the server, the database,
+// the account or the security of the connection must not be listed. An entry that has a value
+// matches only that value.
+var ignoredSettings = []string{
+	// Rails, Prisma and golang-migrate. Prisma itself ignores schema on MySQL.
+	"reconnect", "pool", "encoding", "connection_limit", "pool_timeout", "connect_timeout", "socket_timeout",
+	"statement_cache_size", "schema", "x-migrations-table",
+	// JDBC. The Go driver always retrieves the server's public key.
+	"allowMultiQueries", "allowPublicKeyRetrieval=true", "autoReconnect", "cachePrepStmts", "cacheResultSetMetadata",
+	"cacheServerConfiguration", "characterEncoding", "characterSetResults", "connectionCollation", "connectionTimeZone",
+	"connectTimeout", "createDatabaseIfNotExist", "defaultFetchSize", "elideSetAutoCommits", "failOverReadOnly",
+	"maintainTimeStats", "maxReconnects", "nullCatalogMeansCurrent", "prepStmtCacheSize", "prepStmtCacheSqlLimit",
+	"rewriteBatchedStatements", "serverTimezone", "socketTimeout", "tcpKeepAlive", "tinyInt1isBit", "useCursorFetch",
+	"useJDBCCompliantTimezoneShift", "useLegacyDatetimeCode", "useLocalSessionState", "useServerPrepStmts", "useUnicode",
+	"zeroDateTimeBehavior",
+	// Node.js
+	"bigNumberStrings", "connectionLimit", "dateStrings", "decimalNumbers", "multipleStatements", "namedPlaceholders",
+	"queueLimit", "supportBigNumbers", "timezone", "waitForConnections",
 }
 
-// driverSettings lists the Go driver's camelCase settings. Any other camelCase setting is ignored:
-// it cannot be a server variable, so it must be meant for JDBC or Node.js.
-var driverSettings = []string{
-	"allowAllFiles", "allowCleartextPasswords", "allowFallbackToPlaintext", "allowNativePasswords", "allowOldPasswords",
-	"checkConnLiveness", "clientFoundRows", "columnsWithAlias", "connectionAttributes", "interpolateParams", "maxAllowedPacket",
-	"multiStatements", "parseTime", "readTimeout", "rejectReadOnly", "serverPubKey", "timeTruncate", "tinyInt1IsBool", "writeTimeout",
-}
+// settingAliases maps other clients' names of a setting to the name that [MySQLAddress.set] takes.
+var settingAliases = map[string]string{"username": "user", "unixsocket": "socket", "socketpath": "socket", "sslrootcert": "sslca"}
 
 var (
 	stripPunctuation = strings.NewReplacer("-", "", "_", "", `"`, "", "'", "", " ", "").Replace
-	settingName      = regexp.MustCompile(`^[\w.-]+$`)
-	camelCase        = regexp.MustCompile(`^[a-z][a-z0-9]*[A-Z]\w*$`)
+	passwordName     = regexp.MustCompile(`password\d?$|^pwd$|^passwd$`)
 )
 
+func (s setting) isIgnored() bool {
+	return slices.ContainsFunc(ignoredSettings, func(entry string) bool {
+		return strings.EqualFold(entry, s.name) || strings.EqualFold(entry, s.name+"="+s.value)
+	})
+}
+
+// readQuery applies the settings of the address. Its errors never quote a value, which may be a
+// password.
 func (a *MySQLAddress) readQuery(query string) error {
-	for pair := range strings.FieldsFuncSeq(strings.TrimPrefix(query, "?"), func(r rune) bool { return r == '&' }) {
-		key, value, found := strings.Cut(pair, "=")
-		if !found || !settingName.MatchString(key) {
-			return errors.New("a setting is not name=value: write & in a value as %26")
+	settings, err := splitQuery(query, url.QueryUnescape)
+	if err != nil {
+		return err
+	}
+	values := map[string]string{"user": a.User, "password": a.Password}
+	for _, s := range slices.DeleteFunc(settings, setting.isIgnored) {
+		name := stripPunctuation(strings.ToLower(s.name))
+		name = cmp.Or(settingAliases[name], name)
+		mode, isMode := tlsModes[name][stripPunctuation(strings.ToLower(s.value))]
+		switch {
+		case isMode:
+			a.TLS.Mode = max(a.TLS.Mode, mode)
+			continue
+		case name != "password" && misplacedSecret.MatchString(s.value):
+			return errors.New("a password or URL is part of another setting")
+		case name != "password" && s.value == "":
+			return noValueError(s.name)
+		case values[name] != "" && values[name] != s.value:
+			return twoValuesError(s.name)
 		}
-		value, err := url.QueryUnescape(value)
-		if err != nil {
-			return errEscape
-		}
-		if err := a.set(key, value); err != nil {
+		values[name] = s.value
+		if err := a.set(name, s); err != nil {
 			return err
 		}
 	}
-	return a.TLS.complete(a.Params)
+	return a.TLS.complete()
 }
 
-// set applies one setting from the address's query. Its errors never quote the value, which may be
-// a password.
-func (a *MySQLAddress) set(key, value string) error {
-	name := stripPunctuation(strings.ToLower(key))
-	if name != "password" && misplacedSecret.MatchString(value) {
-		return errors.New("a password or URL is part of another setting")
-	}
-	if mode, ok := tlsModes[name][stripPunctuation(strings.ToLower(value))]; ok {
-		a.TLS.Mode = max(a.TLS.Mode, mode)
-		return nil
-	}
+// set applies a setting other than the TLS mode. name is the setting's name in lower case, after
+// [stripPunctuation] and [settingAliases].
+func (a *MySQLAddress) set(name string, s setting) error {
 	switch name {
-	case "user", "username":
-		a.User = value
+	case "user":
+		a.User = s.value
 	case "password":
-		a.Password = value
-	case "socket", "unixsocket", "socketpath":
+		a.Password = s.value
+	case "socket":
 		a.Net = "unix"
-		a.Addr = strings.Trim(value, "()")
-	case "sslca", "sslrootcert":
-		a.TLS.CA = value
+		a.Addr = strings.Trim(s.value, "()")
+	case "sslca":
+		a.TLS.CA = s.value
 	case "sslcert":
-		a.TLS.Cert = value
+		a.TLS.Cert = s.value
 	case "sslkey":
-		a.TLS.Key = value
-	case "tls": // the value names a custom configuration, as from the driver's RegisterTLSConfig
-		a.Params.Set(name, value)
+		a.TLS.Key = s.value
+	case "tls": // any value other than a mode is a name for the driver's RegisterTLSConfig
+		return errors.New("tls names a configuration that only your program has: " + tlsAdvice)
 	case "timeout":
 		// The driver requires a unit, but URLs written for Rails give bare milliseconds. A number
 		// below 100 could also mean seconds, so let the driver reject it rather than guess.
-		if len(value) > 2 && strings.Trim(value, "0123456789") == "" {
-			value += "ms"
+		if len(s.value) > 2 && strings.Trim(s.value, "0123456789") == "" {
+			s.value += "ms"
 		}
-		a.Params.Set(name, value)
+		a.Params.Set(name, s.value)
 	case "strict": // the driver's ParseDSN would panic on this setting
 		return errors.New("the driver no longer has the setting strict: use sql_mode")
 	default:
 		switch {
-		case strings.Contains(name, "ssl") || tlsModes[name] != nil:
-			return fmt.Errorf("the setting %s is not understood: %s", key, tlsAdvice)
-		case strings.HasSuffix(name, "password") || name == "pwd" || name == "passwd":
-			return fmt.Errorf("the setting %s is not understood: write user:password@ before the host", key)
-		case camelCase.MatchString(key) && !slices.Contains(driverSettings, key):
-		case key == "time_zone", name != "timezone" && !slices.Contains(foreignSettings, name):
-			a.Params.Set(key, value)
+		case strings.Contains(name, "ssl") || strings.Contains(name, "tls") || tlsModes[name] != nil:
+			return fmt.Errorf("the setting %s is not understood: %s", s.name, tlsAdvice)
+		case passwordName.MatchString(name):
+			return fmt.Errorf("the setting %s is not understood: write user:password@ before the host", s.name)
 		}
+		a.Params.Set(s.name, s.value)
 	}
 	return nil
 }
 
 const tlsAdvice = "write ssl-mode=DISABLED, PREFERRED, REQUIRED, VERIFY_CA or VERIFY_IDENTITY, and name PEM files with ssl-ca, ssl-cert and ssl-key"
 
-// complete validates the TLS settings, and infers an unset mode from the certificate files. It
-// removes tls=NAME from params.
-func (t *MySQLTLS) complete(params url.Values) error {
+// complete validates the TLS settings, and infers an unset mode from the certificate files.
+func (t *MySQLTLS) complete() error {
 	if t.Key == "" && t.CA == "" { // Prisma uses sslcert, without a key, to name the CA's file
 		t.CA = t.Cert
 		t.Cert = ""
 	}
 	if (t.Cert == "") != (t.Key == "") {
 		return errors.New("ssl-cert and ssl-key need each other")
-	}
-	// tls=NAME selects a configuration that the user's application registers with the driver. This
-	// process does not have that configuration, so the other TLS settings must replace it.
-	if params.Has("tls") {
-		if t.CA == "" && t.Mode < TLSRequired {
-			return errors.New("tls names a configuration that only your program has: " + tlsAdvice)
-		}
-		params.Del("tls")
-		t.Mode = cmp.Or(t.Mode, TLSVerifyIdentity)
 	}
 	switch {
 	case t.CA != "":
