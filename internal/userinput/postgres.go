@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/url"
 	"regexp"
+	"slices"
 	"strings"
 )
 
@@ -50,12 +51,25 @@ func readPostgres(text string) (a postgresAddress, err error) {
 
 func isPassword(key string) bool { return key == "password" || key == "sslpassword" }
 
-// set records a setting. It stores pgx's alias "database" under libpq's name "dbname".
-func (a *postgresAddress) set(key, value string) {
-	if key == "database" {
+// sslModes lists the values of sslmode, from weakest to strictest.
+var sslModes = []string{"disable", "allow", "prefer", "require", "verify-ca", "verify-full"}
+
+// set records a setting. It stores pgx's alias "database" under libpq's name "dbname". As in pgx
+// and libpq, the last value of a setting counts, so set refuses a value that would weaken TLS.
+func (a *postgresAddress) set(key, value string) error {
+	switch key {
+	case "database":
 		key = "dbname"
+	case "sslmode":
+		if value == "" {
+			return noValueError(key)
+		}
+		if slices.Index(sslModes, value) < slices.Index(sslModes, a.settings[key]) {
+			return errors.New("a later sslmode or ssl=true weakens an earlier one: keep only one sslmode")
+		}
 	}
 	a.settings[key] = value
+	return nil
 }
 
 // readKeywords parses key=value pairs. Its errors never quote a value, which may be part of a
@@ -71,7 +85,10 @@ func readKeywords(text string) (postgresAddress, error) {
 		// In "host= dbname=shop", as left by an unset shell variable, "dbname=shop" would be parsed
 		// as the host.
 		if space != "" && !isPassword(key) && firstKeyword.MatchString(value) {
-			return a, fmt.Errorf("%s has no value", key)
+			return a, noValueError(key)
+		}
+		if !isPassword(key) && strings.Contains(value, "sslmode=") {
+			return a, fmt.Errorf("the value of %s contains another setting: separate settings with spaces", key)
 		}
 		text = text[len(pair):]
 		if isPassword(key) {
@@ -81,7 +98,9 @@ func readKeywords(text string) (postgresAddress, error) {
 			value = value[1 : len(value)-1]
 		}
 		a.masked += pair
-		a.set(key, backslashed.ReplaceAllString(value, "$1"))
+		if err := a.set(key, backslashed.ReplaceAllString(value, "$1")); err != nil {
+			return a, err
+		}
 	}
 	return a, nil
 }
@@ -93,29 +112,31 @@ func readPostgresURL(text string) (a postgresAddress, _ error) {
 	}
 	a = postgresAddress{u.String(), u.masked(), make(map[string]string)}
 	hosts, ports := splitHosts(u.hosts)
-	var pairs [][2]string
-	for _, pair := range [][2]string{{"user", u.user}, {"password", u.password}, {"host", hosts}, {"port", ports}, {"dbname", strings.TrimPrefix(u.path, "/")}} {
-		if pair[1] != "" {
-			pairs = append(pairs, pair)
+	for _, part := range []setting{{"user", u.user}, {"password", u.password}, {"host", hosts}, {"port", ports}, {"dbname", strings.TrimPrefix(u.path, "/")}} {
+		if part.value == "" {
+			continue
+		}
+		if a.settings[part.name], err = unescapePostgres(part.value); err != nil {
+			return a, errEscape
 		}
 	}
-	for pair := range strings.FieldsFuncSeq(strings.TrimPrefix(u.query, "?"), func(r rune) bool { return r == '&' }) {
-		key, value, found := strings.Cut(pair, "=")
-		if !found {
-			return a, errors.New("a setting of the URL has no =: write & in a value as %26")
-		}
-		pairs = append(pairs, [2]string{key, value})
+	settings, err := splitQuery(u.query, unescapePostgres)
+	if err != nil {
+		return a, err
 	}
-	for _, pair := range pairs {
-		key, keyErr := url.PathUnescape(strings.Trim(pair[0], " "))
-		value, valueErr := url.PathUnescape(strings.Trim(pair[1], " "))
-		if keyErr != nil || valueErr != nil {
-			return a, errors.New("the URL has a % that begins no escape: write it as %25")
+	for _, s := range settings {
+		if s == (setting{"ssl", "true"}) { // JDBC's way to require TLS, which pgx and libpq accept in a URL
+			s = setting{"sslmode", "require"}
 		}
-		a.set(key, value)
+		if err := a.set(s.name, s.value); err != nil {
+			return a, err
+		}
 	}
 	return a, nil
 }
+
+// unescapePostgres decodes a part of a URL as pgx does: outer spaces go, and a + stays.
+func unescapePostgres(text string) (string, error) { return url.PathUnescape(strings.Trim(text, " ")) }
 
 // splitHosts splits "a:1,[::1]:2" into libpq's host list "a,::1" and port list "1,2".
 func splitHosts(list string) (hosts, ports string) {

@@ -23,7 +23,40 @@ func Redis[T any](text string, parse func(url string) (T, error)) (none T, _ err
 	if err != nil {
 		return none, err
 	}
+	if err := checkRedisSettings(u); err != nil {
+		return none, err
+	}
 	return parseRedacted(u.String(), u.masked(), parse)
+}
+
+// checkRedisSettings refuses the settings that go-redis would drop without an error. go-redis
+// itself refuses an unknown name.
+func checkRedisSettings(u serverURL) error {
+	if strings.Contains(u.hosts+u.path+u.query, "#") {
+		return errors.New("the address has a #, which hides the text after it: remove the comment, or write # as %23")
+	}
+	settings, err := splitQuery(u.query, url.QueryUnescape)
+	if err != nil {
+		return err
+	}
+	if strings.Contains(u.query, ";") {
+		return errors.New("a setting has a semicolon: separate settings with &, and write ; in a value as %3B")
+	}
+	values := make(map[string]string)
+	if u.scheme != "unix" {
+		values["db"] = strings.Trim(u.path, "/")
+	}
+	for _, s := range settings {
+		isCredential := s.name == "username" || s.name == "password"
+		switch {
+		case s.value == "" && !isCredential:
+			return noValueError(s.name)
+		case s.name != "addr" && values[s.name] != "" && values[s.name] != s.value:
+			return twoValuesError(s.name)
+		}
+		values[s.name] = s.value
+	}
+	return nil
 }
 
 // Postgres normalizes a Postgres address and passes it to parse. text may be a URL,
