@@ -26,27 +26,24 @@ type redisFlags struct {
 	wrap          func(net.Conn) net.Conn // applied to each connection, above TLS; may be nil
 }
 
-var commaBeforeURL = regexp.MustCompile(`(?i),((?:redis|valkey)s?://| )`)
+var (
+	commaBeforeURL = regexp.MustCompile(`(?i),((?:redis|valkey)s?://| )`)
+	// quotedList matches a value that has one pair of quotes around all its addresses.
+	quotedList = regexp.MustCompile(`^[\s\x{feff}]*(?:"([^"]*)"|'([^']*)')\s*$`)
+	// addressField matches text between white space. A carriage return inside the text does not
+	// split it, because "host\r:6379" would become two valid addresses.
+	addressField = regexp.MustCompile(`[^\s\pZ\x{feff}]+(?:[\r\x{feff}]+[^\s\pZ\x{feff}]+)*`)
+)
 
 // splitAddresses splits flag values into single Redis addresses. It splits at white space, and at
 // commas that cannot be part of a password.
 func splitAddresses(flags []string) []string {
-	all := commaBeforeURL.ReplaceAllString(strings.Join(flags, " "), " $1")
+	lists := mapSlice(flags, func(flag string) string { return quotedList.ReplaceAllString(flag, "$1$2") })
+	all := commaBeforeURL.ReplaceAllString(strings.Join(lists, " "), " $1")
 	if !strings.ContainsAny(all, "@?") {
 		all = strings.ReplaceAll(all, ",", " ")
 	}
-	addrs := strings.Fields(all)
-	if len(addrs) < 2 {
-		return addrs
-	}
-	quote := addrs[0][:1]
-	isQuotedList := strings.ContainsAny(quote, `"'`) && strings.Count(all, quote) == 2
-	if isQuotedList {
-		last := len(addrs) - 1
-		addrs[0] = addrs[0][1:]
-		addrs[last] = strings.TrimSuffix(addrs[last], quote)
-	}
-	return addrs
+	return addressField.FindAllString(all, -1)
 }
 
 const escapeSpace = "write a space in a password as %20"

@@ -15,7 +15,7 @@ type Duration time.Duration
 
 // Set implements flag.Value.
 func (d *Duration) Set(text string) error {
-	text = strings.TrimSpace(text)
+	text = unquote(text)
 	parsed, err := time.ParseDuration(text)
 	if err == nil {
 		*d = Duration(parsed)

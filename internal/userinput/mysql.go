@@ -39,7 +39,10 @@ func IsMySQL(text string) bool {
 // MySQL parses a github.com/go-sql-driver/mysql DSN, a URL, or host:port/database. It also
 // understands parameters written for other MySQL clients, such as JDBC's useSSL.
 func MySQL(text string) (MySQLAddress, error) {
-	text = unquote(text)
+	text, err := clean(text)
+	if err != nil {
+		return MySQLAddress{}, err
+	}
 	u, network, isURL, err := splitMySQL(text)
 	if err != nil {
 		return MySQLAddress{}, err

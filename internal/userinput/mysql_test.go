@@ -83,6 +83,9 @@ func FuzzMySQL(f *testing.F) {
 		if strings.Contains(text, secret) {
 			t.Skip("the text may be shown")
 		}
+		if strings.ContainsAny(text, "\r\ufeff") {
+			t.Skip("an address must not have these characters inside")
+		}
 		password := text + secret
 		dsn := "u:" + password + "@tcp(h:1)/db"
 		want, err := mysql.ParseDSN(dsn)

@@ -33,7 +33,10 @@ var (
 )
 
 func readPostgres(text string) (a postgresAddress, err error) {
-	if text = unquote(text); firstKeyword.MatchString(text) {
+	if text, err = clean(text); err != nil {
+		return a, err
+	}
+	if firstKeyword.MatchString(text) {
 		a, err = readKeywords(text)
 	} else {
 		a, err = readPostgresURL(text)

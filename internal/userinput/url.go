@@ -49,9 +49,6 @@ type serverURL struct {
 
 // splitURL reads text as a URL. The password ends at the last @ before the path.
 func splitURL(text, defaultScheme string, schemes map[string]string) (u serverURL, err error) {
-	if text == "" {
-		return u, errors.New("the address is empty")
-	}
 	if u.scheme, text, err = cutScheme(text, defaultScheme, schemes); err != nil {
 		return u, err
 	}

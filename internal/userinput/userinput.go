@@ -11,12 +11,17 @@ import (
 	"regexp"
 	"strings"
 	"syscall"
+	"unicode"
 )
 
 // Redis normalizes a Redis address to a URL and passes it to parse. text may be a URL, a host with
 // an optional port, or a socket's path.
 func Redis[T any](text string, parse func(url string) (T, error)) (none T, _ error) {
-	if text = unquote(text); strings.HasPrefix(text, "/") {
+	text, err := clean(text)
+	if err != nil {
+		return none, err
+	}
+	if strings.HasPrefix(text, "/") {
 		text = "unix://" + text
 	}
 	u, err := splitURL(text, "redis", redisSchemes)
@@ -69,13 +74,34 @@ func Postgres[T any](text string, parse func(connString string) (T, error)) (non
 	return parseRedacted(a.text, a.masked, parse)
 }
 
-// unquote removes space, and the quotes that env files of Docker and systemd can leave in a value.
+const byteOrderMark = "\ufeff"
+
+// unquote removes what an env file can leave around a value: space, a byte order mark, and the
+// quotes that Docker and systemd keep.
 func unquote(text string) string {
-	text = strings.TrimSpace(text)
-	for len(text) >= 2 && text[0] == text[len(text)-1] && strings.ContainsRune(`"'`, rune(text[0])) {
-		text = strings.TrimSpace(text[1 : len(text)-1])
+	for {
+		text = strings.TrimFunc(text, func(r rune) bool { return unicode.IsSpace(r) || string(r) == byteOrderMark })
+		if len(text) < 2 || text[0] != text[len(text)-1] || !strings.ContainsAny(text[:1], `"'`) {
+			return text
+		}
+		text = text[1 : len(text)-1]
 	}
-	return text
+}
+
+// clean unquotes an address, and refuses what an env file has left in any other place.
+func clean(text string) (string, error) {
+	text = unquote(text)
+	switch {
+	case text == "":
+		return "", errors.New("the address is empty")
+	case strings.IndexAny(text, `"'“”„‘’`) == 0:
+		return "", errors.New("the address begins with a quote that is curly, or is not closed at the end: remove the quotes")
+	case strings.Contains(strings.ReplaceAll(text, "\r\n", ""), "\r"): // key=value pairs may span lines
+		return "", errors.New("the address has a carriage return inside, as from a file with CRLF: remove it")
+	case strings.Contains(text, byteOrderMark):
+		return "", errors.New("the address has a byte order mark inside: remove it")
+	}
+	return text, nil
 }
 
 // quotedAddress matches the prefix of pgx's parse errors, which quotes the address.

@@ -144,3 +144,51 @@ func FuzzInput(f *testing.F) {
 		}
 	})
 }
+
+// readers has an address of each form, and a function that reads the address into comparable text.
+var readers = map[string]func(string) (string, error){
+	"h:6379":                    func(text string) (string, error) { return userinput.Redis(text, same) },
+	"redis://:sesame@h":         func(text string) (string, error) { return userinput.Redis(text, same) },
+	"postgres://u:sesame@h/db":  func(text string) (string, error) { return userinput.Postgres(text, same) },
+	"password=sesame dbname=db": func(text string) (string, error) { return userinput.Postgres(text, same) },
+	"mysql://u:sesame@h/db":     readMySQL,
+	"u:sesame@tcp(h)/db":        readMySQL,
+}
+
+func readMySQL(text string) (string, error) {
+	a, err := userinput.MySQL(text)
+	return fmt.Sprint(a), err
+}
+
+func TestValueOfAnEnvFileIsCleaned(t *testing.T) {
+	t.Parallel()
+	for _, saved := range []string{"%s\r", "\ufeff%s\r\n", " %s\t", "\u00a0%s\u00a0", `"%s"`, "\ufeff\" %s \"\r", "'\ufeff%s\r'", `"""%s"""`} {
+		for address, read := range readers {
+			want, _ := read(address)
+			text := fmt.Sprintf(saved, address)
+			if got, err := read(text); err != nil || got != want {
+				t.Errorf("%q: got %q, %v, want %q", text, got, err, want)
+			}
+		}
+		var d userinput.Duration
+		if err := d.Set(fmt.Sprintf(saved, "30s")); err != nil || d.String() != "30s" {
+			t.Errorf("%q: got %v, %v, want 30s", saved, &d, err)
+		}
+	}
+}
+
+func TestDamageOfAnEnvFileIsNamed(t *testing.T) {
+	t.Parallel()
+	for address, read := range readers {
+		for text, want := range map[string]string{
+			`"` + address:        "quote",
+			`"` + address + `",`: "quote",
+			"“" + address + "”":  "quote",
+			address + "\r1":      "carriage return",
+			address + "\ufeff1":  "byte order mark",
+		} {
+			_, err := read(text)
+			wantError(t, text, err, want)
+		}
+	}
+}
