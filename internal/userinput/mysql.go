@@ -36,18 +36,19 @@ func IsMySQL(text string) bool {
 	return mysqlScheme.MatchString(text) || (m != nil && m[2] != "" && m[3] != "")
 }
 
-// MySQL parses a github.com/go-sql-driver/mysql DSN, a URL, or host:port/database. It also
-// understands parameters written for other MySQL clients, such as JDBC's useSSL.
+// MySQL parses a github.com/go-sql-driver/mysql DSN or a URL. It also understands parameters
+// written for other MySQL clients, such as JDBC's useSSL.
 func MySQL(text string) (MySQLAddress, error) {
 	text, err := clean(text)
 	if err != nil {
 		return MySQLAddress{}, err
 	}
-	u, network, isURL, err := splitMySQL(text)
+	u, network, err := splitMySQL(text)
 	if err != nil {
 		return MySQLAddress{}, err
 	}
 	a := MySQLAddress{User: u.user, Password: u.password, Net: network, Addr: u.hosts, Params: url.Values{}}
+	isURL := mysqlScheme.MatchString(text)
 	if isURL { // unescaping cannot fail, because splitMySQL has escaped both values
 		a.User, _ = url.PathUnescape(u.user)
 		a.Password, _ = url.PathUnescape(u.password)
@@ -71,27 +72,26 @@ func MySQL(text string) (MySQLAddress, error) {
 }
 
 // splitMySQL splits a MySQL URL or DSN into its parts. The returned user and password are
-// percent-encoded if isURL is true, and literal otherwise.
-func splitMySQL(text string) (u serverURL, network string, isURL bool, err error) {
+// percent-encoded for a URL, and literal for a DSN.
+func splitMySQL(text string) (u serverURL, network string, err error) {
 	scheme := mysqlScheme.FindString(text)
 	m := mysqlDSN.FindStringSubmatch(text[len(scheme):])
 	hasAddr := m != nil && m[2] != "" && m[3] != ""
+	hasDefaultAddr := m != nil && m[3] == "" && m[4] != "" && !strings.Contains(text, "://")
 	switch {
-	case hasAddr, m != nil && m[3] == "" && m[4] != "" && !strings.Contains(text, "://"):
+	case hasAddr || hasDefaultAddr:
+		u = serverURL{hosts: m[3], path: m[4], query: m[5]}
 		u.user, u.password, _ = strings.Cut(m[1], ":")
-		if isURL = scheme != ""; isURL { // golang-migrate's mysql://user@tcp(host)/database
+		if scheme != "" { // golang-migrate's mysql://user@tcp(host)/database
 			u.user = escape(u.user)
 			u.password = escape(u.password)
 		}
-		u.hosts = m[3]
-		u.path = m[4]
-		u.query = m[5]
-		return u, cmp.Or(m[2], "tcp"), isURL, nil
-	case firstKeyword.MatchString(text):
-		return u, "", false, errors.New("write mysql://user:password@host/database, or user:password@tcp(host)/database")
+		return u, cmp.Or(m[2], "tcp"), nil
+	case scheme == "":
+		return u, "", errors.New("write mysql://user:password@host/database, or user:password@tcp(host)/database")
 	}
 	u, err = splitURL(text, "mysql", mysqlSchemes)
-	return u, "tcp", true, err
+	return u, "tcp", err
 }
 
 // completeAddr adds the driver's default host and port. Its errors never quote the input, which may
@@ -103,17 +103,12 @@ func (a *MySQLAddress) completeAddr() error {
 		}
 		return nil
 	}
-	if path, err := url.PathUnescape(a.Addr); err == nil && strings.HasPrefix(path, "/") {
-		a.Net = "unix"
-		a.Addr = path
-		return nil
-	}
 	if strings.Contains(a.Addr, ":") && net.ParseIP(a.Addr) != nil {
 		a.Addr = "[" + a.Addr + "]"
 	}
 	m := mysqlHost.FindStringSubmatch(a.Addr)
 	if m == nil {
-		return errors.New("name one server, as host:port, tcp(host:port) or unix(/path)")
+		return errors.New("name one server, as host:port, tcp(host:port), unix(/path) or localhost/database?socket=/path")
 	}
 	a.Addr = net.JoinHostPort(cmp.Or(m[1], m[2], "127.0.0.1"), cmp.Or(m[3], "3306"))
 	return nil
