@@ -13,29 +13,23 @@ import (
 // their process IDs, if any. Their transactions are rolled back; a COMMIT that is under way has an
 // unknown outcome.
 //
-// Other sessions are left alone, including claims that wait. Prepared transactions have no session
-// to end: see [BusyError].Prepared.
-//
-// Evict is mainly for operators, since a Locker evicts older holders automatically: see
-// [Options].EvictAfter. If you claim without a lease and get a [BusyError], call Evict and claim
-// again.
+// Evict is for operators, and for a claim without a lease that got a [BusyError]: a Locker evicts
+// automatically. Claims that wait and prepared transactions are left alone.
 //
 // Evict does not spare the current holder, so never call it while that holder is healthy. It can
 // also roll back unrelated work, if a session starts its next transaction just before Evict ends
 // the session.
 //
-// Evict needs extra rights. The role needs EXECUTE on fencedstore.evict. The schema's owner must be
-// a member of pg_signal_backend, unless all of the sessions belong to that owner. If a right is
-// missing, Evict ends no session and returns [ErrRights], as a *[RightsError] if a GRANT would
-// help.
+// The role needs EXECUTE on fencedstore.evict. The schema's owner must be a member of
+// pg_signal_backend, unless all of the sessions belong to that owner. If a right is missing, Evict
+// ends no session and returns [ErrRights].
 //
-// A bad name causes ErrInvalidFence. An ErrUnknownOutcome means that the answer did not arrive;
-// evicting again is safe.
+// A bad name causes ErrInvalidFence. After an ErrUnknownOutcome, evicting again is safe.
 func (s *Store) Evict(ctx context.Context, resource string) ([]int32, error) {
 	return admin.Evict(ctx, admin.Pgx(s.db), resource)
 }
 
-// Evict ends the sessions that have a guarded transaction open on resource. See [Store.Evict].
+// Evict is [Store.Evict] for database/sql.
 func (s *SQLStore) Evict(ctx context.Context, resource string) ([]int32, error) {
 	return admin.Evict(ctx, admin.SQL(s.pool), resource)
 }
@@ -44,8 +38,7 @@ func (s *SQLStore) Evict(ctx context.Context, resource string) ([]int32, error) 
 const DefaultForgetMax = admin.MaxForget
 
 // ErrNumbering says that [Store.Forget] or [Store.Raise] found a mark whose fence ID is not a
-// timestamp, unlike the IDs of package fencedlock. The mark is kept. See
-// [ForgetOptions].OneCounter.
+// timestamp, unlike the IDs of package fencedlock. The mark is kept.
 var ErrNumbering = pgerr.ErrNumbering
 
 // ForgetOptions configures [Store.Forget]. A nil *ForgetOptions and the zero value mean the
@@ -60,36 +53,28 @@ type ForgetOptions struct {
 }
 
 // Forget deletes the marks of resources whose newest fence was first claimed more than age ago, and
-// returns how many it deleted. age is at least an hour. Call Forget periodically to keep the table
-// of marks small, and repeat it until it returns less than ForgetOptions.Max.
+// returns how many it deleted. age is at least an hour. Repeat the call until it returns less than
+// ForgetOptions.Max. Each call resumes where the last one stopped, and the whole loop costs about
+// three table scans. A resource with an open guarded transaction is skipped, and does not count
+// towards Max.
 //
-// Each call resumes where the last one stopped. The whole loop costs about three table scans. While
-// a call finds only marks that are in use, it keeps searching for up to two seconds. After an error
-// the count is a lower bound.
+// Older holders stay locked out. All forgotten resources share one mark, the floor: the highest
+// fence that was forgotten. On a resource without a mark of its own, a fence that does not exceed
+// the floor is a *[fencedstore.StaleError] with the floor as Newest. So a forgotten holder that is
+// still at work has to acquire again.
 //
-// Older holders stay locked out. All forgotten resources share one mark, the floor: the
-// highest fence that was forgotten. On a resource without a mark of its own, a fence that
-// does not exceed the floor is a *[fencedstore.StaleError] with the floor as Newest. That
-// includes a forgotten holder that is still at work: it has to acquire again. A resource
-// with a guarded transaction open is not forgotten, and does not count towards Max.
+// A shared floor works only if the fence IDs of all resources grow together, as the timestamps of
+// package fencedlock do. Unless OneCounter is set, Forget returns [ErrNumbering] if a mark is not
+// in microseconds since 1970, or is ahead of the server's clock.
 //
-// A shared floor works only if the fence IDs of all resources grow together. Otherwise it would
-// refuse new holders of a resource whose IDs lag behind. Fences of package fencedlock qualify: they
-// are microseconds since 1970, and if a store refuses a fence, the Locker retries with one above
-// the store's mark.
-//
-// Unless OneCounter is set, Forget returns [ErrNumbering] if it finds a mark that is not such a
-// timestamp, or is ahead of the server's clock.
-//
-// Without EXECUTE on fencedstore.forget, which holders do not need, the error is an [ErrRights].
-// Other errors are a [fencedstore.ErrInvalidArgument], and an ErrUnknownOutcome if the answer to
-// COMMIT did not arrive. With [WatchReplication], a cancelled wait for a standby is an unknown
-// outcome too, because a failover may bring the marks back. Calling again does no harm.
+// Without EXECUTE on fencedstore.forget, the error is an [ErrRights]. Other errors are a
+// [fencedstore.ErrInvalidArgument] and an ErrUnknownOutcome. After an error, the count is a lower
+// bound, and calling again does no harm.
 func (s *Store) Forget(ctx context.Context, age time.Duration, opts *ForgetOptions) (int64, error) {
 	return forget(ctx, admin.Pgx(s.db), age, opts)
 }
 
-// Forget deletes marks that are older than age. See [Store.Forget].
+// Forget is [Store.Forget] for database/sql.
 func (s *SQLStore) Forget(ctx context.Context, age time.Duration, opts *ForgetOptions) (int64, error) {
 	return forget(ctx, admin.SQL(s.pool), age, opts)
 }
@@ -103,23 +88,22 @@ func forget(ctx context.Context, db admin.Client, age time.Duration, opts *Forge
 // Call it after the database was restored, or lost commits in a failover. It does not change the
 // marks in a [RowTable].
 //
-// If your fence IDs are timestamps, as those of package fencedlock are, you can pass an id of 0.
-// Raise then takes the later of the server's clock and the newest mark, and adds an hour. With an
-// id of 0, it returns an [ErrNumbering] if any mark is not a timestamp.
+// If id is 0, Raise takes the later of the server's clock and the newest mark, and adds an hour. It
+// then returns an [ErrNumbering] if any mark is not a timestamp.
 //
 // Raise blocks claims and new transactions while it runs. It first waits up to a minute for open
 // guarded transactions. It then rewrites the marks, which takes minutes for millions of them.
 //
-// To shorten the rewrite, call [Store.Forget] before Raise. Afterwards, the raised marks count as
-// newly claimed, and are too young to forget.
+// To shorten the rewrite, call [Store.Forget] first. Afterwards, the raised marks are too young to
+// forget.
 //
 // The role needs EXECUTE on fencedstore.raise. After an unknown outcome, call Raise again.
 func (s *Store) Raise(ctx context.Context, id int64) (int64, error) {
 	return admin.Raise(ctx, admin.Pgx(s.db), id)
 }
 
-// Raise makes every fence below id stale, as [Store.Raise] does. The driver's own timeout may end
-// the call early: pgdriver's default is 10 s.
+// Raise is [Store.Raise] for database/sql. The driver's own timeout may end the call early:
+// pgdriver's default is 10 s.
 func (s *SQLStore) Raise(ctx context.Context, id int64) (int64, error) {
 	return admin.Raise(ctx, admin.SQL(s.pool), id)
 }

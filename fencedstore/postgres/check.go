@@ -11,21 +11,16 @@ import (
 	"github.com/fenced-go/fenced/internal/pgwarn"
 )
 
-// Check returns an error unless the database is ready. It returns [ErrSchema] if the schema is
-// missing or too old, [ErrRights] if the role lacks a right, and [ErrReadOnly] if the session
-// cannot write. The error's text names the command to run. Check changes nothing; call it at
-// start-up, because other methods explain these errors less well.
+// Check returns [ErrSchema] if the schema is missing or too old, [ErrRights] if the role lacks a
+// right, and [ErrReadOnly] if the session cannot write. The error's text names the command to run.
+// Check changes nothing; call it at start-up.
 //
 // Unsafe settings are not an error. Check logs these as warnings:
 //
 //   - any error from [Store.CheckEviction], unless Options.DisableEviction is set
 //   - settings that let commits bypass a synchronous standby
-//   - the findings of [Store.CheckDurability], if Options.Logger is set
-//
-// Check also logs a warning if the database has Citus or foreign tables, unless it cannot read
-// their catalogues. Fencing protects only local tables: see [docs/postgres-operations.md].
-//
-// [docs/postgres-operations.md]: https://github.com/fenced-go/fenced/blob/main/docs/postgres-operations.md
+//   - the findings or the error of [Store.CheckDurability], if Options.Logger is set
+//   - Citus or foreign tables, which fencing does not protect, if Check can read their catalogues
 func (s *Store) Check(ctx context.Context) error {
 	if err := admin.Check(ctx, admin.Pgx(s.db)); err != nil {
 		return err
@@ -49,7 +44,6 @@ func (s *Store) Check(ctx context.Context) error {
 // end a superuser's sessions.
 //
 // A Store is safe without eviction, but a successor then waits for Options.IdleTimeout.
-// [Store.Check] therefore logs this error as a warning, and does not return it.
 func (s *Store) CheckEviction(ctx context.Context) error {
 	return admin.CheckEviction(ctx, admin.Pgx(s.claimDB()))
 }
@@ -70,7 +64,7 @@ type Finding struct {
 //     failover can lose claims. A disconnected standby is not seen.
 //
 // Even with a synchronous standby, two settings let a failover lose committed work. They are not
-// returned as findings, but are logged as warnings, even without Options.Logger:
+// returned, but always logged:
 //
 //   - The store's sessions have synchronous_commit = local or off. Claims still wait for the
 //     standby, but your own commits do not.
@@ -79,15 +73,12 @@ type Finding struct {
 //
 // CheckDurability needs no schema and no grant. An error means that the settings could not be read.
 // It is an [ErrRights] if access to pg_stat_replication was revoked.
-//
-// If Options.Logger is set, [Store.Check] runs this check too, but only logs the findings or the
-// error.
 func (s *Store) CheckDurability(ctx context.Context) ([]Finding, error) {
 	return s.opts.checkDurability(ctx, admin.Pgx(s.claimDB()), admin.Pgx(s.db))
 }
 
-// Check returns an error unless the database is ready, as [Store.Check] does. It also returns a
-// [fencedstore.ErrInvalidArgument] if the DB is not from [OpenSQL] or [NewConnector].
+// Check is [Store.Check] for database/sql. It also returns a [fencedstore.ErrInvalidArgument] if
+// the DB is not from [OpenSQL] or [NewConnector].
 func (s *SQLStore) Check(ctx context.Context) error {
 	if err := admin.Check(ctx, admin.SQL(s.pool)); err != nil {
 		return err
@@ -101,13 +92,12 @@ func (s *SQLStore) Check(ctx context.Context) error {
 	return nil
 }
 
-// CheckEviction returns an error if claims cannot evict paused holders. See [Store.CheckEviction].
+// CheckEviction is [Store.CheckEviction] for database/sql.
 func (s *SQLStore) CheckEviction(ctx context.Context) error {
 	return admin.CheckEviction(ctx, admin.SQL(s.pool))
 }
 
-// CheckDurability returns the settings with which the server can lose a committed claim. See
-// [Store.CheckDurability].
+// CheckDurability is [Store.CheckDurability] for database/sql.
 func (s *SQLStore) CheckDurability(ctx context.Context) ([]Finding, error) {
 	return s.opts.checkDurability(ctx, admin.SQL(s.pool), admin.SQL(s.pool))
 }

@@ -1,8 +1,6 @@
 // Package postgres makes a Postgres database refuse a lock holder that was paused for too long.
-// First install its schema, which is in package migrations. The samples below import this package
-// as fencedpg.
-//
-// Open the database, make a store, and give the store to the Locker:
+// Install the schema of package migrations, and import this package as fencedpg. Then open the
+// database, make a store, and give the store to the Locker:
 //
 //	db, err := fencedpg.OpenSQL("pgx", url, nil) // was sql.Open("pgx", url)
 //	...
@@ -10,10 +8,8 @@
 //	...
 //	locker, err := fencedlock.New(rdb, &fencedlock.Options{Stores: []fencedstore.Claimer{store}})
 //
-// If you use a pgx pool, make the store with [New] in place of NewSQL.
-//
-// With either kind of store, you must also guard your statements. The next three sections show
-// three ways to do that. Choose one of them.
+// With a pgx pool, make the store with [New]. Call [Store.Check] at start-up to find a missing
+// schema or grant. Then guard your statements in one of the next three ways.
 //
 // # Keep your repository layer
 //
@@ -25,22 +21,16 @@
 //		return err
 //	})
 //
-// With pgx, use a [Repo] in place of the pool. A Repo has the pool's query methods, and guards
-// every call that has the lock's context. In this sample, InvoiceRepo is your own type, and the
-// Repo replaces the pool in its db field:
+// With pgx, give your own repository type a [Repo] in place of the pool. AllowUnfenced lets calls
+// outside a lock run unguarded, as they do with OpenSQL:
 //
 //	repo := &InvoiceRepo{db: store.RepoWith(&fencedpg.RepoOptions{AllowUnfenced: true})}
 //
-// AllowUnfenced lets calls outside a lock run unguarded, as they do with OpenSQL. By
-// default, a Repo refuses those calls.
-//
-// [NewConnector] lists how these two wrappers differ from a driver that is not wrapped.
-//
 // # Lock for one transaction
 //
-// [github.com/fenced-go/fenced/fencedlock.DoTx] takes the locks, begins a transaction, calls your
-// function, and commits. On pgx, it is the fastest way to run a transaction. In this sample, tx is
-// a *sql.Tx. If the store comes from New, tx is a pgx.Tx.
+// [github.com/fenced-go/fenced/fencedlock.DoTx] locks, begins a transaction, calls your function,
+// and commits. On pgx, it is the fastest way to run a transaction. If the store comes from New, tx
+// is a pgx.Tx.
 //
 //	err = fencedlock.DoTx(ctx, locker, store, []string{"account/7"}, nil, func(ctx context.Context, tx *sql.Tx) error {
 //		_, err := tx.ExecContext(ctx, "UPDATE account SET balance = balance - 10 WHERE id = 7")
@@ -56,25 +46,25 @@
 //		return err
 //	})
 //
+// To guard a transaction that you have begun on a handle that is not wrapped, use [Guard] or
+// [GuardSQL].
+//
 // # Claim and guard
 //
-// A holder claims its fence once, before it reads anything. A Locker does this for you by calling
-// [Store.Claim]. The claim raises the resource's mark, which is the newest fence that the database
-// knows. If older holders have open transactions, the claim waits for those transactions or evicts
-// them.
-//
-// The guard is the first statement of each transaction. It checks that the fence is the newest
-// claim, and blocks newer claims until the transaction ends.
+// Before a holder reads anything, its Locker calls [Store.Claim]. The claim raises the resource's
+// mark, which is the newest fence that the database knows. The guard is the first statement of each
+// transaction. It checks that the fence is the newest claim, and blocks newer claims until the
+// transaction ends.
 //
 // Once Claim has returned nil, no transaction that is guarded by an older fence can read or commit.
-// This is true at every isolation level, and even without the lock service. The only condition is
-// that the server does not lose committed data: see [docs/guarantees.md].
+// This is true at every isolation level, and even without the lock service, provided that the
+// server does not lose committed data: see [docs/guarantees.md].
 //
 // The guarantee does not cover statements without a guard. [Protect] and [ProtectBy] make a table
-// refuse writes without a guard.
+// refuse such writes.
 //
-// The comment of [Store.InTx] has the rules for nested locks. The comment of [Store.InTxOptions]
-// has the rules for isolation levels. These rules apply to all three ways of guarding.
+// The rules for nested locks at [Store.InTx], and for isolation levels at [Store.InTxOptions],
+// apply to all three ways of guarding.
 //
 // # Errors
 //
@@ -83,25 +73,20 @@
 //   - [fencedstore.ErrNotClaimed] means that the database does not know the fence. The call changed
 //     nothing.
 //   - [fencedstore.ErrUnknownOutcome] means that the work may or may not have been committed.
-//   - A [CallbackError] means that the work was committed, but an error followed. For example, the
-//     function that you passed to InTx called tx.Commit itself, and then returned an error. Or a
-//     result could not be read after the commit. Do not repeat the call.
+//   - A [CallbackError] means that the work was committed, but an error followed. Do not repeat the
+//     call.
 //   - A query that writes, such as UPDATE … RETURNING, can be committed although Scan fails.
 //
-// [docs/errors.md] says which errors mean that nothing was committed, and what to do about each
-// error. Call [Store.Check] at start-up to find a missing schema or grant.
+// [docs/errors.md] says what to do about each error.
 //
 // # Advanced use
 //
-// There are more ways to guard a write, which most programs do not need:
+// Most programs do not need these:
 //
-//   - [Store.Exec], [Store.SendBatch], [Guard] and [GuardSQL] take one fence as an argument. There
-//     are also variants that take several fences.
-//   - [RowTable] treats each row of a table as a resource, and keeps the mark in that row. This is
-//     called row mode.
-//
-// Two helpers need no lock. [RunOnce] commits the work for a key only once, such as the bill for
-// one night. A [Queue] gives each row of a table of jobs to one worker at a time.
+//   - [Store.Exec], [Store.SendBatch] and the calls with Many in their names take fences as
+//     arguments.
+//   - [RowTable] treats each row of a table as a resource, and keeps the mark in that row.
+//   - [RunOnce] and [Queue] run jobs without a lock.
 //
 // [docs/postgres.md] covers the set-up. [docs/postgres-operations.md] covers eviction, replication
 // and connection poolers.

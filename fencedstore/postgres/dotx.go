@@ -39,8 +39,7 @@ func (s *Store) WithTxOptions(opts pgx.TxOptions) fencedstore.TxStore[pgx.Tx] {
 	return onetx.NewBase(pgxDriver{s, opts})
 }
 
-// WithTxOptions returns s as an argument for fencedlock.DoTx, which then begins its transaction
-// with opts.
+// WithTxOptions is [Store.WithTxOptions] for database/sql.
 func (s *SQLStore) WithTxOptions(opts sql.TxOptions) fencedstore.TxStore[*sql.Tx] {
 	return onetx.NewBase(sqlDriver{s, opts})
 }

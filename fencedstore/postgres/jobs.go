@@ -19,8 +19,7 @@ var ErrInProgress = pgerr.ErrInProgress
 // RunOnce runs fn in a transaction, and records in the same transaction that key is done. So among
 // all callers in all processes, exactly one commits the work for a key, without a lock. That caller
 // gets ran == true once the server has acknowledged the commit. Later callers get false, and their
-// fn is not called. Use RunOnce where the key is known beforehand, such as a billing date or a
-// message ID.
+// fn is not called.
 //
 // While one caller works, the others wait. They give up with [ErrInProgress] when ctx ends, or
 // after the session's lock_timeout or three quarters of its statement_timeout. If the working
@@ -41,15 +40,12 @@ var ErrInProgress = pgerr.ErrInProgress
 //
 // Except after an unknown outcome or a *[CallbackError], an error means that nothing was committed.
 //
-// RunOnce needs no lock. But every lock in ctx, or in the context of one of fn's statements, guards
-// the transaction, with the rules and errors of [Store.InTx]. If a lock in ctx is refused, fn is not
-// called. [fencedstore.WithoutFences] leaves the locks out.
+// Every lock in ctx, or in the context of one of fn's statements, guards the transaction, with the
+// rules and errors of [Store.InTx].
 //
 // RunOnce takes two round trips besides those of fn. A committed key stays until the schema's
-// function forget_once deletes it.
-//
-// A long transaction keeps dead rows from being vacuumed. For more than a few seconds of work, use
-// a [Queue].
+// function forget_once deletes it. For more than a few seconds of work, use a [Queue], because a
+// long transaction holds back VACUUM.
 //
 // With database/sql or an ORM, begin the transaction with this statement, after any guard. It
 // returns true if the caller should do the work. The server ends the transaction if it is idle for
@@ -81,14 +77,12 @@ func newJobDB(db DB) (pgxtx.JobDB, error) {
 // The caller commits, and handles an unknown outcome. After an error the transaction can only be
 // rolled back.
 //
-// Once lowers the transaction's idle_in_transaction_session_timeout to the time that ctx has left.
-// So the deadline of ctx must cover the whole transaction, not just this call.
+// Once lowers the transaction's idle_in_transaction_session_timeout to the time that ctx has left,
+// so the deadline of ctx must cover the whole transaction. Under a lock, the timeout is also capped
+// at the remaining lease or DefaultIdleTimeout, whichever is longer.
 //
-// Under a lock, the idle timeout is also capped at the remaining lease or DefaultIdleTimeout,
-// whichever is longer.
-//
-// Rolling back a nested transaction, which is a savepoint, also rolls back a key that was recorded
-// in it. So call Once and do the work in the same savepoint.
+// A rollback to a savepoint also undoes the key, so call Once and do the work in the same
+// savepoint.
 func Once(ctx context.Context, tx pgx.Tx, key string) (first bool, err error) {
 	return jobs.Once(ctx, tx, key)
 }
@@ -104,9 +98,9 @@ func Once(ctx context.Context, tx pgx.Tx, key string) (first bool, err error) {
 //	);
 //	CREATE INDEX ON jobs (due) WHERE done_at IS NULL;
 //
-// A job that was taken is due again when its lease ends, in case its worker died. If the worker was
-// only paused, another worker may have the job by then. So the attempt's number acts as the row's
-// fence, and [Queue.Finish] refuses all attempts but the latest.
+// A taken job is due again when its lease ends, in case its worker died. That worker might merely
+// be paused, so the attempt's number acts as the row's fence: [Queue.Finish] refuses all attempts
+// but the latest.
 //
 // Leases run by the server's clock. A server that loses commits, after a failover or a restore, may
 // hand out the same attempt twice. A crash cannot cause that, because Take commits durably even if
@@ -127,7 +121,7 @@ type QueueOptions struct {
 	MaxAttempts int
 }
 
-// Job identifies a job in a [Queue] and one attempt to run it. [Queue.Take] returns Jobs.
+// Job identifies a job in a [Queue] and one attempt to run it.
 type Job struct {
 	// ID is the value of the row's id column.
 	ID int64
@@ -150,11 +144,8 @@ func NewQueue(db DB, table pgx.Identifier, opts *QueueOptions) (*Queue, error) {
 	return &Queue{queue}, nil
 }
 
-// Take leases up to n jobs that are due, and returns them in the order of their IDs. Finding no job
-// is not an error.
-//
-// It picks the jobs that have been due longest. It skips jobs that another Take or Finish has
-// locked, instead of waiting.
+// Take leases up to n of the jobs that have been due longest, and returns them in the order of
+// their IDs. It skips jobs that another Take or Finish has locked. Finding no job is not an error.
 //
 // n must be from 1 to 10,000, and lease at least a millisecond. Other values are a
 // [fencedstore.ErrInvalidArgument]. Choose a lease several times as long as the work;
@@ -167,9 +158,6 @@ func NewQueue(db DB, table pgx.Identifier, opts *QueueOptions) (*Queue, error) {
 // MaxAttempts, take one job at a time. Otherwise a larger n saves time, because each call is a
 // commit. A call takes one round trip, or three if default_transaction_isolation is not read
 // committed.
-//
-// In a table that is partitioned by the due column, Take fails with SQLSTATE 40001 if another
-// worker moves a job to another partition meanwhile. Nothing was handed out, so repeat the call.
 func (q *Queue) Take(ctx context.Context, n int, lease time.Duration) ([]Job, error) {
 	taken, err := q.queue.Take(ctx, n, lease)
 	if err != nil {
@@ -183,12 +171,12 @@ func (q *Queue) Take(ctx context.Context, n int, lease time.Duration) ([]Job, er
 }
 
 // ErrJobDone is returned by [Queue.Postpone] if [Queue.Finish] has already committed for the same
-// [Job] value.
+// [Job].
 var ErrJobDone = pgerr.ErrJobDone
 
-// Finish runs fn in a transaction and records in the same transaction that the job is done. It
-// first checks that j is the job's latest attempt. It also locks the job's row, so that nobody can
-// take the job until the transaction ends. So the work of fn is committed at most once for a job.
+// Finish runs fn in a transaction, and records in the same transaction that the job is done. It
+// locks the job's row, and checks that j is the latest attempt. So the work of fn is committed at
+// most once for a job.
 //
 // In these cases fn is not called, and the result is:
 //
@@ -201,8 +189,7 @@ var ErrJobDone = pgerr.ErrJobDone
 //     ErrUnknownOutcome
 //
 // An error of fn is returned as it is, and nothing is committed. The job is due again when its
-// lease ends; [Queue.Postpone] gives it back sooner. If fn or COMMIT fails with a serialization
-// failure (SQLSTATE 40001), call Finish again.
+// lease ends. After a serialization failure (SQLSTATE 40001), call Finish again.
 //
 // fn may be nil. It follows the same rules as the callback of [RunOnce]. Finish returns
 // [fencedstore.ErrInvalidArgument] if j.Attempt is below 1.
@@ -210,11 +197,8 @@ func (q *Queue) Finish(ctx context.Context, j Job, fn func(tx pgx.Tx) error) err
 	return q.queue.Finish(ctx, jobs.Job(j), fn)
 }
 
-// Postpone makes j's lease end d from now. After that, the job can be taken again. Use a long d to
-// keep working on the job, or a short d to give it back. d must not be negative.
-//
-// j must be the job's latest attempt. Postpone returns [ErrJobDone] if [Queue.Finish] has already
-// committed for j. Its other errors are those of Finish.
+// Postpone makes j's lease end d from now. Use a long d to keep working on the job, or a short d to
+// give it back. d must not be negative. The errors are [ErrJobDone] and those of [Queue.Finish].
 func (q *Queue) Postpone(ctx context.Context, j Job, d time.Duration) error {
 	return q.queue.Postpone(ctx, jobs.Job(j), d)
 }

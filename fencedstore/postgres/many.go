@@ -11,28 +11,20 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
-// InTxMany is [Store.InTx] for work on several resources at once: all of fs guard the transaction.
-// Each fence must have been claimed. The order of fs does not matter: guards always lock resources
-// in a fixed order, so they cannot deadlock, even while claims are waiting.
+// InTxMany is [Store.InTx] under the guard of several claimed fences. Their order does not matter:
+// guards lock resources in a fixed order, so they cannot deadlock.
 //
-// With several fences, the errors differ as follows:
+// The errors differ as follows:
 //
 //   - If fs is empty or repeats a resource, InTxMany sends nothing and returns a *[FencesError].
 //   - If several fences are refused, the error names the one that comes first in fs.
 //   - An ErrUnknownOutcome names fs[0].
 //   - Too many fences in open transactions can cause [ErrLockTableFull].
-//
-// This call is for advanced use. Prefer [Store.RepoWith] or [OpenSQL], which take all fences from
-// the context.
 func (s *Store) InTxMany(ctx context.Context, fs []fencedstore.Fence, fn func(tx pgx.Tx) error) error {
 	return s.InTxManyOptions(ctx, fs, pgx.TxOptions{}, fn)
 }
 
-// InTxManyOptions is [Store.InTxMany] with an isolation level and access mode,
-// as in [Store.InTxOptions].
-//
-// This call is for advanced use. Prefer [Store.RepoWith] or [OpenSQL], which take all fences from
-// the context.
+// InTxManyOptions is [Store.InTxOptions] for several fences, with the rules of [Store.InTxMany].
 func (s *Store) InTxManyOptions(ctx context.Context, fs []fencedstore.Fence, opts pgx.TxOptions, fn func(tx pgx.Tx) error) error {
 	all, err := newFences(fs)
 	if err != nil {
@@ -41,11 +33,7 @@ func (s *Store) InTxManyOptions(ctx context.Context, fs []fencedstore.Fence, opt
 	return s.runner.InTx(ctx, s.database.Given(ctx, all...), opts, fn)
 }
 
-// SendBatchMany is [Store.SendBatch] under the guard of several fences, with
-// the rules of [Store.InTxMany].
-//
-// This call is for advanced use. Prefer [Store.RepoWith] or [OpenSQL], which take all fences from
-// the context.
+// SendBatchMany is [Store.SendBatch] for several fences, with the rules of [Store.InTxMany].
 func (s *Store) SendBatchMany(ctx context.Context, fs []fencedstore.Fence, b *pgx.Batch) error {
 	all, err := newFences(fs)
 	if err != nil {
@@ -54,12 +42,9 @@ func (s *Store) SendBatchMany(ctx context.Context, fs []fencedstore.Fence, b *pg
 	return s.runner.SendBatch(ctx, s.database.Given(ctx, all...), b)
 }
 
-// GuardMany is [Guard] for several fences in one statement, with the rules of [Store.InTxMany].
-// Pass all fences of the transaction in one call. With separate calls, two transactions may lock
-// their resources in different orders, and block each other.
-//
-// This call is for advanced use. Prefer [Store.RepoWith] or [OpenSQL], which take all fences from
-// the context.
+// GuardMany is [Guard] for several fences, with the rules of [Store.InTxMany]. Pass all fences of
+// the transaction in one call. Separate calls are safe, but while claims queue, two transactions
+// that guard in different orders block each other for deadlock_timeout.
 func GuardMany(ctx context.Context, tx pgx.Tx, fs []fencedstore.Fence) error {
 	all, err := newFences(fs)
 	if err != nil {
@@ -68,10 +53,7 @@ func GuardMany(ctx context.Context, tx pgx.Tx, fs []fencedstore.Fence) error {
 	return guardTx(ctx, tx, all...)
 }
 
-// GuardManySQL is [GuardMany] for database/sql, see [GuardSQL].
-//
-// This call is for advanced use. Prefer [Store.RepoWith] or [OpenSQL], which take all fences from
-// the context.
+// GuardManySQL is [GuardMany] for database/sql.
 func GuardManySQL(ctx context.Context, tx *sql.Tx, fs []fencedstore.Fence) error {
 	all, err := newFences(fs)
 	if err != nil {

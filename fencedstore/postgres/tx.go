@@ -12,18 +12,12 @@ import (
 // InTx runs fn in a transaction guarded by f, so no newer holder can claim the resource until the
 // transaction has ended. It commits when fn returns nil, and returns nil only when the server has
 // acknowledged the commit. It rolls back when fn returns an error, when it panics, and when ctx has
-// ended. It uses one connection and as many round trips as an unguarded transaction: BEGIN and the
-// guard travel together.
+// ended. It uses one connection, and the guard adds no round trip. Only what fn sends through tx is
+// guarded.
 //
-// Every lock in ctx guards the transaction too; see "Nested locks" below. If ctx has another fence
-// of f's resource, f replaces that fence. This holds for every call that takes a fence, so under
-// DoMany each call checks the fences of all its resources. [fencedstore.WithoutFences] leaves the
-// other fences out.
-//
-// fn must send what belongs to the transaction through tx: anything else is not guarded.
-//
-// A lock that fn takes guards tx too, if one of its Stores claims in this database. Send the
-// statements with that lock's context; see "Locks inside a transaction" below.
+// Every lock in ctx guards the transaction too, but f replaces another fence of its own resource.
+// This holds for every call that takes a fence, so under DoMany each call checks the fences of all
+// its resources. [fencedstore.WithoutFences] leaves the other fences out.
 //
 // Savepoints (tx.Begin) are fine. If fn calls tx.Commit, InTx returns the result of that commit. If
 // fn calls tx.Rollback, InTx returns fn's error or pgx.ErrTxClosed. COMMIT, ROLLBACK and similar
@@ -48,9 +42,9 @@ import (
 // [fencedstore.ErrUnknownOutcome]. Apart from an unknown outcome and a CallbackError, every error
 // means that nothing was committed. errors.As finds the server's error as a *pgconn.PgError.
 //
-// fn's own SQL may check some other fence, as with fencedstore.row_guard. If that check fails, InTx
-// returns the server's error and not an ErrStale, because f is still valid. InTx does not retry fn
-// after a serialization failure (SQLSTATE 40001). A nil fn is a [fencedstore.ErrInvalidArgument].
+// If fn's own SQL checks another fence, as with fencedstore.row_guard, a refusal (SQLSTATE ZF001 to
+// ZF003) is the server's error and not an ErrStale. InTx does not retry fn after a serialization
+// failure (40001). A nil fn is a [fencedstore.ErrInvalidArgument].
 //
 // # Nested locks
 //
@@ -74,75 +68,44 @@ import (
 // # Locks inside a transaction
 //
 // A lock that is taken inside a transaction guards it from the first statement that has the lock's
-// context. The guard lasts until the transaction ends, even if the lock is released sooner.
-//
-// Any other fence in a statement's context guards the transaction in the same way: that of an older
-// or released lock, or of a request.
-//
-// These rules apply to a lock that is taken inside a transaction:
+// context, if one of the lock's Stores claims in this database. So does any other fence in a
+// statement's context. If the fence is refused, the transaction is rolled back. The guard lasts
+// until the transaction ends, even if the lock is released sooner.
 //
 //   - The lock's next holder waits for the transaction, and may evict it. So commit soon after the
 //     release.
-//   - Each guard stays in the server's lock table until the transaction ends. With default
-//     settings, a batch that locks one account after another gets an [ErrLockTableFull] after a few
-//     thousand accounts. Commit in smaller batches, even with a larger table: the server copies the
-//     transaction's list of fences for each guard, and keeps a copy for each open savepoint.
-//   - After SET LOCAL ROLE, the new role needs the privileges to run the guard. For a lock that does
-//     not list this store, those of the role that has logged in are enough.
-//   - Inside a savepoint, the guard is repeated after a rollback to an earlier savepoint, and at
-//     the commit. Send ROLLBACK TO by itself, or it fails with [ErrSavepoint]. A released lock's
-//     guard is not repeated after the rollback. But once the transaction has used tx.Conn, a prepared
-//     name or a query rewriter, that holds only if a nested pgx.Tx is rolled back after the release.
-//     Otherwise the guard is repeated after the first rollback, and at the commit. If a later
-//     rollback drops the guard, a successor can claim, and the commit then fails with ErrStale.
-//   - If the same resource is locked again before the transaction ends, the transaction blocks that
-//     claim, which fails with an ErrInvalidArgument after Options.EvictAfter. Hold all locks with
-//     DoMany instead. Another caller in the same process can get that error too, if it locks the
-//     resource while the transaction is open.
+//   - Each guard stays in the server's lock table. With default settings, a batch that locks one
+//     account after another gets an [ErrLockTableFull] after a few thousand accounts. Commit in
+//     smaller batches, even with a larger table, because the server copies the list of fences for
+//     each guard.
+//   - If this process locks the same resource again, the open transaction blocks that claim, which
+//     can fail with an ErrInvalidArgument after Options.EvictAfter. Hold all locks with DoMany
+//     instead.
 //   - At repeatable read and serializable, the guard fails with ErrInvalidArgument if the lock was
-//     taken after the snapshot, because the transaction cannot see what the last holder wrote. If
-//     only a Prepare of database/sql took the snapshot, or the fence has no lease, the error may be
-//     ErrNotClaimed or SQLSTATE 40001 instead.
-//   - At those levels, a lock of another database works. But unless the lock is unrelated to
-//     Postgres, a second connection must confirm that this database has no claim for it. If that
-//     fails or takes 5 s, the error is an ErrInvalidArgument.
-//   - That second connection comes from Options.ClaimDB, if it is a *pgxpool.Pool whose role may
-//     guard. Otherwise it comes from the Store's DB. A full *pgxpool.Pool gets a spare connection.
-//     With any other DB, the Store connects each time, without the hooks of a pool.
+//     taken after the snapshot, because the transaction cannot see what the last holder wrote.
+//   - At those levels, a lock of another database works, but may need a second connection.
 //
-// An inner lock may protect no data of the transaction, such as a slot that limits the calls to an
-// API. Under such a lock, give the statements a context from [fencedstore.WithoutFences]. The lock
-// then does not guard them, and none of these rules applies. The fences that InTx began with still
-// guard the transaction. A lock with empty, non-nil AcquireOptions.Stores has the same effect, and
-// causes no warning about a lock that has guarded nothing.
+// If an inner lock protects no data of the transaction, give it empty, non-nil
+// AcquireOptions.Stores, or give the statements a context from [fencedstore.WithoutFences]. None of
+// these rules then applies, and the fences that InTx began with still guard the transaction.
 func (s *Store) InTx(ctx context.Context, f fencedstore.Fence, fn func(tx pgx.Tx) error) error {
 	return s.InTxOptions(ctx, f, pgx.TxOptions{}, fn)
 }
 
 // InTxOptions is [Store.InTx] with an isolation level and access mode. Every level is guarded.
+// Claims always run at read committed.
 //
-// This call is for advanced use: most code needs only [Store.RepoWith] or [Store.InTx].
+// At repeatable read and serializable, the guard also locks the row that stores the resource's
+// mark. That has these effects:
 //
-// # Isolation levels
-//
-// Claims run at read committed, whatever default_transaction_isolation says. At repeatable read and
-// serializable, the snapshot may be older than the guard's advisory lock, so the guard also locks
-// the row that stores the resource's newest fence. That has these effects:
-//
-//   - If a claim came between the snapshot and the lock, the guard fails with SQLSTATE 40001. The
+//   - If a claim came between the snapshot and that lock, the guard fails with SQLSTATE 40001. The
 //     methods of a [Store] and the wrappers, which are [Repo] and [OpenSQL], then begin again,
 //     twice at most. A 40001 from the caller's statements or from COMMIT is returned.
-//   - A read-only transaction of InTxOptions fails with SQLSTATE 25006. The wrappers and DoTx make
-//     the transaction read-only after the guard, which works.
+//   - A read-only transaction of InTxOptions fails with SQLSTATE 25006. It works with the wrappers
+//     and DoTx.
 //   - The guard takes the snapshot when the transaction begins, and DEFERRABLE does not wait.
-//
-// At those levels, SET TRANSACTION and LOCK TABLE need to run before the snapshot is taken. If you
-// send either one before your first query, the wrappers and [Store.InTx] restart the transaction.
-// They replay your settings, savepoints and table locks, and only then run the guard. So a holder
-// cannot be evicted while it waits for that table lock.
-//
-// A read-only transaction cannot be restarted once it has a savepoint. Its snapshot then predates
-// the table lock.
+//   - SET TRANSACTION and LOCK TABLE still work before your first query: the wrappers and InTx
+//     restart the transaction, and run the guard after them.
 func (s *Store) InTxOptions(ctx context.Context, f fencedstore.Fence, opts pgx.TxOptions, fn func(tx pgx.Tx) error) error {
 	return s.runner.InTx(ctx, s.database.Given(ctx, f), opts, fn)
 }
@@ -165,7 +128,7 @@ func (s *Store) InTxOptions(ctx context.Context, f fencedstore.Fence, opts pgx.T
 // b must not begin or end a transaction, which would end the guard. Before anything is
 // sent, these are refused with a [fencedstore.ErrInvalidArgument]:
 //
-//   - statements that begin or end a transaction, regardless of letter case or leading comments
+//   - statements that begin or end a transaction
 //   - CALL and DO, whose code may commit here: use [Store.InTx], where the server refuses
 //     that (SQLSTATE 2D000)
 //   - commands that need a transaction of their own, such as VACUUM, ANALYZE and CREATE
@@ -175,23 +138,15 @@ func (s *Store) InTxOptions(ctx context.Context, f fencedstore.Fence, opts pgx.T
 //   - SQL strings without a statement, or that end inside a string, a quoted name or a comment
 //
 // SendBatch cannot check a statement that the application has prepared under a name, or one that a
-// query rewriter substitutes. b is copied and left unchanged.
-//
-// This call is for advanced use: most code needs only [Store.RepoWith] or [Store.InTx].
+// query rewriter substitutes. If such a statement commits, it ends the guard. b is copied and left
+// unchanged.
 func (s *Store) SendBatch(ctx context.Context, f fencedstore.Fence, b *pgx.Batch) error {
 	return s.runner.SendBatch(ctx, s.database.Given(ctx, f), b)
 }
 
-// Exec runs one statement under the guard of f: one transaction, one round trip. It returns the
-// statement's command tag. Changing no rows is not an error. Errors are those of [Store.SendBatch].
-//
-// Exec takes three round trips if:
-//
-//   - sql has several statements
-//   - args has a pgx option other than named arguments
-//   - args is empty, unless the pool's query exec mode is exec or simple_protocol
-//
-// This call is for advanced use: most code needs only [Store.RepoWith] or [Store.InTx].
+// Exec runs one statement under the guard of f, in one transaction, and returns its command tag.
+// Changing no rows is not an error. Errors are those of [Store.SendBatch], and round trips those of
+// a [Repo].
 func (s *Store) Exec(ctx context.Context, f fencedstore.Fence, sql string, args ...any) (pgconn.CommandTag, error) {
 	return s.runner.Exec(ctx, s.database.Given(ctx, f), sql, args...)
 }
