@@ -11,6 +11,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
@@ -27,12 +28,13 @@ func openCharts(ctx context.Context, rdb *redis.Client, client *s3.Client) (*fen
 	if err != nil {
 		return nil, nil, err
 	}
-	locker, err := fencedlock.New(rdb, &fencedlock.Options{Stores: []fencedstore.Claimer{store}})
+	locker, err := fencedlock.New(rdb, nil) // without the S3 store
 	return locker, store, err
 }
 
 func addChart(ctx context.Context, locker *fencedlock.Locker, store *s3compat.Store, client *s3.Client, line string) error {
-	return locker.Do(ctx, "chart-index", nil, func(ctx context.Context, f fencedstore.Fence) error {
+	opts := &fencedlock.AcquireOptions{Stores: []fencedstore.Claimer{store}} // add the job's other stores
+	return locker.Do(ctx, "chart-index", opts, func(ctx context.Context, f fencedstore.Fence) error {
 		old, err := client.GetObject(ctx, &s3.GetObjectInput{Bucket: aws.String("charts"), Key: aws.String("index.yaml")})
 		if err != nil {
 			return err
@@ -51,7 +53,8 @@ func addChart(ctx context.Context, locker *fencedlock.Locker, store *s3compat.St
 }
 
 func closeMonth(ctx context.Context, locker *fencedlock.Locker, store *s3compat.Store) error {
-	return locker.Do(ctx, "billing", nil, func(ctx context.Context, f fencedstore.Fence) error {
+	opts := &fencedlock.AcquireOptions{Stores: []fencedstore.Claimer{store}}
+	return locker.Do(ctx, "billing", opts, func(ctx context.Context, f fencedstore.Fence) error {
 		total, draft, err := readBooks(ctx, store) // inside the lock, so that the draft cannot grow meanwhile
 		if err != nil {
 			return err
@@ -112,14 +115,45 @@ func TestFirstSamplesOfTheS3Page(t *testing.T) {
 	wantEachLineClosedOnce(t, locker, store)
 }
 
+func TestS3OutageFailsOnlyTheJobsThatListTheStore(t *testing.T) {
+	t.Parallel()
+	server, ctx := testenv.NewS3(t), t.Context()
+	if server.Given() {
+		t.Skip("the samples need a bucket of their own")
+	}
+	x := index{URL: server.URL(), Bucket: "charts", AccessKey: server.AccessKey, SecretKey: server.SecretKey}
+	client := x.client(http.DefaultTransport)
+	_, err := client.CreateBucket(ctx, &s3.CreateBucketInput{Bucket: &x.Bucket})
+	must(t, err)
+	rdb := redis.NewClient(&redis.Options{Addr: testenv.NewRedis(t).Addr()})
+	defer func() { _ = rdb.Close() }()
+	locker, store, err := openCharts(ctx, rdb, client)
+	must(t, err)
+	defer func() { _ = locker.Close() }()
+	lockerWithS3, err := fencedlock.New(rdb, &fencedlock.Options{Stores: []fencedstore.Claimer{store}})
+	must(t, err)
+	defer func() { _ = lockerWithS3.Close() }()
+	jobWithoutS3 := func(context.Context, fencedstore.Fence) error { return nil }
+	must(t, lockerWithS3.Do(ctx, "mail", nil, jobWithoutS3))
+
+	server.Proxy.Refuse()
+	must(t, locker.Do(ctx, "mail", nil, jobWithoutS3))
+	brief, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	if err := lockerWithS3.Do(brief, "mail", nil, jobWithoutS3); err == nil {
+		t.Error("a Locker with the S3 store ran a job while S3 was down")
+	}
+}
+
 // wantEachLineClosedOnce appends lines to draft.csv, while concurrent calls of closeMonth move them
 // to total.csv. Each line must end up there exactly once.
 func wantEachLineClosedOnce(t *testing.T, locker *fencedlock.Locker, store *s3compat.Store) {
 	t.Helper()
 	var closers sync.WaitGroup
 	defer closers.Wait()
+	opts := &fencedlock.AcquireOptions{Stores: []fencedstore.Claimer{store}}
 	for line := range 3 {
-		must(t, locker.Do(t.Context(), "billing", nil, func(ctx context.Context, f fencedstore.Fence) error {
+		must(t, locker.Do(t.Context(), "billing", opts, func(ctx context.Context, f fencedstore.Fence) error {
 			for range 2 {
 				closers.Go(func() {
 					if err := closeMonth(t.Context(), locker, store); err != nil {
