@@ -18,12 +18,12 @@
 // the stream's handler.
 //
 // A fence is a secret, but it does not authenticate the caller. Use TLS, and authenticate callers
-// as usual. In the main module, [docs/stores.md] lists the limits, and [docs/internals/formats.md]
+// as usual. In the main module, [docs/apis.md] lists the limits, and [docs/internals/formats.md]
 // specifies the wire format.
 //
 // Fences are sent in headers, and grpc-go plans to lower its default limit for headers to 8 KB. If
 // callers send many fences in one request, set grpc.MaxHeaderListSize in the service.
 //
 // [docs/internals/formats.md]: https://github.com/fenced-go/fenced/blob/main/docs/internals/formats.md
-// [docs/stores.md]: https://github.com/fenced-go/fenced/blob/main/docs/stores.md
+// [docs/apis.md]: https://github.com/fenced-go/fenced/blob/main/docs/apis.md
 package grpcfence

@@ -9,9 +9,9 @@
 // Those handlers send errors with [WriteError]. The service's own store checks the fence.
 //
 // A fence is a secret, but it does not authenticate the caller. Use TLS, and authenticate callers
-// as usual. [docs/stores.md] lists the limits. [docs/internals/formats.md] specifies the wire
+// as usual. [docs/apis.md] lists the limits. [docs/internals/formats.md] specifies the wire
 // format.
 //
 // [docs/internals/formats.md]: https://github.com/fenced-go/fenced/blob/main/docs/internals/formats.md
-// [docs/stores.md]: https://github.com/fenced-go/fenced/blob/main/docs/stores.md
+// [docs/apis.md]: https://github.com/fenced-go/fenced/blob/main/docs/apis.md
 package httpfence

@@ -18,7 +18,7 @@ import (
 
 func TestMain(m *testing.M) { testenv.Main(m) }
 
-// addCloseRoute adds the handler that docs/stores.md shows.
+// addCloseRoute adds the handler that docs/apis.md shows.
 func addCloseRoute(router *gin.Engine, db *sql.DB) {
 	router.POST("/close/:month", func(c *gin.Context) {
 		ctx := c.Request.Context() // carries the fence, which c does not

@@ -15,7 +15,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/memstore"
 )
 
-// mount puts httpfence in front of a gin or echo router, as docs/stores.md shows.
+// mount puts httpfence in front of a gin or echo router, as docs/apis.md shows.
 func mount(router, claims http.Handler) http.Handler {
 	month := func(r *http.Request) string { return "billing/" + r.PathValue("month") }
 	mux := http.NewServeMux()
