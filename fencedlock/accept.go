@@ -13,14 +13,11 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
-// ErrTicketGone says that a [Ticket] can no longer be exchanged for its lock. The ticket has
-// expired, or was already accepted, discarded, released by force, or lost by Redis. For details,
-// use errors.As with *[TicketGoneError]. If quorum nodes that may have stored the ticket did not
-// answer, the error also wraps a *[QuorumError].
+// ErrTicketGone says that a [Ticket] has expired, or was already accepted, discarded, released by
+// force, or lost by Redis.
 var ErrTicketGone = errors.New("fencedlock: ticket gone")
 
-// TicketGoneError says for which resource a [Ticket] is no longer valid. It matches
-// [ErrTicketGone].
+// TicketGoneError has the details of an [ErrTicketGone].
 type TicketGoneError struct {
 	// Resource names a lock that the ticket no longer holds.
 	Resource string
@@ -33,21 +30,16 @@ func (e *TicketGoneError) Error() string {
 // Is makes errors.Is(e, ErrTicketGone) true.
 func (e *TicketGoneError) Is(target error) bool { return target == ErrTicketGone }
 
-// Accept takes over a lock that was passed on with [Lock.HandOver]. It gets a higher fence, and
-// claims that fence at every store. From then on the stores refuse the sender. Accept never waits
-// for a holder, but waits through an outage as [Locker.Acquire] does, and calls the same hooks.
-// opts may be nil; the sender's options do not carry over.
+// Accept is like [Locker.Acquire], but takes over the lock of a ticket, with a higher fence. It
+// never waits for a holder. The sender's options do not carry over. A job queue's worker should
+// call [Locker.DoTicket] instead, which handles retries and duplicate messages.
 //
 // A ticket works once: of several receivers at most one succeeds, and the others get
-// [ErrTicketGone]. That error does not say whether the work was done. Job queue workers should call
-// [Locker.DoTicket] instead, which handles retries and duplicate messages.
+// [ErrTicketGone]. That error does not say whether the work was done.
 //
-// If Accept fails for another reason, for example because a store fails to claim, it releases any
-// lock that it has taken. The ticket may then be used up.
-//
-// Accept returns [ErrInvalidArgument] for the zero Ticket, a ticket for several resources, or a
-// ticket made under another Options.Prefix. It returns [ErrConfig] if Options.Legacy is set. These
-// errors leave the ticket as it is. Other errors are those of Acquire.
+// Accept returns [ErrInvalidArgument] for a ticket for several resources, or one made under another
+// Options.Prefix. That error, like the ErrConfig of [Legacy], leaves the ticket as it is. After
+// other errors, such as a failed claim, the ticket may be used up.
 func (l *Locker) Accept(ctx context.Context, t Ticket, opts *AcquireOptions) (*Lock, error) {
 	a, err := l.newAcceptance(ctx, t, opts, waitForLock)
 	if err != nil {
@@ -62,12 +54,9 @@ func (l *Locker) Accept(ctx context.Context, t Ticket, opts *AcquireOptions) (*L
 	return a.members[0].lock.newHandle(), nil
 }
 
-// AcceptMany is like [Locker.Accept], but the ticket may cover any number of resources. It takes
-// all of their locks or none: if one lock is gone, it releases the others.
-//
-// Receivers with the same ticket race for its first resource, in sorted order. The winner takes the
-// remaining locks. A loser gives the winner Options.TTL to finish, and then releases any locks that
-// are left over, in the background.
+// AcceptMany is like [Locker.Accept], but the ticket may cover any number of resources. If one lock
+// is gone, it releases the others. A receiver that loses a race for the ticket gives the winner
+// Options.TTL to finish, and then releases any leftover locks in the background.
 func (l *Locker) AcceptMany(ctx context.Context, t Ticket, opts *AcquireOptions) (*LockSet, error) {
 	a, err := l.newAcceptance(ctx, t, opts, waitForLock)
 	if err != nil {
@@ -79,9 +68,7 @@ func (l *Locker) AcceptMany(ctx context.Context, t Ticket, opts *AcquireOptions)
 	return handOutSet(a.lockSet(), nil)
 }
 
-// AcceptDo takes the lock that was handed over with t, calls fn, and releases the lock. It combines
-// [Locker.Accept] and [Locker.Do]. fn may pass the lock on with [HandOver]. The context of fn ends
-// when the call returns.
+// AcceptDo is like [Locker.Do], but takes the lock as [Locker.Accept] does.
 func (l *Locker) AcceptDo(ctx context.Context, t Ticket, opts *AcquireOptions, fn func(ctx context.Context, f fencedstore.Fence) error) error {
 	if fn == nil {
 		return invalid("fn", "is nil")
@@ -93,8 +80,7 @@ func (l *Locker) AcceptDo(ctx context.Context, t Ticket, opts *AcquireOptions, f
 	return k.work(ctx, fn).err()
 }
 
-// AcceptDoMany takes the locks that were handed over with t, calls fn, and releases the locks. It
-// combines [Locker.AcceptMany] and [Locker.DoMany]. The context of fn ends when the call returns.
+// AcceptDoMany is like [Locker.DoMany], but takes the locks as [Locker.AcceptMany] does.
 func (l *Locker) AcceptDoMany(ctx context.Context, t Ticket, opts *AcquireOptions, fn func(ctx context.Context, fences []fencedstore.Fence) error) error {
 	if fn == nil {
 		return invalid("fn", "is nil")
@@ -106,21 +92,18 @@ func (l *Locker) AcceptDoMany(ctx context.Context, t Ticket, opts *AcquireOption
 	return set.work(ctx, fn).err()
 }
 
-// Discard cancels a hand-over and unlocks its resources. Call it for a ticket that will not be
-// used, such as one that could not be sent. It does not contact the stores and, like
-// [Lock.Release], works even if ctx has ended.
+// Discard cancels a hand-over and unlocks its resources. It does not contact the stores, and works
+// even if ctx has ended. It returns:
 //
-// The result is:
+//   - nil if it has freed all of the locks. No receiver has taken any of them, and none will.
+//   - [ErrTicketGone] if one of the locks was gone. Discard still frees the rest, so a receiver
+//     that is taking them fails.
+//   - [ErrUnavailable] in an outage. Discard keeps trying in the background until the ticket
+//     expires or the Locker is closed.
+//   - the error of [Locker.AcceptMany] if the ticket is invalid for this Locker.
 //
-//   - nil if Discard has freed all of the locks. No receiver has taken any of them, and none will.
-//   - [ErrTicketGone] if one of the locks was gone. Discard still frees the rest, so a receiver that
-//     is taking them fails.
-//   - [ErrUnavailable] in an outage. Discard keeps trying in the background until the ticket expires
-//     or the Locker is closed.
-//   - the same error as from [Locker.AcceptMany] if the ticket is invalid for this Locker.
-//
-// Discard cannot cancel a running [Locker.DoTicket]: it returns ErrTicketGone and frees nothing. If
-// that job later fails, the ticket becomes valid again, and the resources stay locked.
+// During a [Locker.DoTicket], Discard returns ErrTicketGone and frees nothing. If that job later
+// fails, the ticket becomes valid again.
 func (l *Locker) Discard(ctx context.Context, t Ticket) error {
 	if err := checkContext(ctx); err != nil {
 		return err

@@ -15,86 +15,67 @@ import (
 	"github.com/fenced-go/fenced/internal/retry"
 )
 
-// MaxSlots is the maximum number of distinct resources that [Locker.AcquireAny] and its variants
-// can choose from.
+// MaxSlots limits the distinct resources of [Locker.AcquireAny] and its variants.
 const MaxSlots = 1024
 
-// AcquireAny is like [Locker.Acquire], but locks any one free resource from a list. The resources
-// are called slots. The Resource field of the lock's fence says which slot was locked. Duplicates
-// and order are ignored, and with one name the call is Acquire. For an empty list, a bad name or
-// more than [MaxSlots] names, it returns [ErrInvalidArgument] and sends nothing.
+// AcquireAny is like [Locker.Acquire], but locks any one of resources, which are called slots. The
+// lock's fence names the slot. Duplicates and order are ignored. An empty list, or more than
+// [MaxSlots] names, is an [ErrInvalidArgument].
 //
-// Each slot is an ordinary lock. opts apply to the slot that the call gets, and the stores claim
-// only that slot. Give all callers the same list. If the lists differ, as during a rollout, every
-// name in any list can have a holder at the same time.
+// Each slot is an ordinary lock. Give all callers the same list, because every name in any list can
+// have a holder at the same time.
 //
-// AcquireAny picks a free slot at random. If all are held, it queues for each, keeps the first that
-// it gets, and leaves the other queues in the background. For a round trip or two, other Lockers
-// may then find a second slot held.
+// AcquireAny picks a free slot at random. If all are held, it queues for each, and keeps the first
+// that it gets. For a round trip or two, other Lockers may then find a second slot held.
 //
 // Calls of one Locker with the same slots and options share their places in the queues, and are
-// served in the order of arrival. Their Stores and MaxWait may differ, but their Label must match,
-// so a request ID in Label prevents the sharing.
+// served in the order of arrival. Their Stores and MaxWait may differ, but not their Label. A
+// caller that waits alone needs at least about two round trips for each acquisition, so run several
+// callers for more throughput.
 //
-// A caller that waits alone needs at least about two round trips for each acquisition, however many
-// slots there are. For more throughput, run several callers on one Locker.
+// The errors differ from those of Acquire in these cases:
 //
-// The errors are those of Acquire, with these differences:
-//
-//   - If a store fails to claim, the slot is released, and no other slot is tried.
+//   - If a store fails to claim, no other slot is tried.
 //   - If ctx holds any of the slots, the error is an [ErrReentrant], because holders that all wait
 //     for a second slot would deadlock.
 //   - If ctx ends during the wait, the error also matches [ErrHeld], or [ErrUnavailable] if Redis
 //     does not answer for some slot.
-//   - If one server of a Cluster is down, the first calls that reach it are slow. The Locker then
-//     tries that server's slots last. Options.MaxOutage ends a wait only if no slot can be reached.
-//   - A call that has queued returns [ErrConfig] if a go-redis hook puts a value from ctx into the
-//     Redis key.
+//   - Options.MaxOutage ends a wait only if no slot can be reached.
 //
-// [Hooks] see one acquire. Acquiring, Waiting and Blocked get the name that sorts first, and
-// Acquired and the later hooks get the slot itself. Contended is called only if all slots are held.
+// [Hooks] see one acquire. Acquiring, Waiting and Blocked get the name that sorts first, and the
+// later hooks get the slot itself. Contended is called only if all slots are held.
 func (l *Locker) AcquireAny(ctx context.Context, resources []string, opts *AcquireOptions) (*Lock, error) {
 	return handOut(l.acquireAny(ctx, resources, opts, waitForLock))
 }
 
-// TryAcquireAny is like [Locker.AcquireAny], but does not wait. If ctx already carries the lock of
-// one resource, the call takes another.
-//
-// If all resources are held, the error wraps the *[HeldError] with the shortest TTL. If none is
-// free but Redis has not answered for some, the error is an [ErrUnavailable].
-//
-// Holders can change while the call scans the resources. So it gives up only when two scans in a
-// row find the same holders, or after twelve scans.
+// TryAcquireAny is like [Locker.AcquireAny], but does not wait. If ctx already holds one slot, the
+// call takes another. It gives up when two scans of the slots in a row find the same holders, or
+// after twelve scans. The error then wraps the *[HeldError] with the shortest TTL, or is an
+// [ErrUnavailable] if Redis has not answered for some slot.
 func (l *Locker) TryAcquireAny(ctx context.Context, resources []string, opts *AcquireOptions) (*Lock, error) {
 	return handOut(l.acquireAny(ctx, resources, opts, noWait))
 }
 
 // DoAny is like [Locker.Do], but locks any one of resources, as [Locker.AcquireAny] does.
-// f.Resource tells fn which one. The context of fn ends when the call returns.
-//
-// With N resources, at most N calls run at once, not counting paused holders that have lost their
-// locks.
+// f.Resource tells fn which one. With N resources, at most N calls run at once, not counting paused
+// holders that have lost their locks.
 func (l *Locker) DoAny(ctx context.Context, resources []string, opts *AcquireOptions, fn func(ctx context.Context, f fencedstore.Fence) error) error {
 	return l.doAny(ctx, resources, opts, waitForLock, fn)
 }
 
-// TryDoAny is like DoAny, but does not wait. If no resource is free, it fails as
-// [Locker.TryAcquireAny] does, and fn is not called. The context of fn ends when the call returns.
+// TryDoAny is like [Locker.Do], but acquires as [Locker.TryAcquireAny] does.
 //
-// With [AcquireOptions.KeepFor], N resources act as a rate limit: at most N calls start within any
-// period of KeepFor. Give all callers the same KeepFor. To delay excess calls instead of rejecting
-// them, use [Locker.DoAny].
-//
-// A rejected call gets a *[HeldError], whose TTL tells when to retry. While the holder is still
-// working, that time covers only its lease, and can be too short. To avoid this, set
-// AcquireOptions.TTL to KeepFor. In a quorum, also raise Options.TTL to match.
+// If all callers set the same [AcquireOptions.KeepFor], N resources act as a rate limit: at most N
+// calls start within any period of KeepFor. The TTL of the *[HeldError] tells a rejected call when
+// to retry. Set AcquireOptions.TTL to KeepFor, or that time is too short while the holder still
+// works.
 //
 // More than N calls can start in these cases:
 //
 //   - A holder is killed, and its TTL is shorter than KeepFor.
-//   - A holder calls [HandOver] or [Lock.ReleaseNow], both of which ignore KeepFor.
-//   - A slow claim delays fn, while KeepFor already counts from the grant in Redis. To compensate,
-//     increase KeepFor by the longest time that a claim takes.
+//   - A holder calls [HandOver] or [Lock.ReleaseNow].
+//   - A slow claim delays fn, while KeepFor already counts. To compensate, add the longest time of
+//     a claim to KeepFor.
 func (l *Locker) TryDoAny(ctx context.Context, resources []string, opts *AcquireOptions, fn func(ctx context.Context, f fencedstore.Fence) error) error {
 	return l.doAny(ctx, resources, opts, noWait, fn)
 }

@@ -43,7 +43,7 @@ func (s Severity) String() string {
 	}
 }
 
-// MarshalText returns the name of s, so that JSON and logs show a word instead of a number.
+// MarshalText returns the name of s, for JSON and logs.
 func (s Severity) MarshalText() ([]byte, error) { return []byte(s.String()), nil }
 
 // Finding is one thing that [Locker.Check] found.
@@ -97,10 +97,9 @@ func (r Report) String() string {
 	return b.String()
 }
 
-// CheckError is the [ErrConfig] that [Locker.Check] returns if findings are at
-// least as severe as Options.Strict.
+// CheckError is the [ErrConfig] that [Locker.Check] returns under [Options.Strict].
 type CheckError struct {
-	// Findings lists the problems that reach the severity set in Options.Strict, worst first.
+	// Findings are those that reach Options.Strict, worst first.
 	Findings []Finding
 }
 
@@ -119,7 +118,7 @@ func (e *CheckError) Is(target error) bool { return target == ErrConfig }
 // report. It finds:
 //
 //   - eviction, missing persistence, and replicas without min-replicas-to-write
-//   - missing ACL rights; a missing right to the wake-up channels is only a [Notice]
+//   - missing ACL rights; a missing right to Pub/Sub is only a Notice
 //   - a server that is too old, or is a replica
 //   - clocks that differ by more than a second
 //   - hash slots of a Cluster that no node serves
@@ -129,14 +128,11 @@ func (e *CheckError) Is(target error) bool { return target == ErrConfig }
 //   - quorum nodes that were used with a different node list in the last hour, which is expected
 //     after you replace a node
 //
-// To test the rights, Check takes a lock of its own on each server, as a holder and as a waiter,
-// and tries a channel of its own. In a quorum it also records the list of nodes. Otherwise it only
-// reads. A setting that it may not read is reported as [Unknown].
+// To test the rights, Check takes a lock of its own on each server, and tries a channel of its own.
+// In a quorum it also records the list of nodes. Otherwise it only reads.
 //
-// Findings are not an error unless Options.Strict says so; Check then returns a
-// *[CheckError] along with the report. Other errors say that Redis cannot be used
-// or checked now: [ErrUnavailable], [ErrClosed], or the end of ctx. The report then has the
-// findings so far, which may explain the error.
+// Findings are not an error unless [Options.Strict] says so. Other errors are [ErrUnavailable],
+// [ErrClosed], and the end of ctx. With any error, the report has the findings so far.
 func (l *Locker) Check(ctx context.Context) (Report, error) {
 	if err := checkContext(ctx); err != nil {
 		return Report{}, err

@@ -22,16 +22,13 @@ type Status struct {
 	// [Locker.ForceRelease]. The actual ID may be higher: a Locker can pass the lock among its own
 	// callers up to seven times without telling Redis, adding one each time.
 	FenceID int64
-	// Label is the label of the holder with FenceID, by default host/pid. While the lock is being
-	// handed over (see [Ticket]), the label has the prefix "ticket of ".
+	// Label is the label of the holder with FenceID. For a [Ticket], it begins with "ticket of ".
 	Label string
 	// Since is when the lock was acquired, by the holder's clock: see [fencedstore.Fence.Time].
 	Since time.Time
-	// Kept is true if the holder has released the lock, but AcquireOptions.KeepFor keeps the
-	// resource locked. TTL is then the time until the resource is free.
+	// Kept is as in [HeldError].
 	Kept bool
-	// TTL is how long the lock still lasts unless its holder renews it; negative
-	// if it has no end.
+	// TTL is as in [HeldError].
 	TTL time.Duration
 	// Queued is the length of the resource's wait queue in Redis. All waiters of one Locker count
 	// as one, and waiters with Options.Unfair are not counted. It is always 0 for a quorum.
@@ -39,11 +36,8 @@ type Status struct {
 	// Newest is the highest fence ID that Redis has issued, or has reserved for a Locker's waiters.
 	// It is 0 if Redis has forgotten the ID.
 	Newest int64
-	// Nodes has each quorum node's answer, in the order given to NewQuorum. It is nil without a
-	// quorum.
-	//
-	// A lock that only a minority of the nodes report appears here, but not in Held and the related
-	// fields. This can happen briefly to a new lock while a node is unreachable.
+	// Nodes has each quorum node's answer, in the order given to NewQuorum, or is nil. A lock that
+	// only a minority of the nodes report appears here, but not in Held.
 	Nodes []NodeStatus
 }
 
@@ -97,11 +91,9 @@ func (l *Locker) Inspect(ctx context.Context, resource string) (Status, error) {
 	return publicStatus(strings.Clone(resource), result.Reply), nil
 }
 
-// List yields the status of every held resource whose name begins with start, which may be empty.
-// Each resource appears at most once, in no particular order.
-//
-// List walks through all keys with SCAN, on every primary of a Cluster. It blocks nobody, but may
-// miss locks that change meanwhile.
+// List yields the status of every held resource whose name begins with start, once and in any
+// order. It walks through all keys with SCAN, on every primary of a Cluster, and may miss locks
+// that change meanwhile.
 //
 // An error ends the sequence. Errors are those of [Locker.Inspect], plus [ErrConfig] if a Cluster's
 // client is wrapped, for example in an AutoPipeliner.

@@ -25,28 +25,25 @@ import (
 const legacyPoll = 25 * time.Millisecond
 
 // Legacy describes the lock that a service used before this package: redsync, bsm/redislock, or any
-// other that sets one key with SET NX and an expiry. Those libraries use different keys, so by
-// default an old holder and a Locker can hold the same name at once.
+// other that sets one key with SET NX and an expiry. By default, such locks and a Locker's do not
+// exclude each other. [docs/moving.md] has the steps of a rollout.
 //
-// With Options.Legacy, every lock also takes the old library's key before it claims its fence.
-// Renewals, releases and KeepFor apply to both keys. Acquire waits for an old holder, and
-// TryAcquire returns a *[HeldError] whose Legacy is true. A lock that loses its old key is lost.
-// Keep the option for as long as a program with the old lock may run. [docs/moving.md] has the
-// steps of a rollout.
+// With [Options.Legacy], every lock also takes the old library's key before it claims its fence.
+// Renewals, releases and KeepFor apply to both keys, and a lock that loses its old key is lost.
+// These limits apply:
 //
-// While the option is set:
-//
-//   - An old holder has no fence, so the stores cannot order it against a new holder. If either
-//     outlasts its lease, or Redis loses the old key, both may write.
+//   - An old holder has no fence. If an old or a new holder outlasts its lease, or Redis loses the
+//     old key, both may write.
 //   - A new holder that crashes blocks old holders for Options.TTL, so set that to the old expiry.
-//   - Old callers poll instead of queueing. To give them a chance, the Locker deliberately leaves a
-//     busy resource free for a third of the time, in gaps of up to 250 ms.
-//   - [Locker.Check] looks at the old servers too. Restart them one at a time, and wait for
-//     Options.RenewEvery in between, so that renewals can restore the old key on the restarted
-//     server.
+//   - Old callers poll instead of queueing. To give them a chance, the Locker leaves a busy
+//     resource free for a third of the time, in gaps of up to 250 ms. That can make a call exceed
+//     MaxWait.
+//   - Restart the old servers one at a time, and wait for Options.RenewEvery in between, so that
+//     renewals can restore the old key.
 //   - If an outage outlasts the lease of a call that waits for an old holder, the call starts over.
 //     It can then exceed Options.MaxOutage by two or three TTLs.
-//   - [Locker.Inspect], [Locker.List] and [Locker.ForceRelease] ignore the old key.
+//   - [Locker.Inspect], [Locker.List] and [Locker.ForceRelease] ignore the old key. [Locker.Check]
+//     looks at the old servers too.
 //   - [HandOver] and the calls that take a [Ticket] return [ErrConfig].
 //
 // Do not take the old lock inside [Locker.Do] instead. Nothing would renew it, and its loss would
@@ -55,8 +52,8 @@ const legacyPoll = 25 * time.Millisecond
 // [docs/moving.md]: https://github.com/fenced-go/fenced/blob/main/docs/moving.md
 type Legacy struct {
 	// Servers must connect to the same Redis servers and database as the old library. Pass one
-	// client of any kind, or one for each redsync pool. A lock must set the old library's key on a
-	// majority of the servers. The caller closes the clients.
+	// client of any kind, or one for each redsync pool. A lock needs a majority of the servers. The
+	// caller closes the clients.
 	Servers []redis.UniversalClient
 	// Prefix is the old library's key prefix: its Redis key is Prefix + resource. It has at most
 	// 8 KiB. The default is none.

@@ -16,14 +16,9 @@ import (
 	"github.com/fenced-go/fenced/internal/bridge"
 )
 
-// Lock is an acquired lock on one resource. It is safe for concurrent use.
-//
-// A Lock is renewed until it is released or lost. Without [Lock.Release], it is held until the
-// process ends or Options.MaxHold has passed. The Locker warns if a held Lock is garbage collected:
-// see [Options].Logger.
-//
-// A failed Acquire returns a nil Lock. A nil or zero Lock behaves as if it had ended with an
-// ErrInvalidArgument.
+// Lock is an acquired lock on one resource. It is safe for concurrent use. It is renewed until it
+// is released or lost, even if the program drops it. A nil or zero Lock behaves as if it had ended
+// with an [ErrInvalidArgument].
 type Lock struct{ *lockState }
 
 // lockState is the state behind a Lock. The Locker and the caller each have their own Lock that
@@ -78,10 +73,6 @@ func (k *Lock) check() error {
 
 // Fence returns the lock's fence. It stays the same after the lock has ended, and stores accept it
 // until a successor has claimed.
-//
-// If you never call [Lock.Context], calling Fence silences the warning "the lock guarded no write":
-// the Locker assumes that you pass the fence to a store or another process yourself. See
-// [Options].Logger.
 func (k *Lock) Fence() fencedstore.Fence {
 	if k.check() == nil {
 		k.usage.askedFence.Store(true)
@@ -111,8 +102,8 @@ func (k *Lock) Done() <-chan struct{} {
 	return k.lease.Done()
 }
 
-// Err returns nil while the lock is held, a *[LostError] when it was lost, and
-// [ErrReleased] when it was released. It looks at the clock and sends nothing.
+// Err returns nil while the lock is held, and afterwards a *[LostError] or [ErrReleased]. It sends
+// nothing.
 func (k *Lock) Err() error {
 	if err := k.check(); err != nil {
 		return err
@@ -121,8 +112,7 @@ func (k *Lock) Err() error {
 }
 
 // Remaining returns how long the lock lasts if no renewal succeeds. It returns 0 if the lock has
-// ended, or if the clock has jumped and a renewal must first confirm the lock. It looks at the
-// clock and sends nothing.
+// ended, or if the clock has jumped and a renewal must first confirm the lock. It sends nothing.
 func (k *Lock) Remaining() time.Duration {
 	if k.check() != nil {
 		return 0
@@ -131,12 +121,9 @@ func (k *Lock) Remaining() time.Duration {
 	return left
 }
 
-// Renew renews the lock for its full TTL now. Locks are renewed automatically; call Renew to
-// confirm the lock before a long or expensive step. It tries once, within the timeouts of Options,
-// and stops when ctx or the lease ends.
-//
-// It returns nil if Redis confirmed the lock, a *[LostError] if the lock was lost, [ErrReleased]
-// after Release, and an [ErrUnavailable] if Redis did not answer. If ctx has ended, the error also
+// Renew renews the lock for its full TTL now, for example to confirm it before an expensive step.
+// It tries once, and stops when ctx or the lease ends. It returns nil if Redis confirmed the lock,
+// and otherwise a *[LostError], [ErrReleased] or [ErrUnavailable]. If ctx has ended, the error also
 // matches ctx.Err.
 func (k *Lock) Renew(ctx context.Context) error {
 	if err := cmp.Or(checkContext(ctx), k.Err()); err != nil {
@@ -164,15 +151,11 @@ func (k *Lock) renewError(ctx context.Context, failure error) error {
 	return err
 }
 
-// Context returns a child of parent for work under the lock. The child carries the lock's fence in
-// addition to any fences of parent (see [fencedstore.Tenures]). A lock can have any number of
-// contexts.
+// Context returns a child of parent that carries the lock's fence, in addition to any fences of
+// parent. A lock can have any number of contexts. When the lock ends, they are canceled with a
+// *[LostError] or [ErrReleased] as their cause.
 //
-// When the lock ends, the child is canceled with a *[LostError] or [ErrReleased] as its cause. If
-// parent ends first, the child has parent's cause.
-//
-// Call the returned function when the work is done. That frees the context, and does not release
-// the lock.
+// Call the returned function when the work is done. It does not release the lock.
 func (k *Lock) Context(parent context.Context) (context.Context, context.CancelFunc) {
 	if k.check() != nil {
 		return noLockContext(parent)
@@ -232,8 +215,7 @@ func (l lockLease) AcquiredAt() bridge.Moment { return l.lock.acquiredAt }
 // String describes the lock by its fence, without the holder's secret.
 func (k *Lock) String() string { return fmt.Sprintf("lock with %v", k.peekFence()) }
 
-// Format implements [fmt.Formatter]: every verb prints what String returns, and so hides the
-// holder's secret.
+// Format prints what String returns, for every verb.
 func (k *Lock) Format(s fmt.State, _ rune) {
 	if k == nil {
 		_, _ = s.Write([]byte("<nil>"))

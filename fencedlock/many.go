@@ -12,51 +12,41 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
-// MaxResources is the maximum number of distinct resources that one call can acquire.
+// MaxResources limits the distinct resources of [Locker.AcquireMany] and its variants.
 const MaxResources = 10_000
 
 // AcquireMany is [Locker.Acquire] for several resources: it returns with all of them, or with none.
-// Two calls never deadlock. The locks may be on different servers.
+// Two calls never deadlock. The locks may be on different servers. Duplicates are ignored. An empty
+// list, or more than [MaxResources] names, is an [ErrInvalidArgument].
 //
-// Duplicates are ignored. For an empty list, a bad name or more than [MaxResources] names, it
-// returns [ErrInvalidArgument] and sends nothing.
+// It requests up to 256 locks in one round trip. While it waits for a held resource, it releases
+// the other locks, so that they block nobody. Callers that need fewer locks could then starve it.
+// So after three waits, it keeps some locks for a while: those whose names sort before the held
+// resource. A lock that is lost meanwhile is taken again.
 //
-// It works in these steps:
-//
-//  1. It requests the locks, up to 256 in one round trip.
-//  2. If a resource is held, it releases the other locks so that they block nobody. It waits for
-//     the busy resource, and returns to step 1.
-//  3. Once it has all locks, it claims their fences, up to 128 at a time.
-//
-// Callers that need fewer locks could keep it waiting forever. So after three waits, step 2 keeps
-// some locks for a while: those whose names sort before the busy resource. A lock that is lost
-// during a wait is taken again.
-//
-// opts apply to each lock. MaxHold and KeepFor count from the start of step 3. Hooks are called for
-// each lock, but AcquireFailed only for the lock that failed.
+// Once it has all locks, it claims their fences, up to 128 at a time. MaxHold and KeepFor count
+// from the start of the claims. opts and hooks apply to each lock.
 func (l *Locker) AcquireMany(ctx context.Context, resources []string, opts *AcquireOptions) (*LockSet, error) {
 	return handOutSet(l.acquireMany(ctx, resources, opts, waitForLock))
 }
 
-// TryAcquireMany is AcquireMany without the wait: if any resource is held, it gives back the other
-// locks and returns a *[HeldError] for that resource.
+// TryAcquireMany is like [Locker.AcquireMany], but returns a *[HeldError] if any resource is held.
 //
 // If several calls with common resources start at the same moment, one of them succeeds. For that,
-// the call takes one more round trip than AcquireMany. With three resources or more, a refusal can
-// take another 50 ms and ten round trips. If ctx ends meanwhile, the error is no ErrHeld.
+// the call takes one more round trip. With three resources or more, a refusal can take another 50
+// ms and ten round trips. If ctx ends meanwhile, the error is no ErrHeld.
 func (l *Locker) TryAcquireMany(ctx context.Context, resources []string, opts *AcquireOptions) (*LockSet, error) {
 	return handOutSet(l.acquireMany(ctx, resources, opts, noWait))
 }
 
-// DoMany is [Locker.Do] for several resources, which it acquires as [Locker.AcquireMany]
-// does. fn gets their fences, sorted by resource, and a context that carries all of them
-// and ends when the call returns or any lock is lost.
+// DoMany is [Locker.Do] for several resources, which it acquires as [Locker.AcquireMany] does. fn
+// gets their fences, sorted by resource. Its context carries all of them, and ends when any lock is
+// lost.
 func (l *Locker) DoMany(ctx context.Context, resources []string, opts *AcquireOptions, fn func(ctx context.Context, fences []fencedstore.Fence) error) error {
 	return l.doMany(ctx, resources, opts, waitForLock, fn)
 }
 
-// TryDoMany is DoMany without the wait. If any resource is held, it fails as [Locker.TryAcquireMany]
-// does, and fn is not called. The context of fn ends when the call returns.
+// TryDoMany is like [Locker.DoMany], but acquires as [Locker.TryAcquireMany] does.
 func (l *Locker) TryDoMany(ctx context.Context, resources []string, opts *AcquireOptions, fn func(ctx context.Context, fences []fencedstore.Fence) error) error {
 	return l.doMany(ctx, resources, opts, noWait, fn)
 }
@@ -138,9 +128,6 @@ func (s *LockSet) check() error {
 }
 
 // Fences returns the fences of the locks, sorted by resource, in a new slice.
-//
-// If you never call [LockSet.Context], calling Fences silences the warning "the lock guarded no
-// write". As with [Lock.Fence], the Locker assumes that you pass the fences on yourself.
 func (s *LockSet) Fences() []fencedstore.Fence {
 	if s.check() == nil {
 		s.locks[0].usage.askedFence.Store(true)
@@ -211,7 +198,7 @@ func (s *LockSet) bind(parent context.Context, tenures []fencedstore.Tenure) (co
 }
 
 // Release releases every lock as [Lock.Release] does, 256 in one round trip, and joins their
-// errors. It may be called again, and then retries the releases that failed.
+// errors.
 func (s *LockSet) Release(ctx context.Context) error {
 	if err := cmp.Or(checkContext(ctx), s.check()); err != nil {
 		return err
@@ -244,10 +231,10 @@ func (e *setError) Error() string {
 
 func (e *setError) Unwrap() []error { return e.errs }
 
-// Format implements [fmt.Formatter]: every verb prints the fences, without the holder's secret.
+// Format prints the fences, without the holder's secret, for every verb.
 func (s *LockSet) Format(w fmt.State, _ rune) {
 	_, _ = fmt.Fprintf(w, "locks with %v", s.peekFences())
 }
 
-// LogValue implements [slog.LogValuer]. It logs the fences with [fencedstore.LogFences].
+// LogValue logs the fences with [fencedstore.LogFences].
 func (s *LockSet) LogValue() slog.Value { return fencedstore.LogFences(s.peekFences()...) }

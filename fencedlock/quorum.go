@@ -18,54 +18,48 @@ const (
 	maxNodes = 64
 )
 
-// NewQuorum returns a Locker that keeps its locks at a majority of independent Redis servers,
-// called nodes. There must be 3 to 64 nodes, and none may replicate to another. Any minority of
-// them may be down. opts may be nil. NewQuorum sends nothing.
+// NewQuorum is like [New], but the Locker keeps its locks at a majority of independent Redis
+// servers, called nodes. There must be 3 to 64 nodes, and none may replicate to another.
+// Unreachable nodes count too, so only a minority may be down. Calls do not wait for a dead node
+// once the Locker has noticed it, which takes up to Options.CommandTimeout.
 //
-// A majority means more than half of all the nodes given, including unreachable ones. All Lockers
-// of a resource must have the same nodes and the same Options.TTL, Lossy and NodesPersist. Each
-// node is the *redis.Client of one server. Connect without a proxy, which could hide a restart.
+// Each node is the *redis.Client of one server, without a proxy, which could hide a restart.
+// NewQuorum returns [ErrInvalidArgument] for a Cluster, a Ring, a Sentinel client, a repeated
+// address, or Options.Durability. Two names for one server, or a copy of a client as from
+// WithTimeout, cause an [ErrConfig] from [Locker.Acquire].
 //
-// Calls do not wait for a node that is down. A Locker notices a dead node within
-// Options.CommandTimeout; until then, callers that split the remaining votes can be delayed.
-//
-// NewQuorum returns [ErrInvalidArgument] for a Cluster, a Ring, a Sentinel client or a repeated
-// address. Two other mistakes show only when the nodes are used, as an [ErrConfig] from
-// [Locker.Acquire]: two names for the same server, and a copy of a client, such as the result of
-// WithTimeout.
-//
-// Everything else is as with [New], except that waiters of several processes are ordered by
-// their clocks, and that Options.Durability is refused.
+// All Lockers of a resource must have the same nodes, and the same Options.TTL, Lossy and
+// NodesPersist. Waiters queue by the time at which they began to wait, which each reads from its
+// own clock.
 //
 // # Restarting nodes
 //
-// Restart one node at a time, and wait until [Locker.Check] has no finding named "quorum". Renewals
-// copy held locks back to the node. Two kinds of lock are not renewed, and so can end early:
+// A restarted node may have forgotten its locks. So it grants none until it has been up for the TTL
+// plus two seconds, and at least three seconds. [Options.NodesPersist] or [Options.Lossy] removes
+// that delay.
+//
+// Renewals copy held locks back to the node. Two kinds of lock are not renewed, and so can end
+// early:
 //
 //   - A lock released with [AcquireOptions.KeepFor] ends once a majority of the nodes have lost it,
-//     even if they restart minutes apart.
-//   - A lock that is being handed over (see [Ticket]) is never copied to nodes that lack it, so
-//     nodes that restart or are down can end it. Receivers that race can split the vote, which also
-//     ends the ticket.
-//
-// So that KeepFor survives one restart, the release tries for about a second to copy the lock to
-// all nodes. A node gets no copy if it is unreachable for that second, or is still locked for a
-// crashed client. If the releasing process dies meanwhile, only a bare majority may have the lock.
+//     even if they restart minutes apart. So that it survives one restart, the release tries for
+//     about a second to copy it to all nodes.
+//   - A [Ticket] is never copied, so nodes that restart or are down can end it. Receivers that race
+//     can split the vote, which also ends the ticket.
 //
 // # Tickets while a node is down
 //
 // A node that misses the [Locker.ForceRelease] of a ticket keeps the ticket, and blocks the
 // resource while another node is down.
 //
-// A slow node can keep a ticket that is used up. If such tickets leave too few nodes free, they
-// block the resource until they expire, although [Locker.Inspect] shows no holder. To free the
-// resource, pass the FenceID of the [HeldError] to ForceRelease. That works even though
-// ForceRelease answers that the resource is already free.
+// A slow node can keep a ticket that is used up. If too few other nodes are free, the ticket blocks
+// the resource until it expires, although [Locker.Inspect] shows no holder. Pass the FenceID of the
+// [HeldError] to ForceRelease. That frees the resource, even though ForceRelease answers that it is
+// already free.
 //
-// Suppose that only a bare majority has a lock, and one of those nodes does not answer within
-// Options.CommandTimeout. A hand-over then fails with [ErrLost] and the reason [RenewFailed], and
-// accepting a ticket fails with [ErrTicketGone]. Both errors wrap a *[QuorumError] that names the
-// node.
+// If only a bare majority has a lock, and one of those nodes is silent, a hand-over fails with
+// [ErrLost], and accepting a ticket with [ErrTicketGone]. Both errors wrap a *[QuorumError] that
+// names the node.
 func NewQuorum(nodes []redis.UniversalClient, opts *Options) (*Locker, error) {
 	o, err := opts.complete()
 	if err != nil {
@@ -165,9 +159,8 @@ func (e *QuorumError) Error() string {
 	return fmt.Sprintf("%d of %d nodes are needed; %s", e.Need, e.Of, strings.Join(texts, "; "))
 }
 
-// Unwrap returns the nodes' temporary errors. Permanent errors, such as [ErrConfig], are only in
-// Nodes. Matching a permanent error would make the caller give up, although a retry may succeed on
-// the other nodes.
+// Unwrap returns only the nodes' temporary errors, because a retry may succeed on the other nodes.
+// Permanent errors, such as ErrConfig, are in Nodes.
 func (e *QuorumError) Unwrap() []error {
 	var errs []error
 	for _, n := range e.Nodes {

@@ -26,23 +26,20 @@ const (
 )
 
 // Release ends the lock's contexts, and then frees the lock in Redis. It never ends a successor's
-// lock.
-//
-// Release uses only the values of ctx, so it works even if ctx has ended. It tries at most three
-// times, which takes up to six seconds with default options. It returns:
+// lock. It works even if ctx has ended, and tries at most three times, which takes up to six
+// seconds with default options. It returns:
 //
 //   - nil if Redis confirmed the release, or if the lock passed to a waiter of the same Locker.
-//   - a *[LostError] if the lock had already ended. Another holder may have had the resource
-//     meanwhile.
-//   - [ErrUnavailable] in an outage. The Locker keeps trying in the background until the lease would
-//     end, or until Close.
+//   - a *[LostError] if the lock had already ended.
+//   - [ErrUnavailable] in an outage. The Locker keeps trying in the background until the lease
+//     would end, or until Close.
 //
 // A Cluster or Ring client, or a go-redis hook that retries, can send a release twice if the first
 // reply is lost. Release then returns ErrLost for a lock that was held throughout, and so does a Do
 // without stores.
 //
-// You may call Release again. After nil or a LostError, it returns the same result and sends
-// nothing. After any other error, it retries.
+// After nil or a LostError, another call returns the same result and sends nothing. After any other
+// error, it retries.
 func (k *Lock) Release(ctx context.Context) error {
 	if err := cmp.Or(checkContext(ctx), k.check()); err != nil {
 		return err
@@ -50,9 +47,8 @@ func (k *Lock) Release(ctx context.Context) error {
 	return k.locker.release(ctx, k)[0].err
 }
 
-// ReleaseNow is like [Lock.Release], but ignores [AcquireOptions.KeepFor]. Call it after failed
-// work, so that another holder can try at once. If Release has already applied KeepFor, the
-// resource stays locked.
+// ReleaseNow is like [Lock.Release], but ignores [AcquireOptions.KeepFor], unless Release has
+// already applied it.
 func (k *Lock) ReleaseNow(ctx context.Context) error {
 	if err := cmp.Or(checkContext(ctx), k.check()); err != nil {
 		return err

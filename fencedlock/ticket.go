@@ -14,18 +14,18 @@ import (
 // shorter than 800 bytes.
 const MaxTicket = 256 << 10
 
-// Ticket is a lock, or a set of locks, on its way to another process: see [Lock.HandOver].
+// Ticket is a lock, or a set of locks, on its way to another process: see [HandOver]. Send it with
+// [Ticket.Text] and [ParseTicket], as a field in JSON or gob, or in an SQL column of type text,
+// varchar or bytea. Its text has 76 bytes for a resource named "order/7".
 //
-// To send a Ticket, use [Ticket.Text] and [ParseTicket], or a field of this type in JSON or gob. In
-// SQL it can be an argument and a target of Scan, for text, varchar and bytea. The text is short:
-// for example, 76 bytes for a resource named "order/7".
+// Give the sender and the receiver the same stores, because a store accepts the sender's fence
+// until the receiver has claimed there. A failover of Redis can lose a ticket, or let a second
+// receiver take it. The stores then refuse one of the two receivers. [Options.Durability] makes
+// both cases rarer.
 //
-// Keep a Ticket secret, because whoever has it can take the lock:
-//
-//   - Package fmt and [Ticket.LogValue] hide the secret.
-//   - [Ticket.Text], [Ticket.Value] and the marshaling methods reveal it.
-//   - The JSON handler of slog reveals it if the Ticket is inside a struct. Give the struct a
-//     LogValue method before you log it.
+// Keep a Ticket secret, because whoever has it can take the lock. Package fmt and [Ticket.LogValue]
+// hide the secret. But the JSON handler of slog reveals a Ticket inside a struct, a slice or a map,
+// so give such a type its own LogValue method.
 //
 // A Ticket is a value: copy it, compare it with ==, use it from several goroutines. The zero Ticket
 // is refused everywhere with an [ErrInvalidArgument].
@@ -64,7 +64,7 @@ func (t Ticket) Resources() []string {
 	return f.Resources
 }
 
-// MarshalText returns [Ticket.Text], so that a Ticket can be a field of a JSON message.
+// MarshalText returns [Ticket.Text].
 func (t Ticket) MarshalText() ([]byte, error) { return []byte(t.Text()), nil }
 
 // UnmarshalText is [ParseTicket], except that an empty text is the zero Ticket.
@@ -86,8 +86,8 @@ func (t Ticket) MarshalBinary() ([]byte, error) { return t.MarshalText() }
 // UnmarshalBinary is [Ticket.UnmarshalText].
 func (t *Ticket) UnmarshalBinary(text []byte) error { return t.UnmarshalText(text) }
 
-// Value implements [driver.Valuer]. It returns [Ticket.Text], or NULL for the zero Ticket. To store
-// a ticket in a JSON column, write to_jsonb($1::text), as for any string.
+// Value returns [Ticket.Text], or NULL for the zero Ticket. For a JSON column, write
+// to_jsonb($1::text).
 func (t Ticket) Value() (driver.Value, error) {
 	if t == (Ticket{}) {
 		return nil, nil //nolint:nilnil // NULL
@@ -126,10 +126,8 @@ func (t Ticket) String() string {
 	}
 }
 
-// Format implements [fmt.Formatter]: every verb prints what String returns.
+// Format prints what String returns, for every verb.
 func (t Ticket) Format(s fmt.State, _ rune) { _, _ = s.Write([]byte(t.String())) }
 
-// LogValue implements [slog.LogValuer], and hides the secret as String does. For a Ticket inside a
-// slice, a map or a struct, the JSON handler calls [Ticket.MarshalText] instead, which reveals the
-// secret. Give such a type its own LogValue method.
+// LogValue implements [slog.LogValuer], and hides the secret.
 func (t Ticket) LogValue() slog.Value { return slog.StringValue(t.String()) }
