@@ -6,6 +6,7 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 )
 
@@ -49,7 +50,7 @@ func TestCheckFindsWhatStopsAClaim(t *testing.T) {
 	must(t, os.Mkdir(s.recordsDir()+"/"+floorName, 0o777))
 	wantErr(t, check(), ErrCorrupt)
 	must(t, os.RemoveAll(s.root))
-	wantErr(t, check(), fs.ErrNotExist)
+	wantErr(t, check(), syscall.ESTALE)
 }
 
 const mountinfo = `20 1 0:1 / / rw - overlay overlay rw,lowerdir=/a

@@ -25,7 +25,7 @@ func (s *Store) ReadFile(ctx context.Context, name string) (_ []byte, err error)
 	if err := pkg.CheckContext(ctx); err != nil {
 		return nil, err
 	}
-	if err := s.checkRoot(); err != nil {
+	if err := s.checkRootForRead(); err != nil {
 		return nil, err
 	}
 	t, err := s.resolve(name, openDir)
@@ -72,7 +72,7 @@ func (v view) Open(name string) (fs.File, error) {
 	if !fs.ValidPath(name) {
 		return nil, &fs.PathError{Op: "open", Path: shorten.Text(name), Err: fs.ErrInvalid}
 	}
-	if err := v.store.checkRoot(); err != nil {
+	if err := v.store.checkRootForRead(); err != nil {
 		return nil, &fs.PathError{Op: "open", Path: name, Err: err}
 	}
 	f, err := v.open(name)

@@ -12,18 +12,43 @@ import (
 // Otherwise the store would use files and marks that other users of that path do not see.
 func (s *Store) checkRoot() error {
 	current, err := os.Stat(s.dir)
+	if isGone(err) {
+		// Callers would take fs.ErrNotExist for a missing file, and start afresh.
+		return fmt.Errorf("%q leads nowhere: %w", s.dir, syscall.ESTALE)
+	}
 	if err != nil {
 		return err
 	}
 	root, err := os.Lstat(s.root)
-	isGone := errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR)
-	if err != nil && !isGone {
+	if err != nil && !isGone(err) {
 		return err
 	}
-	if isGone || !os.SameFile(current, root) {
+	if err != nil || !os.SameFile(current, root) {
 		return invalid("dir", fmt.Sprintf("%q no longer leads to the directory that was opened, %q: open the store again", s.dir, s.root))
 	}
 	return nil
+}
+
+// checkRootForRead is checkRoot, but lets a read go on while a deployment has deleted a link and not
+// yet made it anew.
+func (s *Store) checkRootForRead() error {
+	err := s.checkRoot()
+	if !errors.Is(err, syscall.ESTALE) {
+		return err
+	}
+	if _, rootErr := os.Lstat(s.root); rootErr == nil {
+		return nil
+	}
+	return err
+}
+
+func isGone(err error) bool { return errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR) }
+
+// leadsTo reports whether the kernel resolves path to dir.
+func leadsTo(path, dir string) bool {
+	resolved, pathErr := os.Stat(path)
+	want, dirErr := os.Stat(dir)
+	return pathErr == nil && dirErr == nil && os.SameFile(resolved, want)
 }
 
 // isReplaced reports whether path, at which f was opened, now names another file. That happens if a

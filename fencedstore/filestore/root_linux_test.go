@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"syscall"
 	"testing"
 
 	"github.com/fenced-go/fenced/fencedstore"
@@ -39,7 +40,7 @@ func (d deployment) switchTo(release string) error {
 // an unknown outcome.
 func wantRootError(t *testing.T, call string, err, want error) {
 	t.Helper()
-	misleads := errors.Is(err, fencedstore.ErrNotFound) || errors.Is(err, fencedstore.ErrUnknownOutcome)
+	misleads := errors.Is(err, fs.ErrNotExist) || errors.Is(err, fencedstore.ErrNotFound) || errors.Is(err, fencedstore.ErrUnknownOutcome)
 	if !errors.Is(err, want) || misleads {
 		t.Errorf("%s: got %v, want %v", call, err, want)
 	}
@@ -78,9 +79,7 @@ func TestEveryCallFailsOnceTheDirectoryLeadsElsewhere(t *testing.T) {
 		"directory became a link": {"old", fencedstore.ErrInvalidArgument, func(d deployment) error {
 			return errors.Join(moveAway(d), os.Symlink("new", d.path("old")))
 		}},
-		"dangling link":     {"current", fs.ErrNotExist, func(d deployment) error { return d.switchTo("missing") }},
-		"deleted link":      {"current", fs.ErrNotExist, func(d deployment) error { return os.Remove(d.path("current")) }},
-		"renamed directory": {"old", fs.ErrNotExist, moveAway},
+		"renamed directory": {"old", syscall.ESTALE, moveAway},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -113,6 +112,41 @@ func TestEveryCallFailsOnceTheDirectoryLeadsElsewhere(t *testing.T) {
 			}
 		})
 	}
+}
+
+// Many deployments delete the link, and then make it anew. A reader must not take its files for missing
+// in between, least of all through fs.Glob, which hides every error.
+func TestWithoutItsLinkTheStoreReadsButDoesNotWrite(t *testing.T) {
+	t.Parallel()
+	for name, change := range map[string]func(deployment) error{
+		"dangling link": func(d deployment) error { return d.switchTo("missing") },
+		"deleted link":  func(d deployment) error { return os.Remove(d.path("current")) },
+	} {
+		d := deploy(t)
+		ctx := t.Context()
+		s := seeded(t, d.path("current/shared"))
+		must(t, change(d))
+		wantRootError(t, name+": WriteFile", s.WriteFile(ctx, fence(1), "file", nil), syscall.ESTALE)
+		wantRootError(t, name+": Remove", s.Remove(ctx, fence(1), "file"), syscall.ESTALE)
+		wantRootError(t, name+": Claim", s.Claim(ctx, fence(2)), syscall.ESTALE)
+		wantRootError(t, name+": Check", s.Check(ctx), syscall.ESTALE)
+		wantFile(t, s, "file", "old")
+		if found, err := fs.Glob(s.FS(), "f*"); err != nil || !slices.Equal(found, []string{"file"}) {
+			t.Errorf("%s: Glob: got %q, %v; want the file", name, found, err)
+		}
+	}
+}
+
+func TestParentOfALinkIsNotMistaken(t *testing.T) {
+	t.Parallel()
+	d := deploy(t)
+	must(t, os.Symlink("old/data", d.path("work")))
+	must(t, os.Mkdir(d.path("old/out"), 0o777))
+	must(t, os.Mkdir(d.path("out"), 0o777))
+	_, err := Open(d.path("work/../out"), nil) // old/out for the kernel, and out for filepath.Clean
+	wantErr(t, err, fencedstore.ErrInvalidArgument)
+	_, err = Open(d.path("old/../out"), nil)
+	must(t, err)
 }
 
 func TestSwitchDuringAChangeLeavesTheOldFile(t *testing.T) {
