@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net/http"
+	"strings"
 	"testing"
 
 	"github.com/fenced-go/fenced/fencedstore"
@@ -77,4 +78,19 @@ func TestAllowNoAckAcceptsARouteWithoutRequire(t *testing.T) {
 	client, err := httpfence.NewClientWith(&http.Client{Transport: &http.Transport{}}, &httpfence.ClientOptions{AllowNoAck: true}, url)
 	wantErr(t, err, nil)
 	wantErr(t, postAndRead(fenced(t), client, url), nil)
+}
+
+func TestMissingAcknowledgmentNamesItsCause(t *testing.T) {
+	t.Parallel()
+	for advice, h := range map[string]http.HandlerFunc{
+		"put httpfence.Require around the route": func(http.ResponseWriter, *http.Request) {},
+		"move that cache below":                  func(w http.ResponseWriter, _ *http.Request) { w.Header().Set("Fence-Ack", "4") },
+		"has panicked":                           recovering(httpfence.Require(nil, http.HandlerFunc(func(http.ResponseWriter, *http.Request) { panic("bad item") }))),
+	} {
+		url := serve(t, h)
+		err := postAndRead(fenced(t), newClient(t, url), url)
+		if !errors.Is(err, remote.ErrNotAcknowledged) || !strings.Contains(err.Error(), advice) {
+			t.Errorf("got %v, want ErrNotAcknowledged with %q", err, advice)
+		}
+	}
 }

@@ -20,7 +20,7 @@ func (r *response) handleLateError() {
 	switch {
 	case !r.isWatched():
 	case r.errorHeader() == "":
-		if r.state == buffering && r.hasHTTPErrorHeaders() {
+		if r.hasHTTPErrorHeaders() {
 			r.retractSuccess(http.StatusInternalServerError)
 		}
 	case r.state == sent:
@@ -34,21 +34,23 @@ func (r *response) handleLateError() {
 	}
 }
 
-// hasHTTPErrorHeaders reports whether the two headers that http.Error documents have appeared since
-// the status was set. They are its only trace if a router's writer drops the second status, as those
-// of gin, echo and chi do.
+const typeOptions = "X-Content-Type-Options"
+
+// hasHTTPErrorHeaders reports whether the handler has set the two headers that http.Error documents,
+// after its status. They are the only trace of that call if a router's writer drops the second status,
+// as those of gin, echo and chi do.
 func (r *response) hasHTTPErrorHeaders() bool {
-	const (
-		contentType, plainText = "Content-Type", "text/plain; charset=utf-8"
-		typeOptions, noSniff   = "X-Content-Type-Options", "nosniff"
-	)
-	if r.Header().Get(typeOptions) != noSniff || r.Header().Get(contentType) != plainText {
-		return false
+	values := r.Header()[typeOptions]
+	// Security middleware sets the same value on every response, but Header.Set makes a new slice.
+	isSetLate := len(values) > 0 && &values[0] != r.earlyTypeOptions
+	return isSetLate && values[0] == "nosniff" && r.Header().Get("Content-Type") == "text/plain; charset=utf-8"
+}
+
+// noteTypeOptions records that the header's present value does not come from a late http.Error.
+func (r *response) noteTypeOptions() {
+	if values := r.Header()[typeOptions]; len(values) > 0 {
+		r.earlyTypeOptions = &values[0]
 	}
-	// Security middleware sets nosniff on every response. There, a handler that merely sets its first
-	// content type too late has not failed.
-	hadOtherType := r.header.Get(contentType) != "" && r.header.Get(contentType) != plainText
-	return r.header.Get(typeOptions) != noSniff || hadOtherType
 }
 
 // retractSuccess handles a failure that follows the success status of a write, such as a failed commit.

@@ -28,6 +28,10 @@ var successes = map[string]func(http.ResponseWriter){
 var innerWriters = map[string]func(http.ResponseWriter) http.ResponseWriter{
 	"directly":               func(w http.ResponseWriter) http.ResponseWriter { return w },
 	"second status is eaten": func(w http.ResponseWriter) http.ResponseWriter { return &opaqueWriter{ResponseWriter: w} },
+	"the same with security headers": func(w http.ResponseWriter) http.ResponseWriter {
+		w.Header().Set("X-Content-Type-Options", "nosniff")
+		return &opaqueWriter{ResponseWriter: w}
+	},
 }
 
 func TestFailureAfterASuccessIsAnUnknownOutcomeThatKeepsTheFence(t *testing.T) {
@@ -71,7 +75,10 @@ func TestTimeoutAfterASuccessSpendsTheFence(t *testing.T) {
 func TestFailureAbortsASuccessThatIsPartlySent(t *testing.T) {
 	t.Parallel()
 	for failure, fail := range map[string]func(http.ResponseWriter){
-		"a status":          func(w http.ResponseWriter) { http.Error(w, "cannot commit", http.StatusInternalServerError) },
+		"a status": func(w http.ResponseWriter) { http.Error(w, "cannot commit", http.StatusInternalServerError) },
+		"an eaten status": func(w http.ResponseWriter) {
+			http.Error(&opaqueWriter{ResponseWriter: w, started: true}, "cannot commit", http.StatusInternalServerError)
+		},
 		"a recovered panic": func(http.ResponseWriter) { panic("cannot commit") },
 	} {
 		for how, size := range map[string]int{"after a flush": 10, "at once": 2 * mebibyte} {
@@ -120,5 +127,28 @@ func TestLateContentTypeIsNoFailure(t *testing.T) {
 	})).ServeHTTP)
 	if status, err := send(fenced(t), newClient(t, url), http.MethodPost, url, nil); err != nil || status != http.StatusCreated {
 		t.Errorf("got %d, %v; want 201", status, err)
+	}
+}
+
+// headerHook is middleware that adds the headers of http.Error when a response begins.
+type headerHook struct{ http.ResponseWriter }
+
+func (w headerHook) Write(p []byte) (int, error) {
+	w.Header().Set("X-Content-Type-Options", "nosniff")
+	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
+	return w.ResponseWriter.Write(p)
+}
+
+func (w headerHook) Unwrap() http.ResponseWriter { return w.ResponseWriter }
+
+func TestHeadersOfOuterMiddlewareAreNoFailure(t *testing.T) {
+	t.Parallel()
+	h := httpfence.Require(nil, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		documentWriters[r.URL.Path[1:]](w, document(2*mebibyte))
+		_, _ = io.WriteString(w, "the end")
+	}))
+	url := serve(t, func(w http.ResponseWriter, r *http.Request) { h.ServeHTTP(headerHook{w}, r) })
+	for _, how := range []string{"at once", "in pieces", "after a flush"} {
+		wantErr(t, postAndRead(fenced(t), newClient(t, url), url+"/"+how), nil)
 	}
 }
