@@ -94,6 +94,12 @@ func checkCharacters(name, value string) error {
 				"and Docker's --env-file does not: remove them, unless your other programs have them too", name, value)
 		}
 	}
+	// A part may come from a list, as in billing/$TENANT. It may also be a file's name, so only warn.
+	if parts := strings.Split(strings.ReplaceAll(value, " / ", "/"), "/"); len(parts) > 1 {
+		for _, part := range parts {
+			warnOfStrayCharacters("a part of "+name, part)
+		}
+	}
 	return nil
 }
 

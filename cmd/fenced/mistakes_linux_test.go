@@ -146,11 +146,21 @@ func TestRunRefusesAnInvisibleCharacter(t *testing.T) {
 			s.want("fenced run "+fmt.Sprintf(args, shellWords(text))+" -- echo ran", 125, "^fenced: "+what+" [^\n]*"+character+"[^\n]*\n$")
 		}
 	}
+	// A service that reads the same variable keeps the character.
+	s.want("FENCED_PREFIX=$'shop:\\r' fenced run job -- echo ran", 125, "FENCED_PREFIX [^\n]*carriage return")
 	if got := fmt.Sprint(s.redis.Do(t, "KEYS", "*")); got != "[]" {
 		t.Errorf("refused calls have left the keys %.200s", got)
 	}
-	for _, text := range []string{"große Rechnung", "می\u200cخواهم"} {
+	for _, text := range []string{"große Rechnung", "Sales / Europe", "می\u200cخواهم"} {
 		s.want("fenced run "+shellWords(text, "--once", text)+" -- true", 0, "^$")
+	}
+}
+
+func TestStrayCharacterInAPartOfANameGetsAWarning(t *testing.T) {
+	t.Parallel()
+	s := newShell(t)
+	for _, name := range []string{`billing/ acme`, `billing/acme /eu`, `billing/"acme"`} {
+		s.want("fenced run "+shellWords(name)+" -- echo ran", 0, "^fenced: a part of NAME is [^\n]*\nran\n$")
 	}
 }
 
@@ -252,7 +262,7 @@ func TestFirstMigrationSaysHowToKeepBackupsWorking(t *testing.T) {
 	s.want("fenced migrate status 2>&1 >/dev/null", 0, "^$")
 	s.want("fenced migrate up --json 2>notice | jq -s length", 0, `^\d+\n$`)
 	s.want(dump, 1, "permission denied")
-	page, err := os.ReadFile("../../docs/postgres.md")
+	page, err := os.ReadFile("../../docs/postgres-operations.md")
 	must(t, err)
 	narrowGrants := regexp.MustCompile("(?s)GRANT USAGE ON SCHEMA fencedstore TO backup;[^`]*").Find(page)
 	server.Do(t, "postgres", string(narrowGrants))

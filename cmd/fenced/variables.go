@@ -20,14 +20,19 @@ func variableOf(f *pflag.Flag) string {
 func setFromEnvironment(flags *pflag.FlagSet) (err error) {
 	flags.VisitAll(func(f *pflag.Flag) {
 		name := variableOf(f)
-		if value := strings.TrimSpace(os.Getenv(name)); value != "" && !f.Changed && err == nil {
-			err = f.Value.Set(value)
-			if err != nil && f.Value.Type() == "bool" {
-				err = errors.New("write true or false")
-			}
-			if err != nil {
-				err = fmt.Errorf("%s: %w", name, err)
-			}
+		value := strings.TrimSpace(os.Getenv(name))
+		if value == "" || f.Changed || err != nil {
+			return
+		}
+		if f.Name == "prefix" { // a service that reads the same variable does not trim it
+			value = os.Getenv(name)
+		}
+		err = f.Value.Set(value)
+		if err != nil && f.Value.Type() == "bool" {
+			err = errors.New("write true or false")
+		}
+		if err != nil {
+			err = fmt.Errorf("%s: %w", name, err)
 		}
 	})
 	return err
