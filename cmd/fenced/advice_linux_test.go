@@ -214,7 +214,7 @@ func TestManualsDataMigrationChangesAllRowsAndKeepsTheProtection(t *testing.T) {
 	s.sql(`CREATE TABLE invoices (account_id int, currency text CHECK (currency = 'EUR' AND account_id > 0 OR currency IS NULL));
 		INSERT INTO invoices SELECT generate_series(0, 3);
 		SELECT fencedstore.protect_by('invoices', 'account_id', 'account/')`)
-	s.write("migration.sql", pageBlock(t, "../../docs/postgres.md", "fencedstore.unprotect"))
+	s.write("migration.sql", pageBlock(t, "../../docs/protect.md", "fencedstore.unprotect"))
 	s.env = append(s.env, "PGOPTIONS=-c default_transaction_isolation=serializable")
 	const unfenced = psql + "-c 'DELETE FROM invoices'"
 
@@ -229,7 +229,7 @@ func TestManualsDataMigrationChangesAllRowsAndKeepsTheProtection(t *testing.T) {
 
 func TestManualsMigrationsRunUnderTheLockAndRenameTheColumn(t *testing.T) {
 	t.Parallel()
-	const page = "../../docs/postgres.md"
+	const page = "../../docs/protect.md"
 	s := newShell(t).withPostgres()
 	s.sql("CREATE TABLE stock AS SELECT NULL::text AS unit; CREATE TABLE invoices AS SELECT 1 AS account_id")
 	s.sql(pageBlock(t, page, "protect('stock'"))

@@ -27,7 +27,7 @@ func TestLibpqInstallsTheSchemaInALatin1Database(t *testing.T) {
 }
 
 // In a LATIN1 database, pgx and lib/pq store "café" as two different names, so a stale fence is
-// accepted. docs/guarantees.md lists this limit, and its workarounds: UTF8 clients or ASCII names.
+// accepted. docs/internals/drivers.md lists this limit, and its workarounds: UTF8 clients or ASCII names.
 func TestDriversShareAMarkInALatin1DatabaseOnlyInOneEncoding(t *testing.T) {
 	t.Parallel()
 	url := newLatin1Database(t)

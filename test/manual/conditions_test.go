@@ -65,10 +65,10 @@ func TestGracePeriodBeginsWithTheShutdown(t *testing.T) {
 	}
 }
 
-// createJobs runs the SQL from docs/postgres.md that creates the jobs table and inserts one job.
+// createJobs runs the SQL from docs/jobs.md that creates the jobs table and inserts one job.
 func (b bank) createJobs(t *testing.T) {
 	t.Helper()
-	page, err := os.ReadFile("../../docs/postgres.md")
+	page, err := os.ReadFile("../../docs/jobs.md")
 	must(t, err)
 	_, err = b.pool.Exec(t.Context(), string(regexp.MustCompile("CREATE TABLE jobs[^`]*").Find(page)))
 	must(t, err)

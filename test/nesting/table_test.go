@@ -51,13 +51,13 @@ const (
 var levels = []sql.IsolationLevel{sql.LevelReadUncommitted, sql.LevelReadCommitted, sql.LevelRepeatableRead, sql.LevelSerializable}
 
 // exception is a documented case in which a stale holder can commit. Its value is a quote from
-// docs/guarantees.md.
+// docs/locks.md or docs/internals/drivers.md.
 type exception string
 
 const (
 	lacksStore   exception = "lacks the store"
 	unknownStore exception = "has lost a lock's mark"
-	noStore      exception = "Calls that take a fence"
+	noStore      exception = "calls that take a fence"
 )
 
 type cell struct {
@@ -129,12 +129,10 @@ func (c cell) refusal() error {
 
 func TestExceptionsAreDocumented(t *testing.T) {
 	t.Parallel()
-	page := string(must(os.ReadFile("../../docs/guarantees.md"))(t))
-	_, section, _ := strings.Cut(page, "\n## Rare failures, for users of particular features\n")
-	section, _, _ = strings.Cut(section, "\n## ")
+	pages := string(must(os.ReadFile("../../docs/locks.md"))(t)) + string(must(os.ReadFile("../../docs/internals/drivers.md"))(t))
 	for _, e := range []exception{lacksStore, unknownStore, noStore} {
-		if !strings.Contains(section, string(e)) {
-			t.Errorf("the failures without an error do not mention %q", e)
+		if !strings.Contains(pages, string(e)) {
+			t.Errorf("the pages do not mention %q", e)
 		}
 	}
 }

@@ -58,8 +58,8 @@ func (r *run) isIncomparable(w, b *event) bool {
 }
 
 // isDocumented reports whether w and b differ in a way that is documented at postgres.NewConnector,
-// postgres.Repo, postgres.Store.InTx or package mysql. Each case also checks the documented
-// conditions, so that an unjustified error still fails the test.
+// postgres.Repo, postgres.Store.InTx, package mysql or docs/internals/drivers.md. Each case also checks
+// the documented conditions, so that an unjustified error still fails the test.
 func (r *run) isDocumented(w, b *event) bool {
 	got := class(w.err)
 	invalid := errors.Is(w.err, fencedstore.ErrInvalidArgument)
