@@ -84,7 +84,7 @@ linters:
       - path-except: _test\.go # only tests must not sleep
         linters: [forbidigo]
         text: time\.Sleep
-      - path: ^(bench|test|contrib/\w+)/go\.mod # it is built with the module that it lies in
+      - path: ^(bench|test|examples/gocron|contrib/\w+)/go\.mod # it is built with the module that it lies in
         linters: [gomoddirectives]
 formatters:
   enable: [gofumpt, goimports]

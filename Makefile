@@ -60,7 +60,7 @@ sabotage: ## remove each piece that protects, and see that a test fails
 lint: $(LINT) ## run the linters, pinned; the first time builds them (3 min)
 	$(LINT) run --allow-parallel-runners ./...
 	$(LINT) fmt --diff ./...
-	set -e; for module in bench test contrib/*/; do (cd $$module && "$(CURDIR)/$(LINT)" run --allow-parallel-runners ./...); done
+	set -e; for module in bench test examples/gocron contrib/*/; do (cd $$module && "$(CURDIR)/$(LINT)" run --allow-parallel-runners ./...); done
 
 outdated: ## list the clients and peers that have a newer version than the tested one
 	@set -e; for module in test bench; do \

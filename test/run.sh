@@ -207,11 +207,12 @@ suite_changed() {
 }
 
 # suite_contrib tests each contrib module twice: with the oldest versions of its dependencies, from its
-# own go.mod, and with the newest versions, from test/go.mod.
+# own go.mod, and with the newest versions, from test/go.mod. It also tests the gocron example, which is
+# a module too.
 suite_contrib() {
 	local dir
 	internal/testenv/install.sh services
-	for dir in contrib/*/; do
+	for dir in contrib/*/ examples/gocron; do
 		go_test "$dir" ./...
 	done
 	go_test_in contrib/otelfence "$(otel "$(go list -C test -m -f '{{.Version}}' go.opentelemetry.io/otel)")" ./...

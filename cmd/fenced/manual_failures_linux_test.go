@@ -91,8 +91,8 @@ func TestShardsPageFailsIfItCannotCreateItsFirstDatabase(t *testing.T) {
 	t.Parallel()
 	server := testenv.NewPostgres(t)
 	server.Do(t, "postgres", "CREATE DATABASE directory")
-	command := manualText(t, "shards.md", `psql .*CREATE DATABASE.*\n.*`)
-	address := manualText(t, "shards.md", `postgres://\S+`)
+	command := manualText(t, "../examples/shards/README.md", `psql .*CREATE DATABASE.*\n.*`)
+	address := manualText(t, "../examples/shards/README.md", `postgres://\S+`)
 	newShell(t).want(strings.Replace(command, address, "'"+server.DirectURL("postgres")+"'", 1), 1, "already exists")
 }
 
@@ -100,7 +100,7 @@ func TestShardsPageHandsOutNoIDTwiceIfItsRangeIsSetAgain(t *testing.T) {
 	t.Parallel()
 	s := newShell(t).withPostgres()
 	s.sql("CREATE TABLE payment (id bigserial)")
-	for statement := range strings.Lines(pageBlock(t, "../../docs/shards.md", "setval")) {
+	for statement := range strings.Lines(pageBlock(t, "../../examples/shards/README.md", "setval")) {
 		for range 2 {
 			s.sql(statement)
 			s.sql("INSERT INTO payment DEFAULT VALUES")

@@ -1,5 +1,5 @@
 // Command shards keeps tenants on several Postgres databases, and moves them while their jobs run.
-// docs/shards.md sets it up, and explains it.
+// README.md sets it up, and explains it.
 //
 // # What the mover needs of a schema
 //

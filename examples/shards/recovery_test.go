@@ -46,7 +46,7 @@ func (f *fleet) testHighVersion(t *testing.T) {
 // reopenOnA runs the two statements that the page gives for a restore.
 func (f *fleet) reopenOnA(t *testing.T, tenant string) {
 	t.Helper()
-	page, err := os.ReadFile("../../docs/shards.md")
+	page, err := os.ReadFile("README.md")
 	check(t, err)
 	statements := regexp.MustCompile("(?m)^UPDATE .*").FindAllString(strings.ReplaceAll(string(page), "north", tenant), -1)
 	if len(statements) != 2 {

@@ -132,7 +132,7 @@ func wantRefusal(t *testing.T, got, want error, shard, table string) {
 // printed returns the lines of the page that begin with prefix.
 func printed(t *testing.T, prefix string, want int) []string {
 	t.Helper()
-	page, err := os.ReadFile("../../docs/shards.md")
+	page, err := os.ReadFile("README.md")
 	check(t, err)
 	lines := regexp.MustCompile("(?m)^"+regexp.QuoteMeta(prefix)+".*").FindAllString(string(page), -1)
 	if len(lines) != want {

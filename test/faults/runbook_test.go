@@ -145,7 +145,7 @@ func (d *deployment) startLeader() {
 	})
 }
 
-// leadScheduler is the leader election example of docs/locks.md.
+// leadScheduler is a short form of the leader in examples/gocron.
 func leadScheduler(ctx context.Context, locker *fencedlock.Locker, schedule gocron.JobDefinition, task func(context.Context) error) error {
 	return locker.Elect(ctx, leaderResource, nil, func(ctx context.Context, _ fencedstore.Fence) error {
 		s, err := gocron.NewScheduler()

@@ -159,7 +159,7 @@ func (n newcomer) runExamples(t *testing.T) {
 		lineOf(t, "examples/billing/README.md", "go run ./examples/billing -redis"),
 		"# 0 duplicates, 1 stale writes refused",
 		lineOf(t, "examples/transfer/main.go", "go run ./examples/transfer"),
-	))
+	)+readPage(t, "examples/payment/README.md")+readPage(t, "examples/nightly/README.md"))
 }
 
 // followRepository follows examples/repository/README.md. Its Go blocks are only excerpts, so the

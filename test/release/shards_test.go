@@ -8,7 +8,7 @@ import (
 func TestShardsPageWorksFromAClone(t *testing.T) {
 	n := newNewcomer(t)
 	bill := lineOf(t, "docs/shards.md", "sh examples/shards/bill.sh")
-	page := readPage(t, "docs/shards.md")
+	page := readPage(t, "examples/shards/README.md") + readPage(t, "docs/shards.md")
 	n.follow(t, shellBlock("date() { echo 2026-03-01; }")+page+shellBlock(
 		// Simulate a tenant move that crashed before its last step: move the tenant, then undo the
 		// update of the table "directory".

@@ -1,5 +1,4 @@
-// Package rollout_test runs the steps of docs/moving.md with the real redsync, redislock
-// and gocron.
+// Package rollout_test runs the steps of docs/moving.md with the real redsync and redislock.
 package rollout_test
 
 import (

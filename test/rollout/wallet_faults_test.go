@@ -130,7 +130,7 @@ func TestWithdrawalBesideASecondReplica(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)
 	forEachSample(t, func(ctx context.Context, s teller) {
-		must(s.t, s.newReplica(0).Do(ctx, "account/42", nil, func(locked context.Context, _ fencedstore.Fence) error {
+		must(s.t, s.newReplica().Do(ctx, "account/42", nil, func(locked context.Context, _ fencedstore.Fence) error {
 			s.withdraw(ctx, busy, debit30)
 			return debit30(locked, s.db)
 		}))
@@ -253,7 +253,7 @@ func TestWithdrawalThatIsEvictedAndIgnoresTheErrorOfCommit(t *testing.T) {
 		s.withdraw(ctx, inDoubt, func(locked context.Context, tx querier) error {
 			must(s.t, debit30(locked, tx))
 			s.expireLock()
-			must(s.t, s.newReplica(0).Do(ctx, "account/42", nil, noWork))
+			must(s.t, s.newReplica().Do(ctx, "account/42", nil, noWork))
 			commitCarelessly(tx)
 			return nil
 		})

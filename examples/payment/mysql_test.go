@@ -1,4 +1,4 @@
-package rollout_test
+package main
 
 import (
 	"context"
@@ -84,7 +84,7 @@ func TestMySQLPaymentIsRefundedOnceAfterABusyInnerLock(t *testing.T) {
 	s := newMySQLScene(t)
 	s.redis.Steal(t, "inner")
 	err := s.first.PayOut(ctx, rent, func(ctx context.Context, _ payout) error {
-		return s.first.locker.TryDo(ctx, "inner", nil, noWork)
+		return s.first.locker.TryDo(ctx, "inner", nil, func(context.Context, fencedstore.Fence) error { return nil })
 	})
 	s.want("the first attempt", err, fencedlock.ErrHeld)
 	for range 2 {

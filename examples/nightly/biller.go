@@ -1,4 +1,4 @@
-package rollout_test
+package main
 
 import (
 	"bytes"
@@ -9,35 +9,50 @@ import (
 	"runtime/debug"
 	"time"
 
-	"github.com/aws/aws-sdk-go-v2/service/s3"
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/redis/go-redis/v9"
 
 	"github.com/fenced-go/fenced/fencedlock"
 	"github.com/fenced-go/fenced/fencedstore"
-	fencedpg "github.com/fenced-go/fenced/fencedstore/postgres"
+	"github.com/fenced-go/fenced/fencedstore/postgres"
 	"github.com/fenced-go/fenced/fencedstore/s3compat"
 )
 
-// This file has the nightly billing job of docs/moving.md, both with SETNX and with fenced.
-
-func underSetNX(ctx context.Context, rdb *redis.Client, bill func(context.Context) error) error {
-	ok, err := rdb.SetNX(ctx, "lock:billing", "1", 10*time.Minute).Result()
-	if err != nil || !ok {
-		return err
-	}
-	defer rdb.Del(ctx, "lock:billing")
-	return bill(ctx)
-}
-
+// biller is one replica of the nightly job.
 type biller struct {
 	locker  *fencedlock.Locker
-	repo    *fencedpg.Repo
-	bucket  *s3compat.Store
+	repo    *postgres.Repo
+	bucket  *s3compat.Store // nil if invoices need no objects
+	render  func(ctx context.Context, account, fee int64) (pdf []byte, err error)
 	maxHold time.Duration
 }
 
+// newBiller adds the stores and the old lock's key to opts, and opens the Locker. bucket may be nil.
+func newBiller(rdb *redis.Client, pool *pgxpool.Pool, bucket *s3compat.Store, opts fencedlock.Options) (biller, error) {
+	store, err := postgres.New(pool, nil)
+	if err != nil {
+		return biller{}, err
+	}
+	opts.Stores = []fencedstore.Claimer{store}
+	if bucket != nil {
+		opts.Stores = append(opts.Stores, bucket)
+	}
+	opts.Legacy = &fencedlock.Legacy{Servers: []redis.UniversalClient{rdb}, Prefix: "lock:"} // the old key is lock:billing
+	locker, err := fencedlock.New(rdb, &opts)
+	if err != nil {
+		return biller{}, err
+	}
+	return biller{locker: locker, repo: store.RepoWith(nil), bucket: bucket, render: renderInvoice, maxHold: time.Hour}, nil
+}
+
+// renderInvoice stands for your own code, which makes a PDF.
+func renderInvoice(_ context.Context, account, fee int64) ([]byte, error) {
+	return fmt.Appendf(nil, "account %d owes %d", account, fee), nil
+}
+
+// billNight retries until every account has its invoice for night, or four hours have passed. Every
+// replica may call it at any time, because each attempt bills only what is left.
 func (b biller) billNight(ctx context.Context, night string) error {
 	ctx, cancel := context.WithTimeout(ctx, 4*time.Hour) // ample for the job, plus the old expiry
 	defer cancel()
@@ -73,6 +88,8 @@ func (b biller) billNight(ctx context.Context, night string) error {
 	}
 }
 
+// billRest bills the accounts that have no invoice for night. If an account fails, billRest goes on
+// with the other accounts, unless a store has refused the fence.
 func (b biller) billRest(ctx context.Context, f fencedstore.Fence, night string) (billed int, _ error) {
 	rows, err := b.repo.Query(ctx, `SELECT id FROM account
 		WHERE opened <= $1 AND NOT EXISTS (SELECT FROM invoice WHERE account = account.id AND night = $1)
@@ -103,6 +120,8 @@ func (b biller) billRest(ctx context.Context, f fencedstore.Fence, night string)
 	return billed, failed
 }
 
+// billAccount publishes the invoice's object before it commits the row. In the other order, a crash
+// in between would leave a row without an object, and later attempts would skip that account.
 func (b biller) billAccount(ctx context.Context, f fencedstore.Fence, night string, id int64) (err error) {
 	defer func() {
 		if p := recover(); p != nil { // otherwise this account crashes every replica in turn
@@ -116,16 +135,13 @@ func (b biller) billAccount(ctx context.Context, f fencedstore.Fence, night stri
 	if err != nil {
 		return err
 	}
-	pdf, err := render(ctx, id, fee) // your own code
-	if err != nil {
-		return err
+	if b.bucket != nil {
+		err = b.publishInvoice(ctx, f, night, id, fee)
+		if err != nil {
+			return err
+		}
 	}
-	key := fmt.Sprintf("invoices/%s/%d.pdf", night, id) // the same in every attempt
-	err = b.bucket.Publish(ctx, f, key, bytes.NewReader(pdf), &s3compat.PublishOptions{ContentType: "application/pdf"})
-	if err != nil {
-		return err
-	}
-	return b.inTx(ctx, func(tx pgx.Tx) error {
+	return pgx.BeginFunc(ctx, b.repo, func(tx pgx.Tx) error { // on the Repo, because the bare pool has no guard
 		_, err := tx.Exec(ctx, "INSERT INTO invoice (account, night, amount) VALUES ($1, $2, $3)", id, night, fee)
 		if err != nil {
 			return err
@@ -135,33 +151,11 @@ func (b biller) billAccount(ctx context.Context, f fencedstore.Fence, night stri
 	})
 }
 
-func (b biller) inTx(ctx context.Context, fn func(pgx.Tx) error) error {
-	return pgx.BeginFunc(ctx, b.repo, fn)
-}
-
-func openBiller(ctx context.Context, pool *pgxpool.Pool, client *s3.Client, bucketName string, rdb *redis.Client, opts *fencedlock.Options) (biller, error) {
-	store, err := fencedpg.New(pool, nil)
+func (b biller) publishInvoice(ctx context.Context, f fencedstore.Fence, night string, id, fee int64) error {
+	pdf, err := b.render(ctx, id, fee)
 	if err != nil {
-		return biller{}, err
+		return err
 	}
-	bucket, err := s3compat.Open(ctx, client, bucketName, nil)
-	if err != nil {
-		return biller{}, err
-	}
-	opts.Stores = []fencedstore.Claimer{store, bucket}
-	opts.Legacy = &fencedlock.Legacy{Servers: []redis.UniversalClient{rdb}, Prefix: "lock:"}
-	locker, err := fencedlock.New(rdb, opts)
-	return biller{locker: locker, repo: store.RepoWith(nil), bucket: bucket, maxHold: time.Hour}, err
-}
-
-// beforeRenderKey is the context key of a hook that render calls first. Tests use the hook to
-// inject faults without changing the sample's code.
-type beforeRenderKey struct{}
-
-func render(ctx context.Context, account, fee int64) ([]byte, error) {
-	var err error
-	if before, ok := ctx.Value(beforeRenderKey{}).(func(context.Context, int64) error); ok {
-		err = before(ctx, account)
-	}
-	return fmt.Appendf(nil, "account %d owes %d", account, fee), err
+	key := fmt.Sprintf("invoices/%s/%d.pdf", night, id) // the same in every attempt
+	return b.bucket.Publish(ctx, f, key, bytes.NewReader(pdf), &s3compat.PublishOptions{ContentType: "application/pdf"})
 }

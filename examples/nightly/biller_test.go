@@ -1,4 +1,4 @@
-package rollout_test
+package main
 
 import (
 	"bytes"
@@ -6,6 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"os"
+	"regexp"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -21,12 +23,14 @@ import (
 
 	"github.com/fenced-go/fenced/fencedlock"
 	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/s3compat"
 	"github.com/fenced-go/fenced/internal/testenv"
 	"github.com/fenced-go/fenced/internal/testenv/testdb"
 )
 
 const (
-	tonight = "2026-03-09"
+	patience = 30 * time.Second
+	tonight  = "2026-03-09"
 	// The invoice table has no unique key, so that tests can see duplicate invoices.
 	billingTables = `CREATE TABLE account AS SELECT n::bigint AS id, 100 * n::bigint AS fee, 0::bigint AS owed,
 			date '2026-01-01' AS opened FROM generate_series(1, 10) n;
@@ -55,8 +59,10 @@ func newNightScene(t *testing.T) (context.Context, *nightScene) {
 	n.query(billingTables)
 
 	server := testenv.NewS3(t)
-	n.client = newS3Client(server)
-	n.bucket = server.Bucket
+	client, bucket, err := newS3Client(bucketURL(t, server))
+	must(t, err)
+	n.client = client
+	n.bucket = bucket
 
 	ctx, cancel := context.WithTimeout(t.Context(), 4*patience)
 	t.Cleanup(cancel)
@@ -91,11 +97,27 @@ func (n *nightScene) newReplica() replica {
 			hasGivenUp.Store(true)
 		}
 	}}
-	opts := &fencedlock.Options{TTL: 8 * time.Second, MaxWait: 5 * time.Second, MaxOutage: 5 * time.Second, Hooks: hooks}
-	b, err := openBiller(n.t.Context(), pool, n.client, n.bucket, n.rdb, opts)
+	bucket, err := s3compat.Open(n.t.Context(), n.client, n.bucket, nil)
 	must(n.t, err)
+	opts := fencedlock.Options{TTL: 8 * time.Second, MaxWait: 5 * time.Second, MaxOutage: 5 * time.Second, Hooks: hooks}
+	b, err := newBiller(n.rdb, pool, bucket, opts)
+	must(n.t, err)
+	b.render = render
 	n.t.Cleanup(func() { _ = b.locker.Close() })
 	return replica{b, link, hasGivenUp}
+}
+
+// beforeRenderKey is the context key of a hook that render calls first. Tests use the hook to
+// inject faults.
+type beforeRenderKey struct{}
+
+func render(ctx context.Context, account, fee int64) ([]byte, error) {
+	if before, ok := ctx.Value(beforeRenderKey{}).(func(context.Context, int64) error); ok {
+		if err := before(ctx, account); err != nil {
+			return nil, err
+		}
+	}
+	return renderInvoice(ctx, account, fee)
 }
 
 // afterThree returns a context that makes the billing job call fault once, after its third invoice.
@@ -118,7 +140,17 @@ func (n *nightScene) start(job func() error) (wait func() error) {
 	return wait
 }
 
-// oldJob is the billing job without fenced. It skips billed accounts, as docs/moving.md requires.
+// underSetNX runs bill under the old lock.
+func underSetNX(ctx context.Context, rdb *redis.Client, bill func(context.Context) error) error {
+	ok, err := rdb.SetNX(ctx, "lock:billing", "1", 10*time.Minute).Result()
+	if err != nil || !ok {
+		return err
+	}
+	defer rdb.Del(ctx, "lock:billing")
+	return bill(ctx)
+}
+
+// oldJob is the billing job without fenced. It skips billed accounts, as the README requires.
 func (n *nightScene) oldJob(ctx context.Context) error {
 	conn, err := pgx.Connect(ctx, n.postgres.DirectURL(n.database))
 	if err != nil {
@@ -213,6 +245,7 @@ func TestNextNightIsNotTakenForFinishedWork(t *testing.T) {
 
 func TestLoneReplicaFinishesItsNightAfterRedisRestarts(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	ctx, n := newNightScene(t)
 	must(t, n.newReplica().billNight(afterThree(ctx, n.restartRedis), tonight))
 	n.wantBilled()
@@ -222,6 +255,7 @@ func TestLoneReplicaFinishesItsNightAfterRedisRestarts(t *testing.T) {
 // of this difference.
 func TestRestartOfRedisStopsTheNightUnderTryDoButNotUnderSetNX(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	ctx, n := newNightScene(t)
 	r := n.newReplica()
 	err := r.locker.TryDo(afterThree(ctx, n.restartRedis), "billing", nil, func(ctx context.Context, f fencedstore.Fence) error {
@@ -267,6 +301,7 @@ func TestCrashBetweenObjectAndRowLosesNeither(t *testing.T) {
 
 func TestRetryAfterALostReplyToTheCommitBillsNobodyTwice(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	ctx, n := newNightScene(t)
 	r := n.newReplica()
 	var lost <-chan struct{}
@@ -286,6 +321,7 @@ func TestRetryAfterALostReplyToTheCommitBillsNobodyTwice(t *testing.T) {
 // The rival's first acquire times out after MaxWait, so it must retry to finish the billing.
 func TestRivalFinishesTheNightOfASlowReplicaThatGivesUp(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	ctx, n := newNightScene(t)
 	slow, rival := n.newReplica(), n.newReplica()
 	process, stop := context.WithCancel(ctx)
@@ -332,6 +368,7 @@ func TestOvertakenReplicaAddsNoInvoice(t *testing.T) {
 
 func TestRivalTakesOverFromAStuckReplica(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	ctx, n := newNightScene(t)
 	stuck, rival := n.newReplica(), n.newReplica()
 	stuck.maxHold = 3 * time.Second
@@ -358,12 +395,14 @@ func TestRestartBillsNoAccountForANightBeforeItWasOpened(t *testing.T) {
 func TestUniqueKeyStopsAnOldReplicaThatOutlastsItsExpiry(t *testing.T) {
 	t.Parallel()
 	ctx, n := newNightScene(t)
-	n.query(printedSQL(t, "CREATE UNIQUE INDEX ON invoice"))
+	readme, err := os.ReadFile("README.md")
+	must(t, err)
+	n.query(string(regexp.MustCompile("CREATE UNIQUE INDEX .*").Find(readme)))
 	old := afterThree(ctx, func(context.Context) error {
 		n.redis.Do(t, "PEXPIRE", "lock:billing", "1")
 		return n.newReplica().billNight(ctx, tonight)
 	})
-	err := underSetNX(old, n.rdb, n.oldJob)
+	err = underSetNX(old, n.rdb, n.oldJob)
 	if refusal, ok := errors.AsType[*pgconn.PgError](err); !ok || refusal.Code != "23505" {
 		t.Errorf("the old replica got %v, want a unique violation", err)
 	}
@@ -372,11 +411,13 @@ func TestUniqueKeyStopsAnOldReplicaThatOutlastsItsExpiry(t *testing.T) {
 
 func TestBusyInnerLockOnlyDelaysTheNight(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	ctx, n := newNightScene(t)
 	r := n.newReplica()
 	fonts, err := n.newReplica().locker.Acquire(ctx, "fonts", nil)
 	must(t, err)
 	defer func() { _ = fonts.Release(ctx) }()
+	noWork := func(context.Context, fencedstore.Fence) error { return nil }
 	ctx = afterThree(ctx, func(work context.Context) error { return r.locker.TryDo(work, "fonts", nil, noWork) })
 	must(t, r.billNight(ctx, tonight))
 	n.wantBilled()
@@ -387,6 +428,7 @@ func TestBusyInnerLockOnlyDelaysTheNight(t *testing.T) {
 
 func TestNewReplicaWaitsForTheNightOfAnOldReplica(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	ctx, n := newNightScene(t)
 	r := n.newReplica()
 	var wait func() error

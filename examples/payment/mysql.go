@@ -1,4 +1,4 @@
-package rollout_test
+package main
 
 import (
 	"context"
@@ -8,8 +8,6 @@ import (
 	"github.com/fenced-go/fenced/fencedlock"
 	"github.com/fenced-go/fenced/fencedstore"
 )
-
-// This file ports "A payment inside the lock" in docs/moving.md to MySQL and MariaDB.
 
 // mysqlPayoutSchema has a binary key, because the default collations ignore case.
 var mysqlPayoutSchema = []string{
@@ -22,6 +20,8 @@ var mysqlPayoutSchema = []string{
 	`ALTER TABLE account ADD CHECK (balance >= 0)`,
 }
 
+// mysqlWallet is the wallet for MySQL and MariaDB, which need a transaction where Postgres needs
+// one statement.
 type mysqlWallet struct {
 	locker *fencedlock.Locker
 	db     *sql.DB // from mysql.OpenSQL
@@ -51,9 +51,9 @@ func (w mysqlWallet) reserve(ctx context.Context, p payout) (isNew, isPaid bool,
 	return true, false, tx.Commit()
 }
 
-// PayOut is the sample from docs/moving.md, with its UPDATE adapted to MySQL. To port
+// PayOut is wallet.PayOut, with its UPDATE adapted to MySQL. To port
 // PayOutAtMostOnce, make the same change.
-func (w mysqlWallet) PayOut(ctx context.Context, p payout, pay func(context.Context, payout) error) error {
+func (w mysqlWallet) PayOut(ctx context.Context, p payout, pay payFunc) error {
 	return w.locker.Do(ctx, "account/"+p.account, nil, func(ctx context.Context, _ fencedstore.Fence) error {
 		_, isPaid, err := w.reserve(ctx, p)
 		if err != nil || isPaid {

@@ -1,20 +1,29 @@
-package rollout_test
+package main
 
 import (
 	"context"
+	"database/sql"
 	"errors"
 	"time"
 
+	"github.com/fenced-go/fenced/fencedlock"
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
-// This file has the samples of "A payment inside the lock" in docs/moving.md.
+// wallet pays money out of accounts in Postgres.
+type wallet struct {
+	locker *fencedlock.Locker
+	db     *sql.DB // from postgres.OpenSQL
+}
 
 type payout struct {
 	key     string // from the client, and the same in each retry
 	account string
 	amount  int64
 }
+
+// payFunc calls the payment provider's API.
+type payFunc func(context.Context, payout) error
 
 // reserve stores the intent and debits the account, in one commit and once for each key.
 func (w wallet) reserve(ctx context.Context, p payout) (isNew, isPaid bool, err error) {
@@ -27,7 +36,9 @@ func (w wallet) reserve(ctx context.Context, p payout) (isNew, isPaid bool, err 
 	return isNew, isPaid, err // sql.ErrNoRows if another payout has the key
 }
 
-func (w wallet) PayOut(ctx context.Context, p payout, pay func(context.Context, payout) error) error {
+// PayOut pays through a provider that has idempotency keys. It is safe to repeat for as long as the
+// provider remembers the key.
+func (w wallet) PayOut(ctx context.Context, p payout, pay payFunc) error {
 	return w.locker.Do(ctx, "account/"+p.account, nil, func(ctx context.Context, _ fencedstore.Fence) error {
 		_, isPaid, err := w.reserve(ctx, p)
 		if err != nil || isPaid {
@@ -41,9 +52,21 @@ func (w wallet) PayOut(ctx context.Context, p payout, pay func(context.Context, 
 	})
 }
 
+// Refund undoes a payout that the provider has declined for good. It is safe to repeat.
+func (w wallet) Refund(ctx context.Context, p payout) error {
+	return w.locker.Do(ctx, "account/"+p.account, nil, func(ctx context.Context, _ fencedstore.Fence) error {
+		_, err := w.db.ExecContext(ctx, `
+			WITH declined AS (DELETE FROM payout WHERE key = $1 AND NOT paid RETURNING *)
+			UPDATE account SET balance = balance + declined.amount FROM declined WHERE id = declined.account`, p.key)
+		return err
+	})
+}
+
 var errInDoubt = errors.New("an earlier attempt may have paid")
 
-func (w wallet) PayOutAtMostOnce(ctx context.Context, p payout, pay func(context.Context, payout) error) error {
+// PayOutAtMostOnce pays through a provider that has no idempotency keys, and so never calls pay
+// twice for one key. If an earlier attempt has recorded no result, it returns errInDoubt.
+func (w wallet) PayOutAtMostOnce(ctx context.Context, p payout, pay payFunc) error {
 	return w.locker.Do(ctx, "account/"+p.account, nil, func(ctx context.Context, _ fencedstore.Fence) error {
 		isNew, isPaid, err := w.reserve(ctx, p)
 		if err != nil || isPaid {

@@ -1,4 +1,4 @@
-package rollout_test
+package main
 
 import (
 	"context"
@@ -125,7 +125,7 @@ func TestAccountThatPanicsIsLoggedAndTheOthersBilled(t *testing.T) {
 		t.Error("the attempt has succeeded without the account that panics")
 	}
 	n.wantWritten(9, 9)
-	if len(log.matching(accountWarning, "account=4 ", "no such font", "nightly_accounts_test.go")) != 1 {
+	if len(log.matching(accountWarning, "account=4 ", "no such font", "biller_accounts_test.go")) != 1 {
 		t.Errorf("got the log %q, want one warning with the account, the panic and its stack", log.matching())
 	}
 }
@@ -273,6 +273,7 @@ func TestPauseIsShortAgainAfterProgress(t *testing.T) {
 
 func TestReplicaThatWaitsInAHealthyNightDoesNotWarn(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	ctx, n := newNightScene(t)
 	ctx, log := withJobLog(ctx)
 	first, second := n.newReplica(), n.newReplica()
@@ -292,6 +293,7 @@ func TestReplicaThatWaitsInAHealthyNightDoesNotWarn(t *testing.T) {
 
 func TestLostLockAndBusyInnerLockWarn(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	for cause, fault := range map[string]func(*nightScene, context.Context) error{
 		"is lost": (*nightScene).restartRedis,
 		"is held": func(*nightScene, context.Context) error { return &fencedlock.HeldError{Resource: "fonts"} },
@@ -312,6 +314,7 @@ func TestLostLockAndBusyInnerLockWarn(t *testing.T) {
 // The error of a wait that an outage has ended matches ErrHeld too.
 func TestReplicaThatWaitsWarnsOfAnOutage(t *testing.T) {
 	t.Parallel()
+	testenv.SkipIfShort(t)
 	ctx, n := newNightScene(t)
 	ctx, log := withJobLog(ctx)
 	_, err := n.newReplica().locker.Acquire(ctx, "billing", nil)

@@ -1,9 +1,8 @@
-package rollout_test
+package main
 
 import (
 	"context"
 	"errors"
-	"log/slog"
 	"testing"
 	"time"
 
@@ -15,33 +14,6 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/memstore"
 )
-
-// scheduleBilling is the gocron sample in docs/moving.md. The task takes the lock itself, because
-// gocron's WithDistributedLocker cannot pass a fence to a task.
-//
-// During a rollout, Legacy.Prefix plus the lock's name must equal the old Redis key. gocron locks
-// the job's name, which defaults to the full name of the task's function.
-func scheduleBilling(s gocron.Scheduler, locker *fencedlock.Locker, bill func(context.Context, fencedstore.Fence) error) (gocron.Job, error) {
-	opts := &fencedlock.AcquireOptions{
-		KeepFor: time.Minute,    // above the clock skew, below the interval
-		MaxHold: 12 * time.Hour, // ends a job that hangs, or it would block all later runs
-	}
-	return s.NewJob(gocron.CronJob("0 2 * * *", false), gocron.NewTask(func(ctx context.Context) error {
-		began := false
-		err := locker.TryDo(ctx, "billing", opts, func(ctx context.Context, f fencedstore.Fence) error {
-			began = true
-			return bill(ctx, f)
-		})
-		if !began && errors.Is(err, fencedlock.ErrHeld) {
-			slog.InfoContext(ctx, "another replica runs the job", "reason", err)
-			return nil
-		}
-		if err != nil {
-			slog.ErrorContext(ctx, "billing has failed", "err", err) // gocron does not log it
-		}
-		return err
-	}))
-}
 
 // runOnReplica runs the billing job once in a new gocron scheduler, and returns the job's error.
 func runOnReplica(t *testing.T, locker *fencedlock.Locker, bill func(context.Context, fencedstore.Fence) error) error {
@@ -60,17 +32,22 @@ func runOnReplica(t *testing.T, locker *fencedlock.Locker, bill func(context.Con
 	select {
 	case err := <-done:
 		return err
-	case <-time.After(patience):
+	case <-time.After(time.Minute):
 		return errors.New("the job has not ended")
 	}
 }
 
 func TestGocronJobRunsOnOneReplicaWithItsFence(t *testing.T) {
 	t.Parallel()
-	servers, store := []redis.UniversalClient{newRedis(t)}, memstore.New()
+	rdb := newRedis(t)
+	store := memstore.New()
+	opts := &fencedlock.Options{
+		Stores: []fencedstore.Claimer{store},
+		Legacy: &fencedlock.Legacy{Servers: []redis.UniversalClient{rdb}},
+	}
 	runs := 0
 	for range 3 {
-		must(t, runOnReplica(t, bridgingLocker(t, servers, store), func(ctx context.Context, f fencedstore.Fence) error {
+		must(t, runOnReplica(t, newLocker(t, rdb, opts), func(ctx context.Context, f fencedstore.Fence) error {
 			runs++
 			if carried, err := fencedstore.FromContext(ctx); err != nil || carried != f {
 				t.Errorf("the context carries %v, %v, want %v", carried, err, f)
@@ -81,7 +58,9 @@ func TestGocronJobRunsOnOneReplicaWithItsFence(t *testing.T) {
 	if runs != 1 {
 		t.Errorf("the job ran %d times, want once", runs)
 	}
-	if isFree(t, viaRedsync(servers)) {
+	isFree, err := rdb.SetNX(t.Context(), "billing", "old", time.Minute).Result()
+	must(t, err)
+	if isFree {
 		t.Error("an old replica that starts late would run the job again")
 	}
 }
@@ -103,6 +82,14 @@ func TestGocronJobThatLostItsLockIsRefused(t *testing.T) {
 
 func TestGocronJobReportsABusyInnerLock(t *testing.T) {
 	t.Parallel()
-	ctx, s := newScene(t)
-	s.want("gocron", runOnReplica(t, s.locker, s.needsBusyLock(ctx)), fencedlock.ErrHeld)
+	locker := newLocker(t, newRedis(t), nil)
+	inner, err := locker.Acquire(t.Context(), "inner", nil)
+	must(t, err)
+	defer func() { _ = inner.Release(t.Context()) }()
+	err = runOnReplica(t, locker, func(ctx context.Context, _ fencedstore.Fence) error {
+		return locker.TryDo(ctx, "inner", nil, func(context.Context, fencedstore.Fence) error { return nil })
+	})
+	if !errors.Is(err, fencedlock.ErrHeld) {
+		t.Errorf("gocron got %v, want ErrHeld", err)
+	}
 }

@@ -1,51 +1,79 @@
-package rollout_test
+package main
 
 import (
 	"context"
 	"database/sql"
 	"errors"
-	"os"
-	"regexp"
 	"runtime"
 	"sync"
 	"testing"
 	"time"
 
-	"github.com/bsm/redislock"
 	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/redis/go-redis/v9"
 
 	"github.com/fenced-go/fenced/fencedlock"
 	"github.com/fenced-go/fenced/fencedstore"
-	fencedpg "github.com/fenced-go/fenced/fencedstore/postgres"
+	"github.com/fenced-go/fenced/fencedstore/postgres"
 	"github.com/fenced-go/fenced/internal/testenv"
+	"github.com/fenced-go/fenced/internal/testenv/testdb"
 )
 
 const payoutExpiry = 3 * time.Second
 
 var rent = payout{key: "rent", account: "7", amount: 30}
 
-type (
-	payFunc       = func(context.Context, payout) error
-	payoutService func(s *scene, ctx context.Context, p payout, pay payFunc) error
-)
+type payoutService func(s *scene, ctx context.Context, p payout, pay payFunc) error
 
-// printedSQL returns the block of docs/moving.md that begins with start.
-func printedSQL(t *testing.T, start string) string {
-	t.Helper()
-	page, err := os.ReadFile("../../docs/moving.md")
-	must(t, err)
-	return string(regexp.MustCompile(start + "[^`]*").Find(page))
+// scene has a wallet and its servers. Account 7 has a balance of 100.
+type scene struct {
+	wallet
+
+	t      *testing.T
+	server *testenv.Redis
+	rdb    *redis.Client
 }
 
 func newPayoutScene(t *testing.T) (context.Context, *scene) {
 	t.Helper()
-	ctx, s := newScene(t)
-	_, err := s.db.ExecContext(ctx, printedSQL(t, "CREATE TABLE payout"))
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	t.Cleanup(cancel)
+	s := &scene{t: t, server: testenv.NewRedis(t)}
+	s.rdb = redis.NewClient(&redis.Options{Addr: s.server.Addr()})
+	t.Cleanup(func() { _ = s.rdb.Close() })
+
+	server := testenv.SharedPostgres(t)
+	db, err := postgres.OpenSQL("pgx", server.DirectURL(testdb.New(t, server)), nil)
 	must(t, err)
+	t.Cleanup(func() { _ = db.Close() })
+	_, err = db.ExecContext(ctx, tables+"INSERT INTO account VALUES (7, 100)")
+	must(t, err)
+	s.db = db
+	s.locker = s.newReplica(0)
 	return ctx, s
 }
 
-// payThenRecord pays first and records the payment afterwards, which docs/moving.md warns against.
+func (s *scene) want(what string, got, want error) {
+	s.t.Helper()
+	if !errors.Is(got, want) {
+		s.t.Errorf("%s: got %v, want %v", what, got, want)
+	}
+}
+
+func (s *scene) balance(ctx context.Context) (balance int64) {
+	s.t.Helper()
+	must(s.t, s.db.QueryRowContext(ctx, "SELECT balance FROM account").Scan(&balance))
+	return balance
+}
+
+func (s *scene) wantBalance(ctx context.Context, want int64) {
+	s.t.Helper()
+	if got := s.balance(ctx); got != want {
+		s.t.Errorf("got the balance %d, want %d", got, want)
+	}
+}
+
+// payThenRecord pays first and records the payment afterwards, which the README warns against.
 func (s *scene) payThenRecord(ctx context.Context, p payout, pay payFunc) error {
 	var isPaid bool
 	err := s.db.QueryRowContext(ctx, "SELECT EXISTS (SELECT FROM payout WHERE key = $1)", p.key).Scan(&isPaid)
@@ -59,12 +87,16 @@ func (s *scene) payThenRecord(ctx context.Context, p payout, pay payFunc) error 
 	return err
 }
 
-func (s *scene) payThenRecordOnRedislock(ctx context.Context, p payout, pay payFunc) error {
-	lock, err := redislock.Obtain(ctx, s.rdb, "account/"+p.account, payoutExpiry, nil)
+func (s *scene) payThenRecordOnSetNX(ctx context.Context, p payout, pay payFunc) error {
+	key := "account/" + p.account
+	ok, err := s.rdb.SetNX(ctx, key, "1", payoutExpiry).Result()
 	if err != nil {
 		return err
 	}
-	defer func() { _ = lock.Release(ctx) }()
+	if !ok {
+		return errors.New("the old lock is held")
+	}
+	defer s.rdb.Del(ctx, key)
 	return s.payThenRecord(ctx, p, pay)
 }
 
@@ -72,24 +104,6 @@ func (s *scene) payThenRecordOnFenced(ctx context.Context, p payout, pay payFunc
 	return s.locker.Do(ctx, "account/"+p.account, nil, func(ctx context.Context, _ fencedstore.Fence) error {
 		return s.payThenRecord(ctx, p, pay)
 	})
-}
-
-// provider is a fake payment API. It calls fault after making the first payment, before it replies.
-type provider struct {
-	hasKeys  bool
-	fault    func()
-	payments map[string]int
-}
-
-func (api *provider) pay(ctx context.Context, p payout) error {
-	isRepeat := api.payments[p.key] > 0
-	if !isRepeat || !api.hasKeys {
-		api.payments[p.key]++
-	}
-	if !isRepeat {
-		api.fault()
-	}
-	return ctx.Err()
 }
 
 func (s *scene) wantPaid(ctx context.Context, api *provider, payments int) {
@@ -102,16 +116,20 @@ func (s *scene) wantPaid(ctx context.Context, api *provider, payments int) {
 
 // newReplica returns another Locker on the scene's servers. A maxHold of 0 sets no limit.
 func (s *scene) newReplica(maxHold time.Duration) *fencedlock.Locker {
-	store, err := fencedpg.NewSQL(s.db, nil)
+	store, err := postgres.NewSQL(s.db, nil)
 	must(s.t, err)
-	return newLocker(s.t, s.rdb, &fencedlock.Options{Stores: []fencedstore.Claimer{store}, MaxHold: maxHold})
+	locker, err := fencedlock.New(s.rdb, &fencedlock.Options{Stores: []fencedstore.Claimer{store}, MaxHold: maxHold})
+	must(s.t, err)
+	s.t.Cleanup(func() { _ = locker.Close() })
+	return locker
 }
 
 // takeOver locks the account from another replica. Call it after Redis has lost the first lock.
 func (s *scene) takeOver(ctx context.Context) {
 	replica := s.newReplica(0)
 	must(s.t, replica.Do(ctx, "account/7", nil, func(ctx context.Context, _ fencedstore.Fence) error {
-		return readAndDebit(ctx, s.db, "7", 0)
+		_, err := s.db.ExecContext(ctx, "UPDATE account SET balance = balance")
+		return err
 	}))
 }
 
@@ -147,10 +165,10 @@ func TestPaymentThatLosesItsLock(t *testing.T) {
 		firstErr error
 		payments int
 	}{
-		"the habit on redislock": {service: (*scene).payThenRecordOnRedislock, payments: 1},
-		"the habit on fenced":    {service: (*scene).payThenRecordOnFenced, firstErr: fencedlock.ErrLost, payments: 2},
-		"PayOut":                 {service: (*scene).PayOut, hasKeys: true, firstErr: fencedlock.ErrLost, payments: 1},
-		"PayOutAtMostOnce":       {service: (*scene).PayOutAtMostOnce, firstErr: fencedlock.ErrLost, payments: 1},
+		"the habit on SET NX": {service: (*scene).payThenRecordOnSetNX, payments: 1},
+		"the habit on fenced": {service: (*scene).payThenRecordOnFenced, firstErr: fencedlock.ErrLost, payments: 2},
+		"PayOut":              {service: (*scene).PayOut, hasKeys: true, firstErr: fencedlock.ErrLost, payments: 1},
+		"PayOutAtMostOnce":    {service: (*scene).PayOutAtMostOnce, firstErr: fencedlock.ErrLost, payments: 1},
 	} {
 		for loss, prepare := range lockLosses {
 			t.Run(name+"/"+loss, func(t *testing.T) {
@@ -175,9 +193,9 @@ func TestPaymentThatCrashesBeforeItsRecord(t *testing.T) {
 		retryErr error
 		payments int
 	}{
-		"the habit on redislock": {service: (*scene).payThenRecordOnRedislock, payments: 2},
-		"PayOut":                 {service: (*scene).PayOut, hasKeys: true, payments: 1},
-		"PayOutAtMostOnce":       {service: (*scene).PayOutAtMostOnce, retryErr: errInDoubt, payments: 1},
+		"the habit on SET NX": {service: (*scene).payThenRecordOnSetNX, payments: 2},
+		"PayOut":              {service: (*scene).PayOut, hasKeys: true, payments: 1},
+		"PayOutAtMostOnce":    {service: (*scene).PayOutAtMostOnce, retryErr: errInDoubt, payments: 1},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -210,20 +228,14 @@ func TestPayoutRefusesAReusedKeyAndAnOverdraft(t *testing.T) {
 func TestRefundedPayoutIsDebitedAgainByARetry(t *testing.T) {
 	t.Parallel()
 	ctx, s := newPayoutScene(t)
-	refund := func(ctx context.Context, _ fencedstore.Fence) error {
-		_, err := s.db.ExecContext(ctx, printedSQL(t, "WITH declined"), rent.key)
-		return err
-	}
 	declined := errors.New("declined")
 	s.want("the first attempt", s.PayOut(ctx, rent, func(context.Context, payout) error { return declined }), declined)
 	for range 2 {
-		must(t, s.locker.Do(ctx, "account/7", nil, refund))
+		must(t, s.Refund(ctx, rent))
 	}
-	if got := s.balance(ctx); got != 100 {
-		t.Errorf("got the balance %d after the refund, want 100", got)
-	}
+	s.wantBalance(ctx, 100)
 	api := &provider{fault: func() {}, payments: map[string]int{}}
 	must(t, s.PayOut(ctx, rent, api.pay))
-	must(t, s.locker.Do(ctx, "account/7", nil, refund))
+	must(t, s.Refund(ctx, rent))
 	s.wantPaid(ctx, api, 1)
 }
