@@ -82,10 +82,14 @@ func invisibleCharacter(value string) string {
 	return ""
 }
 
-// checkCharacters refuses a value with an invisible character, and warns of quotes.
+// checkCharacters refuses a value with an invisible character, and warns of other traces of a file.
 func checkCharacters(name, value string) error {
 	if character := invisibleCharacter(value); character != "" {
 		return fmt.Errorf("%s is %q, with %s, and so differs from the same text without it: remove it", name, value, character)
+	}
+	if !utf8.ValidString(value) { // a file's name may have any bytes, so only warn
+		warnf("%s is %q, which is not UTF-8, and so differs from the same text in UTF-8: save your list or env file as UTF-8", name, value)
+		return nil
 	}
 	// Quotes may be meant, as in an ETag.
 	for _, quote := range []string{`"`, `'`} {

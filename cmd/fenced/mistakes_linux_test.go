@@ -164,6 +164,11 @@ func TestStrayCharacterInAPartOfANameGetsAWarning(t *testing.T) {
 	}
 }
 
+func TestNameFromAWindowsCodePageGetsAWarning(t *testing.T) {
+	t.Parallel()
+	newShell(t).want(`fenced run $'billing/m\xfcller' -- echo ran`, 0, "^fenced: NAME [^\n]*not UTF-8[^\n]*\nran\n$")
+}
+
 func TestOtherCommandsAddressANameWithAnInvisibleCharacter(t *testing.T) {
 	t.Parallel()
 	s := newShell(t)

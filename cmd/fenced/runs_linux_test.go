@@ -135,7 +135,7 @@ func TestAnyNameOrKeyWorksOrLeavesNoTrace(t *testing.T) {
 	for _, odd := range []string{`$'a\xff'`, `$'a\xfe'`, `$'a\xef\xbf\xbd'`, `$'b\n\e'`, `'{*}/%2F"\'`, "..", `'"ended_at":'`} {
 		run, runs := "fenced run "+odd+" -q --once "+odd+" -- ", "; fenced runs --max-age 1h"
 		s.want(run+"./missing; "+run+"false"+runs, 1, "failed [^\n]* 1\n.*run it again\n$")
-		s.want(run+"echo 1; "+run+"echo 2; fenced run "+odd+" --once next -- true"+runs, 0, "^1\nNAME[^\n]*\n([^\n]* succeeded [^\n]*\n)+$")
+		s.want("{ "+run+"echo 1; "+run+"echo 2; fenced run "+odd+" --once next -- true; } 2>&1 | sed '/not UTF-8/d'"+runs, 0, "^1\nNAME[^\n]*\n([^\n]* succeeded [^\n]*\n)+$")
 	}
 	s.want(`fenced run job --once $'\xff' -- false; fenced run job --once $'\xfe' -- true; fenced runs job --max-age 1h`, 1, `failed with the key "\\xff"`)
 }
