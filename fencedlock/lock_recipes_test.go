@@ -12,7 +12,7 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// NamedLocks is a service's own lock type that unlocks by name. docs/locks.md shows it.
+// NamedLocks is a service's own lock type that unlocks by name. docs/moving.md shows it.
 type NamedLocks struct{ locks Locks }
 
 var errNotLocked = errors.New("the context has no such lock")
