@@ -2,6 +2,7 @@ package fencedlock
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"time"
 
@@ -159,8 +160,12 @@ func (m *member) isWaitCutShort(ctx context.Context, w *waitqueue.Waiter, sentAt
 		silence = w.ReportSilence(sentAt)
 	}
 	behindHolder := m.mode != noWait && m.lastHeld != nil
-	if !behindHolder || backend.Replied(failure) || silence >= maxHealthySilence {
+	if backend.Replied(failure) || silence >= maxHealthySilence {
 		return false
+	}
+	if !behindHolder {
+		// A short deadline may be all that ever shows a silent Redis, but a cancellation shows nothing.
+		return errors.Is(ctx.Err(), context.Canceled)
 	}
 	end, hasDeadline := ctx.Deadline()
 	// Sockets and quorums can time out slightly before the deadline of ctx.

@@ -64,3 +64,38 @@ func TestCallThatEndsInAnOutageReportsTheOutage(t *testing.T) {
 		}
 	}
 }
+
+// A client hangs up while the request for a free name is on its way. Only a long silence may blame Redis.
+func TestCanceledRequestIsNoOutage(t *testing.T) {
+	t.Parallel()
+	names := []string{"x", "y"}
+	for name, call := range map[string]func(context.Context, *Locker) error{
+		"Do":     func(ctx context.Context, l *Locker) error { return l.Do(ctx, "x", nil, noWork) },
+		"TryDo":  func(ctx context.Context, l *Locker) error { return l.TryDo(ctx, "x", nil, noWork) },
+		"DoMany": func(ctx context.Context, l *Locker) error { return l.DoMany(ctx, names, nil, finishJob) },
+		"DoAny":  func(ctx context.Context, l *Locker) error { return l.DoAny(ctx, names, nil, noWork) },
+		"Elect":  func(ctx context.Context, l *Locker) error { return l.Elect(ctx, "x", nil, noWork) },
+	} {
+		for silence, isOutage := range map[time.Duration]bool{time.Millisecond: false, 2 * maxHealthySilence: true} {
+			t.Run(name+"/"+silence.String(), func(t *testing.T) {
+				t.Parallel()
+				onEachBackend(t, func(t *testing.T, d deployment) {
+					t.Helper()
+					l := d.locker(t, Options{})
+					d.fault(func(ctx context.Context, c *backendtest.Call) error {
+						if c.Op == backendtest.Acquire || c.Op == backendtest.Propose {
+							return hang(ctx, c)
+						}
+						return nil
+					})
+					ctx, cancel := context.WithCancel(t.Context())
+					defer time.AfterFunc(silence, cancel).Stop()
+					err := call(ctx, l)
+					if !errors.Is(err, context.Canceled) || errors.Is(err, ErrUnavailable) != isOutage {
+						t.Errorf("got %v, want context.Canceled, and ErrUnavailable: %t", err, isOutage)
+					}
+				})
+			})
+		}
+	}
+}
