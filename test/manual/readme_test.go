@@ -28,7 +28,7 @@ func leadAndSettle(ctx context.Context, locker *fencedlock.Locker, settle func(c
 				slog.ErrorContext(ctx, "settling has failed", "err", err)
 			}
 			cancel()
-			time.Sleep(time.Second)
+			time.Sleep(time.Second) //nolint:forbidigo // the sample pauses between two tasks
 		}
 		return nil
 	})
