@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"errors"
+	"io"
 	"net/http"
 	"net/http/httptest"
 
@@ -11,18 +12,35 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/httpfence"
 )
 
-// compareHTTP measures the overhead that httpfence adds to a request. The handler does nothing, so
+// compareHTTP measures the overhead that httpfence adds to a request. The handlers do no work, so
 // that the overhead is as visible as possible.
 func compareHTTP(ctx context.Context, p *rounds.Program) error {
+	empty := func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusNoContent) }
+	piece := make([]byte, 4<<10)
+	long := func(w http.ResponseWriter, _ *http.Request) { // Require holds all of this answer
+		for range 64 {
+			_, _ = w.Write(piece)
+		}
+	}
+	return errors.Join(
+		compareHandler(ctx, p, "POST to an empty handler", "http_vs_unwrapped", empty),
+		compareHandler(ctx, p, "POST with an answer of 256 KiB", "http_256KiB_vs_unwrapped", long),
+	)
+}
+
+func compareHandler(ctx context.Context, p *rounds.Program, title, ratio string, h http.HandlerFunc) error {
 	const callers = 16
-	empty := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusNoContent) })
 	mux := http.NewServeMux()
-	mux.Handle("/a", empty)
-	mux.Handle("/b", httpfence.Require(func(*http.Request) string { return fence.Resource }, empty))
+	mux.Handle("/a", h)
+	mux.Handle("/b", httpfence.Require(func(*http.Request) string { return fence.Resource }, h))
 	server := httptest.NewServer(mux)
 	defer server.Close()
 	base := &http.Transport{MaxIdleConnsPerHost: callers}
 	transport, err := httpfence.NewTransport(base, server.URL)
+	if err != nil {
+		return err
+	}
+	lenient, err := httpfence.NewTransportWith(base, &httpfence.ClientOptions{AllowNoAck: true}, server.URL)
 	if err != nil {
 		return err
 	}
@@ -38,18 +56,19 @@ func compareHTTP(ctx context.Context, p *rounds.Program) error {
 			if err != nil {
 				return err
 			}
-			if resp.StatusCode != http.StatusNoContent {
+			_, err = io.Copy(io.Discard, resp.Body)
+			if resp.StatusCode >= http.StatusMultipleChoices {
 				err = errors.New(resp.Status)
 			}
 			return errors.Join(err, resp.Body.Close())
 		}}
 	}
-	r, err := p.Compare(ctx, plan(p, "POST to an empty handler", callers),
-		post("bare", base, "/a"), post("unwrapped", transport, "/a"), post("fenced", transport, "/b"))
+	r, err := p.Compare(ctx, plan(p, title, callers),
+		post("bare", base, "/a"), post("unwrapped", lenient, "/a"), post("fenced", transport, "/b"))
 	if err != nil {
 		return err
 	}
 	p.Printf("transport and middleware together: %.2f of bare\n", r.Ratio(rounds.PerSecond, "fenced", "bare").Mid)
-	p.Report.AtLeast("http_vs_unwrapped", r.Ratio(rounds.PerSecond, "fenced", "unwrapped"), 0.95)
+	p.Report.AtLeast(ratio, r.Ratio(rounds.PerSecond, "fenced", "unwrapped"), 0.95)
 	return nil
 }

@@ -12,6 +12,7 @@ import (
 	"net/http/httptest"
 	"net/http/httputil"
 	"strings"
+	"sync"
 	"testing"
 
 	"github.com/fenced-go/fenced/fencedstore"
@@ -296,4 +297,25 @@ func TestOuterWriterDecidesAboutBytesBeyondTheLength(t *testing.T) {
 	if got := recorder.Body.String(); got != "ok\n" {
 		t.Errorf("got the body %q, want it with its newline", got)
 	}
+}
+
+func TestLongAnswersDoNotShareTheirMemory(t *testing.T) {
+	t.Parallel()
+	h := httpfence.Require(nil, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		documentWriters["in pieces"](w, strings.Repeat(r.URL.Path, 5000))
+		documentWriters["after a flush"](w, strings.Repeat(r.URL.Path, 5000))
+	}))
+	var callers sync.WaitGroup
+	for caller := range 8 {
+		callers.Go(func() {
+			for round := range 20 {
+				path := fmt.Sprintf("/%d-%d", caller, round)
+				got := record(t, h, http.MethodPost, path, http.Header{"Fence": {fence.String()}}).Body.String()
+				if got != strings.Repeat(path, 10_000) {
+					t.Errorf("%s: got another answer, of %d bytes", path, len(got))
+				}
+			}
+		})
+	}
+	callers.Wait()
 }
