@@ -58,7 +58,7 @@ func TestMySQLClientRunsTheTriggersForAnyName(t *testing.T) {
 	s.env = append(s.env, "LC_ALL=C", "TABLE=é`;; \\q '-- \"", "COLUMN=é \\c;; #", "LOCK=a'\n;;\xff/")
 	s.mysql("CREATE TABLE `é``;; \\q '-- \"` (`é \\c;; #` INT); CREATE VIEW v AS SELECT * FROM `é``;; \\q '-- \"`")
 	const settings = `echo 'SELECT @@character_set_client, @@lock_wait_timeout, @@sql_mode;'`
-	s.want(`(`+settings+`; fenced triggers "$TABLE" "$LOCK" --by "$COLUMN"; `+settings+`) | mysql | uniq | wc -l`, 0, "^1\n$")
+	s.want(`(`+settings+`; fenced triggers "$TABLE" "$LOCK" --by "$COLUMN"; `+settings+`) | mysql | uniq | wc -l`, 0, "^fenced: [^\n]*not UTF-8[^\n]*\n1\n$")
 	s.want("echo 'INSERT INTO v VALUES (1)' | mysql", 1, `ZF004.*needs the lock a'\\n;;\\xff/1`)
 	s.want(`fenced triggers "$TABLE" --drop | mysql && echo 'INSERT INTO v VALUES (1)' | mysql`, 0, "^$")
 }
