@@ -73,7 +73,7 @@ func (v view) Open(name string) (fs.File, error) {
 		return nil, &fs.PathError{Op: "open", Path: shorten.Text(name), Err: fs.ErrInvalid}
 	}
 	if err := v.store.checkRootForRead(); err != nil {
-		return nil, &fs.PathError{Op: "open", Path: name, Err: err}
+		return nil, &fs.PathError{Op: "open", Path: shorten.Text(name), Err: err}
 	}
 	f, err := v.open(name)
 	if errors.Is(err, fencedstore.ErrInvalidArgument) || errors.Is(err, syscall.ELOOP) {

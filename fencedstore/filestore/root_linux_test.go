@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"syscall"
 	"testing"
 
@@ -134,6 +135,17 @@ func TestWithoutItsLinkTheStoreReadsButDoesNotWrite(t *testing.T) {
 		if found, err := fs.Glob(s.FS(), "f*"); err != nil || !slices.Equal(found, []string{"file"}) {
 			t.Errorf("%s: Glob: got %q, %v; want the file", name, found, err)
 		}
+	}
+}
+
+func TestViewOfASwitchedStoreShortensAnOversizedName(t *testing.T) {
+	t.Parallel()
+	d := deploy(t)
+	s := seeded(t, d.path("current"))
+	must(t, d.switchTo("new"))
+	_, err := s.FS().Open(strings.Repeat("a", 1<<20))
+	if !errors.Is(err, fencedstore.ErrInvalidArgument) || len(err.Error()) > 1000 {
+		t.Errorf("got %.100v, want a short ErrInvalidArgument", err)
 	}
 }
 
