@@ -151,7 +151,7 @@ func (l *Locker) outageLogger() *slog.Logger {
 	return l.opts.mistakeLogger()
 }
 
-// isWaitCutShort reports whether a waiter's request failed only because ctx has ended or is about
+// isWaitCutShort reports whether an acquire's request failed only because ctx has ended or is about
 // to, and not because Redis is down.
 func (m *member) isWaitCutShort(ctx context.Context, w *waitqueue.Waiter, sentAt time.Duration, failure error) bool {
 	took := m.locker.now().Mono - sentAt
