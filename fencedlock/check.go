@@ -142,13 +142,17 @@ func (l *Locker) Check(ctx context.Context) (Report, error) {
 	}
 	var found health.Report
 	var unavailable error
+	began := l.now().Mono
 	err := l.checker.Check(ctx, &found, func(resource, node string) {
 		unavailable = cmp.Or(unavailable, reportSelfTest(&found, node, l.selfTest(ctx, resource)))
 	})
 	r := publicReport(found)
+	failed := errors.Join(unavailable, publicError("check", "", err))
 	switch {
+	case l.isCanceledRequest(ctx, began, failed):
+		return r, joinErrors("check", "", contextError(ctx))
 	case err != nil:
-		return r, errors.Join(unavailable, publicError("check", "", err))
+		return r, failed
 	case ctx.Err() != nil && errors.Is(unavailable, ErrUnavailable):
 		return r, joinErrors("check", "", contextError(ctx), unavailable)
 	case ctx.Err() != nil:

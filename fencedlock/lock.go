@@ -123,8 +123,7 @@ func (k *Lock) Remaining() time.Duration {
 
 // Renew renews the lock for its full TTL now, for example to confirm it before an expensive step.
 // It tries once, and stops when ctx or the lease ends. It returns nil if Redis confirmed the lock,
-// and otherwise a *[LostError], [ErrReleased] or [ErrUnavailable]. If ctx has ended, the error also
-// matches ctx.Err.
+// and otherwise a *[LostError], [ErrReleased], [ErrUnavailable] or the error of ctx.
 func (k *Lock) Renew(ctx context.Context) error {
 	if err := cmp.Or(checkContext(ctx), k.Err()); err != nil {
 		return err
@@ -135,16 +134,20 @@ func (k *Lock) Renew(ctx context.Context) error {
 	// Background renewals normally warn if a store has refused the fence. Frequent calls of Renew
 	// keep those renewals from running, so warn here too.
 	defer k.warnIfRefused(k.fence.ID)
-	return k.renewError(ctx, k.locker.leases.Renew(ctx, k.lease)[0])
+	sentAt := k.locker.now().Mono
+	return k.renewError(ctx, sentAt, k.locker.leases.Renew(ctx, k.lease)[0])
 }
 
 // renewError converts the backend's error from a renewal, which may be nil, to the caller's error.
 // If the lock has ended, it returns k.Err instead.
-func (k *Lock) renewError(ctx context.Context, failure error) error {
+func (k *Lock) renewError(ctx context.Context, sentAt time.Duration, failure error) error {
 	if ended := k.Err(); ended != nil {
 		return ended
 	}
 	err := publicError("renew", k.fence.Resource, failure)
+	if k.locker.isCanceledRequest(ctx, sentAt, err) {
+		return joinErrors("renew", k.fence.Resource, contextError(ctx))
+	}
 	if err != nil && ctx.Err() != nil {
 		return joinErrors("renew", k.fence.Resource, contextError(ctx), err)
 	}

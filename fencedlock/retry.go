@@ -173,6 +173,13 @@ func (m *member) isWaitCutShort(ctx context.Context, w *waitqueue.Waiter, sentAt
 	return aboutToEnd || ctx.Err() != nil
 }
 
+// isCanceledRequest reports whether err blames Redis for a request that the caller canceled before
+// a reply was overdue.
+func (l *Locker) isCanceledRequest(ctx context.Context, sentAt time.Duration, err error) bool {
+	canceled := errors.Is(ctx.Err(), context.Canceled)
+	return canceled && errors.Is(err, ErrUnavailable) && l.now().Mono-sentAt < maxHealthySilence
+}
+
 // lockedOutError is the ErrConfig for a login that Redis keeps refusing.
 func (m *member) lockedOutError(failure error) error {
 	resource := m.lock.fence.Resource
@@ -246,6 +253,9 @@ func (l *Locker) withRetries(ctx context.Context, op, resource string, send func
 		failure := send(request)
 		cancel()
 		err := publicError(op, resource, failure)
+		if attempt == 1 && l.isCanceledRequest(ctx, began, err) {
+			return joinErrors(op, resource, contextError(ctx))
+		}
 		exhausted := l.retriesExhausted(attempt, l.now().Mono-began) && ctx.Err() == nil
 		if !backend.IsTransient(failure) || exhausted {
 			return err

@@ -1,0 +1,131 @@
+package fencedlock_test
+
+import (
+	"context"
+	"errors"
+	"strconv"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/fenced-go/fenced/fencedlock"
+)
+
+// healthySilence is how long a request may go unanswered before a canceled call blames Redis.
+const healthySilence = 250 * time.Millisecond
+
+// cancelScene is a Locker that holds one lock, on Redis servers that are healthy.
+type cancelScene struct {
+	*fencedlock.Locker
+	held *fencedlock.Lock
+}
+
+var cancelableCalls = map[string]func(context.Context, cancelScene) error{
+	"Inspect": func(ctx context.Context, s cancelScene) error {
+		_, err := s.Inspect(ctx, s.held.Fence().Resource)
+		return err
+	},
+	"List": func(ctx context.Context, s cancelScene) error {
+		for _, err := range s.List(ctx, "") {
+			if err != nil {
+				return err
+			}
+		}
+		return nil
+	},
+	"Check": func(ctx context.Context, s cancelScene) error {
+		_, err := s.Check(ctx)
+		return err
+	},
+	"ForceRelease": func(ctx context.Context, s cancelScene) error {
+		return s.ForceRelease(ctx, s.held.Fence().Resource, s.held.Fence().ID)
+	},
+	"Renew": func(ctx context.Context, s cancelScene) error { return s.held.Renew(ctx) },
+}
+
+// The caller hangs up during the call's first command, then during its second, and so on.
+func TestCallThatIsCanceledAtAnyCommandDoesNotBlameRedis(t *testing.T) {
+	t.Parallel()
+	for name, call := range cancelableCalls {
+		for _, nodes := range []int{1, 3} {
+			t.Run(name+"/"+strconv.Itoa(nodes), func(t *testing.T) {
+				t.Parallel()
+				var before atomic.Pointer[beforeHook]
+				l := lockerBehindHook(t, nodes, &before)
+				for nth := int64(1); ; nth++ {
+					before.Store(nil)
+					scene := cancelScene{Locker: l, held: acquire(t, l, "r"+strconv.FormatInt(nth, 10))}
+					ctx, cancel := context.WithCancel(t.Context())
+					before.Store(new(cancelAt(nth, cancel)))
+					began := time.Now()
+					err := call(ctx, scene)
+					wasCanceled := ctx.Err() != nil
+					cancel()
+					blamed := errors.Is(err, fencedlock.ErrUnavailable) && time.Since(began) < healthySilence
+					if blamed || err != nil && !errors.Is(err, context.Canceled) {
+						t.Fatalf("command %d: got %v, want nil, or context.Canceled without ErrUnavailable", nth, err)
+					}
+					if !wasCanceled {
+						return
+					}
+				}
+			})
+		}
+	}
+}
+
+func TestCallThatIsCanceledAfterALongSilenceBlamesRedis(t *testing.T) {
+	t.Parallel()
+	for _, name := range []string{"Inspect", "List", "ForceRelease", "Renew"} { // Check reports silence as a finding
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			var before atomic.Pointer[beforeHook]
+			l := lockerBehindHook(t, 1, &before)
+			scene := cancelScene{Locker: l, held: acquire(t, l, "r")}
+			ctx, cancel := context.WithCancel(t.Context())
+			defer cancel()
+			before.Store(new(beforeHook(func(context.Context, redis.Cmder) error {
+				time.AfterFunc(healthySilence, cancel)
+				<-ctx.Done()
+				return ctx.Err()
+			})))
+			defer before.Store(nil)
+			err := cancelableCalls[name](ctx, scene)
+			if !errors.Is(err, context.Canceled) || !errors.Is(err, fencedlock.ErrUnavailable) {
+				t.Errorf("got %v, want context.Canceled and ErrUnavailable", err)
+			}
+		})
+	}
+}
+
+// cancelAt returns a hook that calls cancel before the nth command. Like go-redis, it sends no command
+// whose context has ended.
+func cancelAt(nth int64, cancel context.CancelFunc) beforeHook {
+	var commands atomic.Int64
+	return func(ctx context.Context, _ redis.Cmder) error {
+		if commands.Add(1) == nth {
+			cancel()
+		}
+		return ctx.Err()
+	}
+}
+
+// lockerBehindHook returns a Locker on new servers, whose clients run the hook that before points to.
+func lockerBehindHook(t *testing.T, nodes int, before *atomic.Pointer[beforeHook]) *fencedlock.Locker {
+	t.Helper()
+	_, clients := several(t, nodes)
+	for _, rdb := range clients {
+		rdb.AddHook(beforeHook(func(ctx context.Context, first redis.Cmder) error {
+			if hook := before.Load(); hook != nil {
+				return (*hook)(ctx, first)
+			}
+			return nil
+		}))
+	}
+	if nodes == 1 {
+		return locker(t, clients[0], nil)
+	}
+	return quorum(t, clients, nil)
+}
