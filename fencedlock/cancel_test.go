@@ -3,14 +3,18 @@ package fencedlock_test
 import (
 	"context"
 	"errors"
+	"io"
 	"strconv"
+	"strings"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
 	"github.com/redis/go-redis/v9"
 
 	"github.com/fenced-go/fenced/fencedlock"
+	"github.com/fenced-go/fenced/internal/testenv"
 )
 
 // healthySilence is how long a request may go unanswered before a canceled call blames Redis.
@@ -36,7 +40,10 @@ var cancelableCalls = map[string]func(context.Context, cancelScene) error{
 		return nil
 	},
 	"Check": func(ctx context.Context, s cancelScene) error {
-		_, err := s.Check(ctx)
+		report, err := s.Check(ctx)
+		if text := report.String(); strings.Contains(text, "denied") || strings.Contains(text, "canceled") {
+			return errors.New("a false finding: " + text)
+		}
 		return err
 	},
 	"ForceRelease": func(ctx context.Context, s cancelScene) error {
@@ -64,6 +71,7 @@ func TestCallThatIsCanceledAtAnyCommandDoesNotBlameRedis(t *testing.T) {
 					wasCanceled := ctx.Err() != nil
 					cancel()
 					blamed := errors.Is(err, fencedlock.ErrUnavailable) && time.Since(began) < healthySilence
+					_ = scene.held.Release(t.Context()) // ForceRelease may have ended the lock
 					if blamed || err != nil && !errors.Is(err, context.Canceled) {
 						t.Fatalf("command %d: got %v, want nil, or context.Canceled without ErrUnavailable", nth, err)
 					}
@@ -78,7 +86,7 @@ func TestCallThatIsCanceledAtAnyCommandDoesNotBlameRedis(t *testing.T) {
 
 func TestCallThatIsCanceledAfterALongSilenceBlamesRedis(t *testing.T) {
 	t.Parallel()
-	for _, name := range []string{"Inspect", "List", "ForceRelease", "Renew"} { // Check reports silence as a finding
+	for _, name := range []string{"Inspect", "ForceRelease", "Renew"} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			var before atomic.Pointer[beforeHook]
@@ -97,6 +105,78 @@ func TestCallThatIsCanceledAfterALongSilenceBlamesRedis(t *testing.T) {
 				t.Errorf("got %v, want context.Canceled and ErrUnavailable", err)
 			}
 		})
+	}
+}
+
+// List and Check send many requests, so their duration says nothing about Redis.
+func TestLongCallThatIsCanceledDoesNotBlameRedis(t *testing.T) {
+	t.Parallel()
+	for name, command := range map[string]string{"List": "scan", "Check": "evalsha"} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			srv := testenv.NewRedis(t)
+			srv.Do(t, "EVAL", "for i = 1, 20000 do redis.call('SET', i, '') end", "0")
+			rdb := client(t, srv.Addr())
+			ctx, cancel := context.WithCancel(t.Context())
+			defer cancel()
+			var commands atomic.Int32
+			rdb.AddHook(beforeHook(func(ctx context.Context, first redis.Cmder) error {
+				if first.Name() != command {
+					return nil
+				}
+				if commands.Add(1) > 5 {
+					cancel()
+				} else {
+					time.Sleep(healthySilence / 4)
+				}
+				return ctx.Err()
+			}))
+			err := cancelableCalls[name](ctx, cancelScene{Locker: locker(t, rdb, nil)})
+			if !errors.Is(err, context.Canceled) || errors.Is(err, fencedlock.ErrUnavailable) {
+				t.Errorf("got %v, want context.Canceled without ErrUnavailable", err)
+			}
+		})
+	}
+}
+
+func TestCancellationDoesNotHideARefusedConnection(t *testing.T) {
+	t.Parallel()
+	for name, attempt := range map[string]int32{"Inspect": 1, "List": 1, "ForceRelease": 1, "Renew": 1, "Check": 2} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			var before atomic.Pointer[beforeHook]
+			l := lockerBehindHook(t, 1, &before)
+			scene := cancelScene{Locker: l, held: acquire(t, l, "r")}
+			ctx, cancel := context.WithCancel(t.Context())
+			defer cancel()
+			var attempts atomic.Int32
+			before.Store(new(beforeHook(func(_ context.Context, first redis.Cmder) error {
+				if first.Name() != "info" && attempts.Add(1) == attempt {
+					cancel()
+				}
+				return syscall.ECONNREFUSED
+			})))
+			defer before.Store(nil)
+			err := cancelableCalls[name](ctx, scene)
+			if !errors.Is(err, context.Canceled) || !errors.Is(err, fencedlock.ErrUnavailable) {
+				t.Errorf("got %v, want context.Canceled and ErrUnavailable", err)
+			}
+		})
+	}
+}
+
+func TestCheckDoesNotTakeALostReplyForADenial(t *testing.T) {
+	t.Parallel()
+	rdb := client(t, testenv.NewRedis(t).Addr())
+	rdb.AddHook(beforeHook(func(_ context.Context, first redis.Cmder) error {
+		if first.Name() == "time" {
+			return io.EOF
+		}
+		return nil
+	}))
+	report, err := locker(t, rdb, nil).Check(t.Context())
+	if text := report.String(); err != nil || strings.Contains(text, "denied") || !strings.Contains(text, "does not answer") {
+		t.Errorf("got %v and %q, want nil and a server that does not answer", err, text)
 	}
 }
 

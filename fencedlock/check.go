@@ -132,7 +132,7 @@ func (e *CheckError) Is(target error) bool { return target == ErrConfig }
 // In a quorum it also records the list of nodes. Otherwise it only reads.
 //
 // Findings are not an error unless [Options.Strict] says so. Other errors are [ErrUnavailable],
-// [ErrClosed], and the end of ctx. With any error, the report has the findings so far.
+// [ErrClosed], and the end of ctx. Unless ctx is canceled, the report has the findings so far.
 func (l *Locker) Check(ctx context.Context) (Report, error) {
 	if err := checkContext(ctx); err != nil {
 		return Report{}, err
@@ -142,14 +142,16 @@ func (l *Locker) Check(ctx context.Context) (Report, error) {
 	}
 	var found health.Report
 	var unavailable error
-	began := l.now().Mono
 	err := l.checker.Check(ctx, &found, func(resource, node string) {
 		unavailable = cmp.Or(unavailable, reportSelfTest(&found, node, l.selfTest(ctx, resource)))
 	})
+	if errors.Is(ctx.Err(), context.Canceled) { // canceled requests look like faults of the servers
+		found.Findings = nil
+	}
 	r := publicReport(found)
 	failed := errors.Join(unavailable, publicError("check", "", err))
 	switch {
-	case l.isCanceledRequest(ctx, began, failed):
+	case isCancellation(ctx, failed):
 		return r, joinErrors("check", "", contextError(ctx))
 	case err != nil:
 		return r, failed

@@ -115,9 +115,7 @@ func (l *Locker) list(ctx context.Context, start string, yield func(Status) bool
 	}
 	seen := map[string]struct{}{}
 	var failed error
-	sentAt := l.now().Mono
 	err := l.backend.Scan(ctx, backend.LockPattern(l.opts.Prefix, start), func(names []string) bool {
-		sentAt = l.now().Mono
 		found, err := l.inspectAll(ctx, names, seen)
 		if err != nil {
 			failed = err
@@ -128,13 +126,12 @@ func (l *Locker) list(ctx context.Context, start string, yield func(Status) bool
 				return false
 			}
 		}
-		sentAt = l.now().Mono // the time in the caller's loop is no silence of Redis
 		return true
 	})
 	if failed == nil {
 		failed = publicError("list", "", err)
 	}
-	if l.isCanceledRequest(ctx, sentAt, failed) {
+	if isCancellation(ctx, failed) {
 		return joinErrors("list", "", contextError(ctx))
 	}
 	if failed != nil && ctx.Err() != nil {

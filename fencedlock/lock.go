@@ -145,7 +145,7 @@ func (k *Lock) renewError(ctx context.Context, sentAt time.Duration, failure err
 		return ended
 	}
 	err := publicError("renew", k.fence.Resource, failure)
-	if k.locker.isCanceledRequest(ctx, sentAt, err) {
+	if k.locker.isEarlyCancellation(ctx, sentAt, err) {
 		return joinErrors("renew", k.fence.Resource, contextError(ctx))
 	}
 	if err != nil && ctx.Err() != nil {

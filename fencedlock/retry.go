@@ -173,11 +173,15 @@ func (m *member) isWaitCutShort(ctx context.Context, w *waitqueue.Waiter, sentAt
 	return aboutToEnd || ctx.Err() != nil
 }
 
-// isCanceledRequest reports whether err blames Redis for a request that the caller canceled before
-// a reply was overdue.
-func (l *Locker) isCanceledRequest(ctx context.Context, sentAt time.Duration, err error) bool {
-	canceled := errors.Is(ctx.Err(), context.Canceled)
-	return canceled && errors.Is(err, ErrUnavailable) && l.now().Mono-sentAt < maxHealthySilence
+// isCancellation reports whether err blames Redis for a request that failed because ctx was canceled.
+func isCancellation(ctx context.Context, err error) bool {
+	outage, ok := errors.AsType[*UnavailableError](err)
+	return ok && errors.Is(outage, context.Canceled) && errors.Is(ctx.Err(), context.Canceled)
+}
+
+// isEarlyCancellation is like isCancellation, but reports false once the reply is overdue.
+func (l *Locker) isEarlyCancellation(ctx context.Context, sentAt time.Duration, err error) bool {
+	return isCancellation(ctx, err) && l.now().Mono-sentAt < maxHealthySilence
 }
 
 // lockedOutError is the ErrConfig for a login that Redis keeps refusing.
@@ -253,7 +257,7 @@ func (l *Locker) withRetries(ctx context.Context, op, resource string, send func
 		failure := send(request)
 		cancel()
 		err := publicError(op, resource, failure)
-		if attempt == 1 && l.isCanceledRequest(ctx, began, err) {
+		if attempt == 1 && l.isEarlyCancellation(ctx, began, err) {
 			return joinErrors(op, resource, contextError(ctx))
 		}
 		exhausted := l.retriesExhausted(attempt, l.now().Mono-began) && ctx.Err() == nil

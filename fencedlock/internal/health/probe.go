@@ -51,7 +51,7 @@ func probeServer(ctx context.Context, node redis.UniversalClient, t backend.Time
 func readServer(ctx context.Context, node redis.UniversalClient) *probe {
 	p := &probe{node: redisnode.Addr(node), config: map[string]string{}}
 	text, err := node.Info(ctx).Result()
-	if _, answered := errors.AsType[redis.Error](err); err != nil && !answered {
+	if isUnanswered(err) {
 		p.unreachable = err
 		return p
 	}
@@ -75,6 +75,12 @@ func readServer(ctx context.Context, node redis.UniversalClient) *probe {
 	p.skew = server.Sub(sent.Add(time.Since(sent) / 2))
 	p.timeErr = err
 	return p
+}
+
+// isUnanswered reports whether err is a failure other than the server's own refusal.
+func isUnanswered(err error) bool {
+	_, answered := errors.AsType[redis.Error](err)
+	return err != nil && !answered
 }
 
 // report adds findings about the server to r.
@@ -214,6 +220,8 @@ func (p *probe) checkCluster(r *Report) {
 
 func (p *probe) checkClock(r *Report) {
 	switch {
+	case isUnanswered(p.timeErr):
+		r.Add(Unknown, "clock", p.node, "it does not answer TIME: "+p.timeErr.Error(), "run the check again")
 	case p.timeErr != nil:
 		r.Add(Unknown, "clock", p.node, "TIME is denied", "keep all clocks right, by NTP")
 	case p.skew.Abs() > clock.MaxSkew:
