@@ -312,6 +312,20 @@ func TestLostCommitIsUnknownAndNotRetried(t *testing.T) {
 	s.want(t, "begin, guard a, write, commit, close")
 }
 
+// Callers take driver.ErrBadConn to mean that nothing was done, and repeat the transaction.
+func TestLostCommitIsNoBadConnection(t *testing.T) {
+	t.Parallel()
+	db, _ := open(t, false, map[string]error{"commit": driver.ErrBadConn})
+	tx, err := db.BeginTx(hold(t.Context(), "a"), nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	err = tx.Commit()
+	if !errors.Is(err, fencedstore.ErrUnknownOutcome) || errors.Is(err, driver.ErrBadConn) {
+		t.Errorf("got %v, want an unknown outcome that does not match ErrBadConn", err)
+	}
+}
+
 func TestStoresOwnCallsPassThrough(t *testing.T) {
 	t.Parallel()
 	db, s := open(t, true, nil)
