@@ -127,7 +127,7 @@ func TestLongCallThatIsCanceledDoesNotBlameRedis(t *testing.T) {
 				if commands.Add(1) > 5 {
 					cancel()
 				} else {
-					time.Sleep(healthySilence / 4)
+					time.Sleep(healthySilence / 4) //nolint:forbidigo // the latency of a distant server
 				}
 				return ctx.Err()
 			}))
