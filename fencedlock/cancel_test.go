@@ -89,21 +89,13 @@ func TestCallThatIsCanceledAfterALongSilenceBlamesRedis(t *testing.T) {
 	for _, name := range []string{"Inspect", "ForceRelease", "Renew"} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			var before atomic.Pointer[beforeHook]
-			l := lockerBehindHook(t, 1, &before)
-			scene := cancelScene{Locker: l, held: acquire(t, l, "r")}
 			ctx, cancel := context.WithCancel(t.Context())
 			defer cancel()
-			before.Store(new(beforeHook(func(context.Context, redis.Cmder) error {
+			wantCanceledInOutage(ctx, t, name, func(context.Context, redis.Cmder) error {
 				time.AfterFunc(healthySilence, cancel)
 				<-ctx.Done()
 				return ctx.Err()
-			})))
-			defer before.Store(nil)
-			err := cancelableCalls[name](ctx, scene)
-			if !errors.Is(err, context.Canceled) || !errors.Is(err, fencedlock.ErrUnavailable) {
-				t.Errorf("got %v, want context.Canceled and ErrUnavailable", err)
-			}
+			})
 		})
 	}
 }
@@ -144,23 +136,15 @@ func TestCancellationDoesNotHideARefusedConnection(t *testing.T) {
 	for name, attempt := range map[string]int32{"Inspect": 1, "List": 1, "ForceRelease": 1, "Renew": 1, "Check": 2} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			var before atomic.Pointer[beforeHook]
-			l := lockerBehindHook(t, 1, &before)
-			scene := cancelScene{Locker: l, held: acquire(t, l, "r")}
 			ctx, cancel := context.WithCancel(t.Context())
 			defer cancel()
 			var attempts atomic.Int32
-			before.Store(new(beforeHook(func(_ context.Context, first redis.Cmder) error {
+			wantCanceledInOutage(ctx, t, name, func(_ context.Context, first redis.Cmder) error {
 				if first.Name() != "info" && attempts.Add(1) == attempt {
 					cancel()
 				}
 				return syscall.ECONNREFUSED
-			})))
-			defer before.Store(nil)
-			err := cancelableCalls[name](ctx, scene)
-			if !errors.Is(err, context.Canceled) || !errors.Is(err, fencedlock.ErrUnavailable) {
-				t.Errorf("got %v, want context.Canceled and ErrUnavailable", err)
-			}
+			})
 		})
 	}
 }
@@ -177,6 +161,21 @@ func TestCheckDoesNotTakeALostReplyForADenial(t *testing.T) {
 	report, err := locker(t, rdb, nil).Check(t.Context())
 	if text := report.String(); err != nil || strings.Contains(text, "denied") || !strings.Contains(text, "does not answer") {
 		t.Errorf("got %v and %q, want nil and a server that does not answer", err, text)
+	}
+}
+
+// wantCanceledInOutage makes the named call behind a hook that cancels ctx. The error must report both
+// the cancellation and an outage.
+func wantCanceledInOutage(ctx context.Context, t *testing.T, name string, hook beforeHook) {
+	t.Helper()
+	var before atomic.Pointer[beforeHook]
+	l := lockerBehindHook(t, 1, &before)
+	scene := cancelScene{Locker: l, held: acquire(t, l, "r")}
+	before.Store(&hook)
+	defer before.Store(nil)
+	err := cancelableCalls[name](ctx, scene)
+	if !errors.Is(err, context.Canceled) || !errors.Is(err, fencedlock.ErrUnavailable) {
+		t.Errorf("got %v, want context.Canceled and ErrUnavailable", err)
 	}
 }
 
