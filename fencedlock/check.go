@@ -132,7 +132,8 @@ func (e *CheckError) Is(target error) bool { return target == ErrConfig }
 // In a quorum it also records the list of nodes. Otherwise it only reads.
 //
 // Findings are not an error unless [Options.Strict] says so. Other errors are [ErrUnavailable],
-// [ErrClosed], and the end of ctx. Unless ctx is canceled, the report has the findings so far.
+// [ErrClosed], and the end of ctx. With an error, the report has the findings so far, or none if ctx
+// was canceled.
 func (l *Locker) Check(ctx context.Context) (Report, error) {
 	if err := checkContext(ctx); err != nil {
 		return Report{}, err

@@ -123,7 +123,8 @@ func (k *Lock) Remaining() time.Duration {
 
 // Renew renews the lock for its full TTL now, for example to confirm it before an expensive step.
 // It tries once, and stops when ctx or the lease ends. It returns nil if Redis confirmed the lock,
-// and otherwise a *[LostError], [ErrReleased], [ErrUnavailable] or the error of ctx.
+// and otherwise a *[LostError], [ErrReleased], [ErrUnavailable], the error of ctx, or the last two
+// together.
 func (k *Lock) Renew(ctx context.Context) error {
 	if err := cmp.Or(checkContext(ctx), k.Err()); err != nil {
 		return err
