@@ -121,9 +121,10 @@ func TestLateReadCachesNoOlderRegister(t *testing.T) {
 			duringUpload := sync.OnceFunc(func() {
 				ctx, cancel := context.WithCancel(t.Context())
 				defer cancel()
-				p.Next(s3test.Conditional, s3test.SayReset)
+				s3test.Always(s3test.SayReset)(p)
 				p.After(cancel)
 				s3test.WantErr(t, "put", s3test.Putting(ctx, s, f, "k")(), fencedstore.ErrUnknownOutcome)
+				p.Set(nil)
 				s3test.WantErr(t, "the late read", finishRead(), c.want)
 			})
 			ctx, cancel := context.WithTimeout(t.Context(), s3test.Within)

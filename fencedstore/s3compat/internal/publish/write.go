@@ -9,6 +9,7 @@ import (
 	"io"
 
 	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/bucket"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/s3err"
@@ -74,6 +75,9 @@ func (p *Publisher) Write(ctx context.Context, f fencedstore.Fence, o bucket.Obj
 		abandoned = !errors.Is(err, fencedstore.ErrUnknownOutcome)
 		return err
 	}
+	// The write is accepted, so only its completion can make the outcome known.
+	ctx, stop := storekit.Outlive(ctx, storekit.WriteGrace, nil)
+	defer stop()
 	return w.complete(ctx)
 }
 
