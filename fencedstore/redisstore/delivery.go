@@ -39,6 +39,7 @@ func isRejection(err error) bool {
 // redirections. It tells whether a failed call may have taken effect. It is safe for concurrent
 // use.
 type delivery struct {
+	ctx   context.Context //nolint:containedctx // the caller's; go-redis may have one with a later deadline
 	op    string
 	fence fencedstore.Fence
 
@@ -60,6 +61,9 @@ func (d *delivery) MarshalBinary() ([]byte, error) {
 	defer d.mu.Unlock()
 	if d.abandoned {
 		return nil, errAbandoned
+	}
+	if err := d.ctx.Err(); err != nil { // as while go-redis has logged in on a new connection
+		return nil, err
 	}
 	d.inDoubt++
 	d.awaiting = true

@@ -6,6 +6,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 	"github.com/fenced-go/fenced/fencedstore/internal/txguard"
 )
 
@@ -16,7 +17,7 @@ var errExpired = errors.New("the commands ran, but their replies were lost and h
 func (s *Store) exec(ctx context.Context, fences txguard.Fences, b *batch) ([]any, error) {
 	l := idleLanes.take()
 	defer idleLanes.put(l)
-	d := &delivery{op: "write", fence: fences.First()}
+	d := &delivery{ctx: ctx, op: "write", fence: fences.First()}
 	var reply any
 	err := s.withSlots(func(slotted bool) (err error) {
 		if slotted || s.isCluster() {
@@ -92,5 +93,12 @@ func (s *Store) sendBatch(ctx context.Context, d *delivery, l lane, fences txgua
 		ttl = s.receiptTTL.Milliseconds()
 	}
 	settings := []any{l.id, l.seq, ttl, b.needsMemory, !s.continueOnError, len(fences.All), fences.Required()}
+	// go-redis cuts a sent command only at a deadline, if at all. Its retries and its wait for a
+	// connection must still end with ctx.
+	if _, hasDeadline := ctx.Deadline(); hasDeadline {
+		var stop func() bool
+		ctx, stop = storekit.Outlive(ctx, storekit.WriteGrace, func() bool { return false })
+		defer stop()
+	}
 	return execScript.run(ctx, s.client, d, keys, settings, marks, b.args)
 }

@@ -105,7 +105,7 @@ func (s *Store) Claim(ctx context.Context, f fencedstore.Fence) error {
 		return err
 	}
 	f = bridge.CloneFence(f) // the goroutine below can outlive this call
-	d := &delivery{op: "claim", fence: f}
+	d := &delivery{ctx: ctx, op: "claim", fence: f}
 	done := make(chan error, 1)
 	var relay panics.Relay
 	// Use a goroutine so that Claim returns when ctx ends. By default, go-redis ignores ctx while
