@@ -15,20 +15,33 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgtest"
 )
 
-// The caller sends a write, cancels the context, and then reads the result. Normally that succeeds.
-// If the pool sends cancel requests, the result must be ErrUnknownOutcome, because a cancel can
-// interrupt the wait for a standby.
-func TestWrappedPoolJudgesALateReadAsTheBarePool(t *testing.T) {
-	t.Parallel()
-	pgtest.EachConstructor(t, testWrappedPoolJudgesALateReadAsTheBarePool)
+// cancelingHandler sends pgx's cancel requests, and tells a test when a watched context has ended.
+type cancelingHandler struct {
+	*pgconn.CancelRequestContextWatcherHandler
+
+	ended chan<- struct{}
 }
 
-func testWrappedPoolJudgesALateReadAsTheBarePool(t *testing.T, open pgtest.OpenFunc) {
+func (h cancelingHandler) HandleCancel(ctx context.Context) {
+	h.CancelRequestContextWatcherHandler.HandleCancel(ctx)
+	h.ended <- struct{}{}
+}
+
+// The caller sends a write, cancels the context, and then reads the result. Normally that succeeds.
+// After the grace, a pool's own cancel request can have interrupted the wait for a standby. A bare
+// pool repeats that wait. Behind a wrapper, the result must be ErrUnknownOutcome.
+func TestLateReadOfAWrite(t *testing.T) {
+	t.Parallel()
+	pgtest.EachConstructor(t, testLateReadOfAWrite)
+}
+
+func testLateReadOfAWrite(t *testing.T, open pgtest.OpenFunc) {
 	t.Helper()
 	url := pgtest.Database(t)
+	graceEnded := make(chan struct{}, 1)
 	sendsCancelRequests := func(c *pgxpool.Config) {
 		c.ConnConfig.BuildContextWatcherHandler = func(conn *pgconn.PgConn) ctxwatch.Handler {
-			return &pgconn.CancelRequestContextWatcherHandler{Conn: conn, DeadlineDelay: pgtest.Within}
+			return cancelingHandler{&pgconn.CancelRequestContextWatcherHandler{Conn: conn, DeadlineDelay: pgtest.Within}, graceEnded}
 		}
 	}
 	plain := open(t, url)
@@ -36,13 +49,16 @@ func testWrappedPoolJudgesALateReadAsTheBarePool(t *testing.T, open pgtest.OpenF
 	f := pgtest.Claim(t, pgtest.NewStore(t, plain, nil), "r", 1)
 
 	for name, c := range map[string]struct {
-		db   postgres.DB
-		want error
+		db         postgres.DB
+		afterGrace bool
+		want       error
 	}{
-		"bare":                          {plain, nil},
-		"wrapped":                       {wrapped{plain}, nil},
-		"bare, with cancel requests":    {cancelling, fencedstore.ErrUnknownOutcome},
-		"wrapped, with cancel requests": {wrapped{cancelling}, fencedstore.ErrUnknownOutcome},
+		"bare":                          {db: plain},
+		"wrapped":                       {db: wrapped{plain}},
+		"bare, with cancel requests":    {db: cancelling},
+		"wrapped, with cancel requests": {db: wrapped{cancelling}},
+		"bare, after the grace":         {db: cancelling, afterGrace: true},
+		"wrapped, after the grace":      {db: wrapped{cancelling}, afterGrace: true, want: fencedstore.ErrUnknownOutcome},
 	} {
 		repo := pgtest.NewStore(t, c.db, nil).RepoWith(nil)
 		for call, send := range map[string]func(ctx context.Context, key []byte) (read func() error){
@@ -60,6 +76,9 @@ func testWrappedPoolJudgesALateReadAsTheBarePool(t *testing.T, open pgtest.OpenF
 			ctx, cancel := context.WithCancel(fencedstore.NewContext(t.Context(), f))
 			read := send(ctx, []byte(key))
 			cancel()
+			if c.afterGrace {
+				<-graceEnded
+			}
 			if err := read(); !errors.Is(err, c.want) {
 				t.Errorf("%s: got %v, want %v", key, err, c.want)
 			}

@@ -17,7 +17,9 @@ import (
 func TestResultOfABrokenBatchIsUnknown(t *testing.T) {
 	t.Parallel()
 	repo, first, admin := heldRepo(t)
-	pgtest.Exec(t, admin, "create function slow() returns bool language plpgsql as $$ begin raise notice 'x'; perform pg_sleep(20); return true; end $$")
+	// The function ignores one cancel request, so that the server gives no answer.
+	pgtest.Exec(t, admin, `create function slow() returns bool language plpgsql as $$ begin raise notice 'x'; perform pg_sleep(20); return true;
+		exception when query_canceled then perform pg_sleep(20); return true; end $$`)
 	f, err := fencedstore.FromContext(first)
 	pgtest.Must(t, err)
 	for name, read := range map[string]func(pgx.BatchResults) error{

@@ -83,9 +83,10 @@ func OpenSQL(driverName, dataSourceName string, opts *ConnectorOptions) (*sql.DB
 //   - A transaction that is idle for long may be ended: see [Options].IdleTimeout.
 //   - A lost reply to a commit is an ErrUnknownOutcome, and is never retried. That applies even to
 //     a SELECT, which can call a function that writes.
-//   - A commit that succeeds after its context has ended is an ErrUnknownOutcome too, because the
-//     driver may have cancelled its wait for a synchronous standby. A query outside a transaction
-//     keeps its result, unless it calls a function that might write.
+//   - A commit outlives its context by a second. A later success is an ErrUnknownOutcome too,
+//     because the driver may have cancelled its wait for a synchronous standby.
+//   - If a query outside a transaction may write, and its context ends during the commit, it
+//     returns ErrUnknownOutcome, because database/sql drops its rows.
 //   - If the server has not answered 5 s after the end of a call's context, or of the context of
 //     its sql.Tx, the connection is closed.
 //   - Any other error after the context has ended is wrapped, and also matches the context's cause.

@@ -38,7 +38,7 @@ import (
 //   - if ctx has ended and the connection is closed, the error also matches the context's error
 //   - an error after a successful tx.Commit is wrapped in a *[CallbackError]
 //
-// If the answer to COMMIT is lost, or ctx ends before it arrives, the error is a
+// If the answer to COMMIT is lost, or is missing a second after ctx has ended, the error is a
 // [fencedstore.ErrUnknownOutcome]. Apart from an unknown outcome and a CallbackError, every error
 // means that nothing was committed. errors.As finds the server's error as a *pgconn.PgError.
 //
@@ -118,8 +118,11 @@ func (s *Store) InTxOptions(ctx context.Context, f fencedstore.Fence, opts pgx.T
 //
 //   - nil: the server has acknowledged the commit.
 //   - *[CallbackError]: the batch was committed, but a callback failed.
-//   - ErrUnknownOutcome: the server's reply was lost.
+//   - ErrUnknownOutcome: the server's reply was lost, or is missing a second after ctx has ended.
 //   - Any other error: nothing was committed.
+//
+// If a batch that writes still runs 100 ms after ctx has ended, the server is asked to cancel it,
+// and its connection is closed afterwards.
 //
 // If f is refused, no callback runs, and the errors are those of [Store.InTx]. If a callback
 // panics, the panic continues after the connection is released, and the batch may have been

@@ -3,6 +3,8 @@ package sqldriver
 import (
 	"context"
 	"time"
+
+	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 )
 
 // Grace is how long a call may wait for the server after its context has ended. An answer within
@@ -59,12 +61,7 @@ func CancelAfter(ctx, other context.Context, grace time.Duration) (context.Conte
 // RunWithGrace executes query even if ctx has ended. Once ctx has ended, the server has the grace
 // period to answer. After that, the driver closes the connection.
 func (c Conn) RunWithGrace(ctx context.Context, grace time.Duration, query string) error {
-	extended, cancel := CancelAfter(context.WithoutCancel(ctx), ctx, grace)
-	defer cancel()
-	if deadline, ok := ctx.Deadline(); ok { // bun's pgdriver ignores cancellation, so set a deadline too
-		bounded, release := context.WithTimeout(extended, max(time.Until(deadline), 0)+grace)
-		defer release()
-		return c.Run(bounded, query)
-	}
-	return c.Run(extended, query)
+	ctx, stop := storekit.Outlive(ctx, grace, nil)
+	defer stop()
+	return c.Run(ctx, query)
 }

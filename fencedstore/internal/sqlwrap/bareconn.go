@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/fenced-go/fenced/fencedstore/internal/sqldriver"
+	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 )
 
 // Conn is the driver's connection, through which a [Dialect] sends its own statements. Nothing
@@ -30,14 +31,14 @@ func (c *Conn) Driver() driver.Conn { return c.Conn.Conn }
 // finishGrace is how long [Conn.Finish] waits for the server after its context has ended.
 const finishGrace = 250 * time.Millisecond
 
-// Finish sends a COMMIT, ROLLBACK or cleanup statement, even if ctx has ended. Once ctx has ended,
-// the server has 250 ms to answer before the driver closes the connection.
+// Finish sends a ROLLBACK or cleanup statement, even if ctx has ended. Once ctx has ended, the
+// server has 250 ms to answer before the driver closes the connection.
 func (c *Conn) Finish(ctx context.Context, query string) error {
 	return c.RunWithGrace(ctx, finishGrace, query)
 }
 
 // TextTx is a driver.Tx for drivers whose Commit and Rollback ignore the context. It sends COMMIT
-// and ROLLBACK as SQL strings instead, which can time out (see [Conn.Finish]).
+// and ROLLBACK as SQL strings instead, which can time out.
 //
 // TextTx bypasses the driver's Tx, so it suits only drivers that keep no transaction state.
 type TextTx struct {
@@ -51,7 +52,7 @@ type TextTx struct {
 
 // Commit implements driver.Tx.
 func (t TextTx) Commit() error {
-	err := t.Conn.Finish(t.Ctx, "COMMIT")
+	err := t.Conn.RunWithGrace(t.Ctx, storekit.WriteGrace, "COMMIT")
 	switch {
 	case t.Traced == nil:
 	case err == nil:

@@ -83,7 +83,7 @@ func (c *guardedConn) query(ctx context.Context, st statement, send func(context
 		return tx.endStatement(ctx, err)
 	})
 	if tx.opts.Implicit {
-		return c.bufferAndCommit(ctx, st.text, rows)
+		return c.bufferAndCommit(ctx, tx, rows)
 	}
 	return c.stream(rows), nil
 }
@@ -128,7 +128,8 @@ const (
 
 // bufferAndCommit reads the result of an autocommit query into memory, and commits the transaction
 // that was begun to guard it.
-func (c *guardedConn) bufferAndCommit(ctx context.Context, text sqltext.Text, rows *sqldriver.Rows) (driver.Rows, error) {
+func (c *guardedConn) bufferAndCommit(ctx context.Context, tx *guardedTx, rows *sqldriver.Rows) (driver.Rows, error) {
+	text := tx.opts.Text
 	var result driver.Rows = rows
 	if decoder, ok := c.session.(Decoder); ok {
 		result = rows.WithBufferedScan(func(typeName string, value driver.Value, dest any) error {
@@ -148,6 +149,9 @@ func (c *guardedConn) bufferAndCommit(ctx context.Context, text sqltext.Text, ro
 	}
 	if err != nil {
 		return nil, err
+	}
+	if ended && ctx.Err() != nil && !tx.onlyReads() {
+		return nil, tx.lostRowsError()
 	}
 	return result, nil
 }

@@ -23,25 +23,25 @@ var isolationLevels = map[sql.IsolationLevel]pgx.TxIsoLevel{
 // openBatched returns an openFunc that sends BEGIN and the guard in one pgx batch. It falls back to
 // byDriver if conn is closed, or if the isolation level is not in isolationLevels.
 func (s *session) openBatched(conn *pgx.Conn, byDriver openFunc) openFunc {
-	return func(ctx context.Context, opts sqlwrap.TxOptions, opening []pgsql.Statement) (driver.Tx, error) {
+	return func(ctx, txCtx context.Context, opts sqlwrap.TxOptions, opening []pgsql.Statement) (driver.Tx, error) {
 		level, known := isolationLevels[sql.IsolationLevel(opts.Isolation)]
 		if !known || conn.IsClosed() {
-			return byDriver(ctx, opts, opening)
+			return byDriver(ctx, txCtx, opts, opening)
 		}
 		if opts.Claim != nil {
 			b := pgxconn.ClaimThenBegin(pgsql.Statement(*opts.Claim), pgx.TxOptions{IsoLevel: level})
 			pgxconn.Queue(b, opening...)
 			inner, err := pgxconn.BeginAfterClaim(ctx, conn, conn, b)
-			return pgxTx{ctx, inner}, err
+			return pgxTx{txCtx, inner}, err
 		}
 		b := &pgx.Batch{}
 		b.BeginTx(pgx.TxOptions{IsoLevel: level})
 		pgxconn.Queue(b, opening...)
 		inner, err := pgxconn.Begin(ctx, conn, b)
 		if opts.Implicit {
-			return implicitTx{pgxTx{ctx, inner}, s.conn}, err
+			return implicitTx{pgxTx{txCtx, inner}, s.conn}, err
 		}
-		return pgxTx{ctx, inner}, err
+		return pgxTx{txCtx, inner}, err
 	}
 }
 

@@ -11,6 +11,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/internal/sqldriver"
 	"github.com/fenced-go/fenced/fencedstore/internal/sqlwrap"
+	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 	"github.com/fenced-go/fenced/fencedstore/internal/txguard"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgerr"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgguard"
@@ -32,8 +33,8 @@ type session struct {
 }
 
 // openFunc begins a transaction, and runs the guard's statements (opening) in it. After an error no
-// transaction is open.
-type openFunc func(ctx context.Context, opts sqlwrap.TxOptions, opening []pgsql.Statement) (driver.Tx, error)
+// transaction is open. The driver gets txCtx for the transaction itself, and so for its commit.
+type openFunc func(ctx, txCtx context.Context, opts sqlwrap.TxOptions, opening []pgsql.Statement) (driver.Tx, error)
 
 // PreparesArgs implements [sqlwrap.Session].
 func (*session) PreparesArgs() bool { return false }
@@ -90,7 +91,14 @@ func InTransaction(ctx context.Context, conn sqldriver.Conn) (bool, error) {
 
 // Begin implements [sqlwrap.Session].
 func (s *session) Begin(ctx context.Context, fs txguard.Fences, opts sqlwrap.TxOptions) (_ sqlwrap.Tx, err error) {
-	t := &tx{session: s, ctx: ctx, implicitText: opts.Text}
+	t := &tx{session: s, implicitText: opts.Text}
+	// A transaction without a fence needs the grace too, because a lock may join it later.
+	t.driverCtx, t.stopGrace = storekit.Outlive(ctx, storekit.WriteGrace, t.isCommitting.Load)
+	defer func() {
+		if err != nil {
+			t.stopGrace()
+		}
+	}()
 	t.Guarder = pgguard.Guarder{
 		Client:          s.conn,
 		LookUp:          s.lookUp,
@@ -100,7 +108,7 @@ func (s *session) Begin(ctx context.Context, fs txguard.Fences, opts sqlwrap.TxO
 		ForcedReadWrite: s.forcesReadWrite,
 	}
 	if fs.None() {
-		if t.inner, err = s.conn.BeginTx(ctx, opts.TxOptions); err != nil {
+		if t.inner, err = s.conn.BeginTx(t.driverCtx, opts.TxOptions); err != nil {
 			return nil, err
 		}
 		return t, nil
@@ -109,7 +117,7 @@ func (s *session) Begin(ctx context.Context, fs txguard.Fences, opts sqlwrap.TxO
 	// it after the guard.
 	opts.ReadOnly = false
 	err = pgerr.Retry(func() error {
-		t.inner, err = s.open(ctx, opts, t.Opening(fs))
+		t.inner, err = s.open(ctx, t.driverCtx, opts, t.Opening(fs))
 		return err
 	})
 	if err != nil && opts.Claim != nil {
@@ -142,11 +150,11 @@ func (s *session) wrapBeginError(ctx context.Context, fs txguard.Fences, err err
 // openWith returns an openFunc that sends BEGIN and the guard in separate round trips. The run
 // callback executes the guard's statements.
 func (s *session) openWith(run pgguard.RunFunc) openFunc {
-	return func(ctx context.Context, opts sqlwrap.TxOptions, opening []pgsql.Statement) (driver.Tx, error) {
+	return func(ctx, txCtx context.Context, opts sqlwrap.TxOptions, opening []pgsql.Statement) (driver.Tx, error) {
 		if opts.Claim != nil {
 			return nil, errors.ErrUnsupported
 		}
-		inner, err := s.conn.BeginTx(ctx, opts.TxOptions)
+		inner, err := s.conn.BeginTx(txCtx, opts.TxOptions)
 		if err != nil {
 			return nil, err
 		}

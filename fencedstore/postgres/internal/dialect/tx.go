@@ -7,6 +7,7 @@ import (
 	"database/sql/driver"
 	"errors"
 	"fmt"
+	"sync/atomic"
 	"time"
 
 	"github.com/fenced-go/fenced/fencedstore"
@@ -25,8 +26,13 @@ type tx struct {
 	pgguard.Guarder
 	session      *session
 	inner        driver.Tx
-	ctx          context.Context // the context of Begin, which the driver also uses for the commit
-	implicitText sqltext.Text    // set if the transaction was begun only to guard this statement
+	implicitText sqltext.Text // set if the transaction was begun only to guard this statement
+
+	// driverCtx is the context with which the driver has begun the transaction, and will commit it.
+	// It ends with the context of Begin, but outlives that context once isCommitting is set.
+	driverCtx    context.Context
+	stopGrace    func() bool
+	isCommitting atomic.Bool
 
 	lease       fencedstore.Lease // the lease of the most recently guarded fences
 	lastSent    time.Time         // when the last statement was sent; zero while the transaction has no fence
@@ -78,12 +84,21 @@ func (t *tx) Classify(ctx context.Context, err error) error {
 	return pgerr.AsUnfencedError(err)
 }
 
-// Verify implements [sqlwrap.Tx]. It sends a test query before COMMIT if the transaction may have
+// Verify implements [sqlwrap.Tx].
+func (t *tx) Verify(ctx context.Context) error {
+	if err := t.checkAlive(ctx); err != nil {
+		return err
+	}
+	t.isCommitting.Store(true)
+	return ctx.Err() // if ctx has ended before the line above, the commit would have no grace
+}
+
+// checkAlive sends a test query before COMMIT if the transaction may have
 // died, through a failed statement, an eviction or an idle timeout.
 //
 // We cannot leave that discovery to COMMIT. If COMMIT finds the connection broken, we have to
 // report an unknown outcome instead of a certain rollback.
-func (t *tx) Verify(ctx context.Context) error {
+func (t *tx) checkAlive(ctx context.Context) error {
 	idle := cmp.Or(t.Idle(t.lease), pgsql.DefaultIdle)
 	if !t.maybeFailed && !txguard.LeaseOver(ctx) && time.Since(t.lastSent) <= idle/2 {
 		return nil
@@ -99,6 +114,7 @@ func (t *tx) Verify(ctx context.Context) error {
 
 // Commit implements [sqlwrap.Tx].
 func (t *tx) Commit() (unknown bool, err error) {
+	defer t.stopGrace()
 	conn := pgxconn.FromDriver(t.session.conn.Driver())
 	pgxconn.ResetReplicated(conn)
 	err = t.inner.Commit()
@@ -106,7 +122,7 @@ func (t *tx) Commit() (unknown bool, err error) {
 	case t.failure != nil && (err == nil || !pgerr.CommitRolledBack(err)):
 		return false, fmt.Errorf("postgres: %w: %w", txguard.ErrRolledBack, t.failure)
 	case err == nil && !t.lastSent.IsZero():
-		err = pgxconn.CheckReplicated(t.ctx, conn)
+		err = pgxconn.CheckReplicated(t.driverCtx, conn)
 	}
 	if errors.Is(err, pgerr.ErrLateCommit) && t.maySucceedLate() {
 		return false, nil
@@ -126,6 +142,7 @@ func (t *tx) maySucceedLate() bool {
 
 // Rollback implements [sqlwrap.Tx].
 func (t *tx) Rollback() error {
+	defer t.stopGrace()
 	t.rolledBack = true
 	return t.inner.Rollback()
 }

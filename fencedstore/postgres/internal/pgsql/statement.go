@@ -41,6 +41,11 @@ const (
 const Durable = "set_config('synchronous_commit', case when current_setting('synchronous_commit') in ('off', 'local', 'remote_write')" +
 	" then 'on' else current_setting('synchronous_commit') end, true) is not null"
 
+// AwaitStandby waits until any synchronous standby has all earlier commits. A commit waits only if it
+// has written to the WAL. A large object that is deleted at once needs no table, and leaves no trace.
+const AwaitStandby = "select pg_catalog.lo_unlink(pg_catalog.lo_create(0))" +
+	" where current_setting('synchronous_standby_names') <> '' and " + Durable
+
 // LimitIdle lowers the idle timeout for the rest of the transaction, and never raises it.
 func LimitIdle(idle time.Duration) Statement {
 	return statement("select (select set_config(name, case when setting::int8 = 0 or setting::int8 > $1::int8 then $1::int8::text"+

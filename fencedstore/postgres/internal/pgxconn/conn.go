@@ -31,6 +31,7 @@ type Conn struct {
 	// resultConn is the connection behind a wrapper DB, as obtained from Rows.Conn. It may already
 	// serve another call, so only its configuration may be read.
 	resultConn *pgx.Conn
+	write      *sentWrite // the latest batch of a Writer, or nil
 }
 
 // Acquire takes a connection from db. An error means that nothing was sent.
@@ -71,6 +72,9 @@ func connect(ctx context.Context, db DB) (*Conn, error) {
 
 // Release returns the connection to its pool, if it came from one. It is idempotent.
 func (c *Conn) Release() {
+	if c.endWrite() { // the cancel request could still hit the session's next statement
+		_ = c.conn.Close(c.write.ctx)
+	}
 	if pooled, ok := c.DB.(*pgxpool.Conn); ok && c.pool != nil {
 		pooled.Release()
 	}
@@ -86,7 +90,12 @@ func (c *Conn) alive() bool { return c.conn != nil && !c.conn.IsClosed() }
 //
 // If the connection is still open, nothing was sent: pgx would have closed it after a failure in
 // mid-request.
-func (c *Conn) Sent() bool { return !c.alive() }
+func (c *Conn) Sent() bool {
+	if c.write != nil && c.write.gate.hasStopped() {
+		return false
+	}
+	return !c.alive()
+}
 
 // Retry calls try, and repeats it after a serialization failure, a lost prepared statement, or an
 // error from a read-only session.

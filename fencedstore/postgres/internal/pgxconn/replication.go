@@ -53,6 +53,12 @@ func CheckReplicated(ctx context.Context, conn *pgx.Conn) error {
 // CheckReplicated returns an error if a synchronous standby may lack a commit made since Acquire.
 // See the function [CheckReplicated].
 func (c *Conn) CheckReplicated(ctx context.Context) error {
+	if c.write != nil {
+		if c.write.end() {
+			return c.confirmCanceled(ctx)
+		}
+		ctx = c.write.ctx // the context that pgx has watched
+	}
 	if c.conn == nil {
 		return CheckLate(ctx, c.resultConn)
 	}
