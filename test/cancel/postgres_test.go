@@ -1,0 +1,221 @@
+package cancel_test
+
+import (
+	"bytes"
+	"context"
+	"database/sql"
+	"encoding/binary"
+	"errors"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/internal/testenv"
+)
+
+func isCancelRequest(request []byte) bool {
+	const cancelRequestCode = 80877102
+	return len(request) >= 16 && binary.BigEndian.Uint32(request[4:]) == cancelRequestCode
+}
+
+func isCommit(request []byte) bool {
+	return bytes.Contains(bytes.ToLower(request), []byte("commit\x00"))
+}
+
+// isWaiting reports whether a statement that is like pattern waits for a standby.
+func (d *database) isWaiting(pattern string) bool {
+	return ask(d.t, d.admin, "select exists (select from pg_stat_activity where wait_event = 'SyncRep' and query like $1)")(pattern)
+}
+
+// loseStandby makes commits wait for a standby, until catchUp is called.
+func (d *database) loseStandby() (catchUp func()) {
+	d.exec("alter system set synchronous_standby_names = 'missing'")
+	d.exec("select pg_reload_conf()")
+	// The server's processes take the setting over one by one, so commit until a commit really waits.
+	ctx, cancel := context.WithCancel(d.t.Context())
+	awaitProbe := start(d.t, func() (err error) {
+		for err == nil && ctx.Err() == nil {
+			_, err = d.admin.ExecContext(ctx, "insert into item values (random())")
+		}
+		return err
+	})
+	testenv.Eventually(d.t, patience, "the probe waits", func() bool { return d.isWaiting("%") })
+	cancel()
+	_ = awaitProbe()
+	testenv.Eventually(d.t, patience, "the probe has ended", func() bool { return !d.isWaiting("%") })
+	return func() {
+		d.exec("alter system reset synchronous_standby_names")
+		d.exec("select pg_reload_conf()")
+	}
+}
+
+// cancelInStandbyWait cancels a write whose commit waits for a standby, and then calls afterCancel.
+func cancelInStandbyWait(t *testing.T, d *database, w *way, afterCancel func(catchUp func())) result {
+	t.Helper()
+	w.warmUp(t)
+	claimed := make(chan context.CancelFunc)
+	mayWrite := make(chan struct{})
+	await := start(t, func() result {
+		return w.try(t, func(held context.Context, _ string) (context.Context, context.CancelFunc) {
+			ctx, cancel := context.WithCancel(held)
+			claimed <- cancel
+			<-mayWrite
+			return ctx, cancel
+		})
+	})
+	cancel := <-claimed
+	catchUp := d.loseStandby()
+	defer catchUp()
+	close(mayWrite)
+	testenv.Eventually(t, patience, "the commit waits", func() bool { return d.isWaiting("%") })
+	cancel()
+	afterCancel(catchUp)
+	return await()
+}
+
+// A cancel request ends the wait for a standby, and Postgres then reports success.
+func TestCanceledCommitSucceedsOnlyWithItsStandby(t *testing.T) {
+	testenv.SkipIfShort(t)
+	server := testenv.NewPostgres(t, "-c", "fsync=off")
+	address := server.DirectURL(schema.NewDatabase(t, server))
+	for name, open := range postgresWays() {
+		t.Run(name, func(t *testing.T) {
+			d := connect(t, address)
+			w := open(d)
+			wantSpent(t, cancelInStandbyWait(t, d, w, func(func()) {}))
+
+			_, getsCancelRequest := loneWays[name]
+			r := cancelInStandbyWait(t, d, w, func(catchUp func()) {
+				if getsCancelRequest {
+					testenv.Eventually(t, patience, "a second commit waits", func() bool { return d.isWaiting("%lo_create%") })
+				}
+				hold()
+				catchUp()
+			})
+			must(t, r.err)
+			w.wantTrue(t, r)
+		})
+	}
+}
+
+// delayCancelRequest lets a blocked write of w finish just when its cancel request reaches proxy. That
+// request then stays in proxy until deliver is called.
+func delayCancelRequest(t *testing.T, w *way, proxy *testenv.Proxy) (r result, deliver func()) {
+	t.Helper()
+	delivered := make(chan struct{})
+	deliver = sync.OnceFunc(func() { close(delivered) })
+	t.Cleanup(deliver)
+	w.warmUp(t)
+	r = w.try(t, func(held context.Context, key string) (context.Context, context.CancelFunc) {
+		unblock := w.block(key)
+		proxy.OnRequest(func(request []byte) {
+			if isCancelRequest(request) {
+				unblock()
+				<-delivered
+			}
+		})
+		return context.WithTimeout(held, 200*time.Millisecond)
+	})
+	return r, deliver
+}
+
+func TestLateCancelRequestMissesTheNextUser(t *testing.T) {
+	t.Parallel()
+	d := newDatabase(t)
+	pool := d.pool(func(config *pgxpool.Config) { config.MaxConns = 1 })
+	r, deliver := delayCancelRequest(t, d.execOn(pool), d.proxy)
+	wantSpent(t, r) // the request could have ended a wait for a standby
+
+	const sleep = "select pg_sleep(1)"
+	await := start(t, func() error { return errorOf(pool.Exec(t.Context(), sleep)) })
+	isRunning := ask(t, d.admin, "select exists (select from pg_stat_activity where datname = current_database() and query = $1)")
+	testenv.Eventually(t, patience, "the next statement runs", func() bool { return isRunning(sleep) })
+	deliver()
+	must(t, await())
+}
+
+// PgBouncer 1.18 crashes if the sender of a cancel request hangs up before Postgres has answered.
+func TestCancelRequestIsAwaitedBehindPgBouncer(t *testing.T) {
+	t.Parallel()
+	behind := newDatabase(t)
+	bouncer := testenv.NewPgBouncer(t, behind.url, "pool_mode = transaction")
+	d := *behind
+	d.url = bouncer.URL(t, behind.url)
+	w := d.execOn(d.pool(func(config *pgxpool.Config) { config.ConnConfig.DefaultQueryExecMode = pgx.QueryExecModeExec }))
+	w.wantTrue(t, w.try(t, w.whileBlocked))
+
+	r, deliver := delayCancelRequest(t, w, behind.proxy)
+	wantSpent(t, r)
+	hold()
+	deliver()
+	w.wantTrue(t, w.try(t, w.whileBlocked))
+	w.warmUp(t)
+}
+
+func TestWriteThatWaitsForAWrappedPoolIsNotSentLater(t *testing.T) {
+	for name, open := range map[string]func(*database, *pgxpool.Pool) *way{
+		"wrapper": func(d *database, pool *pgxpool.Pool) *way { return d.execOn(wrappedPool{pool}) },
+		"Queue on a Repo": func(d *database, pool *pgxpool.Pool) *way {
+			return onQueue(d, d.store(pool).RepoWith(nil), postpone)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			d := newDatabase(t)
+			pool := d.pool(func(config *pgxpool.Config) { config.MaxConns = 1 })
+			w := open(d, pool)
+			r := w.try(t, func(held context.Context, _ string) (context.Context, context.CancelFunc) {
+				only, err := pool.Acquire(held)
+				must(t, err)
+				ctx, cancel := context.WithCancel(held)
+				time.AfterFunc(50*time.Millisecond, func() {
+					cancel()
+					only.Release()
+				})
+				return ctx, cancel
+			})
+			w.wantUnsent(t, r)
+		})
+	}
+}
+
+// database/sql drops the rows of a query whose context has ended, although its write is committed.
+func TestCommittedQueryNeverReadsAsRolledBack(t *testing.T) {
+	for name, connector := range connectors {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			d := newDatabase(t)
+			w := d.onSQL(connector(d), func(ctx context.Context, db *sql.DB, query, key string) error {
+				return db.QueryRowContext(ctx, query+" returning key", key).Scan(new(string))
+			})
+			for _, isTimeout := range []bool{false, true} {
+				w.warmUp(t)
+				r := w.try(t, func(held context.Context, _ string) (context.Context, context.CancelFunc) {
+					ctx, cancel := context.WithTimeout(held, time.Second)
+					d.proxy.OnRequest(func(request []byte) {
+						if isCommit(request) && !isTimeout {
+							cancel()
+						}
+						if isCommit(request) {
+							<-ctx.Done()
+						}
+					})
+					return ctx, func() {
+						d.proxy.OnRequest(nil)
+						cancel()
+					}
+				})
+				if !errors.Is(r.err, fencedstore.ErrUnknownOutcome) || !errors.Is(r.err, r.ctxErr) || !w.isWritten(r.key) {
+					t.Errorf("got %v, want an unknown outcome with %v, and a committed write", r.err, r.ctxErr)
+				}
+				if r.lockEnded != isTimeout {
+					t.Errorf("after %v, the lock has ended: %t", r.ctxErr, r.lockEnded)
+				}
+			}
+		})
+	}
+}
