@@ -62,7 +62,10 @@ func (l leaseAt) Stores() []fencedstore.Claimer { return []fencedstore.Claimer{l
 func TestEnclosingLockIsRequiredWhereItClaimed(t *testing.T) {
 	t.Parallel()
 	seen := make(chan string, 1)
-	url := serve(t, httpfence.Require(nil, http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { seen <- r.Header.Get("Fence") })).ServeHTTP)
+	url := serve(t, func(w http.ResponseWriter, r *http.Request) {
+		seen <- r.Header.Get("Fence")
+		requiring(func(http.ResponseWriter, *http.Request) {}).ServeHTTP(w, r)
+	})
 	there, err := httpfence.NewClaimer(nil, url+"/claim", nil)
 	wantErr(t, err, nil)
 	for want, store := range map[string]fencedstore.Claimer{"1:h:o,5:h:r": there, "1:h:o;outer,5:h:r": memstore.New()} {

@@ -8,22 +8,21 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/httpfence"
 )
 
-// protocol makes servers and clients that speak one version of HTTP.
-type protocol struct{ versions http.Protocols }
+// protocol makes servers and clients that speak one version of HTTP. The zero value speaks HTTP/1.
+type protocol struct{ versions *http.Protocols }
 
 func eachProtocol(t *testing.T, test func(*testing.T, protocol)) {
 	t.Helper()
-	var http1, http2 protocol
-	http1.versions.SetHTTP1(true)
+	http2 := protocol{new(http.Protocols)}
 	http2.versions.SetUnencryptedHTTP2(true)
-	t.Run("HTTP1", func(t *testing.T) { test(t, http1) })
+	t.Run("HTTP1", func(t *testing.T) { test(t, protocol{}) })
 	t.Run("HTTP2", func(t *testing.T) { test(t, http2) })
 }
 
 func (p protocol) serve(t *testing.T, h http.Handler) string {
 	t.Helper()
 	server := httptest.NewUnstartedServer(h)
-	server.Config.Protocols = &p.versions
+	server.Config.Protocols = p.versions
 	server.Start()
 	t.Cleanup(server.Close)
 	return server.URL
@@ -32,7 +31,7 @@ func (p protocol) serve(t *testing.T, h http.Handler) string {
 // transport returns a transport that knows nothing of fences.
 func (p protocol) transport(t *testing.T) *http.Transport {
 	t.Helper()
-	transport := &http.Transport{Protocols: &p.versions}
+	transport := &http.Transport{Protocols: p.versions}
 	t.Cleanup(transport.CloseIdleConnections)
 	return transport
 }

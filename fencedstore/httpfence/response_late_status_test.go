@@ -61,9 +61,10 @@ func TestFailureAfterASuccessIsAnUnknownOutcomeThatKeepsTheFence(t *testing.T) {
 	}
 }
 
-func TestTimeoutAfterASuccessSpendsTheFence(t *testing.T) {
+func TestTimeoutOfAnUnseenWriteAfterASuccessSpendsTheFence(t *testing.T) {
 	t.Parallel()
-	url := serve(t, httpfence.Require(nil, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+	url := serve(t, httpfence.Require(nil, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		_, _ = fencedstore.FromContext(r.Context())
 		w.WriteHeader(http.StatusCreated)
 		http.Error(w, "the commit takes too long", http.StatusGatewayTimeout)
 	})).ServeHTTP)

@@ -2,13 +2,10 @@ package httpfence_test
 
 import (
 	"context"
-	"errors"
-	"io"
 	"net/http"
-	"net/http/httputil"
-	"net/url"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/httpfence"
@@ -22,8 +19,13 @@ import (
 // still usable.
 func wantCallerAfterFailure(t *testing.T, url string, keepsFence bool) {
 	t.Helper()
+	protocol{}.wantCallerAfterFailure(t, url, keepsFence)
+}
+
+func (p protocol) wantCallerAfterFailure(t *testing.T, url string, keepsFence bool) {
+	t.Helper()
 	ctx := fenced(t)
-	wantOnly(t, postAndRead(ctx, newClient(t, url), url), fencedstore.ErrUnknownOutcome)
+	wantOnly(t, postAndRead(ctx, p.client(t, url), url), fencedstore.ErrUnknownOutcome)
 	if err := fencedstore.CheckSpent(ctx, fence); (err == nil) != keepsFence {
 		t.Errorf("got %v for the next call, want the fence to be usable: %t", err, keepsFence)
 	}
@@ -31,14 +33,19 @@ func wantCallerAfterFailure(t *testing.T, url string, keepsFence bool) {
 
 func serveRequiring(t *testing.T, h http.HandlerFunc) string {
 	t.Helper()
-	return serve(t, func(w http.ResponseWriter, r *http.Request) {
+	return protocol{}.serveRequiring(t, h)
+}
+
+func (p protocol) serveRequiring(t *testing.T, h http.HandlerFunc) string {
+	t.Helper()
+	return p.serve(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		defer func() {
 			if recover() != nil {
 				w.WriteHeader(http.StatusInternalServerError)
 			}
 		}()
 		httpfence.Require(nil, h).ServeHTTP(w, r)
-	})
+	}))
 }
 
 func claimedStore(t *testing.T) *memstore.Store {
@@ -58,11 +65,26 @@ func TestFailureSpendsTheFenceOnlyIfTheRequestCanWriteLate(t *testing.T) {
 	lose := func(ctx context.Context) {
 		_ = fencedstore.ReportWrite(ctx, &fencedstore.UnknownOutcomeError{Op: "write", Fence: fence})
 	}
-	failAfter := func(work func(context.Context)) http.HandlerFunc {
+	take := func(ctx context.Context) { _, _ = fencedstore.FromContext(ctx) }
+	answerAfter := func(status int, steps ...func(context.Context)) http.HandlerFunc {
 		return func(w http.ResponseWriter, r *http.Request) {
-			work(r.Context())
-			w.WriteHeader(http.StatusInternalServerError)
+			for _, step := range steps {
+				step(r.Context())
+			}
+			w.WriteHeader(status)
 		}
+	}
+	failAfter := func(work func(context.Context)) http.HandlerFunc {
+		return answerAfter(http.StatusInternalServerError, work)
+	}
+	timeOutAfterWrite := func(w http.ResponseWriter, r *http.Request) {
+		ctx, giveUp := context.WithCancel(r.Context())
+		defer giveUp()
+		http.TimeoutHandler(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {
+			write(ctx)
+			giveUp()
+			<-t.Context().Done()
+		}), time.Hour, "").ServeHTTP(w, r.WithContext(ctx))
 	}
 	for name, c := range map[string]struct {
 		handler    http.HandlerFunc
@@ -74,12 +96,18 @@ func TestFailureSpendsTheFenceOnlyIfTheRequestCanWriteLate(t *testing.T) {
 		"500 with a long body": {keepsFence: true, handler: func(w http.ResponseWriter, _ *http.Request) {
 			http.Error(w, strings.Repeat("x", 100_000), http.StatusInternalServerError)
 		}},
+		"408":               {handler: failWith(http.StatusRequestTimeout), keepsFence: true},
+		"499":               {handler: failWith(499), keepsFence: true},
+		"502":               {handler: failWith(http.StatusBadGateway), keepsFence: true},
+		"503":               {handler: failWith(http.StatusServiceUnavailable), keepsFence: true},
+		"504":               {handler: failWith(http.StatusGatewayTimeout), keepsFence: true},
+		"503 after a write": {handler: answerAfter(http.StatusServiceUnavailable, take, write), keepsFence: true},
+		"500 with a fence that no store has seen": {handler: failAfter(take), keepsFence: true},
 
-		"408":                    {handler: failWith(http.StatusRequestTimeout)},
-		"499":                    {handler: failWith(499)},
-		"502":                    {handler: failWith(http.StatusBadGateway)},
-		"504":                    {handler: failWith(http.StatusGatewayTimeout)},
-		"500 after a lost write": {handler: failAfter(lose)},
+		"503 with a fence that no store has seen":              {handler: answerAfter(http.StatusServiceUnavailable, take)},
+		"503 after a lost write":                               {handler: answerAfter(http.StatusServiceUnavailable, lose)},
+		"503 from timeout middleware":                          {handler: timeOutAfterWrite},
+		"500 after a lost write":                               {handler: failAfter(lose)},
 		"500 after a lost write without the request's context": {handler: failAfter(func(context.Context) { lose(t.Context()) })},
 		"500 after a write on another goroutine": {handler: failAfter(func(ctx context.Context) {
 			done := make(chan struct{})
@@ -103,12 +131,18 @@ func TestFailureSpendsTheFenceOnlyIfTheRequestCanWriteLate(t *testing.T) {
 			_ = http.NewResponseController(w).Flush()
 		}},
 	} {
-		t.Run(name, func(t *testing.T) { wantCallerAfterFailure(t, serveRequiring(t, c.handler), c.keepsFence) })
+		t.Run(name, func(t *testing.T) {
+			eachProtocol(t, func(t *testing.T, p protocol) {
+				p.wantCallerAfterFailure(t, p.serveRequiring(t, c.handler), c.keepsFence)
+			})
+		})
 	}
 }
 
 func TestFailureOfAServiceWithoutRequireSpendsTheFence(t *testing.T) {
-	wantCallerAfterFailure(t, serve(t, failWith(http.StatusInternalServerError)), false)
+	for _, status := range []int{408, 499, 500, 502, 503, 504} {
+		wantCallerAfterFailure(t, serve(t, failWith(status)), false)
+	}
 }
 
 // Timeout middleware answers while the real handler goes on.
@@ -132,22 +166,4 @@ func TestHandlerCanWriteAfterItsSuccess(t *testing.T) {
 	url := serveRequiring(t, func(_ http.ResponseWriter, r *http.Request) { left <- context.WithoutCancel(r.Context()) })
 	wantErr(t, postAndRead(fenced(t), newClient(t, url), url), nil)
 	wantErr(t, claimedStore(t).Write(<-left, fence, "k", nil), nil)
-}
-
-func TestReverseProxyKeepsTheFenceOnlyIfItsUpstreamDoes(t *testing.T) {
-	for name, keepsFence := range map[string]bool{"a finished failure": true, "a lost write": false} {
-		t.Run(name, func(t *testing.T) {
-			upstream, err := url.Parse(serveRequiring(t, func(w http.ResponseWriter, r *http.Request) {
-				_, _ = io.Copy(io.Discard, r.Body)
-				if !keepsFence {
-					_ = fencedstore.ReportWrite(r.Context(), &fencedstore.UnknownOutcomeError{Op: "write", Err: errors.New("lost")})
-				}
-				w.WriteHeader(http.StatusInternalServerError)
-			}))
-			wantErr(t, err, nil)
-			proxy := httputil.NewSingleHostReverseProxy(upstream)
-			proxy.Transport = &http.Transport{DisableKeepAlives: true}
-			wantCallerAfterFailure(t, serveRequiring(t, proxy.ServeHTTP), keepsFence)
-		})
-	}
 }

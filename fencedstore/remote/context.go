@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/internal/spent"
 )
 
 // NewContext parses values, a request's [FenceHeader] lines, and returns a child of ctx that
@@ -18,6 +19,12 @@ func NewContext(ctx context.Context, values []string) (context.Context, error) {
 	header, err := join(values)
 	if err != nil {
 		return nil, err
+	}
+	if header == Withheld {
+		if inner, _ := fencedstore.Tenures(ctx); len(inner) > 0 && spent.InRequest(ctx) {
+			return ctx, nil // the middleware is nested, and its outer layer has read the header
+		}
+		return nil, invalidHeader("was copied by a gateway, which must pass fences on through httpfence.Transport or grpcfence.DialOptions")
 	}
 	var inner, outer []fencedstore.Tenure
 	seen := make(map[string]bool)
@@ -69,11 +76,11 @@ func For(ctx context.Context, resource string) (context.Context, error) {
 	if ctx == nil {
 		return nil, errNilContext()
 	}
-	if f, err := fencedstore.FromContext(ctx); err == nil && f.Resource == resource {
+	isWanted := func(t fencedstore.Tenure) bool { return t.Fence.Resource == resource }
+	inner, outer := fencedstore.Tenures(ctx) // FromContext would count the fence as taken
+	if len(inner) > 0 && isWanted(inner[len(inner)-1]) {
 		return ctx, nil
 	}
-	isWanted := func(t fencedstore.Tenure) bool { return t.Fence.Resource == resource }
-	inner, outer := fencedstore.Tenures(ctx)
 	all := slices.Concat(inner, outer)
 	i := slices.IndexFunc(all, isWanted)
 	if i < 0 {
