@@ -1,6 +1,7 @@
 package grpcfence_test
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"testing"
@@ -12,6 +13,7 @@ import (
 
 	"github.com/fenced-go/fenced/contrib/grpcfence"
 	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/remote"
 )
 
 // These tests are not parallel. A lost write that lacks a call's context keeps every running call with
@@ -26,6 +28,13 @@ func wantFenceUsable(ctx context.Context, t *testing.T, want bool) {
 
 func TestFailureSpendsTheFenceOnlyIfTheCallCanWriteLate(t *testing.T) {
 	badItem := errors.New("bad item")
+	down := status.Error(codes.Unavailable, "down")
+	takeAndReturn := func(err error) func(context.Context) error {
+		return func(ctx context.Context) error {
+			_, _ = fencedstore.FromContext(ctx)
+			return err
+		}
+	}
 	failWith := func(err error) func(context.Context) error { return func(context.Context) error { return err } }
 	loseAndReturn := func(err error) func(context.Context) error {
 		return func(ctx context.Context) error {
@@ -39,12 +48,20 @@ func TestFailureSpendsTheFenceOnlyIfTheCallCanWriteLate(t *testing.T) {
 	}{
 		"a plain error": {handle: failWith(badItem), keepsFence: true},
 		"Internal":      {handle: failWith(status.Error(codes.Internal, "bad item")), keepsFence: true},
+		"Unavailable":   {handle: failWith(down), keepsFence: true},
+		"a timeout":     {handle: failWith(context.DeadlineExceeded), keepsFence: true},
+		"Unavailable after remote.For": {keepsFence: true, handle: func(ctx context.Context) error {
+			_, err := remote.For(ctx, "billing")
+			return cmp.Or(err, down)
+		}},
+		"an error with a fence that no store has seen": {handle: takeAndReturn(badItem), keepsFence: true},
 
-		"Unavailable":                  {handle: failWith(status.Error(codes.Unavailable, "down"))},
-		"a timeout":                    {handle: failWith(context.DeadlineExceeded)},
-		"an error after a lost write":  {handle: loseAndReturn(badItem)},
-		"Aborted after a lost write":   {handle: loseAndReturn(status.Error(codes.Aborted, "try again"))},
-		"a success after a lost write": {handle: loseAndReturn(nil)},
+		"Unavailable with a fence that no store has seen": {handle: takeAndReturn(down)},
+		"a timeout with a fence that no store has seen":   {handle: takeAndReturn(context.DeadlineExceeded)},
+		"Unavailable after a lost write":                  {handle: loseAndReturn(down)},
+		"an error after a lost write":                     {handle: loseAndReturn(badItem)},
+		"Aborted after a lost write":                      {handle: loseAndReturn(status.Error(codes.Aborted, "try again"))},
+		"a success after a lost write":                    {handle: loseAndReturn(nil)},
 		"an error after a write on another goroutine": {handle: func(ctx context.Context) error {
 			began := make(chan error)
 			go func() { began <- fencedstore.CheckSpent(ctx, fence(1)) }()
