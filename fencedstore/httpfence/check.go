@@ -25,7 +25,7 @@ func (c *Claimer) Check(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	req.Header.Set(timeoutHeader, "0") // invalid on purpose: we recognize a claim handler by its error message
+	req.Header.Set(remote.TimeoutHeader, "0") // invalid on purpose: we recognize a claim handler by its error message
 	resp, err := (&exchange{send: c.client.Do}).do(req)
 	if errors.Is(err, fencedstore.ErrNoFence) {
 		return fmt.Errorf("httpfence: %s%s is behind Require; mount the claim handler outside it: %w", c.url.Host, c.url.EscapedPath(), err)

@@ -47,7 +47,7 @@ func (c *Claimer) Claim(ctx context.Context, f fencedstore.Fence) error {
 	if deadline, ok := ctx.Deadline(); ok {
 		timeout = min(timeout, time.Until(deadline))
 	}
-	req.Header.Set(timeoutHeader, strconv.FormatInt(max(timeout.Milliseconds(), 1), 10))
+	req.Header.Set(remote.TimeoutHeader, strconv.FormatInt(max(timeout.Milliseconds(), 1), 10))
 	resp, err := (&exchange{call: call, send: c.client.Do}).do(req)
 	if err != nil {
 		return err

@@ -1,0 +1,279 @@
+package httpfence_test
+
+import (
+	"context"
+	"errors"
+	"io"
+	"net"
+	"net/http"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/httpfence"
+)
+
+const (
+	pipeURL  = "http://service.test"
+	patience = 100 * time.Millisecond
+	grace    = time.Second
+)
+
+// pipeListener accepts connections in memory, so that a test can use a fake clock.
+type pipeListener struct {
+	conns chan net.Conn
+	close func()
+}
+
+func (l pipeListener) Accept() (net.Conn, error) {
+	if conn, ok := <-l.conns; ok {
+		return conn, nil
+	}
+	return nil, net.ErrClosed
+}
+
+func (l pipeListener) Close() error { l.close(); return nil }
+func (pipeListener) Addr() net.Addr { return &net.UnixAddr{} }
+
+// pipeService has a client whose requests to pipeURL reach a handler below Require.
+type pipeService struct {
+	client   *http.Client
+	dialTime time.Duration
+}
+
+func (p protocol) servePipe(t *testing.T, h http.HandlerFunc) *pipeService {
+	t.Helper()
+	conns := make(chan net.Conn)
+	server := &http.Server{Handler: requiring(h), Protocols: p.versions, ReadHeaderTimeout: time.Hour}
+	go func() { _ = server.Serve(pipeListener{conns, sync.OnceFunc(func() { close(conns) })}) }()
+	s := new(pipeService)
+	base := p.transport(t)
+	base.DialContext = func(context.Context, string, string) (net.Conn, error) {
+		time.Sleep(s.dialTime)
+		near, far := net.Pipe()
+		conns <- far
+		return near, nil
+	}
+	s.client = clientOn(t, base, pipeURL)
+	t.Cleanup(func() {
+		time.Sleep(time.Minute) // lets dials and handlers end
+		_ = server.Close()
+	})
+	return s
+}
+
+// eachEnd runs test on a fake clock, with a fenced context that ends after patience. The fence is
+// the test's own, so that other tests cannot make its requests doubtful.
+func eachEnd(t *testing.T, test func(ctx context.Context, t *testing.T, p protocol), ends ...error) {
+	t.Helper()
+	eachProtocol(t, func(t *testing.T, p protocol) {
+		for _, end := range ends {
+			t.Run(end.Error(), func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					own := fencedstore.Fence{Resource: "r", ID: 5, Holder: fencedstore.NewHolder()}
+					ctx, cancel := context.WithCancel(fencedstore.NewContext(t.Context(), own))
+					defer cancel()
+					if errors.Is(end, context.Canceled) {
+						time.AfterFunc(patience, cancel)
+					} else {
+						ctx, cancel = context.WithTimeout(ctx, patience)
+						defer cancel()
+					}
+					test(ctx, t, p)
+				})
+			})
+		}
+	})
+}
+
+var bothEnds = []error{context.Canceled, context.DeadlineExceeded}
+
+func wantFenceUsable(ctx context.Context, t *testing.T, want bool) {
+	t.Helper()
+	f, _ := fencedstore.FromContext(ctx)
+	if err := fencedstore.CheckSpent(ctx, f); (err == nil) != want {
+		t.Errorf("got %v for the next call, want the fence to be usable: %t", err, want)
+	}
+}
+
+func wantPlainEnd(ctx context.Context, t *testing.T, err error) {
+	t.Helper()
+	wantErr(t, err, ctx.Err())
+	wantOnly(t, err, ctx.Err())
+	wantFenceUsable(ctx, t, true)
+}
+
+func TestSentWriteOutlivesItsContext(t *testing.T) {
+	eachEnd(t, func(ctx context.Context, t *testing.T, p protocol) {
+		s := p.servePipe(t, func(w http.ResponseWriter, _ *http.Request) {
+			time.Sleep(2 * patience)
+			_ = http.NewResponseController(w).Flush()
+			time.Sleep(patience)
+			_, _ = io.WriteString(w, "done")
+		})
+		wantErr(t, postAndRead(ctx, s.client, pipeURL), nil)
+		wantFenceUsable(ctx, t, true)
+	}, bothEnds...)
+}
+
+func TestWriteToASilentServiceEndsAfterTheGrace(t *testing.T) {
+	for name, begin := range map[string]func(http.ResponseWriter){
+		"no header": func(http.ResponseWriter) {},
+		"no body":   func(w http.ResponseWriter) { _ = http.NewResponseController(w).Flush() },
+	} {
+		t.Run(name, func(t *testing.T) {
+			eachEnd(t, func(ctx context.Context, t *testing.T, p protocol) {
+				s := p.servePipe(t, func(w http.ResponseWriter, _ *http.Request) {
+					begin(w)
+					time.Sleep(10 * grace)
+				})
+				began := time.Now()
+				err := postAndRead(ctx, s.client, pipeURL)
+				wantOnly(t, err, fencedstore.ErrUnknownOutcome)
+				wantErr(t, err, ctx.Err())
+				if took := time.Since(began); took != patience+grace {
+					t.Errorf("the call took %v, want %v", took, patience+grace)
+				}
+				wantFenceUsable(ctx, t, false)
+			}, bothEnds...)
+		})
+	}
+}
+
+func TestWriteThatIsStillDiallingIsNotSent(t *testing.T) {
+	eachEnd(t, func(ctx context.Context, t *testing.T, p protocol) {
+		s := p.servePipe(t, func(http.ResponseWriter, *http.Request) { t.Error("the write was sent") })
+		s.dialTime = patience + time.Millisecond
+		wantPlainEnd(ctx, t, postAndRead(ctx, s.client, pipeURL))
+	}, bothEnds...)
+}
+
+func TestWriteWithAnEndedContextIsNotSent(t *testing.T) {
+	eachEnd(t, func(ctx context.Context, t *testing.T, p protocol) {
+		s := p.servePipe(t, func(http.ResponseWriter, *http.Request) { t.Error("the write was sent") })
+		<-ctx.Done()
+		wantPlainEnd(ctx, t, postAndRead(ctx, s.client, pipeURL))
+	}, bothEnds...)
+}
+
+// If the context ends just as net/http takes an idle connection, net/http may still send the request.
+func TestWriteThatIsTakingItsConnectionOutlivesItsContext(t *testing.T) {
+	eachEnd(t, func(ctx context.Context, t *testing.T, p protocol) {
+		s := p.servePipe(t, func(http.ResponseWriter, *http.Request) { time.Sleep(patience) })
+		s.dialTime = 2 * time.Microsecond
+		time.Sleep(patience - time.Microsecond)
+		wantErr(t, postAndRead(ctx, s.client, pipeURL), nil)
+	}, context.Canceled)
+}
+
+func TestReadAndClaimGetNoGrace(t *testing.T) {
+	eachEnd(t, func(ctx context.Context, t *testing.T, p protocol) {
+		s := p.servePipe(t, func(http.ResponseWriter, *http.Request) { time.Sleep(2 * patience) })
+		claimer, err := httpfence.NewClaimer(s.client, pipeURL, nil)
+		wantErr(t, err, nil)
+		claimed := make(chan error)
+		go func() { claimed <- claimer.Claim(ctx, fence) }()
+		_, err = send(ctx, s.client, http.MethodGet, pipeURL, nil)
+		wantErr(t, <-claimed, context.Canceled)
+		wantPlainEnd(ctx, t, err)
+	}, context.Canceled)
+}
+
+func TestCancelledUploadGetsNoGrace(t *testing.T) {
+	eachEnd(t, func(ctx context.Context, t *testing.T, p protocol) {
+		s := p.servePipe(t, func(_ http.ResponseWriter, r *http.Request) {
+			if body, err := io.ReadAll(r.Body); err == nil {
+				t.Errorf("the service took %q for the whole upload", body)
+			}
+		})
+		rest, producer := io.Pipe()
+		time.AfterFunc(2*patience, func() { _ = producer.Close() })
+		req, err := http.NewRequestWithContext(ctx, http.MethodPost, pipeURL, io.MultiReader(strings.NewReader("half"), rest))
+		wantErr(t, err, nil)
+		resp, err := s.client.Do(req)
+		if err == nil {
+			_ = resp.Body.Close()
+		}
+		wantOnly(t, err, fencedstore.ErrUnknownOutcome)
+	}, bothEnds...)
+}
+
+func TestHandlerThatStopsAtTheDeadlineIsNoSuccess(t *testing.T) {
+	for name, c := range map[string]struct {
+		handler    http.HandlerFunc
+		keepsFence bool
+	}{
+		"it fails": {keepsFence: true, handler: func(w http.ResponseWriter, r *http.Request) {
+			<-r.Context().Done()
+			w.WriteHeader(http.StatusInternalServerError)
+		}},
+		"it just returns": {keepsFence: true, handler: func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }},
+		"it polls, and its router adds a status": {keepsFence: true, handler: func(w http.ResponseWriter, r *http.Request) {
+			for r.Context().Err() == nil {
+				time.Sleep(patience)
+			}
+			w.WriteHeader(http.StatusOK)
+		}},
+
+		"it has sent a part": {handler: func(w http.ResponseWriter, r *http.Request) {
+			_ = http.NewResponseController(w).Flush()
+			<-r.Context().Done()
+		}},
+		"it has a fence that no store has seen": {handler: func(w http.ResponseWriter, r *http.Request) {
+			_, _ = fencedstore.FromContext(r.Context())
+			<-r.Context().Done()
+			w.WriteHeader(http.StatusInternalServerError)
+		}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			eachEnd(t, func(ctx context.Context, t *testing.T, p protocol) {
+				s := p.servePipe(t, c.handler)
+				began := time.Now()
+				err := postAndRead(ctx, s.client, pipeURL)
+				wantOnly(t, err, fencedstore.ErrUnknownOutcome)
+				wantErr(t, err, context.DeadlineExceeded)
+				if took := time.Since(began); took >= grace {
+					t.Errorf("the call took %v, want an answer within the grace", took)
+				}
+				wantFenceUsable(ctx, t, c.keepsFence)
+			}, context.DeadlineExceeded)
+		})
+	}
+}
+
+// watchedContext counts the functions that wait for its end.
+type watchedContext struct {
+	context.Context
+	waiting int
+}
+
+func (c *watchedContext) Done() <-chan struct{} { return make(chan struct{}) }
+
+func (c *watchedContext) AfterFunc(func()) (stop func() bool) {
+	c.waiting++
+	return func() bool {
+		c.waiting--
+		return true
+	}
+}
+
+// A leader's context lasts for many writes.
+func TestFinishedWriteLeavesNothingOnItsContext(t *testing.T) {
+	for name, h := range map[string]http.HandlerFunc{
+		"no body":   func(http.ResponseWriter, *http.Request) {},
+		"a body":    func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "done") },
+		"400":       failWith(http.StatusBadRequest),
+		"500":       failWith(http.StatusInternalServerError),
+		"no answer": func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) },
+	} {
+		url := serve(t, requiring(h).ServeHTTP)
+		ctx := &watchedContext{Context: fenced(t)}
+		_, _ = send(ctx, newClient(t, url), http.MethodPost, url, nil)
+		if ctx.waiting != 0 {
+			t.Errorf("%s: %d functions still wait for the context", name, ctx.waiting)
+		}
+	}
+}
