@@ -27,6 +27,9 @@ const (
 
 var bothEnds = []codes.Code{codes.Canceled, codes.DeadlineExceeded}
 
+// elapse waits on the fake clock of testing/synctest.
+func elapse(d time.Duration) { time.Sleep(d) } //nolint:forbidigo // the clock is fake
+
 // eachEnd runs test on a fake clock, with a fenced context that ends after patience.
 func eachEnd(t *testing.T, test func(ctx context.Context, t *testing.T, end codes.Code), ends ...codes.Code) {
 	t.Helper()
@@ -55,11 +58,11 @@ func dialInMemory(t *testing.T, dialTime time.Duration, handle func(context.Cont
 	pb.RegisterTestServiceServer(server, &service{handle: handle})
 	go func() { _ = server.Serve(listener) }()
 	conn := dial(t, "passthrough:///service", append(opts, grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) {
-		time.Sleep(dialTime)
+		elapse(dialTime)
 		return listener.DialContext(ctx)
 	}))...)
 	t.Cleanup(func() {
-		time.Sleep(time.Minute) // lets dials and handlers end
+		elapse(time.Minute) // lets dials and handlers end
 		server.Stop()
 	})
 	return conn
@@ -67,7 +70,7 @@ func dialInMemory(t *testing.T, dialTime time.Duration, handle func(context.Cont
 
 func sleeping(d time.Duration) func(context.Context) error {
 	return func(context.Context) error {
-		time.Sleep(d)
+		elapse(d)
 		return nil
 	}
 }
@@ -80,14 +83,14 @@ func wantEnd(t *testing.T, err error, code codes.Code, isUnknown bool) {
 }
 
 func TestSentCallOutlivesItsContext(t *testing.T) {
-	eachEnd(t, func(ctx context.Context, t *testing.T, _ codes.Code) {
+	eachEnd(t, func(ctx context.Context, t *testing.T, _ codes.Code) { //nolint:thelper // it is the test
 		wantErr(t, callUnary(ctx, dialInMemory(t, 0, sleeping(2*patience))), nil)
 		wantFenceUsable(ctx, t, true)
 	}, bothEnds...)
 }
 
 func TestCallToASilentServiceEndsAfterTheGrace(t *testing.T) {
-	eachEnd(t, func(ctx context.Context, t *testing.T, end codes.Code) {
+	eachEnd(t, func(ctx context.Context, t *testing.T, end codes.Code) { //nolint:thelper // it is the test
 		began := time.Now()
 		wantEnd(t, callUnary(ctx, dialInMemory(t, 0, sleeping(10*grace))), end, true)
 		if took := time.Since(began); took != patience+grace {
@@ -111,13 +114,13 @@ func TestCallThatIsNotSentBeforeItsContextEndsIsNeverSent(t *testing.T) {
 		"a dial that just misses": {dialTime: 2 * patience, want: 2 * patience, opts: []grpc.DialOption{outlast}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			eachEnd(t, func(ctx context.Context, t *testing.T, end codes.Code) {
+			eachEnd(t, func(ctx context.Context, t *testing.T, end codes.Code) { //nolint:thelper // it is the test
 				conn := dialInMemory(t, c.dialTime, func(context.Context) error {
 					t.Error("the call was sent")
 					return nil
 				}, c.opts...)
 				began := time.Now()
-				time.Sleep(c.pause)
+				elapse(c.pause)
 				wantEnd(t, callUnary(ctx, conn), end, false)
 				if took := time.Since(began); took != c.want {
 					t.Errorf("the call ended after %v, want %v", took, c.want)
@@ -131,12 +134,12 @@ func TestCallThatIsNotSentBeforeItsContextEndsIsNeverSent(t *testing.T) {
 func TestCallIsNotRetriedDuringItsGrace(t *testing.T) {
 	for name, retry := range map[string]grpc.DialOption{"a policy": retryPolicy(`"UNAVAILABLE"`), "an interceptor": retryUnavailable} {
 		t.Run(name, func(t *testing.T) {
-			eachEnd(t, func(ctx context.Context, t *testing.T, end codes.Code) {
+			eachEnd(t, func(ctx context.Context, t *testing.T, end codes.Code) { //nolint:thelper // it is the test
 				conn := dialInMemory(t, 0, func(context.Context) error {
 					if ctx.Err() != nil {
 						t.Error("the call was sent again")
 					}
-					time.Sleep(2 * patience)
+					elapse(2 * patience)
 					_ = fencedstore.ReportWrite(t.Context(), &fencedstore.UnknownOutcomeError{Op: "write", Fence: fence(1)})
 					return status.Error(codes.Unavailable, "lost")
 				}, retry)
@@ -148,13 +151,13 @@ func TestCallIsNotRetriedDuringItsGrace(t *testing.T) {
 }
 
 func TestStreamGetsNoGrace(t *testing.T) {
-	eachEnd(t, func(ctx context.Context, t *testing.T, end codes.Code) {
+	eachEnd(t, func(ctx context.Context, t *testing.T, end codes.Code) { //nolint:thelper // it is the test
 		wantEnd(t, callStream(ctx, dialInMemory(t, 0, sleeping(2*patience))), end, true)
 	}, bothEnds...)
 }
 
 func TestCallWithoutFencesGetsNoGrace(t *testing.T) {
-	eachEnd(t, func(ctx context.Context, t *testing.T, end codes.Code) {
+	eachEnd(t, func(ctx context.Context, t *testing.T, end codes.Code) { //nolint:thelper // it is the test
 		wantEnd(t, callUnary(fencedstore.WithoutFences(ctx), dialInMemory(t, 2*patience, nil)), end, false)
 	}, bothEnds...)
 }
@@ -170,7 +173,7 @@ func TestHandlerThatStopsAtTheDeadlineIsNoSuccess(t *testing.T) {
 		"it has a fence that no store has seen": {result: errors.New("cut"), code: codes.Unknown, takesFence: true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			eachEnd(t, func(ctx context.Context, t *testing.T, _ codes.Code) {
+			eachEnd(t, func(ctx context.Context, t *testing.T, _ codes.Code) { //nolint:thelper // it is the test
 				conn := dialInMemory(t, 0, func(ctx context.Context) error {
 					if c.takesFence {
 						_, _ = fencedstore.FromContext(ctx)

@@ -98,7 +98,7 @@ func TestMissingAcknowledgmentNamesItsCause(t *testing.T) {
 // A gateway and its service each send a line. Only the first line counts.
 func TestJoinedAcknowledgmentsAreRead(t *testing.T) {
 	t.Parallel()
-	eachProtocol(t, func(t *testing.T, p protocol) {
+	eachProtocol(t, func(t *testing.T, p protocol) { //nolint:thelper // it is the test
 		for joined, want := range map[string]error{"5, 5": nil, "5,1": nil, "5 ,5": nil, "4, 5": remote.ErrNotAcknowledged, ", 5": remote.ErrNotAcknowledged} {
 			url := p.serve(t, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.Header().Set("Fence-Ack", joined) }))
 			if err := postAndRead(fenced(t), p.client(t, url), url); !errors.Is(err, want) {

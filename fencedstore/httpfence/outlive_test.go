@@ -52,24 +52,27 @@ func (p protocol) servePipe(t *testing.T, h http.HandlerFunc) *pipeService {
 	s := new(pipeService)
 	base := p.transport(t)
 	base.DialContext = func(context.Context, string, string) (net.Conn, error) {
-		time.Sleep(s.dialTime)
+		elapse(s.dialTime)
 		near, far := net.Pipe()
 		conns <- far
 		return near, nil
 	}
 	s.client = clientOn(t, base, pipeURL)
 	t.Cleanup(func() {
-		time.Sleep(time.Minute) // lets dials and handlers end
+		elapse(time.Minute) // lets dials and handlers end
 		_ = server.Close()
 	})
 	return s
 }
 
+// elapse waits on the fake clock of testing/synctest.
+func elapse(d time.Duration) { time.Sleep(d) } //nolint:forbidigo // the clock is fake
+
 // eachEnd runs test on a fake clock, with a fenced context that ends after patience. The fence is
 // the test's own, so that other tests cannot make its requests doubtful.
 func eachEnd(t *testing.T, test func(ctx context.Context, t *testing.T, p protocol), ends ...error) {
 	t.Helper()
-	eachProtocol(t, func(t *testing.T, p protocol) {
+	eachProtocol(t, func(t *testing.T, p protocol) { //nolint:thelper // it is the test
 		for _, end := range ends {
 			t.Run(end.Error(), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
@@ -107,11 +110,11 @@ func wantPlainEnd(ctx context.Context, t *testing.T, err error) {
 }
 
 func TestSentWriteOutlivesItsContext(t *testing.T) {
-	eachEnd(t, func(ctx context.Context, t *testing.T, p protocol) {
+	eachEnd(t, func(ctx context.Context, t *testing.T, p protocol) { //nolint:thelper // it is the test
 		s := p.servePipe(t, func(w http.ResponseWriter, _ *http.Request) {
-			time.Sleep(2 * patience)
+			elapse(2 * patience)
 			_ = http.NewResponseController(w).Flush()
-			time.Sleep(patience)
+			elapse(patience)
 			_, _ = io.WriteString(w, "done")
 		})
 		wantErr(t, postAndRead(ctx, s.client, pipeURL), nil)
@@ -125,10 +128,10 @@ func TestWriteToASilentServiceEndsAfterTheGrace(t *testing.T) {
 		"no body":   func(w http.ResponseWriter) { _ = http.NewResponseController(w).Flush() },
 	} {
 		t.Run(name, func(t *testing.T) {
-			eachEnd(t, func(ctx context.Context, t *testing.T, p protocol) {
+			eachEnd(t, func(ctx context.Context, t *testing.T, p protocol) { //nolint:thelper // it is the test
 				s := p.servePipe(t, func(w http.ResponseWriter, _ *http.Request) {
 					begin(w)
-					time.Sleep(10 * grace)
+					elapse(10 * grace)
 				})
 				began := time.Now()
 				err := postAndRead(ctx, s.client, pipeURL)
@@ -144,7 +147,7 @@ func TestWriteToASilentServiceEndsAfterTheGrace(t *testing.T) {
 }
 
 func TestWriteThatIsStillDiallingIsNotSent(t *testing.T) {
-	eachEnd(t, func(ctx context.Context, t *testing.T, p protocol) {
+	eachEnd(t, func(ctx context.Context, t *testing.T, p protocol) { //nolint:thelper // it is the test
 		s := p.servePipe(t, func(http.ResponseWriter, *http.Request) { t.Error("the write was sent") })
 		s.dialTime = patience + time.Millisecond
 		wantPlainEnd(ctx, t, postAndRead(ctx, s.client, pipeURL))
@@ -152,7 +155,7 @@ func TestWriteThatIsStillDiallingIsNotSent(t *testing.T) {
 }
 
 func TestWriteWithAnEndedContextIsNotSent(t *testing.T) {
-	eachEnd(t, func(ctx context.Context, t *testing.T, p protocol) {
+	eachEnd(t, func(ctx context.Context, t *testing.T, p protocol) { //nolint:thelper // it is the test
 		s := p.servePipe(t, func(http.ResponseWriter, *http.Request) { t.Error("the write was sent") })
 		<-ctx.Done()
 		wantPlainEnd(ctx, t, postAndRead(ctx, s.client, pipeURL))
@@ -161,17 +164,17 @@ func TestWriteWithAnEndedContextIsNotSent(t *testing.T) {
 
 // If the context ends just as net/http takes an idle connection, net/http may still send the request.
 func TestWriteThatIsTakingItsConnectionOutlivesItsContext(t *testing.T) {
-	eachEnd(t, func(ctx context.Context, t *testing.T, p protocol) {
-		s := p.servePipe(t, func(http.ResponseWriter, *http.Request) { time.Sleep(patience) })
+	eachEnd(t, func(ctx context.Context, t *testing.T, p protocol) { //nolint:thelper // it is the test
+		s := p.servePipe(t, func(http.ResponseWriter, *http.Request) { elapse(patience) })
 		s.dialTime = 2 * time.Microsecond
-		time.Sleep(patience - time.Microsecond)
+		elapse(patience - time.Microsecond)
 		wantErr(t, postAndRead(ctx, s.client, pipeURL), nil)
 	}, context.Canceled)
 }
 
 func TestReadAndClaimGetNoGrace(t *testing.T) {
-	eachEnd(t, func(ctx context.Context, t *testing.T, p protocol) {
-		s := p.servePipe(t, func(http.ResponseWriter, *http.Request) { time.Sleep(2 * patience) })
+	eachEnd(t, func(ctx context.Context, t *testing.T, p protocol) { //nolint:thelper // it is the test
+		s := p.servePipe(t, func(http.ResponseWriter, *http.Request) { elapse(2 * patience) })
 		claimer, err := httpfence.NewClaimer(s.client, pipeURL, nil)
 		wantErr(t, err, nil)
 		claimed := make(chan error)
@@ -183,7 +186,7 @@ func TestReadAndClaimGetNoGrace(t *testing.T) {
 }
 
 func TestCancelledUploadGetsNoGrace(t *testing.T) {
-	eachEnd(t, func(ctx context.Context, t *testing.T, p protocol) {
+	eachEnd(t, func(ctx context.Context, t *testing.T, p protocol) { //nolint:thelper // it is the test
 		s := p.servePipe(t, func(_ http.ResponseWriter, r *http.Request) {
 			if body, err := io.ReadAll(r.Body); err == nil {
 				t.Errorf("the service took %q for the whole upload", body)
@@ -213,7 +216,7 @@ func TestHandlerThatStopsAtTheDeadlineIsNoSuccess(t *testing.T) {
 		"it just returns": {keepsFence: true, handler: func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }},
 		"it polls, and its router adds a status": {keepsFence: true, handler: func(w http.ResponseWriter, r *http.Request) {
 			for r.Context().Err() == nil {
-				time.Sleep(patience)
+				elapse(patience)
 			}
 			w.WriteHeader(http.StatusOK)
 		}},
@@ -229,7 +232,7 @@ func TestHandlerThatStopsAtTheDeadlineIsNoSuccess(t *testing.T) {
 		}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			eachEnd(t, func(ctx context.Context, t *testing.T, p protocol) {
+			eachEnd(t, func(ctx context.Context, t *testing.T, p protocol) { //nolint:thelper // it is the test
 				s := p.servePipe(t, c.handler)
 				began := time.Now()
 				err := postAndRead(ctx, s.client, pipeURL)

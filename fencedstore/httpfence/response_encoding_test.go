@@ -13,7 +13,7 @@ import (
 
 func TestChunkedAnswerKeepsItsTrailer(t *testing.T) {
 	t.Parallel()
-	eachProtocol(t, func(t *testing.T, p protocol) {
+	eachProtocol(t, func(t *testing.T, p protocol) { //nolint:thelper // it is the test
 		url := p.serve(t, requiring(func(w http.ResponseWriter, _ *http.Request) {
 			w.Header().Set("Transfer-Encoding", "chunked")
 			_, _ = io.WriteString(w, "done")
@@ -34,7 +34,7 @@ func TestChunkedAnswerKeepsItsTrailer(t *testing.T) {
 
 func TestIdentityEncodingHidesNoAbort(t *testing.T) {
 	t.Parallel()
-	eachProtocol(t, func(t *testing.T, p protocol) {
+	eachProtocol(t, func(t *testing.T, p protocol) { //nolint:thelper // it is the test
 		url := p.serve(t, requiring(func(w http.ResponseWriter, _ *http.Request) {
 			w.Header().Set("Transfer-Encoding", "identity")
 			_ = http.NewResponseController(w).Flush()

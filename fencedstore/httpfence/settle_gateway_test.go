@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"net/http/httputil"
 	"net/url"
+	"sync"
 	"testing"
 	"time"
 
@@ -42,7 +43,7 @@ func TestGatewayKeepsTheFenceOnlyIfItsUpstreamDoes(t *testing.T) {
 		_ = fencedstore.ReportWrite(r.Context(), &fencedstore.UnknownOutcomeError{Op: "write"})
 		w.WriteHeader(http.StatusInternalServerError)
 	}
-	eachProtocol(t, func(t *testing.T, p protocol) {
+	eachProtocol(t, func(t *testing.T, p protocol) { //nolint:thelper // it is the test
 		for name, c := range map[string]struct {
 			upstream   http.Handler
 			keepsFence bool
@@ -62,7 +63,7 @@ func TestGatewayKeepsTheFenceOnlyIfItsUpstreamDoes(t *testing.T) {
 }
 
 func TestGatewayPassesResultsOnAfterEarlyHints(t *testing.T) {
-	eachProtocol(t, func(t *testing.T, p protocol) {
+	eachProtocol(t, func(t *testing.T, p protocol) { //nolint:thelper // it is the test
 		for _, want := range []error{nil, stale} {
 			url := p.serveGateway(t, requiring(afterEarlyHints(func(w http.ResponseWriter, _ *http.Request) { httpfence.WriteError(w, want) })))
 			err := postAndRead(fenced(t), p.client(t, url), url)
@@ -76,7 +77,7 @@ func TestGatewayPassesResultsOnAfterEarlyHints(t *testing.T) {
 }
 
 func TestGatewayThatCannotReachItsUpstreamKeepsTheFence(t *testing.T) {
-	eachProtocol(t, func(t *testing.T, p protocol) {
+	eachProtocol(t, func(t *testing.T, p protocol) { //nolint:thelper // it is the test
 		gateway, err := newGateway(p.transport(t), parse(t, closedPort(t)))
 		wantErr(t, err, nil)
 		p.wantCallerAfterFailure(t, p.serve(t, gateway), true)
@@ -84,7 +85,7 @@ func TestGatewayThatCannotReachItsUpstreamKeepsTheFence(t *testing.T) {
 }
 
 func TestGatewayThatTimesOutSpendsTheFence(t *testing.T) {
-	eachProtocol(t, func(t *testing.T, p protocol) {
+	eachProtocol(t, func(t *testing.T, p protocol) { //nolint:thelper // it is the test
 		for _, status := range []int{http.StatusInternalServerError, http.StatusServiceUnavailable} {
 			upstream := p.serve(t, requiring(func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }))
 			base := p.transport(t)
@@ -108,7 +109,7 @@ func TestCopiedFenceHeaderIsRefused(t *testing.T) {
 		}
 		requiring(write).ServeHTTP(w, r)
 	})
-	eachProtocol(t, func(t *testing.T, p protocol) {
+	eachProtocol(t, func(t *testing.T, p protocol) { //nolint:thelper // it is the test
 		proxy := httputil.NewSingleHostReverseProxy(parse(t, p.serve(t, optional)))
 		proxy.Transport = p.transport(t)
 		for _, keepsContext := range []bool{true, false} {
@@ -128,7 +129,7 @@ func TestCopiedFenceHeaderIsRefused(t *testing.T) {
 }
 
 func TestGatewayThatSetsTheFenceHeaderItselfSpendsTheFence(t *testing.T) {
-	eachProtocol(t, func(t *testing.T, p protocol) {
+	eachProtocol(t, func(t *testing.T, p protocol) { //nolint:thelper // it is the test
 		for name, upstream := range map[string]http.HandlerFunc{
 			"a lost answer": func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) },
 			"an early 500": func(w http.ResponseWriter, _ *http.Request) {
@@ -154,7 +155,7 @@ func TestGatewayThatSetsTheFenceHeaderItselfSpendsTheFence(t *testing.T) {
 }
 
 func TestProxyWithoutRequireRelaysTheProof(t *testing.T) {
-	eachProtocol(t, func(t *testing.T, p protocol) {
+	eachProtocol(t, func(t *testing.T, p protocol) { //nolint:thelper // it is the test
 		proxy := httputil.NewSingleHostReverseProxy(parse(t, p.serve(t, requiring(failWith(http.StatusServiceUnavailable)))))
 		proxy.Transport = p.transport(t)
 		p.wantCallerAfterFailure(t, p.serve(t, proxy), true)
@@ -177,7 +178,7 @@ func TestRequireBelowRequire(t *testing.T) {
 	nested := func(resource string, h http.HandlerFunc) http.Handler {
 		return httpfence.Require(nil, httpfence.Require(func(*http.Request) string { return resource }, h))
 	}
-	eachProtocol(t, func(t *testing.T, p protocol) {
+	eachProtocol(t, func(t *testing.T, p protocol) { //nolint:thelper // it is the test
 		for resource, want := range map[string]error{fence.Resource: nil, "other": fencedstore.ErrNoFence} {
 			url := p.serve(t, nested(resource, func(_ http.ResponseWriter, r *http.Request) {
 				if f, err := fencedstore.FromContext(r.Context()); f != fence {
@@ -200,7 +201,7 @@ func TestRequireBelowRequire(t *testing.T) {
 }
 
 func useOnAnotherGoroutine(ctx context.Context) {
-	done := make(chan error)
-	go func() { done <- fencedstore.CheckSpent(ctx, fence) }()
-	<-done
+	var wg sync.WaitGroup
+	wg.Go(func() { _ = fencedstore.CheckSpent(ctx, fence) })
+	wg.Wait()
 }

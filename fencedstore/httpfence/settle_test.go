@@ -132,7 +132,7 @@ func TestFailureSpendsTheFenceOnlyIfTheRequestCanWriteLate(t *testing.T) {
 		}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			eachProtocol(t, func(t *testing.T, p protocol) {
+			eachProtocol(t, func(t *testing.T, p protocol) { //nolint:thelper // it is the test
 				p.wantCallerAfterFailure(t, p.serveRequiring(t, c.handler), c.keepsFence)
 			})
 		})
