@@ -6,8 +6,8 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 	"github.com/fenced-go/fenced/fencedstore/internal/txguard"
+	"github.com/fenced-go/fenced/internal/outlive"
 )
 
 var errExpired = errors.New("the commands ran, but their replies were lost and have expired: see Options.ReceiptTTL")
@@ -97,7 +97,7 @@ func (s *Store) sendBatch(ctx context.Context, d *delivery, l lane, fences txgua
 	// connection must still end with ctx.
 	if _, hasDeadline := ctx.Deadline(); hasDeadline {
 		var stop func() bool
-		ctx, stop = storekit.Outlive(ctx, storekit.WriteGrace, func() bool { return false })
+		ctx, stop = outlive.Context(ctx, outlive.WriteGrace, func() bool { return false })
 		defer stop()
 	}
 	return execScript.run(ctx, s.client, d, keys, settings, marks, b.args)

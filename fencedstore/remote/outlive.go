@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
+	"github.com/fenced-go/fenced/internal/outlive"
 )
 
 // Outlive returns the context in which to send a write. Cutting a write would end its locks, so
@@ -22,7 +22,7 @@ func Outlive(ctx context.Context, isSent func() bool) (_ context.Context, timeou
 		// Round up, so that the handler's context does not end before the caller's.
 		timeout = strconv.FormatInt(max(time.Until(deadline).Milliseconds(), 0)+1, 10)
 	}
-	ctx, stop = storekit.Outlive(ctx, storekit.WriteGrace, isSent)
+	ctx, stop = outlive.Context(ctx, outlive.WriteGrace, isSent)
 	return ctx, timeout, stop
 }
 

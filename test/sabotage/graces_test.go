@@ -9,7 +9,7 @@ const (
 var graces = []sabotage{
 	{
 		name:   "a sent write outlives its context",
-		file:   "fencedstore/internal/storekit/outlive.go",
+		file:   "internal/outlive/outlive.go",
 		text:   "time.AfterFunc(grace, c.end)",
 		by:     "c.end()",
 		caught: []catch{{cancelPkg, "TestContextThatEndsAtAnyRequestEndsNoLock"}},

@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
+	"github.com/fenced-go/fenced/internal/outlive"
 )
 
 // Grace is how long a call may wait for the server after its context has ended. An answer within
@@ -61,7 +61,7 @@ func CancelAfter(ctx, other context.Context, grace time.Duration) (context.Conte
 // RunWithGrace executes query even if ctx has ended. Once ctx has ended, the server has the grace
 // period to answer. After that, the driver closes the connection.
 func (c Conn) RunWithGrace(ctx context.Context, grace time.Duration, query string) error {
-	ctx, stop := storekit.Outlive(ctx, grace, nil)
+	ctx, stop := outlive.Context(ctx, grace, nil)
 	defer stop()
 	return c.Run(ctx, query)
 }

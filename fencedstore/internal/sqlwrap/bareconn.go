@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/fenced-go/fenced/fencedstore/internal/sqldriver"
-	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
+	"github.com/fenced-go/fenced/internal/outlive"
 )
 
 // Conn is the driver's connection, through which a [Dialect] sends its own statements. Nothing
@@ -52,7 +52,7 @@ type TextTx struct {
 
 // Commit implements driver.Tx.
 func (t TextTx) Commit() error {
-	err := t.Conn.RunWithGrace(t.Ctx, storekit.WriteGrace, "COMMIT")
+	err := t.Conn.RunWithGrace(t.Ctx, outlive.WriteGrace, "COMMIT")
 	switch {
 	case t.Traced == nil:
 	case err == nil:

@@ -11,13 +11,13 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/internal/sqldriver"
 	"github.com/fenced-go/fenced/fencedstore/internal/sqlwrap"
-	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 	"github.com/fenced-go/fenced/fencedstore/internal/txguard"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgerr"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgguard"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgsql"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgxconn"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/sqlscan"
+	"github.com/fenced-go/fenced/internal/outlive"
 )
 
 // session implements [sqlwrap.Session] for any driver.
@@ -93,7 +93,7 @@ func InTransaction(ctx context.Context, conn sqldriver.Conn) (bool, error) {
 func (s *session) Begin(ctx context.Context, fs txguard.Fences, opts sqlwrap.TxOptions) (_ sqlwrap.Tx, err error) {
 	t := &tx{session: s, implicitText: opts.Text}
 	// A transaction without a fence needs the grace too, because a lock may join it later.
-	t.driverCtx, t.stopGrace = storekit.Outlive(ctx, storekit.WriteGrace, t.isCommitting.Load)
+	t.driverCtx, t.stopGrace = outlive.Context(ctx, outlive.WriteGrace, t.isCommitting.Load)
 	defer func() {
 		if err != nil {
 			t.stopGrace()

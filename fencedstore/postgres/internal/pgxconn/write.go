@@ -11,10 +11,11 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgerr"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgsql"
+	"github.com/fenced-go/fenced/internal/outlive"
 )
 
 // A batch outside a transaction commits by itself. If its context ends, pgx closes the connection,
-// and nobody learns the outcome. So this file keeps the connection open for storekit.WriteGrace, and
+// and nobody learns the outcome. So this file keeps the connection open for outlive.WriteGrace, and
 // asks the server to cancel the batch. The server's answer then tells the outcome.
 
 const (
@@ -44,10 +45,10 @@ func (w writer) SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResults {
 	// A wrapper gives no cancel request a safe moment, because it may release its connection at any time.
 	if c.conn == nil {
 		write.gate = newGate(ctx, b)
-		write.ctx, write.stopGrace = storekit.Outlive(ctx, storekit.WriteGrace, write.gate.isReached.Load)
+		write.ctx, write.stopGrace = outlive.Context(ctx, outlive.WriteGrace, write.gate.isReached.Load)
 		return c.SendBatch(write.ctx, b)
 	}
-	write.ctx, write.stopGrace = storekit.Outlive(ctx, storekit.WriteGrace, nil)
+	write.ctx, write.stopGrace = outlive.Context(ctx, outlive.WriteGrace, nil)
 	write.cancelAfter(ctx, c.conn.PgConn())
 	return c.SendBatch(write.ctx, b)
 }
@@ -122,7 +123,7 @@ func (c *Conn) confirmCanceled(ctx context.Context) error {
 	default: // the request could still end the second wait too
 		return storekit.WithContextErr(ctx, pgerr.ErrLateCommit)
 	}
-	graceCtx, stop := storekit.Outlive(ctx, storekit.WriteGrace, nil)
+	graceCtx, stop := outlive.Context(ctx, outlive.WriteGrace, nil)
 	defer stop()
 	ResetReplicated(c.conn)
 	if err := c.conn.PgConn().Exec(graceCtx, pgsql.AwaitStandby).Close(); err != nil {

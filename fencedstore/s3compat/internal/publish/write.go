@@ -9,10 +9,10 @@ import (
 	"io"
 
 	"github.com/fenced-go/fenced/fencedstore"
-	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/bucket"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/s3err"
+	"github.com/fenced-go/fenced/internal/outlive"
 )
 
 const op = "publish"
@@ -76,7 +76,7 @@ func (p *Publisher) Write(ctx context.Context, f fencedstore.Fence, o bucket.Obj
 		return err
 	}
 	// The write is accepted, so only its completion can make the outcome known.
-	ctx, stop := storekit.Outlive(ctx, storekit.WriteGrace, nil)
+	ctx, stop := outlive.Context(ctx, outlive.WriteGrace, nil)
 	defer stop()
 	return w.complete(ctx)
 }

@@ -1,4 +1,4 @@
-package storekit_test
+package outlive_test
 
 import (
 	"context"
@@ -7,10 +7,10 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
+	"github.com/fenced-go/fenced/internal/outlive"
 )
 
-func TestOutliveEndsLaterWithTheSameError(t *testing.T) {
+func TestContextEndsLaterWithTheSameError(t *testing.T) {
 	errShutdown := errors.New("shutdown")
 	canceledAfter := func(d time.Duration) func(context.Context) (context.Context, context.CancelFunc) {
 		return func(parent context.Context) (context.Context, context.CancelFunc) {
@@ -42,7 +42,7 @@ func TestOutliveEndsLaterWithTheSameError(t *testing.T) {
 				began := time.Now()
 				parent, cancel := tc.limit(t.Context())
 				defer cancel()
-				ctx, stop := storekit.Outlive(parent, time.Second, tc.isSent)
+				ctx, stop := outlive.Context(parent, time.Second, tc.isSent)
 				defer stop()
 				if got, ok := ctx.Deadline(); ok != (tc.deadline != 0) || (ok && got.Sub(began) != tc.deadline) {
 					t.Errorf("got the deadline %v, %t; want one in %v", got, ok, tc.deadline)
@@ -63,10 +63,10 @@ func TestOutliveEndsLaterWithTheSameError(t *testing.T) {
 	}
 }
 
-func TestOutliveHasNoCauseDuringTheGrace(t *testing.T) {
+func TestContextHasNoCauseDuringTheGrace(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		parent, cancel := context.WithCancel(t.Context())
-		ctx, stop := storekit.Outlive(parent, time.Second, nil)
+		ctx, stop := outlive.Context(parent, time.Second, nil)
 		defer stop()
 		cancel()
 		synctest.Wait()

@@ -1,4 +1,5 @@
-package storekit
+// Package outlive lets a request wait for its answer after its context has ended.
+package outlive
 
 import (
 	"context"
@@ -9,7 +10,7 @@ import (
 // leave its outcome unknown, which ends its locks.
 const WriteGrace = time.Second
 
-// Outlive returns a context that ends grace after ctx, with the values, error and cause of ctx. If
+// Context returns a context that ends grace after ctx, with the values, error and cause of ctx. If
 // ctx has already ended, the grace begins now. So check ctx first, unless the request must be sent
 // anyway.
 //
@@ -17,7 +18,7 @@ const WriteGrace = time.Second
 // unless it returns true. A sender that makes isSent true, and then finds ctx alive, has the grace.
 //
 // Call stop when the request is over. It frees resources, but does not end the returned context.
-func Outlive(ctx context.Context, grace time.Duration, isSent func() bool) (_ context.Context, stop func() bool) {
+func Context(ctx context.Context, grace time.Duration, isSent func() bool) (_ context.Context, stop func() bool) {
 	if ctx.Done() == nil {
 		return ctx, func() bool { return true }
 	}
@@ -35,7 +36,7 @@ func Outlive(ctx context.Context, grace time.Duration, isSent func() bool) (_ co
 	})
 }
 
-// graceContext is the result of Outlive. A context from context.WithCancel would not do, because it
+// graceContext is the result of Context. A context from context.WithCancel would not do, because it
 // would report the end of a deadline as context.Canceled.
 type graceContext struct {
 	parent   context.Context
