@@ -11,14 +11,7 @@ import (
 
 // upgradeSteps lists the incompatible changes since the last release, as apidiff reports them. Each
 // has a step under "Unreleased" in CHANGELOG.md. Empty the list at a release.
-var upgradeSteps = []string{
-	"- ./fencedstore/httpfence.ClientOptions.RequireAck: removed",
-	"- ./fencedstore/postgres.(*Store).Repo: removed",
-	"- ./fencedstore/remote.Call.Header: removed",
-	"- ./fencedstore/remote.NewCall: removed",
-	"- ./fencedstore/s3compat.MaxManifest: removed",
-	"- ./fencedstore/s3compat.Options.MaxVersion: removed",
-}
+var upgradeSteps []string
 
 type apidiff string
 
