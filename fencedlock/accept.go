@@ -75,9 +75,9 @@ func (l *Locker) AcceptDo(ctx context.Context, t Ticket, opts *AcquireOptions, f
 	}
 	k, err := l.Accept(ctx, t, opts)
 	if err != nil {
-		return err
+		return notRun(ctx, err)
 	}
-	return k.work(ctx, fn).err()
+	return k.work(ctx, fn).err(ctx)
 }
 
 // AcceptDoMany is like [Locker.DoMany], but takes the locks as [Locker.AcceptMany] does.
@@ -87,9 +87,9 @@ func (l *Locker) AcceptDoMany(ctx context.Context, t Ticket, opts *AcquireOption
 	}
 	set, err := l.AcceptMany(ctx, t, opts)
 	if err != nil {
-		return err
+		return notRun(ctx, err)
 	}
-	return set.work(ctx, fn).err()
+	return set.work(ctx, fn).err(ctx)
 }
 
 // Discard cancels a hand-over and unlocks its resources. It does not contact the stores, and works

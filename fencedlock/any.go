@@ -63,7 +63,7 @@ func (l *Locker) DoAny(ctx context.Context, resources []string, opts *AcquireOpt
 	return l.doAny(ctx, resources, opts, waitForLock, fn)
 }
 
-// TryDoAny is like [Locker.Do], but acquires as [Locker.TryAcquireAny] does.
+// TryDoAny is like [Locker.TryDo], but acquires as [Locker.TryAcquireAny] does.
 //
 // If all callers set the same [AcquireOptions.KeepFor], N resources act as a rate limit: at most N
 // calls start within any period of KeepFor. The TTL of the *[HeldError] tells a rejected call when
@@ -86,9 +86,9 @@ func (l *Locker) doAny(ctx context.Context, resources []string, opts *AcquireOpt
 	}
 	k, err := l.acquireAny(ctx, resources, opts, mode)
 	if err != nil {
-		return err
+		return notRun(ctx, err)
 	}
-	return k.work(ctx, fn).err()
+	return k.work(ctx, fn).errInMode(ctx, mode)
 }
 
 // acquireAny implements AcquireAny and its variants.

@@ -16,12 +16,10 @@ func callTwiceAMinute(ctx context.Context, locker *fencedlock.Locker, callAPI fu
 		TTL:     time.Minute,
 		Stores:  []fencedstore.Claimer{}, // only if callAPI runs no SQL
 	}
-	began := false
 	err := locker.TryDoAny(ctx, []string{"api/1", "api/2"}, twoAMinute, func(ctx context.Context, _ fencedstore.Fence) error {
-		began = true
 		return callAPI(ctx)
 	})
-	if held, ok := errors.AsType[*fencedlock.HeldError](err); ok && !began {
+	if held, ok := errors.AsType[*fencedlock.HeldError](err); ok {
 		return fmt.Errorf("try again in %v", held.TTL)
 	}
 	return err

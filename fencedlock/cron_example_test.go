@@ -205,13 +205,11 @@ func ExampleLocker_TryDo() {
 	}
 
 	for _, replica := range []string{"a", "b", "c"} {
-		began := false
 		err := locker.TryDo(ctx, "billing/2026-12", opts, func(_ context.Context, f fencedstore.Fence) error {
-			began = true
 			fmt.Println(replica, "does", f.Resource)
 			return nil
 		})
-		if !began && errors.Is(err, fencedlock.ErrHeld) { // a lock inside the job can return ErrHeld too
+		if errors.Is(err, fencedlock.ErrHeld) {
 			continue // another replica does it, or has just done so
 		}
 		if err != nil {

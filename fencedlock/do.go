@@ -24,6 +24,10 @@ import (
 // Do also returns the error of the release if a store has refused the fence, and fn has ignored
 // that.
 //
+// The loss of a lock cancels the context of fn. But an ErrLost of Do matches context.Canceled only
+// if ctx was canceled too. If Do fails before it calls fn, it returns the error of Acquire, which
+// here never matches [fencedstore.ErrUnknownOutcome].
+//
 // # SQL without the context
 //
 // If the lock's stores include Postgres or MySQL, wrapped handles refuse a write that fn sends with
@@ -44,8 +48,9 @@ func (l *Locker) Do(ctx context.Context, resource string, opts *AcquireOptions, 
 }
 
 // TryDo is like [Locker.Do], but acquires as [Locker.TryAcquire] does: if somebody else holds the
-// resource, it returns a *[HeldError] at once. A lock inside fn can return the same error, so let
-// fn note that it has begun, as the example does.
+// resource, it returns a *[HeldError] at once. [ErrHeld] always means that fn has not run. If fn
+// returns the ErrHeld of an inner lock, the error of TryDo keeps its text and its other classes,
+// but matches neither ErrHeld nor *HeldError.
 //
 // Use it for a job that starts on every replica, but should run on only one. Set
 // [AcquireOptions.KeepFor] to also turn away replicas that start late, and [AcquireOptions.MaxHold]
@@ -61,9 +66,9 @@ func (l *Locker) do(ctx context.Context, resource string, opts *AcquireOptions, 
 	}
 	k, err := l.acquireOne(ctx, resource, opts, mode)
 	if err != nil {
-		return err
+		return notRun(ctx, err)
 	}
-	return k.work(ctx, fn).err()
+	return k.work(ctx, fn).errInMode(ctx, mode)
 }
 
 // Acquire waits until resource is free, takes the lock, and claims its fence at every store. ctx

@@ -46,7 +46,8 @@ func (l *Locker) DoMany(ctx context.Context, resources []string, opts *AcquireOp
 	return l.doMany(ctx, resources, opts, waitForLock, fn)
 }
 
-// TryDoMany is like [Locker.DoMany], but acquires as [Locker.TryAcquireMany] does.
+// TryDoMany is like [Locker.DoMany], but acquires as [Locker.TryAcquireMany] does. As with
+// [Locker.TryDo], an [ErrHeld] means that fn has not run.
 func (l *Locker) TryDoMany(ctx context.Context, resources []string, opts *AcquireOptions, fn func(ctx context.Context, fences []fencedstore.Fence) error) error {
 	return l.doMany(ctx, resources, opts, noWait, fn)
 }
@@ -57,9 +58,9 @@ func (l *Locker) doMany(ctx context.Context, resources []string, opts *AcquireOp
 	}
 	set, err := l.acquireMany(ctx, resources, opts, mode)
 	if err != nil {
-		return err
+		return notRun(ctx, err)
 	}
-	return set.work(ctx, fn).err()
+	return set.work(ctx, fn).errInMode(ctx, mode)
 }
 
 func (l *Locker) acquireMany(ctx context.Context, resources []string, opts *AcquireOptions, mode waitMode) (*LockSet, error) {

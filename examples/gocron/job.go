@@ -20,12 +20,8 @@ func scheduleBilling(s gocron.Scheduler, locker *fencedlock.Locker, bill func(co
 		MaxHold: 12 * time.Hour, // ends a job that hangs, or it would block all later runs
 	}
 	return s.NewJob(gocron.CronJob("0 2 * * *", false), gocron.NewTask(func(ctx context.Context) error {
-		began := false
-		err := locker.TryDo(ctx, "billing", opts, func(ctx context.Context, f fencedstore.Fence) error {
-			began = true
-			return bill(ctx, f)
-		})
-		if !began && errors.Is(err, fencedlock.ErrHeld) {
+		err := locker.TryDo(ctx, "billing", opts, bill)
+		if errors.Is(err, fencedlock.ErrHeld) {
 			slog.InfoContext(ctx, "another replica runs the job", "reason", err)
 			return nil
 		}

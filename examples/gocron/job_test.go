@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"errors"
+	"strings"
 	"testing"
 	"time"
 
@@ -89,7 +90,7 @@ func TestGocronJobReportsABusyInnerLock(t *testing.T) {
 	err = runOnReplica(t, locker, func(ctx context.Context, _ fencedstore.Fence) error {
 		return locker.TryDo(ctx, "inner", nil, func(context.Context, fencedstore.Fence) error { return nil })
 	})
-	if !errors.Is(err, fencedlock.ErrHeld) {
-		t.Errorf("gocron got %v, want ErrHeld", err)
+	if err == nil || errors.Is(err, fencedlock.ErrHeld) || !strings.Contains(err.Error(), `"inner" is held`) {
+		t.Errorf("gocron got %v, want a failure that names the inner lock, and is no ErrHeld", err)
 	}
 }

@@ -25,15 +25,11 @@ func (s shop) handler() http.Handler {
 			http.Error(w, "the ID of an order is a number", http.StatusBadRequest)
 			return
 		}
-		began := false
-		err = s.locker.TryDo(r.Context(), fmt.Sprint("order/", id), nil, func(ctx context.Context, f fencedstore.Fence) error {
-			began = true
-			return s.submit(ctx, f)
-		})
+		err = s.locker.TryDo(r.Context(), fmt.Sprint("order/", id), nil, s.submit)
 		switch {
 		case err == nil:
 			_, _ = fmt.Fprintln(w, "queued")
-		case !began && errors.Is(err, fencedlock.ErrHeld):
+		case errors.Is(err, fencedlock.ErrHeld):
 			// A held lock does not prove that the order is queued: its holder may have died before that.
 			http.Error(w, "the order is busy, try again", http.StatusServiceUnavailable)
 		case errors.Is(err, errShipped):

@@ -6,23 +6,27 @@ import (
 
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/internal/bridge"
+	"github.com/fenced-go/fenced/internal/errclass"
 	"github.com/fenced-go/fenced/internal/spent"
 )
 
 // run calls fn with a context that carries f, and that ends when f is spent.
 func (l *Fencer) run(ctx context.Context, f fencedstore.Fence, fn func(ctx context.Context, f fencedstore.Fence) error) error {
-	ctx, s := l.takeSignal(ctx)
+	term, s := l.takeSignal(ctx)
 	defer l.idleSignal.Store(s)
 	spent.Own(f.Holder, s)
 	defer spent.Disown(f.Holder)
 
-	ctx = l.newContext(ctx, f)
+	term = l.newContext(term, f)
 	var err error
-	bridge.RunLocked(l.stores, func() { err = fn(ctx, f) })
-	if !spent.Is(f.Holder) || errors.Is(err, fencedstore.ErrUnknownOutcome) {
+	bridge.RunLocked(l.stores, func() { err = fn(term, f) })
+	if !spent.Is(f.Holder) {
 		return err
 	}
-	return errors.Join(err, errTermSpent)
+	if !errors.Is(err, fencedstore.ErrUnknownOutcome) {
+		err = errors.Join(err, errTermSpent)
+	}
+	return errclass.HideCanceled(ctx, err)
 }
 
 var errTermSpent = &fencedstore.UnknownOutcomeError{Op: "a write", Err: errors.New("the leader's term has ended")}

@@ -55,3 +55,55 @@ func TestContextOfATermOutlivesDoUntilTheLeadershipEnds(t *testing.T) {
 		wantErr(t, context.Cause(ctx), deposed)
 	}
 }
+
+func TestSpentTermIsACancellationOnlyIfTheCallerHasCanceled(t *testing.T) {
+	t.Parallel()
+	for _, callerCancels := range []bool{false, true} {
+		for _, returnsWrite := range []bool{false, true} {
+			leadership, cancel := context.WithCancel(t.Context())
+			err := newFencer(t, memstore.New()).Do(leadership, leading, func(ctx context.Context, f fencedstore.Fence) error {
+				err := fencedstore.ReportWrite(ctx, &fencedstore.UnknownOutcomeError{Op: "write", Fence: f})
+				if callerCancels {
+					cancel()
+				}
+				if returnsWrite {
+					return errors.Join(err, ctx.Err())
+				}
+				return ctx.Err()
+			})
+			cancel()
+			_, isUnknown := errors.AsType[*fencedstore.UnknownOutcomeError](err)
+			if !isUnknown || errors.Is(err, context.Canceled) != callerCancels {
+				t.Errorf("got %v, want an unknown outcome, which matches context.Canceled: %v", err, callerCancels)
+			}
+		}
+	}
+}
+
+func TestInterruptedClaimOfDoIsNoUnknownOutcome(t *testing.T) {
+	t.Parallel()
+	for name, refuse := range map[string]func(fencedstore.Fence) error{
+		"the first claim":           nil,
+		"the claim after a refusal": func(f fencedstore.Fence) error { return &fencedstore.StaleError{Fence: f, Newest: f.ID + 1} },
+		"the check of a lost claim": func(f fencedstore.Fence) error { return &fencedstore.NotClaimedError{Fence: f} },
+	} {
+		ctx, cancel := context.WithCancel(t.Context())
+		isSilent := refuse == nil
+		store := claimFunc(func(_ context.Context, f fencedstore.Fence) error {
+			if !isSilent {
+				return nil
+			}
+			cancel()
+			return &fencedstore.UnknownOutcomeError{Op: "claim", Fence: f, Err: ctx.Err()}
+		})
+		err := newFencer(t, store).Do(ctx, leading, func(_ context.Context, f fencedstore.Fence) error {
+			isSilent = true
+			return refuse(f)
+		})
+		cancel()
+		_, hasDetails := errors.AsType[*fencedstore.UnknownOutcomeError](err)
+		if !errors.Is(err, context.Canceled) || errors.Is(err, fencedstore.ErrUnknownOutcome) || hasDetails {
+			t.Errorf("%s: got %v, want context.Canceled without an unknown outcome", name, err)
+		}
+	}
+}

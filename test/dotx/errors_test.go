@@ -201,3 +201,18 @@ func TestReadOnlyTransactionWorksAtEveryLevel(t *testing.T) {
 		s.wantBalance(t, "100")
 	})
 }
+
+func TestLostLockIsNoCancellation(t *testing.T) {
+	forEach(t, allWays, func(t *testing.T, w way) {
+		s := newSite(t)
+		c := s.open(t, w, config{})
+		err := c.doTx(t.Context(), one, func(ctx context.Context, _ handle) error {
+			_ = c.locker.Close()
+			<-ctx.Done()
+			return ctx.Err()
+		})
+		if !errors.Is(err, fencedlock.ErrLost) || errors.Is(err, context.Canceled) {
+			t.Errorf("got %v, want ErrLost without context.Canceled", err)
+		}
+	})
+}

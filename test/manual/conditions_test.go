@@ -38,8 +38,8 @@ func TestHourlyJobReportsABusyInnerLock(t *testing.T) {
 	locker := locktest.Start(t).Locker(t, nil)
 	bill := needsBusyLock(t, locker)
 	err := billHourly(t.Context(), locker, func(ctx context.Context, _ fencedstore.Fence) error { return bill(ctx) })
-	if !errors.Is(err, fencedlock.ErrHeld) {
-		t.Errorf("got %v, want the inner lock's ErrHeld", err)
+	if err == nil || errors.Is(err, fencedlock.ErrHeld) || !strings.Contains(err.Error(), `"inner" is held`) {
+		t.Errorf("got %v, want a failure that names the inner lock, and is no ErrHeld", err)
 	}
 }
 
