@@ -35,7 +35,7 @@ func TestCallersDeadlineAndCancellationAreNoErrors(t *testing.T) {
 		wantErr(t, s.doWithin(t, 200*time.Millisecond, silentStore(func() {})), context.DeadlineExceeded)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
-	wantErr(t, s.Do(ctx, "r", &fencedlock.AcquireOptions{Stores: []fencedstore.Claimer{silentStore(cancel)}}, noWork), fencedstore.ErrUnknownOutcome)
+	wantErr(t, s.Do(ctx, "r", &fencedlock.AcquireOptions{Stores: []fencedstore.Claimer{silentStore(cancel)}}, noWork), context.Canceled)
 	s.wantMetrics(t, "lock.acquire_errors{} 0", "unknown_outcomes{} 0", "lock.wait.duration{fenced.outcome=canceled} "+positive)
 }
 

@@ -282,7 +282,11 @@ func TestWaitForAStalledStandbyEndsAfterALostCancelRequest(t *testing.T) {
 			// Give the server time to receive and ignore the cancel request.
 			wantRunning(t, result, grace/10)
 			deliver()
-			wantError(t, await(t, result), fencedstore.ErrUnknownOutcome, context.Canceled)
+			err := await(t, result)
+			wantError(t, err, context.Canceled)
+			if hasRun := message == "COMMIT"; errors.Is(err, fencedstore.ErrUnknownOutcome) != hasRun {
+				t.Errorf("got %v, want ErrUnknownOutcome: %v", err, hasRun)
+			}
 			requireStandby(t, server, "")
 			s.wantFree(t, name)
 		})
