@@ -34,9 +34,6 @@ func leadScheduler(ctx context.Context, locker *fencedlock.Locker, schedule gocr
 		}
 		s.Start()
 		<-ctx.Done() // the lock is lost, or the program stops
-		if err := s.Shutdown(); err != nil {
-			slog.ErrorContext(ctx, "a task has not stopped", "err", err) // only log: returning the error can end Elect
-		}
-		return nil
+		return s.Shutdown()
 	})
 }

@@ -158,3 +158,24 @@ func TestGocronGivesEachRunItsOwnDeadline(t *testing.T) {
 		t.Errorf("got the deadlines %v, want a later one for each run", deadlines)
 	}
 }
+
+// gocron's Shutdown fails after it has waited 10 s for the task.
+func TestGocronLeaderOutlastsATaskThatIgnoresItsSpentTerm(t *testing.T) {
+	t.Parallel()
+	testenv.SkipIfShort(t)
+	ctx, stop := context.WithTimeout(t.Context(), time.Minute)
+	defer stop()
+	var runs atomic.Int64
+	err := leadScheduler(ctx, locktest.Start(t).Locker(t, nil), gocron.DurationJob(10*time.Millisecond), func(term context.Context) error {
+		if runs.Add(1) > 1 {
+			stop()
+			return nil
+		}
+		err := fencedstore.ReportWrite(term, &fencedstore.UnknownOutcomeError{Op: "write"})
+		<-ctx.Done()
+		return err
+	})
+	if err != nil || runs.Load() < 2 {
+		t.Errorf("got %v after %d runs, want nil after a run in a second term", err, runs.Load())
+	}
+}

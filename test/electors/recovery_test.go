@@ -4,7 +4,6 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
-	"log/slog"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -15,16 +14,6 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/memstore"
 	"github.com/fenced-go/fenced/internal/testenv"
 )
-
-func campaign(ctx context.Context, term func(context.Context) error) {
-	for ctx.Err() == nil {
-		slog.InfoContext(ctx, "the term is over", "err", term(ctx))
-		select {
-		case <-time.After(ttl / 2): // lets another candidate go first
-		case <-ctx.Done():
-		}
-	}
-}
 
 // recipe campaigns in an election, and runs work for one term as the leader.
 type recipe func(ctx context.Context, fencer *leader.Fencer, work workFunc) error

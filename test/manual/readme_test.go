@@ -6,6 +6,7 @@ import (
 	"errors"
 	"io"
 	"log/slog"
+	"slices"
 	"testing"
 	"time"
 
@@ -13,6 +14,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 
 	"github.com/fenced-go/fenced/fencedlock"
+	"github.com/fenced-go/fenced/fencedlock/locktest"
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/s3compat"
 	"github.com/fenced-go/fenced/internal/testenv"
@@ -20,15 +22,22 @@ import (
 
 // This file has the README's samples of Elect and Publish.
 
-func leadAndSettle(ctx context.Context, locker *fencedlock.Locker, settle func(context.Context, fencedstore.Fence) error) error {
+func leadAndSettle(ctx context.Context, locker *fencedlock.Locker, accounts []string, settle func(context.Context, fencedstore.Fence) error) error {
+	var due []string // outlives a term, so that an account that ends each term starves no other
 	return locker.Elect(ctx, "scheduler", nil, func(ctx context.Context, _ fencedstore.Fence) error {
 		for ctx.Err() == nil {
+			if len(due) == 0 {
+				time.Sleep(time.Second) //nolint:forbidigo // the sample pauses between two rounds
+				due = accounts
+				continue
+			}
+			account := due[0]
+			due = due[1:]
 			task, cancel := context.WithTimeout(ctx, time.Minute)
-			if err := locker.Do(task, "account/7", nil, settle); err != nil {
-				slog.ErrorContext(ctx, "settling has failed", "err", err)
+			if err := locker.Do(task, account, nil, settle); err != nil {
+				slog.ErrorContext(ctx, "settling has failed", "account", account, "err", err) // returning it would resign
 			}
 			cancel()
-			time.Sleep(time.Second) //nolint:forbidigo // the sample pauses between two tasks
 		}
 		return nil
 	})
@@ -51,7 +60,7 @@ func TestLeaderExcludesHandlersAndOutlivesAFailedTask(t *testing.T) {
 	ctx, stop := context.WithCancel(t.Context())
 	defer stop()
 	tasks := 0
-	must(t, leadAndSettle(ctx, b.locker, func(ctx context.Context, _ fencedstore.Fence) error {
+	must(t, leadAndSettle(ctx, b.locker, []string{"account/7"}, func(ctx context.Context, _ fencedstore.Fence) error {
 		tasks++
 		if tasks == 1 {
 			return errors.New("a bad item")
@@ -65,6 +74,29 @@ func TestLeaderExcludesHandlersAndOutlivesAFailedTask(t *testing.T) {
 		return err
 	}))
 	b.wantBalances(t, "99 100")
+}
+
+func TestLeaderGoesOnBehindAnAccountThatEndsEachTerm(t *testing.T) {
+	t.Parallel()
+	ctx, stop := context.WithTimeout(t.Context(), time.Minute)
+	defer stop()
+	accounts := []string{"account/1", "account/silent", "account/3"}
+	want := append(slices.Clone(accounts), "account/1")
+	var visited []string
+	must(t, leadAndSettle(ctx, locktest.Start(t).Locker(t, nil), accounts, func(ctx context.Context, f fencedstore.Fence) error {
+		visited = append(visited, f.Resource)
+		if len(visited) == len(want) {
+			stop()
+			return nil
+		}
+		if f.Resource == "account/silent" {
+			return fencedstore.ReportWrite(ctx, &fencedstore.UnknownOutcomeError{Op: "write", Fence: f})
+		}
+		return nil
+	}))
+	if !slices.Equal(visited, want) {
+		t.Errorf("the leader has visited %v, want %v", visited, want)
+	}
 }
 
 func TestOvertakenReportIsNotPublished(t *testing.T) {
