@@ -112,8 +112,9 @@ func TestWriterThatIsCancelledWhileTheStoreFailsBlocksNoClaimForGood(t *testing.
 			completions.Add(1)
 			return http.StatusInternalServerError, "InternalError"
 		}
-		if completions.Load() == bucket.MaxTries {
+		if completions.Load() == bucket.MaxTries && ctx.Err() == nil {
 			cancel()
+			<-r.Context().Done() // the grace ends here, and not during another completion
 		}
 		return 0, ""
 	}), &s3compat.Options{Prefix: s.prefix})

@@ -160,17 +160,20 @@ type cancellingConn struct {
 
 func (c cancellingConn) BeginTx(ctx context.Context, opts driver.TxOptions) (driver.Tx, error) {
 	tx, err := c.libpqConn.BeginTx(ctx, opts)
-	return cancellingTx{tx, c.connector.cancel}, err
+	return cancellingTx{tx, c.connector.cancel, ctx.Done()}, err
 }
 
 type cancellingTx struct {
 	driver.Tx
-	cancel context.CancelFunc
+	cancel     context.CancelFunc
+	graceEnded <-chan struct{}
 }
 
 func (t cancellingTx) Commit() error {
-	defer t.cancel()
-	return t.Tx.Commit()
+	err := t.Tx.Commit()
+	t.cancel()
+	<-t.graceEnded
+	return err
 }
 
 func TestLateCommitKeepsItsResultIfItCannotHaveLostAWrite(t *testing.T) {
