@@ -169,6 +169,7 @@ func TestHandlerThatStopsAtTheDeadlineIsNoSuccess(t *testing.T) {
 		takesFence, keepsFence bool
 	}{
 		"it fails":                              {result: context.DeadlineExceeded, code: codes.DeadlineExceeded, keepsFence: true},
+		"it blames its caller":                  {result: status.Error(codes.NotFound, "no item"), code: codes.DeadlineExceeded, keepsFence: true},
 		"it just returns":                       {code: codes.DeadlineExceeded, keepsFence: true},
 		"it has a fence that no store has seen": {result: errors.New("cut"), code: codes.Unknown, takesFence: true},
 	} {
@@ -183,6 +184,30 @@ func TestHandlerThatStopsAtTheDeadlineIsNoSuccess(t *testing.T) {
 				})
 				wantEnd(t, callUnary(ctx, conn), c.code, true)
 				wantFenceUsable(ctx, t, c.keepsFence)
+			}, codes.DeadlineExceeded)
+		})
+	}
+}
+
+// Callers retry after a timeout, and take NotFound as final.
+func TestAnswerAfterTheDeadlineLeadsToNoSecondWrite(t *testing.T) {
+	for name, c := range map[string]struct {
+		result error
+		code   codes.Code
+	}{
+		"a success":                {code: codes.OK},
+		"a failed look-up":         {result: status.Error(codes.NotFound, "no item"), code: codes.DeadlineExceeded},
+		"a failure of a next step": {result: errors.New("cut"), code: codes.Unknown},
+	} {
+		t.Run(name, func(t *testing.T) {
+			eachEnd(t, func(ctx context.Context, t *testing.T, _ codes.Code) { //nolint:thelper // it is the test
+				conn := dialInMemory(t, 0, func(ctx context.Context) error {
+					<-ctx.Done()
+					_ = fencedstore.ReportWrite(ctx, nil) // a store's write can succeed in its grace
+					return c.result
+				})
+				wantEnd(t, callUnary(ctx, conn), c.code, c.result != nil)
+				wantFenceUsable(ctx, t, c.result == nil)
 			}, codes.DeadlineExceeded)
 		})
 	}

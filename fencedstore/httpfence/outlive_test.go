@@ -213,6 +213,10 @@ func TestHandlerThatStopsAtTheDeadlineIsNoSuccess(t *testing.T) {
 			<-r.Context().Done()
 			w.WriteHeader(http.StatusInternalServerError)
 		}},
+		"it blames its caller": {keepsFence: true, handler: func(w http.ResponseWriter, r *http.Request) {
+			<-r.Context().Done()
+			http.Error(w, "invalid item", http.StatusUnprocessableEntity)
+		}},
 		"it just returns": {keepsFence: true, handler: func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }},
 		"it polls, and its router adds a status": {keepsFence: true, handler: func(w http.ResponseWriter, r *http.Request) {
 			for r.Context().Err() == nil {
@@ -242,6 +246,50 @@ func TestHandlerThatStopsAtTheDeadlineIsNoSuccess(t *testing.T) {
 					t.Errorf("the call took %v, want an answer within the grace", took)
 				}
 				wantFenceUsable(ctx, t, c.keepsFence)
+			}, context.DeadlineExceeded)
+		})
+	}
+}
+
+// writeUntilTheDeadline makes a write that succeeds after the deadline, as a store's write can in its grace.
+func writeUntilTheDeadline(r *http.Request) {
+	<-r.Context().Done()
+	_ = fencedstore.ReportWrite(r.Context(), nil)
+}
+
+// Callers retry after a timeout, and take a 4xx as final.
+func TestAnswerAfterTheDeadlineLeadsToNoSecondWrite(t *testing.T) {
+	for name, c := range map[string]struct {
+		status  int // zero for none
+		body    string
+		isEarly bool // the answer begins before the deadline
+		want    error
+	}{
+		"a success with a body":    {body: "done"},
+		"a success with a status":  {status: http.StatusNoContent},
+		"a return":                 {want: fencedstore.ErrUnknownOutcome},
+		"a router's status":        {status: http.StatusOK, want: fencedstore.ErrUnknownOutcome},
+		"an early success":         {status: http.StatusCreated, isEarly: true, want: fencedstore.ErrUnknownOutcome},
+		"a failed look-up":         {status: http.StatusNotFound, want: fencedstore.ErrUnknownOutcome},
+		"a failure of a next step": {status: http.StatusInternalServerError, want: fencedstore.ErrUnknownOutcome},
+	} {
+		t.Run(name, func(t *testing.T) {
+			eachEnd(t, func(ctx context.Context, t *testing.T, p protocol) { //nolint:thelper // it is the test
+				s := p.servePipe(t, func(w http.ResponseWriter, r *http.Request) {
+					if c.isEarly {
+						defer writeUntilTheDeadline(r)
+					} else {
+						writeUntilTheDeadline(r)
+					}
+					if c.status != 0 {
+						w.WriteHeader(c.status)
+					}
+					if c.body != "" {
+						_, _ = io.WriteString(w, c.body)
+					}
+				})
+				wantErr(t, postAndRead(ctx, s.client, pipeURL), c.want)
+				wantFenceUsable(ctx, t, c.want == nil)
 			}, context.DeadlineExceeded)
 		})
 	}

@@ -84,8 +84,8 @@ func (s *Store) Pipelined(ctx context.Context, f fencedstore.Fence, fn func(p re
 		return failAll(cmds, err)
 	}
 	replies, err := s.exec(ctx, fences, b)
-	if err != nil {
-		return failAll(cmds, fencedstore.ReportWrite(ctx, err))
+	if err := fencedstore.ReportWrite(ctx, err); err != nil {
+		return failAll(cmds, err)
 	}
 	return b.setResults(replies)
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/fenced-go/fenced/internal/outlive"
+	"github.com/fenced-go/fenced/internal/spent"
 )
 
 // Outlive returns the context in which to send a write. Cutting a write would end its locks, so
@@ -30,9 +31,11 @@ func Outlive(ctx context.Context, isSent func() bool) (_ context.Context, timeou
 // handler can fail while its caller still listens. It ignores an empty or invalid header. ctx must
 // not be nil.
 //
-// Call stop when the handler has ended. It reports whether the deadline may have cut the handler's work
-// short. The transport must then send no success, because many handlers just return when their context ends.
-func WithTimeout(ctx context.Context, header string) (_ context.Context, stop func() (isCut bool)) {
+// Call stop when the handler has ended. isCut reports whether the deadline may have cut the handler's work
+// short. The transport then sends a timeout, because handlers answer a cut in any way, or just return.
+// Callers retry after a timeout, so two things differ if the handler may have written below [Serve]:
+// a deliberate success stays, and any other request must not be settled.
+func WithTimeout(ctx context.Context, header string) (_ context.Context, stop func() (isCut, mayHaveWritten bool)) {
 	if header == "" {
 		return ctx, neverCut
 	}
@@ -42,13 +45,14 @@ func WithTimeout(ctx context.Context, header string) (_ context.Context, stop fu
 	}
 	ctx, cancel := context.WithTimeout(ctx, time.Duration(ms)*time.Millisecond)
 	watched := &watchedContext{Context: ctx}
-	return watched, func() bool {
+	return watched, func() (isCut, mayHaveWritten bool) {
 		cancel()
-		return watched.isHeeded.Load() && errors.Is(ctx.Err(), context.DeadlineExceeded)
+		isCut = watched.isHeeded.Load() && errors.Is(ctx.Err(), context.DeadlineExceeded)
+		return isCut, spent.MayHaveWritten(ctx)
 	}
 }
 
-func neverCut() bool { return false }
+func neverCut() (isCut, mayHaveWritten bool) { return false, false }
 
 // watchedContext records whether a handler can have noticed the end of its context.
 type watchedContext struct {

@@ -13,7 +13,6 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
@@ -209,11 +208,9 @@ func TestCommittedQueryNeverReadsAsRolledBack(t *testing.T) {
 						cancel()
 					}
 				})
-				if !errors.Is(r.err, fencedstore.ErrUnknownOutcome) || !errors.Is(r.err, r.ctxErr) || !w.isWritten(r.key) {
-					t.Errorf("got %v, want an unknown outcome with %v, and a committed write", r.err, r.ctxErr)
-				}
-				if r.lockEnded != isTimeout {
-					t.Errorf("after %v, the lock has ended: %t", r.ctxErr, r.lockEnded)
+				wantSpent(t, r) // a retry would write twice
+				if !errors.Is(r.err, r.ctxErr) || !w.isWritten(r.key) {
+					t.Errorf("got %v, want %v and a committed write", r.err, r.ctxErr)
 				}
 			}
 		})

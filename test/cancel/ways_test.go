@@ -5,6 +5,7 @@ import (
 	"database/sql"
 	"database/sql/driver"
 	"errors"
+	"maps"
 	"net/http"
 	"net/url"
 	"strings"
@@ -44,6 +45,8 @@ type way struct {
 	isWritten func(key string) bool
 	// block makes a write of key wait for another transaction. It is nil if nothing can block.
 	block func(key string) (unblock func())
+	// cancelsLate says that a blocked write is canceled at the server only after its grace.
+	cancelsLate bool
 }
 
 const insert = "insert into item (key) values ($1)"
@@ -284,7 +287,11 @@ func postgresWays() map[string]func(*database) *way {
 			w.block = nil // no cancel request can reach a hidden session
 			return w
 		},
-		"Queue.Postpone on a Repo": func(d *database) *way { return onQueue(d, d.store(d.pool()).RepoWith(nil), postpone) },
+		"Queue.Postpone on a Repo": func(d *database) *way {
+			w := onQueue(d, d.store(d.pool()).RepoWith(nil), postpone)
+			w.cancelsLate = true
+			return w
+		},
 		"pgx transaction": onRepo(func(ctx context.Context, repo *postgres.Repo, key string) error {
 			return pgx.BeginFunc(ctx, repo, inserting(ctx, key))
 		}),
@@ -292,9 +299,7 @@ func postgresWays() map[string]func(*database) *way {
 			return errorOf(postgres.RunOnce(ctx, repo, key, inserting(ctx, key)))
 		}),
 	}
-	for name, open := range loneWays {
-		ways[name] = open
-	}
+	maps.Copy(ways, loneWays)
 	for driverName, connector := range connectors {
 		for name, write := range sqlFuncs {
 			ways[driverName+" "+name] = func(d *database) *way { return d.onSQL(connector(d), write) }

@@ -50,6 +50,13 @@ var graces = []sabotage{
 		caught: []catch{{cancelPkg, "TestWriteThatWaitsForAWrappedPoolIsNotSentLater"}},
 	},
 	{
+		name:   "a timeout after a handler's write ends the lock",
+		file:   "internal/spent/request.go",
+		text:   "r.hasWritten.Store(true)",
+		by:     "",
+		caught: []catch{{httpPkg, "TestAnswerAfterTheDeadlineLeadsToNoSecondWrite"}},
+	},
+	{
 		name:   "a committed query does not read as rolled back",
 		file:   "fencedstore/internal/sqlwrap/statement.go",
 		text:   "return nil, tx.lostRowsError()",

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/internal/spent"
 )
 
 // WithFences returns ctx with all of the fences, also those that a call got only as arguments. Report
@@ -25,6 +26,13 @@ func (t *Tracker) WithFences(ctx context.Context) context.Context {
 		ctx = context.WithoutCancel(t.fencedCtx)
 	}
 	return WithFences(ctx, t.fences())
+}
+
+// NoteCommit tells the service's request, if the transaction belongs to one, that a commit may write.
+func (t *Tracker) NoteCommit(onlyReads func() bool) {
+	if spent.InRequest(t.fencedCtx) && !onlyReads() {
+		spent.NoteWritten(t.fencedCtx)
+	}
 }
 
 // checkSpent refuses the commit if another write has spent one of the transaction's fences. The

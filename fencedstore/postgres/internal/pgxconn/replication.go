@@ -8,6 +8,7 @@ import (
 
 	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgerr"
+	"github.com/fenced-go/fenced/internal/spent"
 )
 
 const (
@@ -54,6 +55,7 @@ func CheckReplicated(ctx context.Context, conn *pgx.Conn) error {
 // See the function [CheckReplicated].
 func (c *Conn) CheckReplicated(ctx context.Context) error {
 	if c.write != nil {
+		spent.NoteWritten(ctx)
 		if c.write.end() {
 			return c.confirmCanceled(ctx)
 		}
