@@ -50,6 +50,7 @@ type lockState struct {
 	handingOver atomic.Bool
 	usage       usage
 	lateStart   atomic.Pointer[lateStart] // set if the call had to wait for another holder
+	refusal     atomic.Pointer[error]     // a store's latest refusal of the fence
 	// refusalLogged keeps warnIfRefused from logging twice.
 	refusalLogged atomic.Bool
 	abandon       abandonWatch
@@ -196,7 +197,10 @@ func (k *Lock) asTenure() fencedstore.Tenure {
 // lockLease adapts a Lock to the Lease interface that stores use.
 type lockLease struct{ lock *Lock }
 
-var _ bridge.Lease = lockLease{}
+var (
+	_ bridge.Lease    = lockLease{}
+	_ bridge.Listener = lockLease{}
+)
 
 // Remaining returns how long the lock lasts if no renewal succeeds.
 func (l lockLease) Remaining() time.Duration { return l.lock.Remaining() }

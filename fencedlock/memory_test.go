@@ -2,7 +2,6 @@ package fencedlock
 
 import (
 	"context"
-	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -12,7 +11,6 @@ import (
 	"github.com/fenced-go/fenced/fencedlock/internal/backendtest"
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/memstore"
-	"github.com/fenced-go/fenced/internal/bridge"
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
@@ -117,7 +115,7 @@ func TestRefusalOutlivesTheStringsOfItsFence(t *testing.T) {
 			var memory testenv.Buffer
 			want = store.write(fencedstore.Fence{Resource: memory.Lend(f.Resource), ID: f.ID, Holder: memory.Lend(f.Holder)}).Error()
 			memory.Overwrite()
-			if got := bridge.LastRefusal(f); fmt.Sprint(got) != want {
+			if got := *innermostLocks(ctx)[0].refusal.Load(); got.Error() != want {
 				t.Errorf("the lock would warn of %v, want %s", got, want)
 			}
 			<-ctx.Done()

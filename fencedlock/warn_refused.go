@@ -18,12 +18,20 @@ const refusedWarning = "the lock is still held, but a store has refused its fenc
 // warnIfRefused warns if we still hold the lock, but a store has refused its fence. It runs after
 // renewals, and warns at most once for each lock.
 func (k *Lock) warnIfRefused(fenceID int64) {
-	refusal := bridge.LastRefusal(k.events().fence(fenceID))
+	refusal := k.refusal.Load()
 	if refusal == nil || k.Err() != nil || k.refusalLogged.Swap(true) {
 		return
 	}
 	if k.mayWarn(&k.locker.refusedWarnings) {
-		k.events().warnOfMistake(refusedWarning, fenceID, slog.Any("err", refusal))
+		k.events().warnOfMistake(refusedWarning, fenceID, slog.Any("err", *refusal))
+	}
+}
+
+// NoteRefusal implements bridge.Listener. It ignores the fence of DoTx's transaction, whose refusal
+// the function cannot ignore.
+func (l lockLease) NoteRefusal(f fencedstore.Fence, refusal error) {
+	if f == l.lock.fence {
+		l.lock.refusal.Store(&refusal)
 	}
 }
 

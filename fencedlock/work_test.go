@@ -156,6 +156,9 @@ func TestJobThatIgnoredARefusalKeepsTheErrorOfItsRelease(t *testing.T) {
 		err := d.locker(t, Options{}).DoMany(t.Context(), []string{"a", "r"}, nil, func(ctx context.Context, f []fencedstore.Fence) error {
 			d.fault(hang)
 			_ = fencedstore.ReportWrite(ctx, &fencedstore.StaleError{Fence: f[1], Newest: f[1].ID + 1})
+			for id := range int64(3000) { // the refusals of other holders must not displace that one
+				_ = fencedstore.ReportWrite(ctx, &fencedstore.StaleError{Fence: fencedstore.Fence{Resource: "other", ID: id, Holder: "other"}})
+			}
 			return nil
 		})
 		d.fault(nil)

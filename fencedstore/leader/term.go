@@ -7,6 +7,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/internal/bridge"
 	"github.com/fenced-go/fenced/internal/errclass"
+	"github.com/fenced-go/fenced/internal/owners"
 	"github.com/fenced-go/fenced/internal/spent"
 )
 
@@ -14,8 +15,8 @@ import (
 func (l *Fencer) run(ctx context.Context, f fencedstore.Fence, fn func(ctx context.Context, f fencedstore.Fence) error) error {
 	term, s := l.takeSignal(ctx)
 	defer l.idleSignal.Store(s)
-	spent.Own(f.Holder, s)
-	defer spent.Disown(f.Holder)
+	owners.Add(f.Holder, s)
+	defer owners.Remove(f.Holder)
 
 	term = l.newContext(term, f)
 	var err error
@@ -39,7 +40,7 @@ type signal struct {
 	cancel     context.CancelCauseFunc
 }
 
-// EndAsSpent implements spent.Owner.
+// EndAsSpent implements owners.Owner.
 func (s *signal) EndAsSpent() { s.cancel(errTermSpent) }
 
 // takeSignal returns a child of ctx, and the signal that ends it. A signal stays in memory until the

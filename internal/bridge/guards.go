@@ -1,11 +1,10 @@
 package bridge
 
 import (
-	"sync"
-	"sync/atomic"
-
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/internal/lockedcall"
+	"github.com/fenced-go/fenced/internal/owners"
+	"github.com/fenced-go/fenced/internal/refusals"
 )
 
 // ReportingStore is a store that calls [ReportGuard] when it uses a fence. A lock can warn that it
@@ -37,55 +36,31 @@ func RunLocked(stores []fencedstore.Claimer, fn func()) {
 	fn()
 }
 
-// GuardWatch records whether a holder has used any of its fences to guard a call. It is safe for
-// concurrent use.
-type GuardWatch struct {
-	fences  []fencedstore.Fence
-	guarded atomic.Bool
+// Listener is a fence's owner that wants to know what the stores have done with the fence.
+type Listener interface {
+	// NoteGuard is called for each [ReportGuard] with the owner's holder.
+	NoteGuard(f fencedstore.Fence)
+	// NoteRefusal gets a store's refusal of f, and may keep the error.
+	NoteRefusal(f fencedstore.Fence, refusal error)
 }
 
-// watches maps each watched fence to its GuardWatch. The GuardWatch cannot travel in the lock's
-// context, because a call such as InTx takes the fence as an argument, and may use any context.
-var (
-	watchesMu sync.RWMutex
-	watches   = make(map[fencedstore.Fence]*GuardWatch)
-)
-
-// WatchGuards starts recording whether any of the fences is used to guard a call. The GuardWatch
-// stays in memory until [GuardWatch.Stop].
-func WatchGuards(fences []fencedstore.Fence) *GuardWatch {
-	w := &GuardWatch{fences: fences}
-	watchesMu.Lock()
-	defer watchesMu.Unlock()
-	for _, f := range fences {
-		watches[f] = w
-	}
-	return w
-}
-
-// Guarded reports whether [ReportGuard] was called with any of the fences while w watched them.
-func (w *GuardWatch) Guarded() bool { return w.guarded.Load() }
-
-// Stop unregisters w, so that later calls of [ReportGuard] no longer affect it.
-func (w *GuardWatch) Stop() {
-	watchesMu.Lock()
-	defer watchesMu.Unlock()
-	for _, f := range w.fences {
-		delete(watches, f)
-	}
-}
-
-// ReportGuard records that fences were used to guard a call, even if the call then fails. Their
-// locks will not warn that they guarded no write.
+// ReportGuard tells the locks of fences that the fences were used to guard a call, even if the call
+// then fails.
 func ReportGuard(fences ...fencedstore.Fence) {
-	if len(fences) == 0 {
+	for _, f := range fences {
+		if l, ok := owners.Of(f.Holder).(Listener); ok {
+			l.NoteGuard(f)
+		}
+	}
+}
+
+// ReportRefusal tells the lock of a fence if err is a store's refusal of that fence.
+func ReportRefusal(err error) {
+	f, _, refused := refusals.As(err)
+	if !refused {
 		return
 	}
-	watchesMu.RLock()
-	defer watchesMu.RUnlock()
-	for _, f := range fences {
-		if w := watches[f]; w != nil {
-			w.guarded.Store(true)
-		}
+	if l, ok := owners.Of(f.Holder).(Listener); ok {
+		l.NoteRefusal(f, CloneRefusal(err))
 	}
 }

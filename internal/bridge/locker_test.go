@@ -3,6 +3,7 @@ package bridge_test
 import (
 	"context"
 	"log/slog"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -12,6 +13,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/memstore"
 	"github.com/fenced-go/fenced/internal/bridge"
+	"github.com/fenced-go/fenced/internal/owners"
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
@@ -20,7 +22,7 @@ type reportingStore struct {
 	*memstore.Store
 }
 
-func TestEveryEndOfALockEndsItsWatch(t *testing.T) {
+func TestEveryEndOfALockRemovesItsOwner(t *testing.T) {
 	for name, end := range map[string]func(context.Context, *fencedlock.Locker, *fencedlock.LockSet) error{
 		"release": func(ctx context.Context, _ *fencedlock.Locker, set *fencedlock.LockSet) error {
 			return set.Release(ctx)
@@ -46,13 +48,19 @@ func TestEveryEndOfALockEndsItsWatch(t *testing.T) {
 			}
 			defer func() { _ = locker.Close() }()
 			set, err := locker.AcquireMany(t.Context(), []string{"a", "b"}, nil)
-			if err != nil || bridge.Watched() != 2 {
-				t.Fatalf("got %v and %d watched fences, want 2", err, bridge.Watched())
+			if err != nil {
+				t.Fatal(err)
+			}
+			owned := func() int {
+				return len(slices.DeleteFunc(set.Fences(), func(f fencedstore.Fence) bool { return owners.Of(f.Holder) == nil }))
+			}
+			if owned() != 2 {
+				t.Fatalf("got %d fences with an owner, want 2", owned())
 			}
 			if err := end(t.Context(), locker, set); err != nil {
 				t.Fatal(err)
 			}
-			testenv.Eventually(t, time.Minute, "the end of the watch", func() bool { return bridge.Watched() == 0 })
+			testenv.Eventually(t, time.Minute, "the fences lose their owners", func() bool { return owned() == 0 })
 		})
 	}
 }
