@@ -30,12 +30,11 @@ import (
 //
 // # SQL without the context
 //
-// If the lock's stores include Postgres or MySQL, wrapped handles refuse a write that fn sends with
-// a context that has no fence. The write fails with [fencedstore.ErrNoFence], which is also logged
-// to slog.Default. For a write that needs no lock, use [fencedstore.WithoutFences].
+// If the lock's stores include Postgres or MySQL, wrapped handles also guard a write that fn sends
+// with a context that has no fence. For a write that needs no lock, use [fencedstore.WithoutFences].
 //
-// CALL, TRUNCATE and DDL count as writes, and a SELECT never does. The check reads the call stack,
-// so it misses the goroutines that fn starts.
+// CALL, TRUNCATE and DDL count as writes, and a SELECT never does. The lock is found on the call
+// stack, so the goroutines that fn starts must get the context.
 //
 // # Work that finishes later
 //

@@ -214,8 +214,13 @@ func (l lockLease) Released() bool {
 // Stores returns the stores at which the lock claims its fence.
 func (l lockLease) Stores() []fencedstore.Claimer { return l.lock.stores }
 
-// IsForOneTx reports whether the lock belongs to a DoTx that has finished acquiring.
-func (l lockLease) IsForOneTx() bool { return l.lock.tx != nil && l.lock.tx.acquired }
+// TxStore returns the store of the lock's DoTx, once that call has finished acquiring, or else nil.
+func (l lockLease) TxStore() fencedstore.Claimer {
+	if tx := l.lock.tx; tx != nil && tx.acquired {
+		return tx.store
+	}
+	return nil
+}
 
 // AcquiredAt returns the moment at which the acquire, including its claims, was complete.
 func (l lockLease) AcquiredAt() bridge.Moment { return l.lock.acquiredAt }

@@ -48,7 +48,7 @@ func connector(ctx context.Context, p *rounds.Program, server *testenv.Postgres)
 func besideAJob(ctx context.Context, p *rounds.Program, wrapped *sql.DB) error {
 	jobEnd := make(chan struct{})
 	defer close(jobEnd)
-	go lockedcall.Run(func() { <-jobEnd })
+	go lockedcall.Run(ctx, func() { <-jobEnd })
 
 	rows := &bank{}
 	variant := func(ctx context.Context, name string, depth int) rounds.Variant {

@@ -45,8 +45,8 @@ type ConnectorOptions struct {
 //
 // driverName is "mysql", or the name of a driver that wraps it. opts may be nil.
 //
-// A call runs unguarded if its context has no fence, but a write inside the function of a lock then
-// fails with [fencedstore.ErrNoFence]. To refuse all calls without a fence, set [ConnectorOptions].Strict.
+// A call runs unguarded if its context has no fence, except for a write that the function of a lock
+// sends on its own goroutine. To refuse all calls without a fence, set [ConnectorOptions].Strict.
 func OpenSQL(driverName, dataSourceName string, opts *ConnectorOptions) (*sql.DB, error) {
 	if err := pkg.CheckLength("driverName", driverName); err != nil {
 		return nil, err

@@ -49,7 +49,7 @@ func (t *tx) runDelayedChecks(ctx context.Context) error {
 }
 
 func (t *tx) completeGuards(ctx context.Context) error {
-	shown, err := t.readMarks(ctx, t.lateOptional, false)
+	shown, err := t.readOptionalMarks(ctx, t.lateOptional)
 	if err != nil {
 		return err
 	}

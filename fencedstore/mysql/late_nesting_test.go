@@ -25,7 +25,7 @@ type orderedLease struct {
 
 var _ bridge.Lease = (*orderedLease)(nil)
 
-func (l *orderedLease) IsForOneTx() bool              { return false }
+func (l *orderedLease) TxStore() fencedstore.Claimer  { return nil }
 func (l *orderedLease) Stores() []fencedstore.Claimer { return l.stores }
 func (l *orderedLease) AcquiredAt() bridge.Moment     { return l.acquired }
 

@@ -41,8 +41,8 @@ type ConnectorOptions struct {
 // OpenSQL opens a handle as sql.Open does. The handle guards each statement and transaction with the
 // fences of its context. Pass the handle to [NewSQL], which makes the store for the Locker.
 //
-// A call runs unguarded if its context has no fence, but a write inside the function of a lock then
-// fails with [fencedstore.ErrNoFence]. [NewConnector] has the details.
+// A call runs unguarded if its context has no fence, except for a write that the function of a lock
+// sends on its own goroutine. [NewConnector] has the details.
 func OpenSQL(driverName, dataSourceName string, opts *ConnectorOptions) (*sql.DB, error) {
 	if err := pkg.CheckLength("driverName", driverName); err != nil {
 		return nil, err

@@ -1,6 +1,8 @@
 package bridge
 
 import (
+	"context"
+
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/internal/lockedcall"
 	"github.com/fenced-go/fenced/internal/owners"
@@ -27,10 +29,10 @@ func AnyReportsGuards(stores []fencedstore.Claimer) bool {
 }
 
 // RunLocked calls fn, the function of a lock that has claimed at stores. If one of them is an SQL
-// store, wrapped handles refuse the writes that fn sends without the lock's context.
-func RunLocked(stores []fencedstore.Claimer, fn func()) {
+// store, wrapped handles also guard the writes that fn sends without ctx, the lock's context.
+func RunLocked(ctx context.Context, stores []fencedstore.Claimer, fn func()) {
 	if AnyReportsGuards(stores) {
-		lockedcall.Run(fn)
+		lockedcall.Run(ctx, fn)
 		return
 	}
 	fn()

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/internal/lockedcall"
 )
 
 // Origin says where and when the issuer of a fence has claimed it.
@@ -17,12 +18,16 @@ type Origin struct {
 // Before reports whether the claims are known to be older than m.
 func (o Origin) Before(m Moment) bool { return o.ClaimedAt != 0 && o.ClaimedAt < m }
 
-type originKey struct{ fence fencedstore.Fence }
+type originKey struct {
+	lockedcall.Key
+
+	fence fencedstore.Fence
+}
 
 // WithOrigin returns a child of ctx that knows the origin of f. It is for a fence that has stores
 // but no lease, such as a leader's.
 func WithOrigin(ctx context.Context, f fencedstore.Fence, o Origin) context.Context {
-	return context.WithValue(ctx, originKey{f}, o)
+	return context.WithValue(ctx, originKey{fence: f}, o)
 }
 
 // OriginOf returns the origin of t, which is one of the tenures of ctx. known is false if the
@@ -34,6 +39,6 @@ func OriginOf(ctx context.Context, t fencedstore.Tenure) (o Origin, known bool) 
 	if t.Lease != nil && t.Lease.Stores() != nil {
 		return Origin{Stores: t.Lease.Stores()}, true
 	}
-	o, known = ctx.Value(originKey{t.Fence}).(Origin)
+	o, known = ctx.Value(originKey{fence: t.Fence}).(Origin)
 	return o, known
 }

@@ -1,38 +1,69 @@
-// Package lockedcall recognizes a call that the function of a lock makes without the lock's context.
-// It reads the call stack, so it never affects another goroutine, and misses the goroutines that the
+// Package lockedcall finds the lock of a call that the lock's function makes without its context. It
+// reads the call stack, so it never affects another goroutine, and misses the goroutines that the
 // function starts.
 package lockedcall
 
 import (
 	"context"
+	"sync"
 	"sync/atomic"
 
 	"github.com/fenced-go/fenced/internal/callstack"
 )
 
-// FencesKey is the context key of package fencedstore. Its value is not nil in a context that has
-// fences, or that comes from fencedstore.WithoutFences.
-type FencesKey struct{}
+// Each open call of Run has a number, which its stack spells.
+var (
+	running  atomic.Int64 // so that a process without a lock reads no stack
+	mu       sync.Mutex
+	contexts = make(map[uint]context.Context)
+	highest  uint   // the highest number so far
+	unused   []uint // numbers to use again, because a small number needs few frames
+)
 
-// running counts the open calls of Run, so that a process without a lock reads no stack.
-var running atomic.Int64
+// Run calls fn, the function of the lock whose context is ctx.
+func Run(ctx context.Context, fn func()) {
+	n := add(ctx)
+	hasReturned := false
+	// After a panic or runtime.Goexit, the callers' deferred functions still see n on their stack.
+	// So n is never used again, or they could find the lock of another goroutine.
+	defer func() { remove(n, hasReturned) }()
+	callstack.Spell(n, fn)
+	hasReturned = true
+}
 
-// Run calls fn, the function of a lock.
-//
-//go:noinline
-func Run(fn func()) {
+func add(ctx context.Context) (n uint) {
 	running.Add(1)
-	defer running.Add(-1)
-	fn()
+	mu.Lock()
+	defer mu.Unlock()
+	if last := len(unused) - 1; last >= 0 {
+		n = unused[last]
+		unused = unused[:last]
+	} else {
+		highest++
+		n = highest
+	}
+	contexts[n] = ctx //nolint:fatcontext // it keeps a context, and derives none
+	return n
 }
 
-var mark = callstack.MarkOf(Run)
-
-// MayHaveDropped is the cheap half of [HasDropped], which reads no stack.
-func MayHaveDropped(ctx context.Context) bool {
-	return running.Load() > 0 && ctx.Value(FencesKey{}) == nil
+func remove(n uint, mayReuse bool) {
+	running.Add(-1)
+	mu.Lock()
+	defer mu.Unlock()
+	delete(contexts, n)
+	if mayReuse {
+		unused = append(unused, n)
+	}
 }
 
-// HasDropped reports whether the caller runs below [Run], although ctx has no fence, and does not come
-// from fencedstore.WithoutFences.
-func HasDropped(ctx context.Context) bool { return MayHaveDropped(ctx) && mark.OnStack() }
+// Contexts yields the context of each open [Run] above the caller, the innermost first.
+func Contexts(yield func(context.Context) bool) {
+	for n := range callstack.Numbers {
+		mu.Lock()
+		ctx, isOpen := contexts[n]
+		mu.Unlock()
+		if isOpen && !yield(ctx) {
+			return
+		}
+	}
+}

@@ -26,7 +26,7 @@ type heldLock struct {
 func (l *heldLock) Released() bool                { return l.released.Load() }
 func (l *heldLock) Stores() []fencedstore.Claimer { return l.stores }
 func (l *heldLock) AcquiredAt() bridge.Moment     { return l.acquiredAt }
-func (*heldLock) IsForOneTx() bool                { return false }
+func (*heldLock) TxStore() fencedstore.Claimer    { return nil }
 
 func (l *heldLock) Remaining() time.Duration {
 	if l.over.Load() || l.Released() {

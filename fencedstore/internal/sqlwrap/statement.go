@@ -1,7 +1,6 @@
 package sqlwrap
 
 import (
-	"cmp"
 	"context"
 	"database/sql/driver"
 	"errors"
@@ -21,8 +20,20 @@ type statement struct {
 	prepared bool
 }
 
+// adopt returns ctx with the fences of the calling function's lock, if ctx has none and text may write.
+func (c *guardedConn) adopt(ctx context.Context, text sqltext.Text) context.Context {
+	switch {
+	case c.tx != nil:
+		return c.tx.tracker.Adopt(ctx, text)
+	case c.config().Strict || hasOuterWrapper(ctx):
+		return ctx
+	}
+	return txguard.Adopt(ctx, text)
+}
+
 // exec runs st, under a guard if it needs one. send makes the actual driver call.
 func (c *guardedConn) exec(ctx context.Context, st statement, send func(context.Context) (driver.Result, error)) (driver.Result, error) {
+	ctx = c.adopt(ctx, st.text)
 	ctx, stop := c.limitStatement(ctx)
 	defer stop()
 	tx, err := c.beginStatement(ctx, st)
@@ -47,6 +58,7 @@ func (c *guardedConn) exec(ctx context.Context, st statement, send func(context.
 // query runs st, under a guard if it needs one, and returns its rows. send makes the actual driver
 // call.
 func (c *guardedConn) query(ctx context.Context, st statement, send func(context.Context) (driver.Rows, error)) (driver.Rows, error) {
+	ctx = c.adopt(ctx, st.text)
 	ctx, stop := c.limitStatement(ctx)
 	var rows *sqldriver.Rows
 	defer func() {
@@ -165,7 +177,7 @@ func (c *guardedConn) beginStatement(ctx context.Context, st statement) (*guarde
 			return nil, err
 		}
 		if err != nil {
-			return nil, c.discardIfUsed(err)
+			return nil, c.discardIfUsed(txguard.ExplainAdopted(ctx, err))
 		}
 	}
 	tx := c.tx
@@ -203,10 +215,8 @@ func (c *guardedConn) beginImplicit(ctx context.Context, st statement) error {
 		return nil
 	case err != nil:
 		return err
-	case fs.None() && hasOuterWrapper(ctx):
-		return c.checkIdle(ctx, fs)
 	case fs.None():
-		return cmp.Or(txguard.CheckUnguarded(ctx, st.text), c.checkIdle(ctx, fs))
+		return c.checkIdle(ctx, fs)
 	}
 	if err := c.connector.dialect.CheckAutocommit(st.text); err != nil {
 		return err

@@ -3,48 +3,72 @@ package txguard
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"runtime/debug"
+	"slices"
 	"sync"
 	"time"
 
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/internal/sqltext"
-	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
+	"github.com/fenced-go/fenced/internal/bridge"
 	"github.com/fenced-go/fenced/internal/lockedcall"
+	"github.com/fenced-go/fenced/internal/refusals"
 )
 
-const droppedAdvice = "pass the context that the function gets; " +
-	"if the lock does not cover this write or its database, use fencedstore.WithoutFences, " +
-	"or a handle from sql.Open for a library that takes no context"
+// This file handles a write that the function of a lock sends without the lock's context. The lock
+// adopts that write: the write's context gets the function's fences.
 
-var errDropped = storekit.AlsoMatch(
-	errors.New("fencedstore: no fence in context, but this write is inside the function of a lock: "+droppedAdvice),
-	fencedstore.ErrNoFence)
-
-// CheckUnguarded refuses a write that the function of a lock sends without the lock's context. Call
-// it before a statement that no fence guards.
-func CheckUnguarded(ctx context.Context, text sqltext.Text) error {
-	if !text.MayWrite() || !lockedcall.HasDropped(ctx) {
-		return nil
+// Adopt returns the context with which to guard text, outside a transaction.
+func Adopt(ctx context.Context, text sqltext.Text) context.Context {
+	if !text.MayWrite() {
+		return ctx
 	}
-	// Programs often ignore the error of such a write. The stack does not tell which Locker is
-	// concerned, so the line goes to the default logger.
-	if droppedLines.allow() {
-		// The log's handler may write to this database, and even be the caller.
-		go slog.Default().WarnContext(ctx, "fencedstore: a write was refused, because it lacks the context of its lock: "+droppedAdvice,
-			"stack", string(debug.Stack()))
-	}
-	return errDropped
+	return lockedcall.Adopt(ctx)
 }
 
-// checkUnguarded is [CheckUnguarded] for a statement in the transaction. It does nothing if a fence
-// guards the transaction, if an outer wrapper does the checks, or if BEGIN had WithoutFences.
-func (t *Tracker) checkUnguarded(ctx context.Context, text sqltext.Text) error {
-	if t.Active() || t.source == nil || !lockedcall.MayHaveDropped(t.fencedCtx) {
-		return nil
+// Adopt returns the context with which to guard text in the transaction. No lock adopts the write if
+// an outer wrapper chooses the fences, or if BEGIN had fencedstore.WithoutFences.
+func (t *Tracker) Adopt(ctx context.Context, text sqltext.Text) context.Context {
+	if t.source == nil || (!t.Active() && !lockedcall.MayAdopt(t.fencedCtx)) {
+		return ctx
 	}
-	return CheckUnguarded(ctx, text)
+	return Adopt(ctx, text)
+}
+
+// IsBesideOneTx reports whether one of fs belongs to a DoTx that is known to have its transaction in the
+// database. The database accepts that fence only in that transaction.
+func (db Database) IsBesideOneTx(ctx context.Context, fs Fences) bool {
+	return slices.ContainsFunc(fs.All[:fs.Required()], func(f fencedstore.Fence) bool {
+		store := bridge.TxStoreOf(fencedstore.LeaseOf(ctx, f))
+		return store != nil && db.IsHere(store)
+	})
+}
+
+var errAdopted = errors.New("this write has no fence in its context, so the lock of the calling function guards it: " +
+	"if it needs no lock, send it with fencedstore.WithoutFences, or give a library that takes no context a handle from sql.Open")
+
+// ExplainAdopted adds the remedy to err, if a lock has adopted the write of ctx and err is the refusal
+// of that write. It also logs the refusal, because programs often ignore the error of such a write.
+func ExplainAdopted(ctx context.Context, err error) error {
+	if err == nil || !lockedcall.IsAdopted(ctx) || errors.Is(err, errAdopted) {
+		return err
+	}
+	cannotGuard := errors.Is(err, fencedstore.ErrInvalidArgument)
+	isSpent := errors.Is(err, fencedstore.ErrUnknownOutcome)
+	if !cannotGuard && !isSpent && !refusals.Is(err) {
+		return err
+	}
+	err = fmt.Errorf("%w; %w", err, errAdopted)
+	// A leader's term and a service's request have no logger, so the line goes to the default one.
+	if droppedLines.allow() {
+		// The log's handler may write to this database, and even be the caller.
+		logCtx := fencedstore.WithoutFences(context.WithoutCancel(ctx))
+		go slog.Default().WarnContext(logCtx, "fencedstore: a write without the context of its lock was refused",
+			"err", err.Error(), "stack", string(debug.Stack()))
+	}
+	return err
 }
 
 const linesPerMinute = 10

@@ -25,7 +25,7 @@ func RunOnce(ctx context.Context, db pgxtx.JobDB, key string, fn func(tx pgx.Tx)
 	if err := checkKey(key); err != nil {
 		return false, err
 	}
-	guard, err := db.NewGuard(ctx)
+	ctx, guard, err := db.NewGuard(ctx)
 	if err != nil {
 		return false, err
 	}

@@ -6,13 +6,13 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"github.com/fenced-go/fenced/fencedstore/internal/sqltext"
 	"github.com/fenced-go/fenced/fencedstore/internal/txguard"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgerr"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgguard"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgsql"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgxconn"
 	"github.com/fenced-go/fenced/internal/bridge"
+	"github.com/fenced-go/fenced/internal/lockedcall"
 	"github.com/fenced-go/fenced/internal/refusals"
 )
 
@@ -32,20 +32,16 @@ type JobGuard struct {
 	passed bool // the server has accepted the fences in the latest batch
 }
 
-// NewGuard returns the guard for a call with ctx. It fails if a fence of ctx is malformed or spent,
-// or if the function of a lock has dropped its context.
-func (db JobDB) NewGuard(ctx context.Context) (*JobGuard, error) {
+// NewGuard returns the guard for a call with ctx, and the context with which to make that call. Every
+// such call writes, so the lock of the calling function adopts it. NewGuard fails if a fence is
+// malformed or spent.
+func (db JobDB) NewGuard(ctx context.Context) (context.Context, *JobGuard, error) {
+	ctx = lockedcall.Adopt(ctx)
 	g := &JobGuard{runner: db.Runner, began: bridge.Now()}
 	if !db.IsRepo {
 		g.fences = db.Runner.Database.Beside(ctx)
 	}
-	if err := pgerr.Package.CheckCall(ctx, "guard", g.fences.All...); err != nil {
-		return nil, err
-	}
-	if err := txguard.CheckUnguarded(ctx, sqltext.Text{Writes: true}); err != nil {
-		return nil, err
-	}
-	return g, nil
+	return ctx, g, db.Runner.checkCall(ctx, "guard", g.fences)
 }
 
 // Queue adds the guard's statements to b. Queue the call's own statements afterwards.
