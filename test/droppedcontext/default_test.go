@@ -3,6 +3,7 @@ package droppedcontext_test
 import (
 	"context"
 	"log/slog"
+	"strings"
 	"testing"
 	"time"
 
@@ -15,7 +16,7 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-const refusalLine = "a write was refused, because it lacks the context of its lock"
+const refusalLine = "a write without the context of its lock was refused"
 
 type programConfig struct {
 	Redis, Database string
@@ -54,16 +55,22 @@ func runDefaultProgram(t *testing.T, config programConfig, _ *testenv.Parent) {
 	slog.SetDefault(slog.New(slog.NewTextHandler(s.log, nil)))
 	outer := t.Context()
 
-	// The guarded read silences the lock's own warning, and the job ignores the write's error.
+	// The job ignores the write's error.
+	unguardable := "CREATE INDEX CONCURRENTLY ON users (hash)"
+	if config.OnMySQL {
+		unguardable = "TRUNCATE users"
+	}
 	var ignored error
-	want(t, s.do(outer, "ported", func(ctx context.Context) error {
-		ignored = s.write(outer)
-		return s.read(ctx)
+	want(t, s.do(outer, "maintenance", func(context.Context) error {
+		ignored = exec(outer, s.db, unguardable)
+		return nil
 	}), nil)
-	want(t, ignored, fencedstore.ErrNoFence)
+	want(t, ignored, fencedstore.ErrInvalidArgument)
 	s.wantHash(t, "old")
 	testenv.Eventually(t, 20*time.Second, "the default logger gets the refusal", func() bool { return len(s.log.linesWith(refusalLine)) > 0 })
 
+	want(t, s.do(outer, "ported", func(context.Context) error { return s.write(outer) }), nil)
+	s.wantHash(t, "rehashed")
 	want(t, s.do(outer, "correct", s.write), nil)
 	s.wantNoWarning(t)
 
@@ -71,7 +78,7 @@ func runDefaultProgram(t *testing.T, config programConfig, _ *testenv.Parent) {
 	if got := s.log.warnings(); len(got) != 1 {
 		t.Errorf("%T: got %q, want one warning", s.store, got)
 	}
-	if got := s.log.linesWith(refusalLine); len(got) != 1 {
-		t.Errorf("%T: got %q, want one refusal", s.store, got)
+	if got := s.log.linesWith(refusalLine); len(got) != 1 || !strings.Contains(got[0], "WithoutFences") {
+		t.Errorf("%T: got %q, want one refusal with its remedy", s.store, got)
 	}
 }

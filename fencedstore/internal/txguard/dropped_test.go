@@ -14,11 +14,20 @@ import (
 	"github.com/fenced-go/fenced/internal/lockedcall"
 )
 
-// databaseLog is a log whose lines are unfenced writes.
+// refuseAdopted simulates a write that cannot be guarded, and so fails if a lock adopts it.
+func refuseAdopted(ctx context.Context) error {
+	ctx = Adopt(ctx, sqltext.Text{Writes: true})
+	if !lockedcall.IsAdopted(ctx) {
+		return nil
+	}
+	return ExplainAdopted(ctx, fencedstore.ErrInvalidArgument)
+}
+
+// databaseLog is a log whose lines are writes without a context.
 type databaseLog struct{ lines atomic.Int64 }
 
 func (l *databaseLog) Write(p []byte) (int, error) {
-	if err := CheckUnguarded(context.Background(), sqltext.Text{Writes: true}); err != nil {
+	if err := refuseAdopted(context.Background()); err != nil {
 		return 0, err
 	}
 	l.lines.Add(1)
@@ -32,10 +41,10 @@ func TestDroppedWritesDoNotFloodTheLog(t *testing.T) {
 	slog.SetDefault(slog.New(slog.NewTextHandler(&log, nil)))
 	droppedLines = lineQuota{}
 	synctest.Test(t, func(t *testing.T) {
-		lockedcall.Run(func() {
+		lockedcall.Run(t.Context(), func() {
 			for range 120 {
-				if err := CheckUnguarded(t.Context(), sqltext.Text{Writes: true}); !errors.Is(err, fencedstore.ErrNoFence) {
-					t.Errorf("got %v, want ErrNoFence", err)
+				if err := refuseAdopted(t.Context()); !errors.Is(err, fencedstore.ErrInvalidArgument) {
+					t.Errorf("got %v, want ErrInvalidArgument", err)
 				}
 				<-time.After(time.Second)
 			}

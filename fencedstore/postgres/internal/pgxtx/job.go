@@ -2,10 +2,12 @@ package pgxtx
 
 import (
 	"context"
+	"errors"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/internal/txguard"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgerr"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgguard"
@@ -61,6 +63,8 @@ func (g *JobGuard) Queue(b *pgx.Batch) {
 // had no effect, Failure returns the error for the caller. Otherwise it returns nil.
 func (g *JobGuard) Failure(ctx context.Context, err error) error {
 	switch {
+	case isRefusedByRepo(ctx, err):
+		return err
 	case err == nil, g.fences.None(), g.passed:
 		return nil
 	case pgguard.IsCallerPrepareError(err), !pgerr.NotCommitted(err, true):
@@ -69,6 +73,13 @@ func (g *JobGuard) Failure(ctx context.Context, err error) error {
 		return err
 	}
 	return pgerr.Wrap(ctx, "guard", g.fences.First(), pgguard.AsGuardError(g.fences, err))
+}
+
+// isRefusedByRepo reports whether err is a mistake that a Repo has found before it sent the batch. Once
+// ctx has ended, err could have such a class from the cancellation's cause.
+func isRefusedByRepo(ctx context.Context, err error) bool {
+	isMistake := errors.Is(err, fencedstore.ErrNoFence) || errors.Is(err, fencedstore.ErrInvalidArgument)
+	return isMistake && ctx.Err() == nil
 }
 
 // Run calls fn, if not nil, and then commits or rolls back tx as [Runner.InTx] does. The caller
