@@ -54,14 +54,14 @@ func TestSelectThatTimesOutRaisesNoAlert(t *testing.T) {
 	repo, first, admin := heldRepo(t)
 	f, err := fencedstore.FromContext(first)
 	pgtest.Must(t, err)
-	pgtest.Exec(t, admin, "create table slept (a text)")
+	pgtest.Exec(t, admin, "create table slept (a text); "+createStubbornSleep)
 	var alerts atomic.Int32
 	defer fencedstore.Observe(fencedstore.Observer{OutcomeUnknown: func(_ context.Context, err *fencedstore.UnknownOutcomeError) {
 		if err.Fence.Resource == t.Name() {
 			alerts.Add(1)
 		}
 	}})()
-	const read, write = "select pg_sleep($1)::text", "insert into slept select pg_sleep($1)::text returning a"
+	const read, write = "select pg_sleep($1)::text", "insert into slept select stubborn_sleep($1)::text returning a"
 	for sql, want := range map[string]int32{read: 0, write: 1} {
 		for name, call := range map[string]func(ctx context.Context, seconds int) error{
 			"QueryRow": func(ctx context.Context, seconds int) error {
@@ -78,8 +78,11 @@ func TestSelectThatTimesOutRaisesNoAlert(t *testing.T) {
 			// Prepare the statement first, so that the deadline expires during its execution.
 			pgtest.Must(t, call(held, 0))
 			ctx, cancel := context.WithTimeout(held, 500*time.Millisecond)
-			err := call(ctx, 3)
+			err := call(ctx, 5)
 			cancel()
+			if sql == write {
+				pgtest.Exec(t, admin, endSleepers)
+			}
 			// Both statements have an unknown outcome, because even a SELECT can call a function
 			// that writes. But only the INSERT must raise an alert.
 			if got := alerts.Swap(0); got != want || !errors.Is(err, fencedstore.ErrUnknownOutcome) {

@@ -13,13 +13,23 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/remote"
 )
 
+// createStubbornSleep defines a sleep that survives one cancel request, so that the server gives no
+// answer. It needs two handlers, because Postgres signals both the backend and its process group.
+const createStubbornSleep = `create function stubborn_sleep(seconds int) returns bool language plpgsql as $$ begin
+	begin raise notice 'x'; perform pg_sleep(seconds); exception when query_canceled then perform pg_sleep(seconds); end;
+	return true;
+exception when query_canceled then perform pg_sleep(seconds); return true;
+end $$`
+
+// endSleepers frees the connections that still sleep after their calls have returned.
+const endSleepers = `select pg_terminate_backend(pid) from pg_stat_activity
+	where datname = current_database() and pid <> pg_backend_pid() and state = 'active' and query like '%stubborn_sleep%'`
+
 // sqlc's code passes on the error of each result, and drops that of Close.
 func TestResultOfABrokenBatchIsUnknown(t *testing.T) {
 	t.Parallel()
 	repo, first, admin := heldRepo(t)
-	// The function ignores one cancel request, so that the server gives no answer.
-	pgtest.Exec(t, admin, `create function slow() returns bool language plpgsql as $$ begin raise notice 'x'; perform pg_sleep(20); return true;
-		exception when query_canceled then perform pg_sleep(20); return true; end $$`)
+	pgtest.Exec(t, admin, createStubbornSleep)
 	f, err := fencedstore.FromContext(first)
 	pgtest.Must(t, err)
 	for name, read := range map[string]func(pgx.BatchResults) error{
@@ -32,7 +42,7 @@ func TestResultOfABrokenBatchIsUnknown(t *testing.T) {
 	} {
 		ctx, cancel := context.WithCancel(fencedstore.NewContext(t.Context(), f))
 		// The notice flushes the guard's result, so that only the caller's result breaks off.
-		br := repo.SendBatch(ctx, pgtest.BatchOf("select slow()"))
+		br := repo.SendBatch(ctx, pgtest.BatchOf("select stubborn_sleep(20)"))
 		cancel()
 		if err := read(br); !errors.Is(err, fencedstore.ErrUnknownOutcome) {
 			t.Errorf("%s: got %v, want an unknown outcome", name, err)
@@ -43,6 +53,7 @@ func TestResultOfABrokenBatchIsUnknown(t *testing.T) {
 		if err := br.Close(); !errors.Is(err, fencedstore.ErrUnknownOutcome) {
 			t.Errorf("%s: got %v from Close, want an unknown outcome", name, err)
 		}
+		pgtest.Exec(t, admin, endSleepers)
 	}
 }
 
