@@ -20,7 +20,7 @@ func (l *Fencer) run(ctx context.Context, f fencedstore.Fence, fn func(ctx conte
 
 	term = l.newContext(term, f)
 	var err error
-	bridge.RunLocked(term, l.stores, func() { err = fn(term, f) })
+	bridge.RunLocked(ctx, term, l.stores, func() { err = fn(term, f) })
 	if !spent.Is(f.Holder) {
 		return err
 	}

@@ -16,8 +16,8 @@ import (
 // ConnectorOptions configures [NewConnector] and [OpenSQL]. A nil *ConnectorOptions and the zero
 // value mean the defaults.
 type ConnectorOptions struct {
-	// Strict refuses statements and transactions whose context has no fence, with an ErrNoFence. By
-	// default only writes inside the function of a lock are refused. Even with Strict, these need no fence:
+	// Strict refuses statements and transactions whose context has no fence, with an ErrNoFence, also
+	// inside the function of a lock. Even with Strict, these need no fence:
 	//   - statements in a guarded transaction
 	//   - Ping, Prepare and SELECT VERSION()
 	//   - the calls of package migrate and of an [SQLStore]

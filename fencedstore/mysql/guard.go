@@ -17,17 +17,17 @@ import (
 // readApplicable returns the optional fences that apply to this database. A fence applies if it, or
 // a newer fence for its resource, was claimed here.
 func (t *tx) readApplicable(ctx context.Context, optional []fencedstore.Fence) ([]fencedstore.Fence, error) {
-	marks, err := t.readOptionalMarks(ctx, optional)
+	// Read without locking. Locking a missing row takes a gap lock, which would block the first
+	// claims of other resources.
+	marks, err := t.readOptionalMarks(ctx, optional, false)
 	return filterApplicable(optional, marks), err
 }
 
-// readOptionalMarks returns the marks of fences that may have nothing to do with this database. Where
-// the account cannot read fenced's tables, none of the fences counts as claimed.
-func (t *tx) readOptionalMarks(ctx context.Context, optional []fencedstore.Fence) ([]mark, error) {
-	// Read without locking. Locking a missing row takes a gap lock, which would block the first
-	// claims of other resources.
-	marks, err := t.readMarks(ctx, optional, false)
-	if errors.Is(err, ErrSchema) || errors.Is(err, ErrRights) {
+// readOptionalMarks is readMarks for fences that may have nothing to do with this database. A database
+// without fenced's tables has no marks.
+func (t *tx) readOptionalMarks(ctx context.Context, optional []fencedstore.Fence, lock bool) ([]mark, error) {
+	marks, err := t.readMarks(ctx, optional, lock)
+	if hasCode(err, codeNoTable) {
 		return make([]mark, len(optional)), nil
 	}
 	return marks, err
@@ -89,7 +89,7 @@ func (t *tx) firstRefusal(ctx context.Context, fences []fencedstore.Fence, marks
 // readMarks returns the mark for each fence's resource, or a zero mark if there is none. If lock is
 // true, it also locks the rows.
 func (t *tx) readMarks(ctx context.Context, fences []fencedstore.Fence, lock bool) ([]mark, error) {
-	if t.tables == nil && len(fences) > 0 {
+	if t.tables == nil {
 		return nil, errNoDatabase
 	}
 	marks := make([]mark, len(fences))

@@ -12,6 +12,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/internal/claimpool"
 	"github.com/fenced-go/fenced/fencedstore/internal/txguard"
 	"github.com/fenced-go/fenced/internal/bridge"
+	"github.com/fenced-go/fenced/internal/lockedcall"
 	"github.com/fenced-go/fenced/internal/refusals"
 )
 
@@ -25,6 +26,17 @@ func (t *tx) Guard(ctx context.Context, fs txguard.Fences, at txguard.Position) 
 		return err
 	}
 	required, optional := fs.All[:fs.Required()], fs.All[fs.Required():]
+	if len(optional) > 0 && lockedcall.IsAdopted(ctx) {
+		// The write may have no other fence. A delayed guard would let it lock rows where no successor
+		// can evict it, and a protected table would refuse it. So accept the gap lock of a locking read.
+		marks, err := t.readOptionalMarks(ctx, optional, true)
+		if err != nil {
+			return t.wrapLateError(ctx, fs.First(), err)
+		}
+		required = slices.Concat(required, filterApplicable(optional, marks))
+		optional = nil
+		fs.Recent = nil
+	}
 	// Leave the checks that need a non-locking read to runDelayedChecks. Reading now would take the
 	// transaction's snapshot early, and the user's later SELECTs could see outdated data.
 	t.lateOptional = append(t.lateOptional, optional...)
@@ -49,7 +61,7 @@ func (t *tx) runDelayedChecks(ctx context.Context) error {
 }
 
 func (t *tx) completeGuards(ctx context.Context) error {
-	shown, err := t.readOptionalMarks(ctx, t.lateOptional)
+	shown, err := t.readMarks(ctx, t.lateOptional, false)
 	if err != nil {
 		return err
 	}

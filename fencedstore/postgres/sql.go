@@ -23,7 +23,7 @@ import (
 // value mean the defaults.
 type ConnectorOptions struct {
 	// Strict makes statements and transactions fail with ErrNoFence if their context has no fence.
-	// By default only writes inside the function of a lock do. Strict does not affect:
+	// That includes the writes that a lock would otherwise guard without its context. Strict does not affect:
 	//
 	//   - statements inside a guarded transaction
 	//   - Ping and Prepare

@@ -1,10 +1,7 @@
 package bridge
 
 import (
-	"context"
-
 	"github.com/fenced-go/fenced/fencedstore"
-	"github.com/fenced-go/fenced/internal/lockedcall"
 	"github.com/fenced-go/fenced/internal/owners"
 	"github.com/fenced-go/fenced/internal/refusals"
 )
@@ -26,16 +23,6 @@ func AnyReportsGuards(stores []fencedstore.Claimer) bool {
 		}
 	}
 	return false
-}
-
-// RunLocked calls fn, the function of a lock that has claimed at stores. If one of them is an SQL
-// store, wrapped handles also guard the writes that fn sends without ctx, the lock's context.
-func RunLocked(ctx context.Context, stores []fencedstore.Claimer, fn func()) {
-	if AnyReportsGuards(stores) {
-		lockedcall.Run(ctx, fn)
-		return
-	}
-	fn()
 }
 
 // Listener is a fence's owner that wants to know what the stores have done with the fence.

@@ -26,10 +26,11 @@ func Adopt(ctx context.Context) context.Context {
 	if !MayAdopt(ctx) {
 		return ctx
 	}
-	for locked := range Contexts {
-		return &adopted{Context: ctx, locked: locked}
+	locked := Innermost()
+	if locked == nil {
+		return ctx
 	}
-	return ctx
+	return &adopted{Context: ctx, locked: locked}
 }
 
 // IsAdopted reports whether [Adopt] has given ctx the fences of a lock's function.

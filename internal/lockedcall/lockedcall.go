@@ -56,8 +56,19 @@ func remove(n uint, mayReuse bool) {
 	}
 }
 
+// Innermost returns the context of the innermost open [Run] above the caller, or nil.
+func Innermost() context.Context {
+	for ctx := range Contexts {
+		return ctx
+	}
+	return nil
+}
+
 // Contexts yields the context of each open [Run] above the caller, the innermost first.
 func Contexts(yield func(context.Context) bool) {
+	if running.Load() == 0 {
+		return
+	}
 	for n := range callstack.Numbers {
 		mu.Lock()
 		ctx, isOpen := contexts[n]

@@ -261,6 +261,32 @@ func TestEveryLockOfTheFunctionGuardsADroppedWrite(t *testing.T) {
 	})
 }
 
+// A repository that takes no context locks with context.Background.
+func TestInnerLockWithoutTheContextHidesNoOuterLock(t *testing.T) {
+	forEach(t, []string{"mysql", "pgx", "pgxpool"}, func(t *testing.T, s *site) {
+		t.Helper()
+		write := func(id int64) error { return s.execLeniently(t.Context(), insert(id)) }
+		for name, inner := range s.functionsUnderAFence(t) {
+			if name == "httpfence.Require" { // its handler has another goroutine
+				continue
+			}
+			s.inJob(t, func(_ context.Context, outer fencedstore.Fence) {
+				check(t, inner(func(context.Context, fencedstore.Fence) error {
+					s.want(t, name+" below a current lock", nil, write)
+					overtake(t, s.store, outer)
+					s.want(t, name+" below a stale lock", fencedstore.ErrStale, write)
+					return nil
+				}))
+			})
+		}
+		s.inOvertakenJob(t, func(ctx context.Context, _ fencedstore.Fence) {
+			s.want(t, "an inner lock with WithoutFences", nil, func(id int64) error {
+				return s.lock(fencedstore.WithoutFences(ctx), s.store, func(context.Context, fencedstore.Fence) error { return write(id) })
+			})
+		})
+	})
+}
+
 func TestWriteToAnotherDatabaseNeedsNoClaim(t *testing.T) {
 	forEach(t, sqlClients, func(t *testing.T, s *site) {
 		t.Helper()

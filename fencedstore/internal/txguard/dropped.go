@@ -46,6 +46,9 @@ func (db Database) IsBesideOneTx(ctx context.Context, fs Fences) bool {
 	})
 }
 
+// ErrSetUp is matched by each store's ErrSchema and ErrRights.
+var ErrSetUp = errors.New("the database cannot run a guard")
+
 var errAdopted = errors.New("this write has no fence in its context, so the lock of the calling function guards it: " +
 	"if it needs no lock, send it with fencedstore.WithoutFences, or give a library that takes no context a handle from sql.Open")
 
@@ -55,7 +58,7 @@ func ExplainAdopted(ctx context.Context, err error) error {
 	if err == nil || !lockedcall.IsAdopted(ctx) || errors.Is(err, errAdopted) {
 		return err
 	}
-	cannotGuard := errors.Is(err, fencedstore.ErrInvalidArgument)
+	cannotGuard := errors.Is(err, fencedstore.ErrInvalidArgument) || errors.Is(err, ErrSetUp)
 	isSpent := errors.Is(err, fencedstore.ErrUnknownOutcome)
 	if !cannotGuard && !isSpent && !refusals.Is(err) {
 		return err

@@ -24,8 +24,10 @@ const (
 	// In a guarded transaction, the guard leaves an equivalent tag.
 	MarkTx = "select set_config('fencedstore.marked', 'on', true)"
 	// SameTx is a query that checks that the session is still in the transaction that ran the guard
-	// or MarkTx. Both leave a transaction-local setting, which a COMMIT or ROLLBACK clears.
-	SameTx = "select concat(current_setting('fencedstore.shown', true), current_setting('fencedstore.marked', true)) <> ''"
+	// or MarkTx. Both leave a transaction-local setting, which a COMMIT or ROLLBACK clears. A guard that
+	// has skipped all its fences leaves only fencedstore.required.
+	SameTx = "select concat(current_setting('fencedstore.shown', true), current_setting('fencedstore.marked', true)," +
+		" current_setting('fencedstore.required', true)) <> ''"
 	// InTransaction returns a row if a transaction was already open. It tests whether the
 	// transaction's start, now(), differs from the statement's start.
 	//
