@@ -4,7 +4,7 @@ go 1.26.0
 
 // Minimum versions: raising one raises it for every importer. See docs/internals/dependencies.md.
 require (
-	github.com/fenced-go/fenced v0.0.0-20270105200702-5a4b34069181
+	github.com/fenced-go/fenced v0.0.0-20270105214058-48d1cd6c30a8
 	github.com/redis/go-redis/v9 v9.14.1
 	go.opentelemetry.io/otel v1.20.0
 	go.opentelemetry.io/otel/metric v1.20.0
