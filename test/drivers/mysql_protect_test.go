@@ -69,19 +69,19 @@ func TestProtectedTableOnMySQLFindsAWriteWithoutContext(t *testing.T) {
 	s := newMySQLService(t, "")
 	g := openMySQLGORM(t, s.db, false)
 	late, successor := s.overtaken(g, withdrawWithoutContext)
-	s.want("the paused holder, in the lock's function", late, fencedstore.ErrNoFence)
-	s.want("its successor", successor, fencedstore.ErrNoFence)
-	s.wantBalance(100)
+	s.want("the paused holder, in the lock's function", late, fencedstore.ErrStale)
+	s.want("its successor", successor, nil)
+	s.wantBalance(99)
 
 	late, successor = s.overtaken(g, withdrawOnAGoroutine)
 	check(t, errors.Join(late, successor))
-	s.wantBalance(99) // without triggers, both withdrawals succeed, but one is lost
+	s.wantBalance(98) // without triggers, both withdrawals succeed, but one is lost
 
 	check(t, fencedmysql.ProtectBy(t.Context(), s.db, "account", "id", "account/"))
 	s.holding(t.Context(), "account/7", func(ctx context.Context) {
 		s.want("its first use, without any pause", withdrawOnAGoroutine(ctx, g, func() {}), fencedstore.ErrNoFence)
 	})
-	s.wantBalance(99)
+	s.wantBalance(98)
 
 	const pauses = 10
 	for range pauses {
@@ -89,7 +89,7 @@ func TestProtectedTableOnMySQLFindsAWriteWithoutContext(t *testing.T) {
 		s.want("the paused holder of the corrected service", late, fencedstore.ErrStale)
 		check(t, successor)
 	}
-	s.wantBalance(99 - pauses)
+	s.wantBalance(98 - pauses)
 }
 
 // upsertWithEnt makes the call that ent generates for Create().OnConflict().Ignore().ID(ctx). The
