@@ -11,7 +11,7 @@ FUZZTIME ?= 30s
 SABOTAGE ?= Sabotage
 FAULTS ?= 60s
 SEED ?=
-LINT_VERSION := v2.15.0
+LINT_VERSION := v2.16.0
 LINT := bin/golangci-lint-$(LINT_VERSION)
 GOVULNCHECK_VERSION := v1.11.0
 GOTESTSUM_VERSION := v1.13.0
@@ -37,7 +37,7 @@ test-full: export FENCED_TEST_REQUIRE = all
 test-full: export FENCED_TEST_FULL = 1
 test-full: ## all of .ci/run at full size, then other versions, more seeds, sabotage, fuzzing and bench smoke runs
 	.ci/run
-	$(MAKE) test SUITES='real_timeouts cron rehearse incidents newest_go newest_servers debian13 pgpool mysql_versions ceph client_versions seeds sabotage bench'
+	$(MAKE) test SUITES='real_timeouts cron rehearse incidents newest_servers debian13 pgpool mysql_versions ceph client_versions seeds sabotage bench'
 	$(MAKE) fuzz
 	QUICK=1 ONCE=1 $(MAKE) bench compare
 	QUICK=1 $(MAKE) load
@@ -63,12 +63,12 @@ lint: $(LINT) ## run the linters, pinned; the first time builds them (3 min)
 	set -e; for module in bench test examples/gocron contrib/*/; do (cd $$module && "$(CURDIR)/$(LINT)" run --allow-parallel-runners ./...); done
 
 outdated: ## list the clients and peers that have a newer version than the tested one
-	@set -e; for module in test bench; do \
+	@set -e; for module in . contrib/*/ examples/gocron test bench; do \
 		direct=$$(go list -C $$module -m -f '{{if not (or .Main .Indirect .Replace)}}{{.Path}}{{end}}' all); \
 		go list -C $$module -m -u -f "{{if .Update}}$$module: {{.}}{{end}}" $$direct; \
 	done
 
-vulncheck: ## look for known vulnerabilities in the minimum versions
+vulncheck: ## look for known vulnerabilities in the required versions
 	set -e; for module in . contrib/*/; do (cd $$module && go run golang.org/x/vuln/cmd/govulncheck@$(GOVULNCHECK_VERSION) ./...); done
 
 fmt: $(LINT) ## format the code

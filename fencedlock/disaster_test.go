@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"os"
-	"reflect"
 	"strconv"
 	"strings"
 	"testing"
@@ -265,14 +264,7 @@ func TestDurableAcquireFindsTheNewPrimaryBehindManyOldConnections(t *testing.T) 
 func singlePool(n int) func(*redis.Options) {
 	return func(o *redis.Options) {
 		o.PoolSize = n
-		setOption(o, "PipelinePoolSize", -1)
-	}
-}
-
-// setOption sets an option of go-redis, if the version under test has it.
-func setOption[T redis.Options | redis.FailoverOptions](opts *T, name string, value int64) {
-	if field := reflect.ValueOf(opts).Elem().FieldByName(name); field.IsValid() {
-		field.SetInt(value)
+		o.PipelinePoolSize = -1
 	}
 }
 

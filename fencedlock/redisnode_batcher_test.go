@@ -31,8 +31,8 @@ func awaitNoLocks(t *testing.T, servers ...*testenv.Redis) {
 }
 
 // A pipeline is sent to a stalled Redis, and its callers time out one after another. Redis runs
-// their acquires later, so each caller must release. From go-redis 9.24 on, the error of such a
-// pipeline also matches the error of its context.
+// their acquires later, so each caller must release. The error of such a pipeline also matches the
+// error of its context.
 func TestStallUnderSteadyTrafficLeavesNoLock(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)

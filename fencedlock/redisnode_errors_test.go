@@ -277,8 +277,7 @@ func TestReadOnlyOfRedis62CostsNoTries(t *testing.T) {
 		refusal = "-ERR Error running script (call to f_abc): @user_script:12: @user_script: 12: " +
 			"-READONLY You can't write against a read only replica.   \r\n"
 	)
-	// Fail a fixed number of calls, not particular connections. Before 9.19, go-redis keeps reusing
-	// a failed connection.
+	// Fail as many calls as the pool has connections.
 	var calls atomic.Int64
 	f := newFakeServer(t, func(args []string) string {
 		if strings.EqualFold(args[0], "evalsha") && calls.Add(1) <= many {

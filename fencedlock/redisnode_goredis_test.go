@@ -18,7 +18,7 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// These tests cover what differs between the supported versions of go-redis.
+// These tests cover what fenced assumes about go-redis' routing, clones and hooks.
 
 // Unlike a Cluster node, a Ring's server accepts any key. An acquire sent to the wrong server would
 // get a lock that is already held.
@@ -87,8 +87,7 @@ func TestPipelineWithoutAConnectionReportsTheCause(t *testing.T) {
 	}
 }
 
-// In go-redis 9.14, clones of a client share the backing array of its hook list. The hook that New
-// adds must not overwrite a hook of another clone.
+// Clones of a client start from one list of hooks. New must not overwrite a hook of another clone.
 func TestNewKeepsTheHooksOfOtherClones(t *testing.T) {
 	t.Parallel()
 	rdb := client(t, testenv.NewRedis(t).Addr())

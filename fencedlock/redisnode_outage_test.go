@@ -18,7 +18,6 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/fenced-go/fenced/fencedlock"
-	"github.com/fenced-go/fenced/fencedlock/internal/redisnode"
 	"github.com/fenced-go/fenced/fencedlock/locktest"
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/internal/testenv"
@@ -73,12 +72,6 @@ func TestOutageOfTheSentinelInUseLosesNoLock(t *testing.T) {
 			t.Parallel()
 			g := testenv.NewSentinels(t, 1, 3)
 			l := locker(t, workerFailover(t, g), outageOptions())
-			if redisnode.HangsOnSilentSentinel && also != "nothing" {
-				if got := worst(t, l, "client"); got != fencedlock.Warning {
-					t.Errorf("Check: got %v, want a warning that this go-redis cannot reconnect", got)
-				}
-				return
-			}
 			locks := holdMany(t, l)
 			awaitCopies(t, g.Master, g.Replicas[0])
 			inUse := slices.IndexFunc(g.Sentinels, func(s *testenv.Redis) bool {

@@ -51,9 +51,7 @@ func TestSentinelThatDoesNotKnowThePrimaryYet(t *testing.T) {
 		}
 		return "*-1\r\n"
 	})
-	opts := &redis.FailoverOptions{MasterName: "m", SentinelAddrs: []string{f.addr}}
-	setOption(opts, "DialerRetries", 1)
-	rdb := redis.NewFailoverClient(opts)
+	rdb := redis.NewFailoverClient(&redis.FailoverOptions{MasterName: "m", SentinelAddrs: []string{f.addr}, DialerRetries: 1})
 	t.Cleanup(func() { _ = rdb.Close() })
 	l := locker(t, rdb, &fencedlock.Options{Hooks: &fencedlock.Hooks{
 		AcquireFailed: func(context.Context, string, error) { knows.Store(true) },

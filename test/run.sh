@@ -13,8 +13,6 @@ cd "$(dirname "$0")/.."
 
 gotestsum=${GOTESTSUM:?run this through make}
 module=github.com/fenced-go/fenced
-go_redis=github.com/redis/go-redis/v9
-newest_go=go1.27.3
 status=0
 engine_wanted=
 tmp=$(mktemp -d)
@@ -206,17 +204,13 @@ suite_changed() {
 	done < <(cut -d: -f1 <<<"$dirs" | sort -u)
 }
 
-# suite_contrib tests each contrib module twice: with the oldest versions of its dependencies, from its
-# own go.mod, and with the newest versions, from test/go.mod. It also tests the gocron example, which is
-# a module too.
+# suite_contrib tests the contrib modules, and the gocron example, which is a module too.
 suite_contrib() {
 	local dir
 	internal/testenv/install.sh services
 	for dir in contrib/*/ examples/gocron; do
 		go_test "$dir" ./...
 	done
-	go_test_in contrib/otelfence "$(otel "$(go list -C test -m -f '{{.Version}}' go.opentelemetry.io/otel)")" ./...
-	go_test_in contrib/grpcfence "$(go list -C test -m -f '{{.Path}}@{{.Version}}' google.golang.org/grpc)" ./...
 }
 
 # suite_incidents stages incidents on real services, and watches them with Prometheus and the rules and
@@ -243,46 +237,12 @@ suite_system() {
 	FENCED_TEST_SEED=${FENCED_TEST_SEED:-1} go_test test $(go list -C test ./... | grep -vx -e "$module/test/model" -e "$module/test/platforms")
 }
 
-# suite_newest_clients tests with the newest supported clients, which test/go.mod names. The root go.mod
-# names the oldest.
-suite_newest_clients() {
-	local client packages newest RACE= # the other suites look for races in the same code
-	while read -r client packages; do
-		newest=$(go list -C test -m "$client")
-		if [ "$newest" = "$(go list -m "$client")" ]; then
-			echo "test: $newest is both the oldest and the newest"
-		else
-			# shellcheck disable=SC2086 # several packages
-			go_test_with "${newest/ /@}" $packages </dev/null
-		fi
-	done <<-EOF
-		$go_redis ./fencedlock/... ./fencedstore/redisstore
-		github.com/jackc/pgx/v5 ./fencedstore/postgres/... ./migrations/...
-		github.com/go-sql-driver/mysql ./fencedstore/mysql/...
-		github.com/pressly/goose/v3 ./migrations/...
-	EOF
-	# Some versions of go-redis need workarounds for cloned clients. The oldest and the newest version do
-	# not, so test the workarounds on a version in between.
-	go_test_with "$go_redis@v9.17.3" -run 'Hook|Clone|Copied|Demoted' ./fencedlock/...
-}
-
-# suite_newest_go_parity checks on the newest Go that wrapped database handles behave like bare handles.
-# The database/sql of that Go asks more of a driver.
-suite_newest_go_parity() {
-	local RACE= # the other suites look for races
-	GOTOOLCHAIN=$newest_go go_test . -run 'Parity|Wrappers.*Pgx/(Bare|GuardedRows)' ./fencedstore/postgres ./fencedstore/mysql
-}
-
-suite_newest_go() { GOTOOLCHAIN=$newest_go suite_short; }
-
-# suite_client_versions tests the versions of go-redis between the oldest and the newest, older versions
-# of lib/pq, and the latest version of every client.
+# suite_client_versions tests the latest release of every client, which may be newer than go.mod's.
+# It also tests older versions of lib/pq, because the root module does not require that driver.
 suite_client_versions() {
 	local version
 	internal/testenv/install.sh services
-	for version in v9.{16..23} latest; do
-		go_test_with "$go_redis@$version" ./fencedlock/... ./fencedstore/redisstore
-	done
+	go_test_with github.com/redis/go-redis/v9@latest ./fencedlock/... ./fencedstore/redisstore
 	go_test_with 'github.com/jackc/pgx/v5@latest github.com/pressly/goose/v3@latest' ./fencedstore/postgres/... ./migrations/...
 	go_test_with github.com/go-sql-driver/mysql@latest ./fencedstore/mysql/...
 	for version in v1.10.1 v1.10.9; do # fenced closes a connection during a read; before 1.10.1, the cancel requests of lib/pq race with each other
@@ -295,13 +255,10 @@ suite_client_versions() {
 	go_test_in contrib/grpcfence google.golang.org/grpc@latest ./...
 }
 
-# suite_real_timeouts runs the outage tests with the default renewal and failover times, on the oldest
-# and the newest go-redis. It also tests a takeover with the default TTL.
+# suite_real_timeouts runs the outage tests with the default renewal and failover times. It also tests a
+# takeover with the default TTL.
 suite_real_timeouts() {
-	local newest args=(-parallel 8 -run '^TestOutage|NoOutage$' ./fencedlock)
-	newest=$(go list -C test -m "$go_redis")
-	FENCED_TEST_REAL_TIMEOUTS=1 go_test . "${args[@]}"
-	FENCED_TEST_REAL_TIMEOUTS=1 go_test_with "${newest/ /@}" "${args[@]}"
+	FENCED_TEST_REAL_TIMEOUTS=1 go_test . -parallel 8 -run '^TestOutage|NoOutage$' ./fencedlock
 	FENCED_TEST_REAL_TIMEOUTS=1 go_test test -parallel 8 -run StoppedProcess ./takeover
 }
 
@@ -326,7 +283,6 @@ suite_newest_servers() {
 	local -x FENCED_TEST_POSTGRES_URL='' FENCED_TEST_REDIS_URL=''
 	step "$(postgres --version), $(valkey-server --version | cut -d' ' -f1-3)"
 	go_test . . ./fencedlock/... ./fencedstore/redisstore ./fencedstore/postgres/... ./migrations/...
-	go_test_with "$(go list -C test -m -f '{{.Path}}@{{.Version}}' "$go_redis")" ./fencedstore/redisstore
 }
 
 # suite_debian13 tests on Valkey 8, Redis 8 and PgBouncer 1.24, from Debian 13.
@@ -399,16 +355,12 @@ suite_ceph() {
 		-run "$(tests_that_call testenv.NewS3 fencedstore/s3compat)" ./fencedstore/s3compat
 }
 
-# suite_seeds runs the tests of the wrappers and the fault suite with random seeds. The fault suite runs
-# on the newest go-redis and on the oldest.
+# suite_seeds runs the tests of the wrappers and the fault suite with random seeds.
 suite_seeds() {
 	FENCED_TEST_SEED=$RANDOM$RANDOM FENCED_TEST_PROGRAMS=3000 go_test test -run TestPrograms ./programs
 	FENCED_TEST_SEED=$RANDOM$RANDOM go_test test -run TestOperations ./programs
 	need_engine
-	go_test test ./faults
-	cp test/go.mod test/go.sum "$tmp"
-	go mod edit -replace "$go_redis=$(go list -m -f '{{.Path}}@{{.Version}}' "$go_redis")" "$tmp/go.mod"
-	go_test test -modfile "$tmp/go.mod" -mod=mod ./faults ./linearizability
+	go_test test ./faults ./linearizability
 }
 
 # suite_sabotage breaks the code on purpose, and checks that tests fail. It does not run those tests on

@@ -26,7 +26,7 @@ jobs:
       - uses: actions/setup-go@v6
         id: go
         with:
-          go-version: "1.26.x"
+          go-version: "1.27.x"
           cache: false # it would keep the runner's caches, and the tests run as root
       - uses: actions/cache@v4
         with:
@@ -66,6 +66,6 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-go@v6
         with:
-          go-version: "1.26.x"
+          go-version: "1.27.x"
           check-latest: true # an older patch has advisories of its own
       - run: make vulncheck

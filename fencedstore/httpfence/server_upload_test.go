@@ -82,8 +82,8 @@ func TestUploadsTemporaryFileLastsAsLongAsItsRequest(t *testing.T) {
 	}
 }
 
-// The expected result depends on the Go version: the HTTP/2 server of Go 1.26 deletes the temporary
-// file, and that of Go 1.27.3 never does. So compare with a handler without Require.
+// Whether the HTTP/2 server deletes the temporary file is up to net/http: that of Go 1.27.3 never
+// does. So compare with a handler without Require.
 func TestUploadsTemporaryFileOnHTTP2LastsAsLongAsWithoutRequire(t *testing.T) {
 	t.Parallel()
 	want := isDeleted(uploadServer{http2: true}.upload(t))

@@ -14,8 +14,8 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv/parity"
 )
 
-// Scanning through the wrapper must give the same values and errors as the plain driver, also from
-// Go 1.27 on, where the driver does the conversions itself.
+// Scanning through the wrapper must give the same values and errors as the plain driver, which does
+// the conversions itself.
 func TestParityOfScans(t *testing.T) {
 	t.Parallel()
 	const columns = "flag, i, u, f, d, money, s, txt, bin, day, moment, span, yr, doc, choice, bits"

@@ -104,9 +104,9 @@ func OpenSQL(driverName, dataSourceName string, opts *ConnectorOptions) (*sql.DB
 // more than 16 MiB is streamed, and its transaction stays open meanwhile. It fails with SQLSTATE
 // 25P03 if you take longer than [ConnectorOptions].IdleTimeout to read its last few MiB.
 //
-// Since Go 1.27, pgx's driver scans into slices, maps and structs, and so does the wrapper. A few
-// of these scans, such as of a type that you have registered with pgx, need a transaction. Outside
-// a transaction they fail, although the query's writes are committed.
+// pgx's driver scans into slices, maps and structs, and so does the wrapper. A few of these scans,
+// such as of a type that you have registered with pgx, need a transaction. Outside a transaction
+// they fail, although the query's writes are committed.
 //
 // # Tracers
 //

@@ -27,8 +27,8 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv/parity"
 )
 
-// Since Go 1.27, pgx's driver can scan into slices, maps and structs. These tests check that the
-// wrapper scans like the bare driver, on any version of Go.
+// pgx's driver can scan into slices, maps and structs. These tests check that the wrapper scans
+// like the bare driver.
 
 const scanSchema = `
 CREATE TYPE mood AS ENUM ('sad', 'glad');

@@ -293,8 +293,7 @@ func TestPipelinedEqualsTxPipelined(t *testing.T) {
 	}
 }
 
-// newerCommands returns commands and options that some supported servers lack. It builds them by
-// hand if the oldest supported go-redis has no method for them.
+// newerCommands returns commands and options that some supported servers lack.
 func newerCommands(ctx context.Context, c *redis.Client) []redis.Cmder {
 	const never int64 = 7_000_000_000 // a Unix time far in the future
 	p := c.Pipeline()
@@ -431,7 +430,6 @@ func TestLongCommandsEqualTxPipelined(t *testing.T) {
 
 func TestPublishReachesSubscribersOnce(t *testing.T) {
 	t.Parallel()
-	// Use a long name: go-redis 9.20.1 and 9.21.0 hang on a push message of less than 36 bytes.
 	const channel = "news/of/the/day"
 	server := testenv.NewRedis(t)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)

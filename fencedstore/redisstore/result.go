@@ -2,7 +2,6 @@ package redisstore
 
 import (
 	"cmp"
-	"reflect"
 	"strconv"
 	"strings"
 	"time"
@@ -235,16 +234,8 @@ func (d *decoder) message(reply any) redis.XMessage {
 		message.Values = mapOf(func(d *decoder, value any) any { return d.text(value) })(d, fields)
 	}
 	if list := d.list(reply); len(list) == 4 { // XREADGROUP with CLAIM
-		message = withField(message, "MillisElapsedFromDelivery", d.integer(list[2]))
-		message = withField(message, "DeliveredCount", d.integer(list[3]))
-	}
-	return message
-}
-
-// withField sets a field of message, if the program's version of go-redis has that field.
-func withField(message redis.XMessage, name string, value int64) redis.XMessage {
-	if field := reflect.ValueOf(&message).Elem().FieldByName(name); field.CanInt() {
-		field.SetInt(value)
+		message.MillisElapsedFromDelivery = d.integer(list[2])
+		message.DeliveredCount = d.integer(list[3])
 	}
 	return message
 }

@@ -1,7 +1,6 @@
 package redisstore
 
 import (
-	"encoding/json"
 	"errors"
 	"reflect"
 	"testing"
@@ -14,9 +13,7 @@ import (
 
 func TestMessageKeepsTheCountersOfClaim(t *testing.T) {
 	t.Parallel()
-	// Build want from JSON, so that the test compiles with older go-redis, which lacks two fields.
-	var want redis.XMessage
-	wantErr(t, json.Unmarshal([]byte(`{"ID": "1-1", "Values": {"f": "v"}, "MillisElapsedFromDelivery": 70, "DeliveredCount": 3}`), &want), nil)
+	want := redis.XMessage{ID: "1-1", Values: map[string]any{"f": "v"}, MillisElapsedFromDelivery: 70, DeliveredCount: 3}
 	var d decoder
 	got := d.message([]any{"1-1", []any{"f", "v"}, int64(70), int64(3)})
 	if d.err != nil || !reflect.DeepEqual(got, want) {
@@ -46,9 +43,7 @@ func TestXReadGroupClaimsIdleMessages(t *testing.T) {
 	if got.ID != "1-1" || got.Values["f"] != "v" {
 		t.Errorf("got %+v, want the idle message", got)
 	}
-	count := reflect.ValueOf(got).FieldByName("DeliveredCount")
-	idle := reflect.ValueOf(got).FieldByName("MillisElapsedFromDelivery")
-	if count.IsValid() && (count.Int() != 3 || idle.Int() < time.Hour.Milliseconds()) {
+	if got.DeliveredCount != 3 || got.MillisElapsedFromDelivery < time.Hour.Milliseconds() {
 		t.Errorf("got %+v, want 3 deliveries, the last one over an hour ago", got)
 	}
 }

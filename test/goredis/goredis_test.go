@@ -1,5 +1,5 @@
-// Package goredis_test tests fenced with go-redis features that are newer than the version in the
-// root go.mod.
+// Package goredis_test tests fenced with go-redis features that a client must opt in to, such as
+// AutoPipeliner.
 package goredis_test
 
 import (

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/labstack/echo/v4"
+	"github.com/labstack/echo/v5"
 
 	"github.com/fenced-go/fenced/fencedlock"
 	"github.com/fenced-go/fenced/fencedstore"
@@ -83,14 +83,14 @@ func TestMiddlewareThatRestoresTheRequestKeepsTheAudit(t *testing.T) {
 	b := newBank(t)
 	for name, want := range map[string]error{"restored": nil, "not restored": context.Canceled} {
 		audit := func(next echo.HandlerFunc) echo.HandlerFunc {
-			return func(c echo.Context) error {
+			return func(c *echo.Context) error {
 				must(t, next(c))
 				b.wantFee(c.Request().Context(), t, name, want)
 				return nil
 			}
 		}
 		lock := func(next echo.HandlerFunc) echo.HandlerFunc {
-			return func(c echo.Context) error {
+			return func(c *echo.Context) error {
 				if name == "restored" {
 					defer c.SetRequest(c.Request())
 				}
@@ -102,7 +102,7 @@ func TestMiddlewareThatRestoresTheRequestKeepsTheAudit(t *testing.T) {
 		}
 		router := echo.New()
 		router.Use(audit, lock)
-		router.POST("/", func(c echo.Context) error {
+		router.POST("/", func(c *echo.Context) error {
 			_, err := b.db.ExecContext(c.Request().Context(), payOne)
 			return err
 		})

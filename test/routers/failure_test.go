@@ -3,15 +3,15 @@ package routers_test
 import (
 	"context"
 	"errors"
-	"io"
+	"log/slog"
 	"net/http"
 	"net/http/httptest"
 	"testing"
 
 	"github.com/gin-gonic/gin"
 	chimiddleware "github.com/go-chi/chi/v5/middleware"
-	"github.com/labstack/echo/v4"
-	echomiddleware "github.com/labstack/echo/v4/middleware"
+	"github.com/labstack/echo/v5"
+	echomiddleware "github.com/labstack/echo/v5/middleware"
 
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/httpfence"
@@ -24,9 +24,9 @@ func failingRouters(work func(context.Context) error) map[string]http.Handler {
 	})
 	inEcho := func(middleware ...echo.MiddlewareFunc) http.Handler {
 		router := echo.New()
-		router.Logger.SetOutput(io.Discard)
+		router.Logger = slog.New(slog.DiscardHandler)
 		router.Use(middleware...)
-		router.POST("/", func(c echo.Context) error { return work(c.Request().Context()) })
+		router.POST("/", func(c *echo.Context) error { return work(c.Request().Context()) })
 		return router
 	}
 	gin.SetMode(gin.ReleaseMode)

@@ -3,6 +3,7 @@ package routers_test
 import (
 	"errors"
 	"io"
+	"log/slog"
 	"net/http"
 	"net/http/httptest"
 	"testing"
@@ -10,7 +11,7 @@ import (
 	"github.com/gin-gonic/gin"
 	"github.com/go-chi/chi/v5"
 	chimiddleware "github.com/go-chi/chi/v5/middleware"
-	"github.com/labstack/echo/v4"
+	"github.com/labstack/echo/v5"
 
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/httpfence"
@@ -36,8 +37,8 @@ func TestFailedCommitAfterStatus201IsNoSuccess(t *testing.T) {
 	}
 	noSniff := chimiddleware.SetHeader("X-Content-Type-Options", "nosniff")
 	inEcho := echo.New()
-	inEcho.Logger.SetOutput(io.Discard)
-	inEcho.POST("/", func(c echo.Context) error {
+	inEcho.Logger = slog.New(slog.DiscardHandler)
+	inEcho.POST("/", func(c *echo.Context) error {
 		err := c.JSON(http.StatusCreated, "created")
 		fail(c.Response())
 		return err

@@ -2,7 +2,7 @@ package routers_test
 
 import (
 	"errors"
-	"io"
+	"log/slog"
 	"net/http"
 	"net/http/httptest"
 	"sync/atomic"
@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/klauspost/compress/gzhttp"
-	"github.com/labstack/echo/v4"
-	echomiddleware "github.com/labstack/echo/v4/middleware"
+	"github.com/labstack/echo/v5"
+	echomiddleware "github.com/labstack/echo/v5/middleware"
 
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/httpfence"
@@ -19,9 +19,9 @@ import (
 
 func newCommittingEcho(handler echo.HandlerFunc, commits *atomic.Int32) http.Handler {
 	router := echo.New()
-	router.Logger.SetOutput(io.Discard)
+	router.Logger = slog.New(slog.DiscardHandler)
 	router.Use(echomiddleware.Recover(), func(next echo.HandlerFunc) echo.HandlerFunc {
-		return func(c echo.Context) error {
+		return func(c *echo.Context) error {
 			if err := next(c); err != nil {
 				return err
 			}
@@ -39,8 +39,8 @@ func newCommittingEcho(handler echo.HandlerFunc, commits *atomic.Int32) http.Han
 
 func TestBodyAfterStatus204DoesNotPreventTheCommit(t *testing.T) {
 	handlers := map[string]echo.HandlerFunc{
-		"returns the error": func(c echo.Context) error { return c.JSON(http.StatusNoContent, nil) },
-		"panics": func(c echo.Context) error {
+		"returns the error": func(c *echo.Context) error { return c.JSON(http.StatusNoContent, nil) },
+		"panics": func(c *echo.Context) error {
 			if err := c.JSON(http.StatusNoContent, nil); err != nil {
 				panic(err)
 			}

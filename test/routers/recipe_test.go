@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/gin-gonic/gin"
-	"github.com/labstack/echo/v4"
+	"github.com/labstack/echo/v5"
 
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/httpfence"
@@ -40,9 +40,9 @@ func ginLedger(write closeMonth) http.Handler {
 
 func echoLedger(write closeMonth) http.Handler {
 	router := echo.New()
-	router.HTTPErrorHandler = func(err error, c echo.Context) { httpfence.WriteError(c.Response(), err) }
-	router.GET("/healthz", func(c echo.Context) error { return c.NoContent(http.StatusOK) })
-	handler := func(c echo.Context) error { return write(c.Request().Context(), c.Param("month")) }
+	router.HTTPErrorHandler = func(c *echo.Context, err error) { httpfence.WriteError(c.Response(), err) }
+	router.GET("/healthz", func(c *echo.Context) error { return c.NoContent(http.StatusOK) })
+	handler := func(c *echo.Context) error { return write(c.Request().Context(), c.Param("month")) }
 	router.POST("/close/:month", handler)
 	router.POST("/unlisted/:month", handler)
 	return router

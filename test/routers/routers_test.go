@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"net/http"
 	"net/http/httptest"
 	"strconv"
@@ -15,8 +16,8 @@ import (
 	"github.com/gin-gonic/gin"
 	"github.com/go-chi/chi/v5"
 	chimiddleware "github.com/go-chi/chi/v5/middleware"
-	"github.com/labstack/echo/v4"
-	echomiddleware "github.com/labstack/echo/v4/middleware"
+	"github.com/labstack/echo/v5"
+	echomiddleware "github.com/labstack/echo/v5/middleware"
 
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/httpfence"
@@ -65,10 +66,10 @@ func newGin(h gin.HandlerFunc) http.Handler {
 
 func newEcho(middleware ...echo.MiddlewareFunc) http.Handler {
 	router := echo.New()
-	router.Logger.SetOutput(io.Discard)
-	router.HTTPErrorHandler = func(err error, c echo.Context) { httpfence.WriteError(c.Response(), err) }
+	router.Logger = slog.New(slog.DiscardHandler)
+	router.HTTPErrorHandler = func(c *echo.Context, err error) { httpfence.WriteError(c.Response(), err) }
 	router.Use(middleware...)
-	router.POST("/", func(c echo.Context) error {
+	router.POST("/", func(c *echo.Context) error {
 		return errors.Join(c.JSON(http.StatusOK, report(c.Request())), commit(c.Request()))
 	})
 	return router

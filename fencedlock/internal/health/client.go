@@ -23,13 +23,6 @@ func checkClient(r *Report, rdb redis.UniversalClient, ttl time.Duration) {
 		if redisnode.UsesSentinel(c) && (o.ReadTimeout <= 0 || o.ReadTimeout > ttl/3) {
 			add(Warning, "ReadTimeout is off or above a third of the TTL, and leaving a silent sentinel takes that long", "lower ReadTimeout, or raise the TTL")
 		}
-		switch {
-		case !redisnode.UsesSentinel(c):
-		case redisnode.HangsOnSilentSentinel:
-			add(Warning, "go-redis "+redis.Version()+" cannot connect while its sentinel is silent", "upgrade to 9.22 or newer")
-		case !redisnode.CanHookLiveClients:
-			add(Notice, "before go-redis 9.22, the application's own commands can keep the client on a silent sentinel", "upgrade, or give the Locker its own client")
-		}
 	case *redis.ClusterClient:
 		o := c.Options()
 		maxActive = o.MaxActiveConns

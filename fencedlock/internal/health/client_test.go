@@ -34,7 +34,7 @@ func TestClientSettingsThatDefeatRecoveryAreWarnings(t *testing.T) {
 		var r Report
 		checkClient(&r, c.rdb, 30*time.Second)
 		_ = c.rdb.Close()
-		got := slices.DeleteFunc(r.Findings, func(f Finding) bool { return f.Severity != Warning || strings.Contains(f.Text, redis.Version()) })
+		got := slices.DeleteFunc(r.Findings, func(f Finding) bool { return f.Severity != Warning })
 		if len(got) != min(len(c.want), 1) || !strings.Contains(fmt.Sprint(got), c.want) {
 			t.Errorf("%T: got %v, want a warning about %q", c.rdb, got, c.want)
 		}

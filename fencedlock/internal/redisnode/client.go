@@ -13,9 +13,6 @@ import (
 // bounds each read and write.
 func cloneClient(c *redis.Client, timeout time.Duration) *redis.Client {
 	clone := c.WithTimeout(timeout)
-	if !clonesKeepHooks() {
-		borrowHooks(clone, c)
-	}
 	o := clone.Options() // the clone's own copy
 	// By default, go-redis ignores a deadline once the command is sent.
 	o.ContextTimeoutEnabled = true
@@ -31,16 +28,14 @@ func cloneClient(c *redis.Client, timeout time.Duration) *redis.Client {
 func newDirectClient(c *redis.Client, timeout time.Duration) *redis.Client {
 	o := c.Options()
 	// Copy only what is needed to connect and log in. Other options hold per-client state.
-	direct := &redis.Options{
+	return redis.NewClient(&redis.Options{
 		Network: o.Network, Addr: o.Addr, Dialer: o.Dialer, DialTimeout: o.DialTimeout, TLSConfig: o.TLSConfig,
-		Username: o.Username, Password: o.Password, CredentialsProvider: o.CredentialsProvider,
+		Username: o.Username, Password: o.Password, AuthEmptyPassword: o.AuthEmptyPassword, CredentialsProvider: o.CredentialsProvider,
 		CredentialsProviderContext: o.CredentialsProviderContext, StreamingCredentialsProvider: o.StreamingCredentialsProvider,
 		DB: o.DB, ClientName: o.ClientName, OnConnect: o.OnConnect, Limiter: o.Limiter,
 		Protocol: 2, DisableIdentity: true, PoolSize: 1, MaxRetries: -1,
 		ReadTimeout: timeout, WriteTimeout: timeout, ContextTimeoutEnabled: true,
-	}
-	copyAuthEmptyPassword(direct, o)
-	return redis.NewClient(direct)
+	})
 }
 
 // limiter wraps the application's [redis.Limiter], so that a rejection is reported as a transient

@@ -54,7 +54,7 @@ func (n *Node) rediscover() {
 		n.rediscovery.start(maxReloads, func() { reloadSlots(c, n.timeouts) })
 	case *redis.Client:
 		if n.sentinel != nil {
-			n.rediscovery.start(1, func() { _ = n.sentinel.probe(context.Background(), c.Options()) })
+			n.rediscovery.start(1, func() { n.sentinel.probe(c.Options()) })
 		}
 	}
 }

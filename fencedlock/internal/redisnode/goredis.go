@@ -2,7 +2,6 @@ package redisnode
 
 import (
 	"context"
-	"fmt"
 	"reflect"
 	"slices"
 	"strings"
@@ -12,7 +11,7 @@ import (
 	"github.com/fenced-go/fenced/fencedlock/internal/backend"
 )
 
-// This file evens out the differences between the supported versions of go-redis.
+// This file builds go-redis' commands and pipelines, and reads their results.
 
 // firstKey is the position of a script's first key: EVALSHA digest numkeys key.
 const firstKey = 3
@@ -21,8 +20,7 @@ const firstKey = 3
 func (n *Node) newCmd(ctx context.Context, h *hookState, c command) *redis.Cmd {
 	if !n.cloned || h.appHooks != 0 {
 		// c.args may contain pointers, to save allocations. Send plain values if hooks could modify
-		// the arguments. A Cluster or Ring always gets plain values: its nodes may have hooks, and
-		// older go-redis versions route by the pointer instead of the key.
+		// the arguments. A Cluster or Ring always gets plain values: its nodes may have hooks.
 		c.args = plainArgs(c.args)
 	}
 	cmd := redis.NewCmd(ctx, c.args...)
@@ -48,14 +46,6 @@ func processAndWait(ctx context.Context, rdb redis.UniversalClient, cmd *redis.C
 	_ = cmd.Err()
 }
 
-// copyAuthEmptyPassword copies a login option that only go-redis 9.24 and newer have.
-func copyAuthEmptyPassword(dst, src *redis.Options) {
-	const name = "AuthEmptyPassword"
-	if option := reflect.ValueOf(src).Elem().FieldByName(name); option.IsValid() {
-		reflect.ValueOf(dst).Elem().FieldByName(name).Set(option)
-	}
-}
-
 // replyText returns the reply of a script, which is always a string.
 func replyText(cmd *redis.Cmd) (string, error) {
 	reply, err := cmd.Result()
@@ -77,15 +67,15 @@ func replyTexts(cmds []*redis.Cmd) []backend.Result[string] {
 func newPipeline(rdb redis.UniversalClient) (p redis.Pipeliner, done func()) {
 	if c, ok := rdb.(*redis.Client); ok && UsesSentinel(c) {
 		// Avoid dialing, which hangs while the sentinel is unresponsive. c.Conn reuses a connection
-		// from the main pool, whereas newer versions of c.Pipeline dial their own.
+		// from the main pool, whereas c.Pipeline dials its own.
 		conn := c.Conn()
 		return conn.Pipeline(), func() { _ = conn.Close() }
 	}
 	return rdb.Pipeline(), func() {}
 }
 
-// execPipeline runs p, and makes sure that its commands report a failure. If there is no
-// connection, older go-redis versions return the error from Exec without setting it on any command.
+// execPipeline runs p, and makes sure that its commands report a failure. A hook that rejects the
+// pipeline can return its error without setting it on any command.
 func execPipeline(ctx context.Context, p redis.Pipeliner) {
 	cmds, err := p.Exec(ctx)
 	if err == nil || slices.ContainsFunc(cmds, hasOutcome) {
@@ -103,50 +93,17 @@ func hasOutcome(cmd redis.Cmder) bool {
 }
 
 // noSentinel reports whether a dial failed because no sentinel named the primary. It matches the
-// error message, because older go-redis versions do not wrap the causes.
+// error message, because that error has no type.
 func noSentinel(err error) bool {
 	return strings.Contains(err.Error(), "all sentinels specified in configuration are unreachable")
 }
 
 // idleConns counts the idle connections in c's main pool, or in its pipeline pool if pipelined is
-// true. Only newer go-redis versions have a pipeline pool, so its stats are read by reflection.
+// true and c has one.
 func idleConns(c *redis.Client, pipelined bool) uint32 {
 	stats := c.PoolStats()
-	if pool := reflect.ValueOf(*stats).FieldByName("PipelineStats"); pipelined && pool.IsValid() && !pool.IsNil() {
-		return uint32(pool.Elem().FieldByName("IdleConns").Uint())
+	if pipelined && stats.PipelineStats != nil {
+		return stats.PipelineStats.IdleConns
 	}
 	return stats.IdleConns
-}
-
-// hasAllPools reports whether c has its Pub/Sub pool. In go-redis 9.16 and 9.17 a clone has none,
-// so its Subscribe and PoolStats panic.
-func hasAllPools(c *redis.Client) bool {
-	pool := reflect.ValueOf(c).Elem().FieldByName("pubSubPool")
-	return !pool.IsValid() || !pool.IsZero()
-}
-
-// withAllPools returns the first client that has a Pub/Sub pool, or nil. Without that pool,
-// Subscribe and PoolStats panic.
-func withAllPools(clients ...*redis.Client) redis.UniversalClient {
-	if i := slices.IndexFunc(clients, hasAllPools); i >= 0 {
-		return clients[i]
-	}
-	return nil
-}
-
-var (
-	// CanHookLiveClients says that AddHook is safe while other goroutines use the client.
-	CanHookLiveClients = minorVersion() >= 22
-	// sharesSlotReloads says that go-redis merges concurrent reloads of a Cluster's slot map into
-	// one query.
-	sharesSlotReloads = minorVersion() >= 24
-	// HangsOnSilentSentinel says that this go-redis version hangs when it switches away from an
-	// unresponsive sentinel. While closing the connections to that sentinel, it waits for their
-	// pending reads without a timeout.
-	HangsOnSilentSentinel = minorVersion() == 19
-)
-
-func minorVersion() (minor int) {
-	_, _ = fmt.Sscanf(redis.Version(), "9.%d", &minor)
-	return minor
 }

@@ -13,8 +13,7 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// Newer go-redis versions have a separate pool for pipelines. idleConns must count that pool's
-// connections too.
+// go-redis has a separate pool for pipelines. idleConns must count that pool's connections too.
 func TestIdleConnectionOfAPipelineIsCounted(t *testing.T) {
 	t.Parallel()
 	rdb := redis.NewClient(&redis.Options{Addr: testenv.NewRedis(t).Addr()})

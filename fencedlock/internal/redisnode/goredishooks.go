@@ -3,9 +3,7 @@ package redisnode
 import (
 	"context"
 	"reflect"
-	"sync"
 	"sync/atomic"
-	"time"
 	"unsafe"
 
 	"github.com/redis/go-redis/v9"
@@ -64,13 +62,7 @@ var (
 // fields up only once, since every command reads the list.
 func hookListReader[Client any]() func(*Client) reflect.Value {
 	mixin, _ := reflect.TypeFor[Client]().FieldByName("hooksMixin")
-	// Older go-redis versions keep the hooks in hooksMixin.slice.
-	if list, ok := fieldOf(mixin.Type, "slice"); ok && list.Type == reflect.TypeFor[[]redis.Hook]() {
-		return func(c *Client) reflect.Value {
-			return reflect.ValueOf(c).Elem().FieldByIndex(mixin.Index).FieldByIndex(list.Index)
-		}
-	}
-	// Newer versions keep the hooks behind the *atomic.Pointer hooksMixin.state.
+	// go-redis keeps the hooks behind the *atomic.Pointer hooksMixin.state.
 	state, _ := fieldOf(mixin.Type, "state")
 	target := atomicTarget(state.Type)
 	if list, ok := fieldOf(target, "slice"); ok && list.Type == reflect.TypeFor[[]redis.Hook]() {
@@ -101,8 +93,8 @@ func atomicTarget(t reflect.Type) reflect.Type {
 	return nil
 }
 
-// borrowHooks makes clone run the hooks of original, so that the application's traces and metrics
-// include our commands. In go-redis 9.16 to 9.23, a clone made by WithTimeout has no hooks.
+// borrowHooks makes clone, a client from newDirectClient, run the hooks of original, so that the
+// application's traces and metrics include our commands.
 //
 // It must not modify original, which other goroutines may be using.
 func borrowHooks(clone, original *redis.Client) {
@@ -125,23 +117,6 @@ func borrowHooks(clone, original *redis.Client) {
 		}
 	}))
 }
-
-// clonesKeepHooks reports whether, in this go-redis version, a clone from WithTimeout runs the
-// original's hooks.
-var clonesKeepHooks = sync.OnceValue(func() bool {
-	// Use a throwaway client. Adding our test hook to the application's client, or even to a clone
-	// of it, could change the application's hooks.
-	probe := redis.NewClient(&redis.Options{Addr: "127.0.0.1:0", Protocol: 2}) // never connects
-	defer func() { _ = probe.Close() }()
-	installs := 0
-	probe.AddHook(processWrapper(func(next redis.ProcessHook) redis.ProcessHook {
-		installs++
-		return next
-	}))
-	before := installs
-	probe.WithTimeout(time.Second)
-	return installs > before
-})
 
 // processWrapper is a [redis.Hook] for single commands only.
 type processWrapper func(next redis.ProcessHook) redis.ProcessHook

@@ -19,11 +19,8 @@ type Node struct {
 	cloned bool
 	// source is the application's client, which currentHooks watches for newly added hooks. It is
 	// nil in the short-lived Node that renewDirectly creates.
-	source redis.UniversalClient
-	hooks  atomic.Pointer[hookState]
-	// pools is the client to use for Subscribe and PoolStats, or nil if they are unavailable. In
-	// some go-redis versions, those methods panic on a client made by WithTimeout.
-	pools       redis.UniversalClient
+	source      redis.UniversalClient
+	hooks       atomic.Pointer[hookState]
 	sentinel    *sentinelGuard // nil unless rdb is a failover client
 	timeouts    backend.Timeouts
 	durability  Durability
@@ -39,15 +36,13 @@ type Node struct {
 
 // New returns a Node on rdb. It sends nothing.
 func New(rdb redis.UniversalClient, timeouts backend.Timeouts, durability Durability) *Node {
-	n := &Node{rdb: rdb, source: rdb, pools: rdb, timeouts: timeouts, durability: durability}
+	n := &Node{rdb: rdb, source: rdb, timeouts: timeouts, durability: durability}
 	// Count the hooks before cloning rdb below. Otherwise a hook added in between would be counted,
 	// but missing from the clone.
 	n.hooks.Store(newHookState(rdb))
 	if c, ok := rdb.(*redis.Client); ok {
-		clone := cloneClient(c, timeouts.Command)
-		n.rdb = clone
+		n.rdb = cloneClient(c, timeouts.Command)
 		n.cloned = true
-		n.pools = withAllPools(clone, c)
 		if UsesSentinel(c) {
 			n.sentinel = guardSentinel(c)
 		}

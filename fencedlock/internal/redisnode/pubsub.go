@@ -18,10 +18,10 @@ import (
 //   - A Cluster is Broadcast: messages reach all nodes, but the count covers only one.
 //   - A Ring is Disabled: a message reaches one server, and the subscriber may be on another.
 func (n *Node) PubSubMode() backend.PubSubMode {
-	switch n.pools.(type) {
+	switch n.rdb.(type) {
 	case *redis.Client:
 		return backend.Direct
-	case *redis.Ring, nil:
+	case *redis.Ring:
 		return backend.Disabled
 	default:
 		return backend.Broadcast
@@ -50,7 +50,7 @@ func (n *Node) Subscribe(ctx context.Context, channel string) (backend.Subscript
 		return nil, err
 	}
 	stem, _, _ := strings.Cut(names.actualKey(key), "{")
-	sub := n.pools.Subscribe(ctx)
+	sub := n.rdb.Subscribe(ctx)
 	err = sub.Subscribe(ctx, stem+waker)
 	if err == nil {
 		_, err = sub.ReceiveTimeout(ctx, n.timeouts.Command)

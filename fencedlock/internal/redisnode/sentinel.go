@@ -15,7 +15,7 @@ import (
 const (
 	// sentinelTimeout is how long a dial may take before we switch to another sentinel.
 	//
-	// Keep it below the default ReadTimeout of every go-redis version. Once ReadTimeout expires,
+	// Keep it below go-redis' default ReadTimeout. Once ReadTimeout expires,
 	// go-redis retries the unresponsive sentinel, and blocks all other dials meanwhile.
 	sentinelTimeout = 2500 * time.Millisecond
 	// detachedDialTimeout bounds a dial that continues after its caller has given up. It is long
@@ -35,17 +35,14 @@ type sentinelGuard struct {
 	// during a switch.
 	epoch atomic.Uint64
 	dials atomic.Int64
-	// lastProbe is when a probe last succeeded, or nil.
-	lastProbe atomic.Pointer[time.Time]
 }
 
 var sentinelGuards perClient[sentinelGuard]
 
-// guardSentinel returns the sentinelGuard of c. The guard is also installed as a dial hook, if this
-// go-redis version can add hooks to a client in use.
+// guardSentinel returns the sentinelGuard of c, and installs the guard as a dial hook.
 func guardSentinel(c *redis.Client) *sentinelGuard {
 	g, first := sentinelGuards.get(c)
-	if first && CanHookLiveClients {
+	if first {
 		c.AddHook(dialWrapper(g.wrap))
 	}
 	return g
@@ -86,32 +83,8 @@ func (g *sentinelGuard) wrap(dial redis.DialHook) redis.DialHook {
 
 // probe dials once, which makes go-redis ask a sentinel for the primary, and drop any connections
 // to a former primary.
-func (g *sentinelGuard) probe(ctx context.Context, o *redis.Options) error {
-	conn, err := g.wrap(o.Dialer)(ctx, o.Network, o.Addr)
-	discard(conn, err)
-	if err == nil {
-		g.lastProbe.Store(new(time.Now()))
-	}
-	return err
-}
-
-// awaitSentinel delays a command that needs a new connection until a test dial has finished.
-//
-// go-redis may be switching to a new sentinel. If the command's own dial timed out, it would abort
-// that switch. The test dial is safe, because it continues in the background after a timeout.
-func (n *Node) awaitSentinel(ctx context.Context) error {
-	c, ok := n.pools.(*redis.Client)
-	// With CanHookLiveClients, our hook makes every dial safe, so no test dial is needed.
-	if n.sentinel == nil || CanHookLiveClients || !ok || !n.loggedIn.Load() || idleConns(c, false) > 0 {
-		return nil
-	}
-	if last := n.sentinel.lastProbe.Load(); last != nil && time.Since(*last) < rediscoverEvery {
-		return nil
-	}
-	if err := n.sentinel.probe(ctx, c.Options()); err != nil && ctx.Err() != nil {
-		return err
-	}
-	return nil // ignore other dial errors: the command that follows will report its own
+func (g *sentinelGuard) probe(o *redis.Options) {
+	discard(g.wrap(o.Dialer)(context.Background(), o.Network, o.Addr))
 }
 
 // replaceSentinel makes the client drop its sentinel and search for another.

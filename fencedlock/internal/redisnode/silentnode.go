@@ -14,9 +14,9 @@ var errNodeSilent = fmt.Errorf("fencedlock: this Cluster node does not answer: %
 
 // slotsGuard keeps an unresponsive Cluster node from stalling reloads of the slot map.
 //
-// To reload the map, go-redis sends CLUSTER SHARDS to a random node. Since go-redis 9.24, all
-// callers wait for that one query. If the query hangs on a node where our own commands are timing
-// out too, slotsGuard fails the query early, so that go-redis asks another node.
+// To reload the map, go-redis sends CLUSTER SHARDS to a random node, and all callers wait for that
+// one query. If the query hangs on a node where our own commands are timing out too, slotsGuard
+// fails the query early, so that go-redis asks another node.
 type slotsGuard struct{ lastSilent atomic.Pointer[time.Time] }
 
 var slotsGuards perClient[slotsGuard]
@@ -26,11 +26,11 @@ var slotsGuards perClient[slotsGuard]
 type slotsHook struct{ processWrapper }
 
 // guardSlots returns the slotsGuard of the Cluster node that stores key. On first use, it installs
-// the slotsGuard as a hook on that node's client. It returns nil outside a Cluster, before go-redis
-// 9.24, or if the node is unknown.
+// the slotsGuard as a hook on that node's client. It returns nil outside a Cluster, or if the node
+// is unknown.
 func (n *Node) guardSlots(ctx context.Context, key string) *slotsGuard {
 	cluster, ok := n.rdb.(*redis.ClusterClient)
-	if !ok || !sharesSlotReloads || !n.loggedIn.Load() {
+	if !ok || !n.loggedIn.Load() {
 		return nil
 	}
 	node, err := cluster.MasterForKey(ctx, key)

@@ -81,12 +81,10 @@ func (v *Voter) Identify(ctx context.Context) (backend.Identity, error) {
 // verifyDialHook opens a connection, and fails if Dials does not count it. The quorum relies on
 // that count to notice server restarts.
 func (v *Voter) verifyDialHook(ctx context.Context) error {
-	if hasAllPools(v.original) {
-		sub := v.original.Subscribe(ctx) // Pub/Sub bypasses the pool, so the Ping below forces a dial
-		defer func() { _ = sub.Close() }()
-		if err := sub.Ping(ctx); err != nil {
-			return &backend.TransientError{Err: err}
-		}
+	sub := v.original.Subscribe(ctx) // Pub/Sub bypasses the pool, so the Ping below forces a dial
+	defer func() { _ = sub.Close() }()
+	if err := sub.Ping(ctx); err != nil {
+		return &backend.TransientError{Err: err}
 	}
 	if v.Dials() == 0 {
 		// The dial bypassed our hook, as happens on a client made by WithTimeout.

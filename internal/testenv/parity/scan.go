@@ -8,6 +8,7 @@ import (
 	"reflect"
 	"testing"
 	"time"
+	"uuid"
 )
 
 // Querier is a *sql.DB or a *sql.Tx.
@@ -35,7 +36,7 @@ type (
 )
 
 // Destinations has a pointer to each type that every driver is asked to scan into.
-var Destinations = append([]any{
+var Destinations = []any{
 	new(any), new(bool), new(int), new(int8), new(int32), new(int64), new(uint64), new(float32), new(float64),
 	new(string), new(label), new([]byte), new(json.RawMessage), new(time.Time), new(moment), new(time.Duration),
 	new(*string), new(*int64), new(*time.Time), new(*[]byte),
@@ -44,7 +45,8 @@ var Destinations = append([]any{
 	new([]bool), new([]int32), new([]int64), new([][]int), new([]float32), new([]float64), new([]time.Time), new([][]byte),
 	new([]sql.NullString), new([]recorder), new([16]byte), new([][16]byte),
 	new(map[string]any), new(map[string]string), new([]map[string]any), new(pair), new(*pair), new([]pair),
-}, newerDestinations...)
+	new(uuid.UUID), new(*uuid.UUID), new([]uuid.UUID),
+}
 
 // Cell identifies one scan by its zero-based row number and its destination type.
 type Cell struct {

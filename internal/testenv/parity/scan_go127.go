@@ -1,7 +1,0 @@
-//go:build go1.27
-
-package parity
-
-import "uuid"
-
-var newerDestinations = []any{new(uuid.UUID), new(*uuid.UUID), new([]uuid.UUID)}
