@@ -210,7 +210,7 @@ func (a *acquisition) releaseTicketLocks(members []*member) {
 func (a *acquisition) ticketOrphans(members []*member) []cleanup.Orphan {
 	var orphans []cleanup.Orphan
 	for _, m := range filter(members, func(m *member) bool { return !m.isGranted() }) {
-		req := backend.ReleaseRequest{LockRef: backend.LockRef{Owner: *m.req.From}, TTL: a.ticketTTL, Foreign: true}
+		req := backend.ReleaseRequest{Owner: *m.req.From, TTL: a.ticketTTL, Foreign: true}
 		orphans = append(orphans, cleanup.Orphan{Resource: m.lock.fence.Resource, Request: req, Answered: true})
 	}
 	return orphans

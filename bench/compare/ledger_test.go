@@ -114,7 +114,7 @@ func TestAcknowledgedWritesMustBeThere(t *testing.T) {
 		committed, acknowledged, unknown int
 		ok                               bool
 	}{{3, 3, 0, true}, {4, 3, 1, true}, {3, 3, 1, true}, {2, 3, 0, false}, {4, 3, 0, false}} {
-		r := row{Acknowledged: c.acknowledged, Unknown: c.unknown, verdict: verdict{Committed: c.committed}}
+		r := row{Acknowledged: c.acknowledged, Unknown: c.unknown, Committed: c.committed}
 		if err := r.consistent(); (err == nil) != c.ok {
 			t.Errorf("%+v: got %v", c, err)
 		}

@@ -14,8 +14,8 @@ import (
 )
 
 var some = []row{
-	{Lock: "a & b", How: "x", Acknowledged: 100, Pauses: 9, Late: 5, Noticed: 1, verdict: verdict{Committed: 100, Lost: 7, Stale: 4, Duplicates: 3}},
-	{Lock: "ours", How: "y", Acknowledged: 90, Pauses: 9, Late: 5, Refused: 4, verdict: verdict{Committed: 90}},
+	{Lock: "a & b", How: "x", Acknowledged: 100, Pauses: 9, Late: 5, Noticed: 1, Committed: 100, Lost: 7, Stale: 4, Duplicates: 3},
+	{Lock: "ours", How: "y", Acknowledged: 90, Pauses: 9, Late: 5, Refused: 4, Committed: 90},
 }
 
 // words returns the text nodes of svg, joined by "|". It fails the test on malformed XML.
@@ -144,7 +144,7 @@ func published(t *testing.T) (rows []row) {
 		}
 		rows = append(rows, row{
 			Lock: m[1], How: m[2], Acknowledged: n[0], Pauses: n[1], Late: n[2], Noticed: n[3], Refused: n[4],
-			verdict: verdict{Committed: n[0], Stale: n[5], Duplicates: n[6], Lost: n[7]},
+			Committed: n[0], Stale: n[5], Duplicates: n[6], Lost: n[7],
 		})
 	}
 	if got := table(rows); !strings.Contains(shown, got) {

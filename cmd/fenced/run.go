@@ -29,7 +29,7 @@ type runFlags struct {
 var errNoDashes = errors.New("put -- between the lock's name and the command: fenced run [FLAG...] NAME -- COMMAND [ARG...]")
 
 func newRun(s *servers) *cobra.Command {
-	f := &runFlags{Config: runner.Config{KillAfter: runner.DefaultKillAfter, Remember: 40 * 24 * time.Hour, Warnf: warnf, Describe: describe}}
+	f := &runFlags{KillAfter: runner.DefaultKillAfter, Remember: 40 * 24 * time.Hour, Warnf: warnf, Describe: describe}
 	cmd := &cobra.Command{
 		Use: "run NAME [flags] -- COMMAND [ARG...]", Short: "Run a command under a lock", Long: runHelp,
 		Example: `  fenced run billing --once "$(date +%F)" --pg-env -- \

@@ -64,7 +64,7 @@ func newReplica(tb testing.TB, store fencedstore.Store, dial ...grpc.DialOption)
 	if other, ok := store.(*replica); ok {
 		store = other.store
 	}
-	p, opts := &replica{ledger: ledger{store: store}}, &remote.Options{MaxID: func() int64 { return math.MaxInt64 }}
+	p, opts := &replica{store: store}, &remote.Options{MaxID: func() int64 { return math.MaxInt64 }}
 	isFenced := func(method string) bool { return method != pb.TestService_UnimplementedCall_FullMethodName }
 	server := grpc.NewServer(append(grpcfence.ServerOptions(isFenced), grpc.UnaryInterceptor(p.loseReply))...)
 	pb.RegisterTestServiceServer(server, p)

@@ -44,7 +44,7 @@ func newMySQLScene(t *testing.T) mysqlScene {
 	server := locktest.Start(t)
 	opts := &fencedlock.Options{Stores: []fencedstore.Claimer{store}}
 	return mysqlScene{
-		scene:  &scene{t: t, wallet: wallet{db: db}},
+		scene:  &scene{t: t, db: db},
 		redis:  server,
 		first:  mysqlWallet{server.Locker(t, opts), db},
 		second: mysqlWallet{server.Locker(t, opts), db},

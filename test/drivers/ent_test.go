@@ -31,7 +31,7 @@ func (d guardedDriver) BeginTx(ctx context.Context, opts *sql.TxOptions) (dialec
 	if err := fencedpg.GuardSQL(ctx, tx, f); err != nil {
 		return nil, errors.Join(err, tx.Rollback())
 	}
-	return &entsql.Tx{Conn: entsql.Conn{ExecQuerier: tx}, Tx: tx}, nil
+	return &entsql.Tx{ExecQuerier: tx, Tx: tx}, nil
 }
 
 func withdrawEnt(ctx context.Context, client *ent.Client, f fencedstore.Fence, id, amount int64) error {

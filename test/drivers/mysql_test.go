@@ -365,7 +365,7 @@ func TestGORMDoesTheSameUnderAFenceOnMySQL(t *testing.T) {
 				const checksum = "CHECKSUM TABLE customers, purchases, tags, customer_tags"
 				before := s.admin(checksum)
 				s.takeOver("shop")
-				stale, ann := g.WithContext(ctx), &Customer{Model: gorm.Model{ID: 1}}
+				stale, ann := g.WithContext(ctx), &Customer{ID: 1}
 				s.want("Create", stale.Create(&Customer{Email: "late", Tags: []Tag{{"late"}}}).Error, fencedstore.ErrStale)
 				s.want("Delete", stale.Select(clause.Associations).Delete(ann).Error, fencedstore.ErrStale)
 				s.want("Clear", stale.Model(ann).Association("Tags").Clear(), fencedstore.ErrStale)

@@ -110,7 +110,7 @@ func leaseHandler() http.Handler {
 
 func newLeaseLock(t *testing.T, addr string) *resourcelock.LeaseLock {
 	t.Helper()
-	client, err := leases.NewForConfig(&rest.Config{Host: "http://" + addr, ContentConfig: rest.ContentConfig{ContentType: "application/json"}})
+	client, err := leases.NewForConfig(&rest.Config{Host: "http://" + addr, ContentType: "application/json"})
 	must(t, err)
 	return &resourcelock.LeaseLock{
 		Client: client, LeaseMeta: meta.ObjectMeta{Namespace: "default", Name: "scheduler"},

@@ -55,7 +55,7 @@ type Server interface {
 
 // Ref returns the lock that c is about.
 func (c *Call) Ref() backend.LockRef {
-	return backend.LockRef{Owner: backend.Owner{Keys: c.Keys, Holder: c.Holder, Label: c.Label}, FenceID: c.FenceID}
+	return backend.LockRef{Keys: c.Keys, Holder: c.Holder, Label: c.Label, FenceID: c.FenceID}
 }
 
 // Send sends c to s and stores the result.

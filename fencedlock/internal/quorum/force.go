@@ -20,7 +20,7 @@ var forceOp = operation[backend.ForceRequest, backend.AcquireReply]{
 
 // Force implements [backend.Locks].
 func (q *Quorum) Force(ctx context.Context, req backend.ForceRequest) (backend.AcquireReply, error) {
-	result := forceOp.broadcast(ctx, q, q.Timeouts().Request(), req).collect(ctx, &forcePoll{tally: tally{quorum: q}})[0]
+	result := forceOp.broadcast(ctx, q, q.Timeouts().Request(), req).collect(ctx, &forcePoll{quorum: q})[0]
 	if result.Reply.Status == backend.Granted {
 		result.Reply.Grant.FenceID = req.FenceID
 	} else if result.Err == nil {

@@ -43,7 +43,7 @@ func mayBeHeldAtSkippedNode(result backend.Result[backend.Snapshot]) bool {
 func (q *Quorum) inspect(ctx context.Context, op *inspectOperation, keys []backend.Keys) []backend.Result[backend.Snapshot] {
 	polls := make([]poll[backend.Snapshot], len(keys))
 	for i := range polls {
-		polls[i] = &inspectPoll{tally: tally{quorum: q}, nodes: make([]backend.NodeSnapshot, len(q.nodes))}
+		polls[i] = &inspectPoll{quorum: q, nodes: make([]backend.NodeSnapshot, len(q.nodes))}
 	}
 	return op.broadcast(ctx, q, q.Timeouts().Request(), keys...).collect(ctx, polls...)
 }

@@ -93,7 +93,7 @@ func TestEqualProposalsAreNotOneHolder(t *testing.T) {
 	t.Parallel()
 	nodes := make([]backend.NodeSnapshot, 2)
 	for i, label := range []string{"a", "b"} {
-		nodes[i].Reply = backend.Snapshot{Held: true, LockInfo: backend.LockInfo{FenceID: 7, Label: label}}
+		nodes[i].Reply = backend.Snapshot{Held: true, FenceID: 7, Label: label}
 	}
 	if s := mergeSnapshots(nodes, 2); s.Held {
 		t.Errorf("%q holds, with one vote of two", s.Label)

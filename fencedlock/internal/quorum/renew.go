@@ -63,7 +63,7 @@ func (q *Quorum) renew(ctx context.Context, op *renewOperation, reqs []backend.R
 	timeout := q.Timeouts().Request()
 	polls := make([]poll[backend.Status], len(reqs))
 	for i, req := range reqs {
-		polls[i] = &renewPoll{tally: tally{quorum: q}, onRenewed: req.OnRenewed}
+		polls[i] = &renewPoll{quorum: q, onRenewed: req.OnRenewed}
 		timeout = min(timeout, q.nodeTimeout(req.TTL))
 	}
 	rs := op.broadcast(ctx, q, timeout, reqs...)

@@ -24,9 +24,7 @@ func TestNodeScriptsAgreeWithTheModel(t *testing.T) {
 	defer func() { _ = rdb.Close() }()
 	seed := uint64(time.Now().UnixNano())
 	t.Logf("seed %d", seed)
-	w := &nodeWalk{walk: walk{
-		t: t, rnd: rand.New(rand.NewPCG(seed, 1)), rdb: rdb, model: backendtest.NewModel(),
-	}}
+	w := &nodeWalk{t: t, rnd: rand.New(rand.NewPCG(seed, 1)), rdb: rdb, model: backendtest.NewModel()}
 	w.listen()
 	for step := range 6_000 {
 		w.step(step)

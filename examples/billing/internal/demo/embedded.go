@@ -42,8 +42,8 @@ func (e *embedded) start(ctx context.Context, n int, stallAt int64, emit func(ev
 	g := &goroutine{awake: make(chan struct{})}
 	rdb := redis.NewClient(&redis.Options{Addr: e.server.Addr(), Dialer: g.dial})
 	w := &worker{
-		workerConfig: workerConfig{N: n, StallAt: stallAt, TTL: e.cfg.ttl},
-		emit:         func(s step) { emit(event{n, s}) }, awake: g.awake, done: ctx.Done(),
+		N: n, StallAt: stallAt, TTL: e.cfg.ttl,
+		emit: func(s step) { emit(event{n, s}) }, awake: g.awake, done: ctx.Done(),
 	}
 	opts := w.lockOptions(e.ledger.store.Handle())
 	locker, err := fencedlock.New(rdb, &opts)

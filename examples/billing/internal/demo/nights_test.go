@@ -53,7 +53,7 @@ func TestOverlappingNightsLoseNoUpdate(t *testing.T) {
 		bill := func(night time.Time, afterRead func()) error {
 			awake := make(chan struct{})
 			close(awake)
-			w := &worker{workerConfig: workerConfig{StallAt: 1}, awake: awake, emit: func(s step) {
+			w := &worker{StallAt: 1, awake: awake, emit: func(s step) {
 				if s.Kind == stalled {
 					afterRead()
 				}

@@ -16,7 +16,7 @@ import (
 // completing it again does not overwrite a newer object. It reports whether the store accepts a
 // condition on CompleteMultipartUpload.
 func Uploads(ctx context.Context, b *bucket.Bucket, layout register.Layout) (conditional bool, err error) {
-	p := &uploadProber{prober: prober{bucket: b, ctx: ctx, key: layout.Root() + scratchFolder + rand.Text()}, conditional: true}
+	p := &uploadProber{bucket: b, ctx: ctx, key: layout.Root() + scratchFolder + rand.Text(), conditional: true}
 	defer p.remove()
 	older, err := p.publish()
 	if err != nil {
