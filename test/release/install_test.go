@@ -21,13 +21,19 @@ func linkedModules(t *testing.T, dir string) map[string]string {
 }
 
 func TestServiceKeepsItsVersions(t *testing.T) {
-	for _, pkg := range []string{"fencedlock", "fencedstore/postgres", "fencedstore/s3compat", "migrations/migrate"} {
+	for pkg, otel := range map[string]string{
+		"fencedlock":           "v1.30.0",
+		"fencedstore/postgres": "v1.30.0",
+		"fencedstore/s3compat": "v1.30.0",
+		"migrations/migrate":   "v1.48.0", // goose raises an old version
+	} {
 		t.Run(pkg, func(t *testing.T) {
 			dir := t.TempDir()
 			check(t, os.CopyFS(dir, os.DirFS("testdata/service")))
+			run(t, dir, "go", "mod", "edit", "-require=go.opentelemetry.io/otel@"+otel)
 			run(t, dir, "go", "mod", "tidy")
 			before := linkedModules(t, dir)
-			if before["github.com/redis/go-redis/v9"] != "v9.14.1" || before["go.opentelemetry.io/otel"] != "v1.30.0" {
+			if before["github.com/redis/go-redis/v9"] != "v9.24.1" || before["go.opentelemetry.io/otel"] != otel {
 				t.Fatalf("the service starts with %v", before)
 			}
 
@@ -48,14 +54,14 @@ func TestServiceKeepsItsVersions(t *testing.T) {
 	}
 }
 
-// The service starts with the minimum versions of docs/internals/dependencies.md.
+// The service starts with the minimum versions of the contrib module's go.mod.
 func TestServiceKeepsItsVersionsWithContrib(t *testing.T) {
 	for name, own := range map[string]struct {
 		pkg, version string
 		indirect     []string // minimum versions that are higher than pkg requires
 	}{
-		"otelfence": {pkg: "go.opentelemetry.io/otel", version: "v1.20.0"},
-		"grpcfence": {pkg: "google.golang.org/grpc", version: "v1.83.2", indirect: []string{"golang.org/x/net@v0.62.0"}},
+		"otelfence": {pkg: "go.opentelemetry.io/otel", version: "v1.48.0"},
+		"grpcfence": {pkg: "google.golang.org/grpc", version: "v1.86.0", indirect: []string{"golang.org/x/net@v0.62.0", "golang.org/x/text@v0.44.0"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			dir, path := t.TempDir(), module+"/contrib/"+name

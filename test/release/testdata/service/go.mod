@@ -1,8 +1,9 @@
 module example.com/service
 
-go 1.26.0
+go 1.27.0
 
 require (
-	github.com/redis/go-redis/v9 v9.14.1
+	github.com/redis/go-redis/v9 v9.24.1
 	go.opentelemetry.io/otel v1.30.0
+	golang.org/x/sys v0.51.0
 )

@@ -1,4 +1,5 @@
-// Service stands for a program with older dependencies that is about to import fenced.
+// Service stands for a program that is about to import fenced. Its OpenTelemetry is old, to show a
+// needless raise.
 package main
 
 import (
