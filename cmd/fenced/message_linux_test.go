@@ -33,7 +33,7 @@ func TestErrorsSpeakToOperators(t *testing.T) {
 		{"run job --postgres $EMPTY -- true", 125, "fenced migrate up"},
 		{"run job --postgres $EMPTY --once k -- true", 125, "fenced migrate up"},
 		{"run job --postgres 127.0.0.1:1 -- true", 125, "connection refused"},
-		{"run job -E 999 -- true", 125, "out of range"},
+		{"run job -E 999 -- true", 125, "from 0 to 255"},
 		{"list --quorum", 1, "--redis has 1"},
 		{"run job -- missing", 127, `"missing" was not found; check`},
 		{"run job -- 'echo hi'", 127, "sh -c"},

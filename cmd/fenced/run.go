@@ -79,7 +79,8 @@ func newRun(s *servers) *cobra.Command {
 func (f *runFlags) addTo(flags *pflag.FlagSet) {
 	flags.BoolVarP(&f.NoWait, "no-wait", "n", false, "exit at once if another holder has the lock")
 	flags.VarP((*userinput.Duration)(&f.Wait), "wait", "w", "wait at most this long for the lock (default no limit)")
-	flags.Uint8VarP(&f.HeldCode, "held-exit-code", "E", exitcode.Held, "exit with this `code` if another holder has the lock")
+	f.HeldCode = exitcode.Held
+	flags.VarP((*exitCodeFlag)(&f.HeldCode), "held-exit-code", "E", "exit with this `code` if another holder has the lock")
 	flags.StringVar(&f.Once, "once", "", "skip the command and exit with 0 if a run of NAME with this `key` has succeeded on any host")
 	flags.Var((*userinput.Duration)(&f.Remember), "remember", "how long Redis remembers this run; without --postgres, --once runs the same key again after this time; unless you pass this flag, each skipped start restarts the time")
 	flags.Var((*userinput.Duration)(&f.Acquire.KeepFor), "keep-for", "if the job succeeds, fenced exits but leaves the lock held until this long after it got the lock; meanwhile, other hosts with --no-wait skip the job; choose less than the job's interval, such as half")
@@ -162,6 +163,26 @@ func (f *runFlags) config(s *servers, name string) runner.Config {
 	}
 	return c
 }
+
+// exitCodeFlag is a flag for an exit code. pflag's own uint8 would say that 999 is no non-negative
+// integer.
+type exitCodeFlag uint8
+
+// Set implements pflag.Value.
+func (c *exitCodeFlag) Set(text string) error {
+	code, err := strconv.ParseUint(text, 0, 8)
+	if err != nil {
+		return errors.New("must be a number from 0 to 255")
+	}
+	*c = exitCodeFlag(code)
+	return nil
+}
+
+// String implements pflag.Value.
+func (c *exitCodeFlag) String() string { return strconv.Itoa(int(*c)) }
+
+// Type implements pflag.Value.
+func (*exitCodeFlag) Type() string { return "code" }
 
 // helpFlag is a --help flag that ignores a -h meant for the user's command. Suppose that a user
 // forgets the "--" separator:

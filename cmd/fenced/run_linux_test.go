@@ -64,7 +64,7 @@ func TestCommandWithoutDashesIsRefused(t *testing.T) {
 	s.want("fenced run backup ls -h -- a", 125, "^fenced: [^\n]*2 words before the --[^\n]*\n$")
 	s.want("fenced -- true", 1, "put -- between")
 	for _, args := range []string{"run -h", "run job --help", "run job -h -- true", "help run"} {
-		s.want("fenced "+args, 0, "^Acquire the lock.*--help +help for run\n")
+		s.want("fenced "+args, 0, `^Acquire the lock.*--help\[=true\|false\] +help for run\n`)
 	}
 }
 
