@@ -86,7 +86,13 @@ func TestOutageOfTheSentinelInUseLosesNoLock(t *testing.T) {
 				g.Master.Pause(t)
 				defer g.Master.Resume(t)
 			}
+			start := time.Now()
 			wantRenewed(t, locks...)
+			// A lock with default options would have only this much of its lease left.
+			const left = fencedlock.DefaultTTL * 2 / 3
+			if took := time.Since(start); !realTimeouts && took > left {
+				t.Errorf("the renewals took %v, want less than %v", took, left)
+			}
 		})
 	}
 }
