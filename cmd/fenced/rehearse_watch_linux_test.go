@@ -132,6 +132,11 @@ func TestRehearsalWatchesEveryShardAndNode(t *testing.T) {
 		testenv.Eventually(t, within, "the replica has the locks", func() bool { return strings.Count(fmt.Sprint(replica.Do(t, "KEYS", "*:lock")), ":lock") >= 2 })
 		nodes[0].Pause(t)
 		s.await(p, "lock-survived: Redis shard of "+nodes[0].Addr())
+		// The other shards answer CLUSTERDOWN during the failover, and can recover a moment later.
+		testenv.Eventually(t, within, "every outage has ended", func() bool {
+			output := p.Output()
+			return strings.Count(output, " outage: ") == strings.Count(output, " recovery: ")
+		})
 		s.endWatch(p, terminated, "passed +lock: .*would have been enough.*"+nothingIsLeft)
 		s.wantNoKeys(replica, nodes[1], nodes[2])
 	})
