@@ -29,7 +29,7 @@ type runFlags struct {
 var errNoDashes = errors.New("put -- between the lock's name and the command: fenced run [FLAG...] NAME -- COMMAND [ARG...]")
 
 func newRun(s *servers) *cobra.Command {
-	f := &runFlags{KillAfter: runner.DefaultKillAfter, Remember: 40 * 24 * time.Hour, Warnf: warnf, Describe: describe}
+	f := &runFlags{HeldCode: exitcode.Held, KillAfter: runner.DefaultKillAfter, Remember: 40 * 24 * time.Hour, Warnf: warnf, Describe: describe}
 	cmd := &cobra.Command{
 		Use: "run NAME [flags] -- COMMAND [ARG...]", Short: "Run a command under a lock", Long: runHelp,
 		Example: `  fenced run billing --once "$(date +%F)" --pg-env -- \
@@ -79,7 +79,6 @@ func newRun(s *servers) *cobra.Command {
 func (f *runFlags) addTo(flags *pflag.FlagSet) {
 	flags.BoolVarP(&f.NoWait, "no-wait", "n", false, "exit at once if another holder has the lock")
 	flags.VarP((*userinput.Duration)(&f.Wait), "wait", "w", "wait at most this long for the lock (default no limit)")
-	f.HeldCode = exitcode.Held
 	flags.VarP((*exitCodeFlag)(&f.HeldCode), "held-exit-code", "E", "exit with this `code` if another holder has the lock")
 	flags.StringVar(&f.Once, "once", "", "skip the command and exit with 0 if a run of NAME with this `key` has succeeded on any host")
 	flags.Var((*userinput.Duration)(&f.Remember), "remember", "how long Redis remembers this run; without --postgres, --once runs the same key again after this time; unless you pass this flag, each skipped start restarts the time")
@@ -164,8 +163,8 @@ func (f *runFlags) config(s *servers, name string) runner.Config {
 	return c
 }
 
-// exitCodeFlag is a flag for an exit code. pflag's own uint8 would say that 999 is no non-negative
-// integer.
+// exitCodeFlag is a flag for an exit code. pflag's own uint8 rejects 999 with the misleading
+// "must be a non-negative integer".
 type exitCodeFlag uint8
 
 // Set implements pflag.Value.
