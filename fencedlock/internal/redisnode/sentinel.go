@@ -15,8 +15,8 @@ import (
 const (
 	// sentinelTimeout is how long a dial may take before we switch to another sentinel.
 	//
-	// Keep it below go-redis' default ReadTimeout. Once ReadTimeout expires,
-	// go-redis retries the unresponsive sentinel, and blocks all other dials meanwhile.
+	// Keep it below go-redis' default ReadTimeout. Once ReadTimeout expires, go-redis retries the
+	// unresponsive sentinel, and blocks all other dials meanwhile.
 	sentinelTimeout = 2500 * time.Millisecond
 	// detachedDialTimeout bounds a dial that continues after its caller has given up. It is long
 	// because go-redis may have to search for a working sentinel several times.
