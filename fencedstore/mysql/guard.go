@@ -10,6 +10,7 @@ import (
 
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
+	"github.com/fenced-go/fenced/fencedstore/internal/txguard"
 	"github.com/fenced-go/fenced/fencedstore/mysql/internal/sqlscan"
 	"github.com/fenced-go/fenced/internal/refusals"
 )
@@ -133,6 +134,9 @@ const noSnapshotIsolation = "/*M!110602 SET STATEMENT innodb_snapshot_isolation 
 // wrapGuardError converts a guard's error for the caller, and reports a refusal to observers. first
 // is the fence to name in the message of other failures. err may be nil.
 func wrapGuardError(ctx context.Context, first fencedstore.Fence, err error) error {
+	if misuse := txguard.AsBesideTxError(ctx, pkg, err); misuse != nil {
+		return misuse
+	}
 	if f, _, refused := refusals.As(err); refused {
 		return storekit.ExplainReleased(ctx, f, fencedstore.ReportWrite(ctx, err))
 	}

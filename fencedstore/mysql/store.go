@@ -20,9 +20,11 @@ import (
 // then warn about a lock under which no guard ran.
 type guardReporter = bridge.GuardReporter //nolint:unused // it is only embedded
 
-// SQLStore claims fences in one database. There is nothing to close. It is safe for concurrent use.
+// SQLStore claims fences in one database, and begins the transactions of fencedlock.DoTx. There is
+// nothing to close. It is safe for concurrent use.
 type SQLStore struct {
 	guardReporter //nolint:unused // it implements bridge.ReportingStore
+	txStore
 
 	handle *sqlwrap.Handle
 	pool   *claimpool.SQLPool
@@ -40,8 +42,9 @@ type SQLStore struct {
 }
 
 var (
-	_ fencedstore.Claimer   = (*SQLStore)(nil)
-	_ bridge.ReportingStore = (*SQLStore)(nil)
+	_ fencedstore.Claimer          = (*SQLStore)(nil)
+	_ fencedstore.TxStore[*sql.Tx] = (*SQLStore)(nil)
+	_ bridge.ReportingStore        = (*SQLStore)(nil)
 )
 
 // NewSQL returns an SQLStore on db. The caller still owns db. NewSQL does not contact the server; see
@@ -63,7 +66,9 @@ func NewSQL(db *sql.DB, opts *Options) (*SQLStore, error) {
 		return nil, err
 	}
 	h := sqlwrap.NewHandle(db)
-	return &SQLStore{handle: h, pool: claimpool.NewSQLPool(h, isLeftOpen), opts: o, watchMu: make(chan struct{}, 1)}, nil
+	s := &SQLStore{handle: h, pool: claimpool.NewSQLPool(h, isLeftOpen), opts: o, watchMu: make(chan struct{}, 1)}
+	s.txStore = s.newTxStore(sql.TxOptions{})
+	return s, nil
 }
 
 // conn is a connection for the store's own statements, which no wrapper guards.

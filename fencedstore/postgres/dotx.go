@@ -11,7 +11,6 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/internal/sqlwrap"
 	"github.com/fenced-go/fenced/fencedstore/internal/txguard"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/dialect"
-	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgerr"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgxconn"
 	"github.com/fenced-go/fenced/internal/onetx"
 )
@@ -41,7 +40,11 @@ func (s *Store) WithTxOptions(opts pgx.TxOptions) fencedstore.TxStore[pgx.Tx] {
 
 // WithTxOptions is [Store.WithTxOptions] for database/sql.
 func (s *SQLStore) WithTxOptions(opts sql.TxOptions) fencedstore.TxStore[*sql.Tx] {
-	return onetx.NewBase(sqlDriver{s, opts})
+	return s.newTxStore(opts)
+}
+
+func (s *SQLStore) newTxStore(opts sql.TxOptions) sqlTxStore {
+	return onetx.NewBase(sqlDriver{sqlwrap.TxDriver{Package: pkg, Store: s, DB: s.pool.Handle.DB, Options: opts}, s})
 }
 
 // pgxDriver begins the transactions of DoTx on a Store.
@@ -82,20 +85,8 @@ func (d pgxDriver) ClaimAndBegin(ctx context.Context) onetx.Run[pgx.Tx] {
 
 // sqlDriver begins the transactions of DoTx on an SQLStore.
 type sqlDriver struct {
+	sqlwrap.TxDriver
 	store *SQLStore
-	opts  sql.TxOptions
-}
-
-// Claimer implements [onetx.Driver].
-func (d sqlDriver) Claimer() any { return d.store }
-
-// Begin implements [onetx.Driver].
-func (d sqlDriver) Begin(ctx context.Context) (onetx.Run[*sql.Tx], error) {
-	tx := &sqlwrap.OneTx{Package: pkg, WrapCallbackError: pgerr.New.Callback}
-	if err := tx.Begin(ctx, d.store.pool.Handle.DB, &d.opts); err != nil {
-		return nil, err
-	}
-	return tx.Run, nil
 }
 
 // CanClaim implements [onetx.Driver]. Only pgx's driver can send a claim with BEGIN.
@@ -115,8 +106,8 @@ func (d sqlDriver) ClaimAndBegin(ctx context.Context) onetx.Run[*sql.Tx] {
 	if err != nil {
 		return nil
 	}
-	tx := &sqlwrap.OneTx{Package: pkg, WrapCallbackError: pgerr.New.Callback, Claim: (*txguard.Statement)(&claim), Conn: conn}
-	if tx.Begin(ctx, conn, &d.opts) != nil {
+	tx := &sqlwrap.OneTx{Package: pkg, Claim: (*txguard.Statement)(&claim), Conn: conn}
+	if tx.Begin(ctx, conn, &d.Options) != nil {
 		return nil
 	}
 	return tx.Run

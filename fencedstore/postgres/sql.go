@@ -16,7 +16,6 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/claim"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/dialect"
 	"github.com/fenced-go/fenced/internal/bridge"
-	"github.com/fenced-go/fenced/internal/onetx"
 )
 
 // ConnectorOptions configures [NewConnector] and [OpenSQL]. A nil *ConnectorOptions and the zero
@@ -203,7 +202,7 @@ func NewSQL(db *sql.DB, opts *Options) (*SQLStore, error) {
 	}
 	pool := claimpool.NewSQLPool(sqlwrap.NewHandle(db), dialect.InTransaction)
 	s := &SQLStore{pool: pool, opts: o, claimer: claim.NewSQL(pool, o.claimConfig())}
-	s.sqlTxStore = onetx.NewBase(sqlDriver{store: s})
+	s.sqlTxStore = s.newTxStore(sql.TxOptions{})
 	return s, nil
 }
 

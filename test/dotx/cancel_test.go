@@ -25,7 +25,7 @@ func TestCancelRequestDuringACommitIsNoCertainFailure(t *testing.T) {
 		EXIT WHEN FOUND;
 	END LOOP; END $$`
 	want := 100
-	for _, w := range allWays {
+	for _, w := range postgresWays {
 		result := make(chan error, 1)
 		wrote := make(chan struct{})
 		c := s.open(t, w, config{})

@@ -36,11 +36,7 @@ func outcome(call func() error) (text string) {
 	for _, class := range []error{errWork, context.Canceled, fencedstore.ErrInvalidArgument, fencedstore.ErrUnknownOutcome, fencedstore.ErrNoFence} {
 		text += fmt.Sprint(" ", errors.Is(err, class))
 	}
-	var server interface{ SQLState() string }
-	if errors.As(err, &server) {
-		text += " " + server.SQLState()
-	}
-	return text
+	return text + " " + sqlState(err)
 }
 
 func afterDeposit(then work) work {
@@ -54,29 +50,34 @@ func afterDeposit(then work) work {
 
 func TestEndsAsATransactionUnderDoMany(t *testing.T) {
 	cases := map[string]struct {
-		work     work
-		deposits int
+		work work
+		// The numbers of deposits that are committed.
+		onPostgres, onMySQL int
 	}{
-		"commit":    {statements(deposit), 1},
-		"no write":  {statements(balance), 0},
-		"error":     {afterDeposit(func(context.Context, handle) error { return errWork }), 0},
-		"panic":     {afterDeposit(func(context.Context, handle) error { panic("boom") }), 0},
-		"bad SQL":   {statements(deposit, "SELECT 1/0"), 0},
-		"swallowed": {afterDeposit(func(ctx context.Context, tx handle) error { _ = tx.exec(ctx, "SELECT 1/0"); return nil }), 0},
-		"rollback":  {afterDeposit(func(ctx context.Context, tx handle) error { return tx.rollback(ctx) }), 0},
-		"COMMIT":    {statements(deposit, "COMMIT", deposit), 0},
-		"savepoint": {statements(deposit, "SAVEPOINT s", deposit, "ROLLBACK TO s", deposit), 2},
-		"isolation": {statements("SET TRANSACTION ISOLATION LEVEL SERIALIZABLE", deposit), 1},
-		"deferred":  {statements(deposit, "CREATE TABLE d (n int UNIQUE INITIALLY DEFERRED)", "INSERT INTO d VALUES (1), (1)"), 0},
+		"commit":    {statements(deposit), 1, 1},
+		"no write":  {statements(balance), 0, 0},
+		"error":     {afterDeposit(func(context.Context, handle) error { return errWork }), 0, 0},
+		"panic":     {afterDeposit(func(context.Context, handle) error { panic("boom") }), 0, 0},
+		"bad SQL":   {statements(deposit, duplicate), 0, 0},
+		"swallowed": {afterDeposit(func(ctx context.Context, tx handle) error { _ = tx.exec(ctx, duplicate); return nil }), 0, 1},
+		"rollback":  {afterDeposit(func(ctx context.Context, tx handle) error { return tx.rollback(ctx) }), 0, 0},
+		"COMMIT":    {statements(deposit, "COMMIT", deposit), 0, 0},
+		"savepoint": {statements(deposit, "SAVEPOINT s", deposit, "ROLLBACK TO s", deposit), 2, 2},
+		"isolation": {statements("SET TRANSACTION ISOLATION LEVEL SERIALIZABLE", deposit), 1, 0},
+		"deferred":  {statements(deposit, "CREATE TABLE d (n int UNIQUE INITIALLY DEFERRED)", "INSERT INTO d VALUES (1), (1)"), 0, 0},
 	}
 	forEach(t, allWays, func(t *testing.T, w way) {
-		s, want := newSite(t), 100
+		s, want := w.newSite(t), 100
 		c := s.open(t, w, config{})
 		for name, job := range cases {
+			deposits := job.onPostgres
+			if w.isMySQL() {
+				deposits = job.onMySQL
+			}
 			for _, names := range [][]string{one, two} {
 				got := outcome(func() error { return c.doTx(t.Context(), names, job.work) })
 				underDo := outcome(func() error { return c.do(t.Context(), names, job.work) })
-				want += 2 * job.deposits
+				want += 2 * deposits
 				if sum := s.query(t, balance); got != underDo || sum != fmt.Sprint(want) {
 					t.Fatalf("%s on %v: got %q and the balance %s, want %q and %d", name, names, got, sum, underDo, want)
 				}
@@ -87,7 +88,7 @@ func TestEndsAsATransactionUnderDoMany(t *testing.T) {
 
 func TestFunctionThatCommitsItselfIsNotMisreported(t *testing.T) {
 	forEach(t, allWays, func(t *testing.T, w way) {
-		s := newSite(t)
+		s := w.newSite(t)
 		c := s.open(t, w, config{})
 		must(t, c.doTx(t.Context(), one, afterDeposit(func(ctx context.Context, tx handle) error {
 			defer func() { _ = tx.rollback(ctx) }()
@@ -96,7 +97,7 @@ func TestFunctionThatCommitsItselfIsNotMisreported(t *testing.T) {
 		err := c.doTx(t.Context(), one, afterDeposit(func(ctx context.Context, tx handle) error {
 			return errors.Join(tx.commit(ctx), errWork)
 		}))
-		if _, ok := errors.AsType[*postgres.CallbackError](err); !ok || !errors.Is(err, errWork) {
+		if _, ok := errors.AsType[*fencedstore.CallbackError](err); !ok || !errors.Is(err, errWork) {
 			t.Errorf("got %v, want a CallbackError", err)
 		}
 		s.wantBalance(t, "102")
@@ -105,7 +106,7 @@ func TestFunctionThatCommitsItselfIsNotMisreported(t *testing.T) {
 
 func TestCancelledJobIsRolledBack(t *testing.T) {
 	forEach(t, allWays, func(t *testing.T, w way) {
-		s := newSite(t)
+		s := w.newSite(t)
 		c := s.open(t, w, config{})
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
@@ -122,7 +123,7 @@ func TestCancelledJobIsRolledBack(t *testing.T) {
 // after errors would deposit twice.
 func TestCommitIsASuccessWhateverTheReleaseFinds(t *testing.T) {
 	forEach(t, allWays, func(t *testing.T, w way) {
-		s, lost := newSite(t), make(chan struct{})
+		s, lost := w.newSite(t), make(chan struct{})
 		hooks := &fencedlock.Hooks{Lost: func(context.Context, *fencedlock.LostError) { close(lost) }}
 		c := s.open(t, w, config{lock: fencedlock.Options{Hooks: hooks}})
 		resume := paused(t, c.doTx, one, statements(deposit))
@@ -139,7 +140,7 @@ func TestCommitIsASuccessWhateverTheReleaseFinds(t *testing.T) {
 
 func TestContextIsRefusedBesideTheTransaction(t *testing.T) {
 	forEach(t, allWays, func(t *testing.T, w way) {
-		s := newSite(t)
+		s := w.newSite(t)
 		c := s.open(t, w, config{})
 		for name, beside := range map[string]func(ctx context.Context) error{
 			"statement":   func(ctx context.Context) error { return c.db.exec(ctx, deposit) },
@@ -167,7 +168,7 @@ func TestContextIsRefusedBesideTheTransaction(t *testing.T) {
 
 func TestOuterLockGuardsTheTransaction(t *testing.T) {
 	forEach(t, allWays, func(t *testing.T, w way) {
-		s := newSite(t)
+		s := w.newSite(t)
 		c := s.open(t, w, config{})
 		must(t, c.locker.Do(t.Context(), "leader", nil, func(ctx context.Context, _ fencedstore.Fence) error {
 			return c.doTx(ctx, two, statements(deposit))
@@ -184,8 +185,8 @@ func TestOuterLockGuardsTheTransaction(t *testing.T) {
 
 func TestProtectedTableAcceptsTheTransaction(t *testing.T) {
 	forEach(t, allWays, func(t *testing.T, w way) {
-		s := newSite(t)
-		s.query(t, "SELECT fencedstore.protect('account', 'account/1')")
+		s := w.newSite(t)
+		s.protect(t)
 		c := s.open(t, w, config{})
 		must(t, c.doTx(t.Context(), two, statements(deposit)))
 		if err := c.doTx(t.Context(), []string{"account/2"}, statements(deposit)); !errors.Is(err, fencedstore.ErrNoFence) {
@@ -197,7 +198,7 @@ func TestProtectedTableAcceptsTheTransaction(t *testing.T) {
 
 func TestEvictsAndIsEvictedByOrdinaryHolders(t *testing.T) {
 	forEach(t, allWays, func(t *testing.T, w way) {
-		s := newSite(t)
+		s := w.newSite(t)
 		older, newer := s.open(t, w, config{}), s.open(t, w, config{store: postgres.Options{EvictAfter: time.Millisecond}})
 		for _, names := range [][]string{one, two} {
 			for _, pair := range [][2]func(context.Context, []string, work) error{{older.do, newer.doTx}, {older.doTx, newer.do}, {older.doTx, newer.doTx}} {
@@ -219,16 +220,14 @@ func TestEvictsAndIsEvictedByOrdinaryHolders(t *testing.T) {
 }
 
 func TestEvictsAHolderThatHasTheLastConnection(t *testing.T) {
-	forEach(t, []way{pgxQuick, sqlQuick, sqlOrdinary}, func(t *testing.T, w way) {
-		s := newSite(t)
+	forEach(t, []way{pgxQuick, sqlQuick, sqlOrdinary, mysqlPlain}, func(t *testing.T, w way) {
+		s := w.newSite(t)
 		c := s.open(t, w, config{poolSize: 1, store: postgres.Options{EvictAfter: time.Millisecond}})
 		resume := paused(t, c.doTx, one, statements("UPDATE account SET balance = 0"))
 		s.redis.Do(t, "FLUSHALL")
 		result := make(chan error, 1)
 		go func() { result <- c.doTx(t.Context(), one, statements(deposit)) }()
-		testenv.Eventually(t, patience, "the eviction", func() bool {
-			return s.query(t, "SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND query LIKE 'UPDATE account%'") == "0"
-		})
+		s.awaitSession(t, s.inTransaction, false)
 		if resume() == nil {
 			t.Error("the older holder has committed")
 		}
@@ -239,32 +238,23 @@ func TestEvictsAHolderThatHasTheLastConnection(t *testing.T) {
 
 func TestEveryIsolationLevelSeesTheLastWriteOfTheOlderHolder(t *testing.T) {
 	forEach(t, allWays, func(t *testing.T, w way) {
-		s := newSite(t)
+		s := w.newSite(t)
 		older, c := s.open(t, w, config{}), s.open(t, w, config{store: postgres.Options{EvictAfter: patience}})
 		want := 100
-		for level, name := range map[sql.IsolationLevel]pgx.TxIsoLevel{
-			sql.LevelReadCommitted: pgx.ReadCommitted, sql.LevelRepeatableRead: pgx.RepeatableRead, sql.LevelSerializable: pgx.Serializable,
-		} {
+		for _, level := range levels {
 			resume := paused(t, older.doTx, one, statements(deposit))
 			s.redis.Do(t, "FLUSHALL")
-			got, result := "", make(chan error, 1)
-			read := work(func(ctx context.Context, tx handle) error {
-				return tx.scan(ctx, &got, "SELECT current_setting('transaction_isolation') || ' ' || ("+balance+")")
-			})
+			got, result := 0, make(chan error, 1)
 			go func() {
-				if c.pgxStore != nil {
-					result <- fencedlock.DoTx(t.Context(), c.locker, c.pgxStore.WithTxOptions(pgx.TxOptions{IsoLevel: name}), one, nil, read.onPgx)
-				} else {
-					result <- fencedlock.DoTx(t.Context(), c.locker, c.sqlStore.WithTxOptions(sql.TxOptions{Isolation: level}), one, nil, read.onSQL)
-				}
+				result <- c.doTxWith(t.Context(), sql.TxOptions{Isolation: level}, func(ctx context.Context, tx handle) error {
+					return errors.Join(tx.scan(ctx, &got, balance), s.wantLevel(ctx, tx, level))
+				})
 			}()
-			testenv.Eventually(t, patience, "a claim that waits", func() bool {
-				return s.query(t, "SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND wait_event = 'advisory'") != "0"
-			})
+			s.awaitSession(t, s.waitsToClaim, true)
 			must(t, errors.Join(resume(), <-result))
 			want++
-			if got != fmt.Sprint(name, " ", want) {
-				t.Errorf("got %q, want %s and %d", got, name, want)
+			if got != want {
+				t.Errorf("%v: got the balance %d, want %d", level, got, want)
 			}
 		}
 	})
@@ -273,7 +263,7 @@ func TestEveryIsolationLevelSeesTheLastWriteOfTheOlderHolder(t *testing.T) {
 // The lock names are unique, because fencedstore.Observe also reports the writes of other tests.
 func TestRaisedMarkIsHealedWithOneClaimAndNoRefusedWrite(t *testing.T) {
 	forEach(t, allWays, func(t *testing.T, w way) {
-		s, names := newSite(t), []string{"healed/1/" + string(w), "healed/2/" + string(w)}
+		s, names := w.newSite(t), []string{"healed/1/" + string(w), "healed/2/" + string(w)}
 		var claims, healed, refused atomic.Int64
 		count := func(n *atomic.Int64, f fencedstore.Fence) {
 			if slices.Contains(names, f.Resource) {
@@ -300,7 +290,7 @@ func TestRaisedMarkIsHealedWithOneClaimAndNoRefusedWrite(t *testing.T) {
 
 func TestOtherStoreOfTheLockAcceptsTheContextsFence(t *testing.T) {
 	forEach(t, allWays, func(t *testing.T, w way) {
-		s, other := newSite(t), memstore.New()
+		s, other := w.newSite(t), memstore.New()
 		c := s.open(t, w, config{lock: fencedlock.Options{Stores: []fencedstore.Claimer{other}}})
 		must(t, c.doTx(t.Context(), one, afterDeposit(func(ctx context.Context, _ handle) error {
 			f, _ := fencedstore.FromContext(ctx)
@@ -381,7 +371,7 @@ func TestLoadThroughEveryQueryModeAndAPooler(t *testing.T) {
 			for _, names := range [][]string{one, two, one, two} {
 				wg.Go(func() {
 					for range 5 {
-						if err := c.doTx(t.Context(), names, readThenDeposit); err != nil {
+						if err := c.doTx(t.Context(), names, s.readThenDeposit); err != nil {
 							t.Error(with.mode, err)
 						}
 					}
@@ -393,29 +383,21 @@ func TestLoadThroughEveryQueryModeAndAPooler(t *testing.T) {
 	})
 }
 
-func readThenDeposit(ctx context.Context, tx handle) error {
-	var n int
-	if err := tx.scan(ctx, &n, "SELECT balance FROM account WHERE id = $1", 1); err != nil {
-		return err
-	}
-	return tx.exec(ctx, "UPDATE account SET balance = $1 WHERE id = 1", n+1)
-}
-
 // Each transaction takes a second lock, and releases it before committing. The lock's next holder
 // must still wait for that commit, or it would read an old balance.
 func TestLockTakenInsideGuardsTheTransaction(t *testing.T) {
 	forEach(t, allWays, func(t *testing.T, w way) {
 		// Use a unique lock name, because fenced tracks nested locks by name for the whole process.
 		// Sharing a name could break eviction in a parallel test.
-		s, wallet := newSite(t), "wallet/"+string(w)
+		s, wallet := w.newSite(t), "wallet/"+string(w)
 		var wg sync.WaitGroup
 		for i := range 4 {
 			c := s.open(t, w, config{store: postgres.Options{EvictAfter: patience}})
 			wg.Go(func() {
 				for range 10 {
 					err := c.doTx(t.Context(), []string{fmt.Sprint("order/", i)}, func(ctx context.Context, tx handle) error {
-						err := c.locker.Do(ctx, wallet, nil, func(ctx context.Context, _ fencedstore.Fence) error { return readThenDeposit(ctx, tx) })
-						return errors.Join(err, tx.exec(ctx, "SELECT pg_sleep(0.005)"))
+						err := c.locker.Do(ctx, wallet, nil, func(ctx context.Context, _ fencedstore.Fence) error { return s.readThenDeposit(ctx, tx) })
+						return errors.Join(err, tx.exec(ctx, s.sleepFor(0.005)))
 					})
 					if err != nil {
 						t.Error(err)
@@ -429,8 +411,8 @@ func TestLockTakenInsideGuardsTheTransaction(t *testing.T) {
 }
 
 func TestLockCannotBeHandedOverBeforeTheCommit(t *testing.T) {
-	forEach(t, quickWays, func(t *testing.T, w way) {
-		s := newSite(t)
+	forEach(t, allWays, func(t *testing.T, w way) {
+		s := w.newSite(t)
 		c := s.open(t, w, config{})
 		must(t, c.doTx(t.Context(), one, afterDeposit(func(ctx context.Context, _ handle) error {
 			err := fencedlock.HandOver(ctx, time.Minute, func(context.Context, fencedlock.Ticket) error { return errWork })
@@ -500,7 +482,7 @@ func TestTracerSeesNoFailureOnADriverThatIsNotQuick(t *testing.T) {
 
 func TestFunctionThatRollsBackIsToldSo(t *testing.T) {
 	forEach(t, allWays, func(t *testing.T, w way) {
-		err := newSite(t).open(t, w, config{}).doTx(t.Context(), one, func(ctx context.Context, tx handle) error { return tx.rollback(ctx) })
+		err := w.newSite(t).open(t, w, config{}).doTx(t.Context(), one, func(ctx context.Context, tx handle) error { return tx.rollback(ctx) })
 		closed := errors.Is(err, sql.ErrTxDone) || errors.Is(err, pgx.ErrTxClosed)
 		if !closed || !strings.Contains(err.Error(), "rolled the transaction back") {
 			t.Errorf("got %v, want sql.ErrTxDone or pgx.ErrTxClosed with %q", err, "rolled the transaction back")

@@ -10,12 +10,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/jackc/pgx/v5"
-
 	"github.com/fenced-go/fenced/fencedlock"
 	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/mysql"
 	"github.com/fenced-go/fenced/fencedstore/postgres"
-	"github.com/fenced-go/fenced/internal/testenv"
 )
 
 // wantOnly fails the test unless err matches class and is not an unknown outcome.
@@ -46,17 +44,14 @@ func notRun(t *testing.T) work {
 
 func TestCancelledClaimIsNoUnknownOutcome(t *testing.T) {
 	forEach(t, allWays, func(t *testing.T, w way) {
-		s := newSite(t)
+		s := w.newSite(t)
 		older, c := s.open(t, w, config{}), s.open(t, w, config{store: postgres.Options{EvictAfter: patience}})
 		resume := paused(t, older.doTx, one, statements(deposit))
 		s.redis.Do(t, "FLUSHALL")
 		ctx, cancel := context.WithCancel(t.Context())
 		result := make(chan error, 1)
 		go func() { result <- c.doTx(ctx, one, notRun(t)) }()
-		testenv.Eventually(t, patience, "a claim of the ordinary way", func() bool {
-			return s.query(t, `SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND wait_event = 'advisory'
-				AND query_start < now() - interval '300 ms'`) != "0"
-		})
+		s.awaitSession(t, s.waitsLong, true)
 		cancel()
 		wantNotRun(t, <-result, context.Canceled)
 		must(t, resume())
@@ -91,19 +86,14 @@ func TestUnknownOutcomeOfAnotherCallIsNotThatOfDoTx(t *testing.T) {
 
 func TestCancellationWithACauseMatchesTheContextsError(t *testing.T) {
 	forEach(t, allWays, func(t *testing.T, w way) {
-		s := newSite(t)
+		s := w.newSite(t)
 		c := s.open(t, w, config{})
-		await := func(condition string, want bool) {
-			testenv.Eventually(t, patience, condition, func() bool {
-				return want == (s.query(t, "SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND "+condition) != "0")
-			})
-		}
 		interrupted := func(ctx context.Context, tx handle, cancel func()) error {
 			result := make(chan error, 1)
-			go func() { result <- tx.exec(ctx, "SELECT pg_sleep(2)") }()
-			await("wait_event = 'PgSleep'", true)
+			go func() { result <- tx.exec(ctx, s.sleepFor(2)) }()
+			s.awaitSession(t, s.isSleeping, true)
 			cancel()
-			defer await("wait_event = 'PgSleep'", false)
+			defer s.awaitSession(t, s.isSleeping, false)
 			return <-result
 		}
 		calls := map[string]func(context.Context, []string, work) error{"DoTx": c.doTx}
@@ -118,7 +108,7 @@ func TestCancellationWithACauseMatchesTheContextsError(t *testing.T) {
 			"returns nil after database/sql has rolled back": func(_ context.Context, _ handle, cancel func()) error {
 				cancel()
 				if c.sqlDB != nil {
-					await("state = 'idle in transaction'", false)
+					s.awaitSession(t, s.inTransaction, false)
 				}
 				return nil
 			},
@@ -148,16 +138,14 @@ func TestCancellationWithACauseMatchesTheContextsError(t *testing.T) {
 
 func TestStatementWithoutTheContextIsToldOfTheDeadline(t *testing.T) {
 	forEach(t, allWays, func(t *testing.T, w way) {
-		s := newSite(t)
+		s := w.newSite(t)
 		c := s.open(t, w, config{})
 		late := func(call func(context.Context, []string, work) error, then work) error {
 			ctx, cancel := context.WithTimeoutCause(t.Context(), 2*time.Second, errors.New("too slow"))
 			defer cancel()
 			return call(ctx, one, afterDeposit(func(_ context.Context, tx handle) error {
 				<-ctx.Done()
-				testenv.Eventually(t, patience, "the end of the transaction", func() bool {
-					return s.query(t, "SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND state = 'idle in transaction'") == "0"
-				})
+				s.awaitSession(t, s.inTransaction, false)
 				return then(t.Context(), tx)
 			}))
 		}
@@ -175,27 +163,17 @@ func TestStatementWithoutTheContextIsToldOfTheDeadline(t *testing.T) {
 
 func TestReadOnlyTransactionWorksAtEveryLevel(t *testing.T) {
 	forEach(t, allWays, func(t *testing.T, w way) {
-		s := newSite(t)
+		s := w.newSite(t)
 		c := s.open(t, w, config{})
-		for level, name := range map[sql.IsolationLevel]pgx.TxIsoLevel{
-			sql.LevelReadCommitted: pgx.ReadCommitted, sql.LevelRepeatableRead: pgx.RepeatableRead, sql.LevelSerializable: pgx.Serializable,
-		} {
-			readOnly := func(fn work) error {
-				if c.pgxStore != nil {
-					return fencedlock.DoTx(t.Context(), c.locker, c.pgxStore.WithTxOptions(pgx.TxOptions{IsoLevel: name, AccessMode: pgx.ReadOnly}), one, nil, fn.onPgx)
-				}
-				return fencedlock.DoTx(t.Context(), c.locker, c.sqlStore.WithTxOptions(sql.TxOptions{Isolation: level, ReadOnly: true}), one, nil, fn.onSQL)
-			}
-			var got string
-			err := readOnly(func(ctx context.Context, tx handle) error {
-				return tx.scan(ctx, &got, "SELECT current_setting('transaction_isolation')")
-			})
-			if err != nil || got != string(name) {
-				t.Errorf("got isolation level %q, %v; want %q and no error", got, err, name)
-			}
-			var refusal interface{ SQLState() string }
-			if err := readOnly(statements(deposit)); !errors.As(err, &refusal) || refusal.SQLState() != "25006" || errors.Is(err, postgres.ErrReadOnly) {
-				t.Errorf("a write at %s: got %v, want the server's 25006", name, err)
+		for _, level := range levels {
+			readOnly := sql.TxOptions{Isolation: level, ReadOnly: true}
+			must(t, c.doTxWith(t.Context(), readOnly, func(ctx context.Context, tx handle) error {
+				return errors.Join(tx.scan(ctx, new(int), balance), s.wantLevel(ctx, tx, level))
+			}))
+			err := c.doTxWith(t.Context(), readOnly, statements(deposit))
+			blamesServer := errors.Is(err, postgres.ErrReadOnly) || errors.Is(err, mysql.ErrReadOnly)
+			if sqlState(err) != "25006" || blamesServer {
+				t.Errorf("a write at %v: got %v, want the server's 25006", level, err)
 			}
 		}
 		s.wantBalance(t, "100")
@@ -204,7 +182,7 @@ func TestReadOnlyTransactionWorksAtEveryLevel(t *testing.T) {
 
 func TestLostLockIsNoCancellation(t *testing.T) {
 	forEach(t, allWays, func(t *testing.T, w way) {
-		s := newSite(t)
+		s := w.newSite(t)
 		c := s.open(t, w, config{})
 		err := c.doTx(t.Context(), one, func(ctx context.Context, _ handle) error {
 			_ = c.locker.Close()

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"net/url"
+	"strings"
 	"testing"
 	"time"
 
@@ -29,9 +30,9 @@ func TestTakesTheRoundTripsOfABareTransaction(t *testing.T) {
 		for _, mode := range []pgx.QueryExecMode{pgx.QueryExecModeCacheStatement, pgx.QueryExecModeExec, pgx.QueryExecModeSimpleProtocol} {
 			c := s.open(t, w, config{poolSize: 1, mode: mode})
 			for _, names := range [][]string{one, two} {
-				must(t, c.doTx(t.Context(), names, readThenDeposit)) // prepares the statements
+				must(t, c.doTx(t.Context(), names, s.readThenDeposit)) // prepares the statements
 				c.trips.Store(0)
-				must(t, c.doTx(t.Context(), names, readThenDeposit))
+				must(t, c.doTx(t.Context(), names, s.readThenDeposit))
 				if got := c.trips.Load(); got != 4 {
 					t.Errorf("%v on %v: %d round trips, want BEGIN, SELECT, UPDATE and COMMIT", mode, names, got)
 				}
@@ -118,13 +119,18 @@ func TestCrashThatUndoesTheClaimAlsoEndsTheJob(t *testing.T) {
 
 func (s site) proxied(t *testing.T) (string, *testenv.Proxy) {
 	t.Helper()
-	u, err := url.Parse(s.url())
-	must(t, err)
-	proxy, err := testenv.NewProxy(u.Host)
+	var server string
+	if s.mysql != nil {
+		server = s.mysql.DirectAddr()
+	} else {
+		u, err := url.Parse(s.url())
+		must(t, err)
+		server = u.Host
+	}
+	proxy, err := testenv.NewProxy(server)
 	must(t, err)
 	t.Cleanup(func() { _ = proxy.Close() })
-	u.Host = proxy.Addr()
-	return u.String(), proxy
+	return strings.Replace(s.url(), server, proxy.Addr(), 1), proxy
 }
 
 func TestLostReplyToTheBatchIsRepeatedInTheOrdinaryWay(t *testing.T) {
@@ -143,10 +149,10 @@ func TestLostReplyToTheBatchIsRepeatedInTheOrdinaryWay(t *testing.T) {
 
 func TestLostReplyToTheCommitIsAnUnknownOutcome(t *testing.T) {
 	forEach(t, allWays, func(t *testing.T, w way) {
-		s := newSite(t)
+		s := w.newSite(t)
 		address, proxy := s.proxied(t)
 		c := s.open(t, w, config{url: address})
-		commit := map[bool]string{true: "COMMIT", false: "commit"}[w == sqlOrdinary]
+		commit := map[bool]string{true: "COMMIT", false: "commit"}[w == sqlOrdinary || w.isMySQL()]
 		for _, then := range []work{statements(), func(ctx context.Context, tx handle) error { _ = tx.commit(ctx); return errWork }} {
 			err := c.doTx(t.Context(), one, afterDeposit(func(ctx context.Context, tx handle) error {
 				proxy.LoseReply(commit)
@@ -161,8 +167,8 @@ func TestLostReplyToTheCommitIsAnUnknownOutcome(t *testing.T) {
 }
 
 func TestSilentDatabaseEndsTheCallAtTheClaimTimeout(t *testing.T) {
-	forEach(t, quickWays, func(t *testing.T, w way) {
-		s := newSite(t)
+	forEach(t, []way{pgxQuick, sqlQuick, mysqlPlain}, func(t *testing.T, w way) {
+		s := w.newSite(t)
 		address, proxy := s.proxied(t)
 		c := s.open(t, w, config{url: address, lock: fencedlock.Options{ClaimTimeout: 3 * time.Second}})
 		proxy.CutReplies()

@@ -1,5 +1,5 @@
-// Package dotx_test runs fencedlock.DoTx on real servers, with pgx and database/sql. It covers the
-// quick path, which sends the claim with BEGIN, and the ordinary path, which claims first.
+// Package dotx_test runs fencedlock.DoTx on Postgres and MySQL, with pgx and database/sql. It covers
+// the quick path, which sends the claim with BEGIN, and the ordinary path, which claims first.
 package dotx_test
 
 import (
@@ -8,10 +8,12 @@ import (
 	"errors"
 	"log/slog"
 	"net"
+	"slices"
 	"sync/atomic"
 	"testing"
 	"time"
 
+	mysqldriver "github.com/go-sql-driver/mysql"
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/jackc/pgx/v5/stdlib"
@@ -19,12 +21,15 @@ import (
 
 	"github.com/fenced-go/fenced/fencedlock"
 	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/mysql"
 	"github.com/fenced-go/fenced/fencedstore/postgres"
 	"github.com/fenced-go/fenced/internal/testenv"
 	"github.com/fenced-go/fenced/internal/testenv/testdb"
+	migrations "github.com/fenced-go/fenced/migrations/mysql"
 )
 
 func TestMain(m *testing.M) {
+	_ = mysqldriver.SetLogger(&mysqldriver.NopLogger{}) // it would log every connection that a test kills
 	workerRole.RunIfChild()
 	testenv.Main(m)
 }
@@ -32,9 +37,10 @@ func TestMain(m *testing.M) {
 const (
 	patience = time.Minute
 	tables   = `CREATE TABLE account (id int PRIMARY KEY, balance int NOT NULL);
-		INSERT INTO account SELECT n, 100 FROM generate_series(1, 4) n`
-	deposit = "UPDATE account SET balance = balance + 1 WHERE id = 1"
-	balance = "SELECT balance FROM account WHERE id = 1"
+		INSERT INTO account VALUES (1, 100), (2, 100), (3, 100), (4, 100)`
+	deposit   = "UPDATE account SET balance = balance + 1 WHERE id = 1"
+	balance   = "SELECT balance FROM account WHERE id = 1"
+	duplicate = "INSERT INTO account VALUES (4, 0)" // fails
 )
 
 var (
@@ -44,7 +50,7 @@ var (
 	quiet   = slog.New(slog.DiscardHandler)
 )
 
-// way selects the SQL driver, and whether DoTx sends its claim with BEGIN (quick) or before it.
+// way selects the database, the SQL driver, and whether DoTx sends its claim with BEGIN (quick) or before it.
 type way string
 
 const (
@@ -52,12 +58,18 @@ const (
 	pgxOrdinary way = "pgx with ClaimDB"
 	sqlQuick    way = "sql on pgx"
 	sqlOrdinary way = "sql on pq"
+	mysqlPlain  way = "mysql"
+	mysqlText   way = "mysql with text" // interpolateParams and multiStatements
 )
 
 var (
-	allWays   = []way{pgxQuick, pgxOrdinary, sqlQuick, sqlOrdinary}
-	quickWays = []way{pgxQuick, sqlQuick}
+	postgresWays = []way{pgxQuick, pgxOrdinary, sqlQuick, sqlOrdinary}
+	mysqlWays    = []way{mysqlPlain, mysqlText}
+	allWays      = slices.Concat(postgresWays, mysqlWays)
+	quickWays    = []way{pgxQuick, sqlQuick}
 )
+
+func (w way) isMySQL() bool { return slices.Contains(mysqlWays, w) }
 
 func forEach(t *testing.T, ways []way, test func(t *testing.T, w way)) {
 	t.Helper()
@@ -79,28 +91,89 @@ func must(t *testing.T, err error) {
 
 // site is a Redis and a database with four accounts, each with a balance of 100.
 type site struct {
+	dialect
 	redis    *testenv.Redis
-	postgres *testenv.Postgres
+	postgres *testenv.Postgres // nil on MySQL
+	mysql    *testenv.MySQL    // nil on Postgres
 	database string
 }
 
+// newSite returns a site on the database server that w uses.
+func (w way) newSite(t *testing.T) site {
+	t.Helper()
+	if w.isMySQL() {
+		return newSiteOnMySQL(t, testenv.SharedMySQL(t))
+	}
+	return newSite(t)
+}
+
+// newSite returns a site on Postgres.
 func newSite(t *testing.T) site { t.Helper(); return newSiteOn(t, testenv.SharedPostgres(t)) }
 
 func newSiteOn(t *testing.T, server *testenv.Postgres) site {
 	t.Helper()
-	s := site{testenv.NewRedis(t), server, testdb.New(t, server)}
+	s := site{dialect: onPostgres, redis: testenv.NewRedis(t), postgres: server, database: testdb.New(t, server)}
 	s.query(t, tables)
 	return s
 }
 
-func (s site) url() string { return s.postgres.DirectURL(s.database) }
+func newSiteOnMySQL(t *testing.T, server *testenv.MySQL) site {
+	t.Helper()
+	s := site{dialect: onMySQL, redis: testenv.NewRedis(t), mysql: server, database: server.NewDatabase(t)}
+	s.query(t, migrations.UpSQL()+tables)
+	return s
+}
 
+func (s site) url() string {
+	if s.mysql != nil {
+		return s.mysql.DirectDSN(s.database)
+	}
+	return s.postgres.DirectURL(s.database)
+}
+
+// query returns the first value of the result, or "".
 func (s site) query(t *testing.T, query string) string {
 	t.Helper()
-	if rows := s.postgres.Do(t, s.database, query); len(rows) > 0 {
+	do := s.postgres.Do
+	if s.mysql != nil {
+		do = s.mysql.Do
+	}
+	if rows := do(t, s.database, query); len(rows) > 0 {
 		return rows[0][0]
 	}
 	return ""
+}
+
+// openBare returns a handle that guards nothing.
+func (s site) openBare(t *testing.T) *sql.DB {
+	t.Helper()
+	driverName := "pgx"
+	if s.mysql != nil {
+		driverName = "mysql"
+	}
+	db, err := sql.Open(driverName, s.url())
+	must(t, err)
+	t.Cleanup(func() { _ = db.Close() })
+	return db
+}
+
+// openSQL returns a client on database/sql.
+func (s site) openSQL(t *testing.T) *client {
+	t.Helper()
+	if s.mysql != nil {
+		return s.open(t, mysqlPlain, config{})
+	}
+	return s.open(t, sqlQuick, config{})
+}
+
+// protect makes the accounts refuse every write without the lock account/1.
+func (s site) protect(t *testing.T) {
+	t.Helper()
+	if s.mysql != nil {
+		must(t, mysql.Protect(t.Context(), s.openBare(t), "account", one[0]))
+		return
+	}
+	s.query(t, "SELECT fencedstore.protect('account', 'account/1')")
 }
 
 func (s site) wantBalance(t *testing.T, want string) {
@@ -115,11 +188,11 @@ type config struct {
 	poolSize int
 	mode     pgx.QueryExecMode
 	pgx      func(*pgx.ConnConfig) // may be nil
-	store    postgres.Options
+	store    postgres.Options      // MySQL takes only EvictAfter
 	lock     fencedlock.Options
 }
 
-// client is a Locker with a Postgres store. Its methods work on both pgx and database/sql.
+// client is a Locker with an SQL store. Its methods work on both pgx and database/sql.
 type client struct {
 	locker *fencedlock.Locker
 	store  fencedstore.Claimer
@@ -128,8 +201,15 @@ type client struct {
 	closes []func()
 
 	pgxStore *postgres.Store
-	sqlStore *postgres.SQLStore
+	sqlStore sqlStore
 	sqlDB    *sql.DB
+}
+
+// sqlStore is the SQLStore of either database.
+type sqlStore interface {
+	fencedstore.Claimer
+	fencedstore.TxStore[*sql.Tx]
+	WithTxOptions(opts sql.TxOptions) fencedstore.TxStore[*sql.Tx]
 }
 
 // open returns a warmed-up client. A store's first DoTx cannot send its claim together with BEGIN,
@@ -161,6 +241,9 @@ func newClient(w way, redisAddr string, c config) (*client, error) {
 }
 
 func (c *client) openStore(w way, with config) error {
+	if w.isMySQL() {
+		return c.openMySQL(w, with)
+	}
 	pool, err := pgxpool.ParseConfig(with.url)
 	if err != nil {
 		return err
@@ -193,6 +276,21 @@ func (c *client) openStore(w way, with config) error {
 	c.closes = append(c.closes, func() { _ = c.sqlDB.Close() })
 	c.sqlStore, err = postgres.NewSQL(c.sqlDB, &with.store)
 	c.store, c.db = c.sqlStore, sqlHandle{db: c.sqlDB}
+	return err
+}
+
+func (c *client) openMySQL(w way, with config) (err error) {
+	if w == mysqlText {
+		with.url += "?interpolateParams=true&multiStatements=true"
+	}
+	if c.sqlDB, err = mysql.OpenSQL("mysql", with.url, nil); err != nil {
+		return err
+	}
+	c.sqlDB.SetMaxOpenConns(with.poolSize)
+	c.closes = append(c.closes, func() { _ = c.sqlDB.Close() })
+	c.sqlStore, err = mysql.NewSQL(c.sqlDB, &mysql.Options{EvictAfter: with.store.EvictAfter, Logger: quiet})
+	c.store = c.sqlStore
+	c.db = sqlHandle{db: c.sqlDB}
 	return err
 }
 
@@ -241,6 +339,18 @@ func (c *client) doTx(ctx context.Context, names []string, fn work) error {
 		return fencedlock.DoTx(ctx, c.locker, c.pgxStore, names, nil, fn.onPgx)
 	}
 	return fencedlock.DoTx(ctx, c.locker, c.sqlStore, names, nil, fn.onSQL)
+}
+
+// doTxWith is doTx on account/1, with the given options.
+func (c *client) doTxWith(ctx context.Context, opts sql.TxOptions, fn work) error {
+	if c.pgxStore == nil {
+		return fencedlock.DoTx(ctx, c.locker, c.sqlStore.WithTxOptions(opts), one, nil, fn.onSQL)
+	}
+	pgxOpts := pgx.TxOptions{IsoLevel: pgx.TxIsoLevel(levelName(opts.Isolation))}
+	if opts.ReadOnly {
+		pgxOpts.AccessMode = pgx.ReadOnly
+	}
+	return fencedlock.DoTx(ctx, c.locker, c.pgxStore.WithTxOptions(pgxOpts), one, nil, fn.onPgx)
 }
 
 // do is like doTx, but uses DoMany and a separate transaction.

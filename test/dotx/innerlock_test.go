@@ -75,7 +75,7 @@ func TestLockTakenInsideInTxLosesNoUpdate(t *testing.T) {
 				job := func(ctx context.Context, f fencedstore.Fence) error {
 					return inTx(ctx, c.pgxStore, f, func(tx pgx.Tx) error {
 						h := pgxHandle{tx, tx}
-						err := c.locker.Do(ctx, t.Name(), nil, func(ctx context.Context, _ fencedstore.Fence) error { return readThenDeposit(ctx, h) })
+						err := c.locker.Do(ctx, t.Name(), nil, func(ctx context.Context, _ fencedstore.Fence) error { return s.readThenDeposit(ctx, h) })
 						return errors.Join(err, h.exec(ctx, "SELECT pg_sleep(0.005)"))
 					})
 				}
@@ -264,7 +264,7 @@ func TestLockTakenInsideAJobOnARepoGuardsIt(t *testing.T) {
 	for name, call := range onRepo(t, s, c) {
 		must(t, call(1, func(tx pgx.Tx) error {
 			err := c.locker.Do(t.Context(), t.Name()+name, nil, func(ctx context.Context, _ fencedstore.Fence) error {
-				return readThenDeposit(ctx, pgxHandle{tx, tx})
+				return s.readThenDeposit(ctx, pgxHandle{tx, tx})
 			})
 			const guards = "SELECT count(*) FROM pg_locks WHERE classid = 1179538243 AND database = (SELECT oid FROM pg_database WHERE datname = current_database())"
 			if got := s.query(t, guards); got == "0" {

@@ -28,7 +28,7 @@ type pair struct {
 
 func newPair(t *testing.T) pair {
 	t.Helper()
-	s := site{testenv.NewRedis(t), testenv.NewPrimary(t, "-c", "autovacuum=off"), "postgres"}
+	s := site{dialect: onPostgres, redis: testenv.NewRedis(t), postgres: testenv.NewPrimary(t, "-c", "autovacuum=off"), database: "postgres"}
 	testdb.Migrate(t, s.url())
 	s.query(t, tables)
 	standby := testenv.NewStandby(t, s.postgres)
@@ -108,7 +108,7 @@ func (p pair) forEachCall(t *testing.T, c *client, test func(t *testing.T, call 
 }
 
 func TestStalledStandby(t *testing.T) {
-	forEach(t, allWays, func(t *testing.T, w way) {
+	forEach(t, postgresWays, func(t *testing.T, w way) {
 		t.Helper()
 		p := newPair(t)
 		t.Run("a repeated job waits", func(t *testing.T) { p.repeatedJobWaits(t, w) })

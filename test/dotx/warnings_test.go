@@ -30,11 +30,17 @@ const (
 // useLogger gives the client a new Locker with default options. logger may be nil.
 func (c *client) useLogger(t *testing.T, s site, logger *slog.Logger) {
 	t.Helper()
+	c.useLocker(t, s, fencedlock.Options{Stores: []fencedstore.Claimer{c.store}, Logger: logger})
+}
+
+// useLocker gives the client a new Locker, whose stores are only those of opts.
+func (c *client) useLocker(t *testing.T, s site, opts fencedlock.Options) {
+	t.Helper()
 	must(t, c.locker.Close())
 	rdb := redis.NewClient(&redis.Options{Addr: s.redis.DirectAddr()})
 	t.Cleanup(func() { _ = rdb.Close() })
 	var err error
-	c.locker, err = fencedlock.New(rdb, &fencedlock.Options{Stores: []fencedstore.Claimer{c.store}, Logger: logger})
+	c.locker, err = fencedlock.New(rdb, &opts)
 	must(t, err)
 }
 
@@ -71,12 +77,10 @@ func onAGoroutine(fn func() error) error {
 
 func TestUnguardedRepositoryGetsAWarningAsUnderDo(t *testing.T) {
 	forEach(t, allWays, func(t *testing.T, w way) {
-		s := newSite(t)
+		s := w.newSite(t)
 		c := s.open(t, w, config{})
-		bare, err := sql.Open("pgx", s.url())
-		must(t, err)
-		defer func() { _ = bare.Close() }()
-		wrapped := s.open(t, sqlQuick, config{}).db
+		bare := s.openBare(t)
+		wrapped := s.openSQL(t).db
 		outer := t.Context()
 		for name, save := range map[string]func(context.Context) error{
 			"bare pool":       func(ctx context.Context) error { return sqlHandle{db: bare}.exec(ctx, deposit) },
@@ -101,7 +105,7 @@ func TestUnguardedRepositoryGetsAWarningAsUnderDo(t *testing.T) {
 
 func TestIgnoredRefusalIsLogged(t *testing.T) {
 	forEach(t, allWays, func(t *testing.T, w way) {
-		s := newSite(t)
+		s := w.newSite(t)
 		c := s.open(t, w, config{})
 		for name, fn := range map[string]work{
 			"beside a deposit": c.depositAndAudit,
@@ -148,9 +152,9 @@ func TestEarlyReturnsHideNoOtherWarningWithoutALogger(t *testing.T) {
 // committed and a retry would repeat it.
 func TestFailedCommitDoesNotHideABypassedTx(t *testing.T) {
 	forEach(t, allWays, func(t *testing.T, w way) {
-		s := newSite(t)
+		s := w.newSite(t)
 		c := s.open(t, w, config{})
-		wrapped := s.open(t, sqlQuick, config{}).db
+		wrapped := s.openSQL(t).db
 		bypass := func(ctx context.Context, _ handle) error {
 			return wrapped.exec(fencedstore.WithoutFences(ctx), deposit)
 		}
@@ -173,7 +177,7 @@ func TestFailedCommitDoesNotHideABypassedTx(t *testing.T) {
 
 func TestAnyQueryThroughTxPreventsTheWarning(t *testing.T) {
 	forEach(t, allWays, func(t *testing.T, w way) {
-		s := newSite(t)
+		s := w.newSite(t)
 		c := s.open(t, w, config{})
 		outer := t.Context()
 		for name, fn := range map[string]work{
@@ -187,6 +191,9 @@ func TestAnyQueryThroughTxPreventsTheWarning(t *testing.T) {
 				return tx.exec(ctx, deposit)
 			},
 		} {
+			if name == "after a restart" && w.isMySQL() { // MySQL cannot change the level of an open transaction
+				continue
+			}
 			log := c.newLog(t, s)
 			must(t, c.doTx(outer, one, fn))
 			must(t, c.locker.Do(outer, "a leader", nil, func(ctx context.Context, _ fencedstore.Fence) error { return c.doTx(ctx, two, fn) }))
@@ -282,7 +289,7 @@ func TestOtherCallsOfPgxPreventTheWarning(t *testing.T) {
 
 func TestFailureBeforeTheFirstQueryGetsNoWarning(t *testing.T) {
 	forEach(t, allWays, func(t *testing.T, w way) {
-		s := newSite(t)
+		s := w.newSite(t)
 		c := s.open(t, w, config{})
 		log := c.newLog(t, s)
 		err := c.doTx(t.Context(), one, func(context.Context, handle) error { return errWork })

@@ -9,8 +9,36 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 	"github.com/fenced-go/fenced/fencedstore/internal/txguard"
+	"github.com/fenced-go/fenced/internal/onetx"
 	"github.com/fenced-go/fenced/internal/panics"
 )
+
+// TxDriver implements [onetx.Driver] on a wrapped sql.DB. It begins each transaction after an
+// ordinary claim. A store that can send its claim with BEGIN overrides CanClaim and ClaimAndBegin.
+type TxDriver struct {
+	Package storekit.Package
+	Store   fencedstore.Claimer
+	DB      *sql.DB
+	Options sql.TxOptions
+}
+
+// Claimer implements [onetx.Driver].
+func (d TxDriver) Claimer() any { return d.Store }
+
+// Begin implements [onetx.Driver].
+func (d TxDriver) Begin(ctx context.Context) (onetx.Run[*sql.Tx], error) {
+	tx := &OneTx{Package: d.Package}
+	if err := tx.Begin(ctx, d.DB, &d.Options); err != nil {
+		return nil, err
+	}
+	return tx.Run, nil
+}
+
+// CanClaim implements [onetx.Driver].
+func (TxDriver) CanClaim() bool { return false }
+
+// ClaimAndBegin implements [onetx.Driver].
+func (TxDriver) ClaimAndBegin(context.Context) onetx.Run[*sql.Tx] { return nil }
 
 // OneTx runs the transaction of fencedlock.DoTx, and records whether it committed.
 //
@@ -18,9 +46,6 @@ import (
 // database/sql only returns sql.ErrTxDone, which does not tell a commit from a rollback.
 type OneTx struct {
 	Package storekit.Package
-	// WrapCallbackError wraps the error of a user's function that committed the transaction itself, and then
-	// failed.
-	WrapCallbackError func(err error) error
 	// Claim, if not nil, is committed just before BEGIN, in the same round trip. See [TxOptions].
 	Claim *txguard.Statement
 	// Conn is closed when the transaction has ended, or could not begin. It may be nil.
@@ -69,7 +94,7 @@ func (o *OneTx) Run(_ context.Context, fn func(tx *sql.Tx) error) error {
 	case err == nil:
 		return o.commitErr
 	case o.commitTried && o.commitErr == nil:
-		return o.WrapCallbackError(err)
+		return &fencedstore.CallbackError{Err: err}
 	case errors.Is(o.commitErr, fencedstore.ErrUnknownOutcome) && !errors.Is(err, fencedstore.ErrUnknownOutcome):
 		return fmt.Errorf("%w; %w", err, o.commitErr)
 	case errors.Is(err, sql.ErrTxDone):

@@ -6,13 +6,11 @@ import (
 	"fmt"
 	"log/slog"
 	"runtime/debug"
-	"slices"
 	"sync"
 	"time"
 
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/internal/sqltext"
-	"github.com/fenced-go/fenced/internal/bridge"
 	"github.com/fenced-go/fenced/internal/lockedcall"
 	"github.com/fenced-go/fenced/internal/refusals"
 )
@@ -35,15 +33,6 @@ func (t *Tracker) Adopt(ctx context.Context, text sqltext.Text) context.Context 
 		return ctx
 	}
 	return Adopt(ctx, text)
-}
-
-// IsBesideOneTx reports whether one of fs belongs to a DoTx that is known to have its transaction in the
-// database. The database accepts that fence only in that transaction.
-func (db Database) IsBesideOneTx(ctx context.Context, fs Fences) bool {
-	return slices.ContainsFunc(fs.All[:fs.Required()], func(f fencedstore.Fence) bool {
-		store := bridge.TxStoreOf(fencedstore.LeaseOf(ctx, f))
-		return store != nil && db.IsHere(store)
-	})
 }
 
 // ErrSetUp is matched by each store's ErrSchema and ErrRights.
