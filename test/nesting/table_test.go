@@ -55,7 +55,7 @@ var levels = []sql.IsolationLevel{sql.LevelReadUncommitted, sql.LevelReadCommitt
 type exception string
 
 const (
-	lacksStore   exception = "lacks the store"
+	lacksStore   exception = "has no store on that database"
 	unknownStore exception = "has lost a lock's mark"
 	noStore      exception = "calls that take a fence"
 )
