@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 
 	"github.com/fenced-go/fenced/fencedlock/internal/backend"
@@ -151,41 +152,60 @@ func (m *member) claimAll(ctx context.Context, a *acquisition) (mark int64, err 
 	return mark, err
 }
 
-// claimEach claims k's fence at its stores in parallel, and returns each store's result. A store's
-// panic is re-raised on the caller's goroutine.
+// claimEach claims k's fence at its stores in parallel, and returns each store's error, if any. A
+// store's panic is re-raised on the caller's goroutine.
+//
+// In DoTx, the transaction's store comes before the others, which are skipped if it fails. Another
+// store on the same database could otherwise claim first, and keep the secret Holder out.
 func claimEach(ctx context.Context, k *Lock) []error {
 	if len(k.stores) == 1 { // the usual case needs no goroutines, and saves an allocation
-		return []error{claimOne(ctx, k, 0, k.stores[0])}
+		return []error{claimOne(ctx, k, 0)}
 	}
 	errs := make([]error, len(k.stores))
+	inline := 0 // the index of the store that this goroutine claims at
+	if k.tx != nil {
+		inline = slices.Index(k.stores, k.tx.store)
+		errs[inline] = claimOne(ctx, k, inline)
+		if errs[inline] != nil {
+			return errs
+		}
+	}
 	var others struct { // grouped to save an allocation
 		sync.WaitGroup
 		panics.Relay
 	}
 	others.Logger = k.locker.opts.mistakeLogger()
-	for i := 1; i < len(k.stores); i++ {
+	for i := range k.stores {
+		if i == inline {
+			continue
+		}
 		errs[i] = errUnclaimed
 		others.Go(func() {
 			defer others.Catch()
-			errs[i] = claimOne(ctx, k, i, k.stores[i])
+			errs[i] = claimOne(ctx, k, i)
 		})
 	}
-	errs[0] = claimOne(ctx, k, 0, k.stores[0])
+	if k.tx == nil {
+		errs[inline] = claimOne(ctx, k, inline)
+	}
 	others.Wait()
 	others.Raise()
 	return errs
 }
 
-func claimOne(ctx context.Context, k *Lock, i int, s fencedstore.Claimer) error {
-	began := k.locker.now().Mono
-	f := k.fence
-	if k.tx != nil && s == k.tx.store {
-		secret := k.tx.tenure(k)
-		ctx = fencedstore.WithTenures(ctx, secret)
-		f = secret.Fence
+// claimOne claims the fence of k at k's store with index i.
+func claimOne(ctx context.Context, k *Lock, i int) error {
+	if k.tx != nil {
+		return k.tx.claimAt(ctx, k, i)
 	}
+	return claimFence(ctx, k, i, k.fence)
+}
+
+// claimFence claims f at k's store with index i, and repeats a claim whose outcome is unknown.
+func claimFence(ctx context.Context, k *Lock, i int, f fencedstore.Fence) error {
+	began := k.locker.now().Mono
 	for try := 1; ; try++ {
-		err := s.Claim(ctx, f)
+		err := k.stores[i].Claim(ctx, f)
 		if err == nil && ctx.Err() != nil && errors.Is(k.Err(), errStuckClaim) {
 			return k.Err()
 		}

@@ -53,7 +53,8 @@ var (
 //
 // Claims use at most half of db's connections, or 16 if db has no limit. Evicting older holders
 // takes one more. To keep claims out of your application's pool, pass a separate db with at least
-// two connections.
+// two connections. fencedlock.DoTx runs its transaction on its store's db, so give DoTx a second
+// store, on the application's pool.
 //
 // If db stays exhausted for 100 ms, claims open up to two spare connections, which close after a
 // second without use. Leave room for them below max_connections and max_user_connections.

@@ -182,9 +182,8 @@ var (
 // To give claims a pool of their own, pass a separate db. Such a store has two limits:
 //
 //   - fencedlock.DoTx runs its transaction on its store's db, where it would crowd out claims. For
-//     DoTx, make a second store from the service's *sql.DB, and list only that store in
-//     AcquireOptions.Stores. Such DoTx calls claim through the service's pool, so do not make them
-//     inside another transaction.
+//     DoTx, make a second store from the service's *sql.DB, and pass that store. Such DoTx calls
+//     claim through the service's pool, so do not make them inside another transaction.
 //   - The service's *sql.DB cannot tell that the store uses the same database. So under nested locks,
 //     the innermost lock must list the store in its Stores, or queries fail with
 //     [fencedstore.ErrNotClaimed]. A stale outer lock is still refused. But if a database restore

@@ -325,7 +325,7 @@ func TestHookThatPanicsLeavesNoTransactionOpen(t *testing.T) {
 func TestBadArgumentsAreRefusedBeforeTheFunction(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
-	c, twin := s.open(t, sqlQuick, config{}), s.open(t, sqlQuick, config{})
+	c := s.open(t, sqlQuick, config{})
 	bare, err := sql.Open("pgx", s.url())
 	must(t, err)
 	defer func() { _ = bare.Close() }()
@@ -335,22 +335,21 @@ func TestBadArgumentsAreRefusedBeforeTheFunction(t *testing.T) {
 	noStores := &fencedlock.AcquireOptions{Stores: []fencedstore.Claimer{}}
 	var noContext context.Context
 	for name, err := range map[string]error{
-		"no context":             fencedlock.DoTx(noContext, c.locker, c.sqlStore, one, nil, fn),
-		"no locker":              fencedlock.DoTx(ctx, nil, c.sqlStore, one, nil, fn),
-		"no store":               fencedlock.DoTx(ctx, c.locker, nil, one, nil, fn),
-		"nil store":              fencedlock.DoTx(ctx, c.locker, (*postgres.SQLStore)(nil), one, nil, fn),
-		"zero store":             fencedlock.DoTx(ctx, c.locker, &postgres.SQLStore{}, one, nil, fn),
-		"no names":               fencedlock.DoTx(ctx, c.locker, c.sqlStore, nil, nil, fn),
-		"no function":            fencedlock.DoTx(ctx, c.locker, c.sqlStore, one, nil, nil),
-		"unwrapped handle":       fencedlock.DoTx(ctx, c.locker, onBare, one, noStores, fn),
-		"two stores, a database": fencedlock.DoTx(ctx, c.locker, twin.sqlStore, one, nil, fn),
+		"no context":       fencedlock.DoTx(noContext, c.locker, c.sqlStore, one, nil, fn),
+		"no locker":        fencedlock.DoTx(ctx, nil, c.sqlStore, one, nil, fn),
+		"no store":         fencedlock.DoTx(ctx, c.locker, nil, one, nil, fn),
+		"nil store":        fencedlock.DoTx(ctx, c.locker, (*postgres.SQLStore)(nil), one, nil, fn),
+		"zero store":       fencedlock.DoTx(ctx, c.locker, &postgres.SQLStore{}, one, nil, fn),
+		"no names":         fencedlock.DoTx(ctx, c.locker, c.sqlStore, nil, nil, fn),
+		"no function":      fencedlock.DoTx(ctx, c.locker, c.sqlStore, one, nil, nil),
+		"unwrapped handle": fencedlock.DoTx(ctx, c.locker, onBare, one, noStores, fn),
 	} {
 		if !errors.Is(err, fencedstore.ErrInvalidArgument) || strings.Contains(err.Error(), "use the tx") {
 			t.Errorf("%s: got %v, want ErrInvalidArgument without %q", name, err, "use the tx")
 		}
 	}
 	s.wantBalance(t, "100")
-	must(t, fencedlock.DoTx(ctx, c.locker, twin.sqlStore, one, noStores, fn))
+	must(t, fencedlock.DoTx(ctx, c.locker, c.sqlStore, one, noStores, fn))
 	s.wantBalance(t, "101")
 }
 
