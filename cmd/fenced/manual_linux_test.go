@@ -73,7 +73,11 @@ func TestFirstSampleOfTheManualRunsAsPrinted(t *testing.T) {
 	// Skip the sample's first line, which exports the server addresses.
 	_, setUp, _ := strings.Cut(manualBlock(t, "export "), "\n")
 	run := strings.Replace(manualBlock(t, "fenced run billing"), "date", "date -d 2001-02-03", 1)
-	s.want("set -e\n"+setUp+run+run, 0, `billed\s+\(1 row\)\s+fenced: skipped[^\n]*\n$`)
+	s.want("set -e\n"+setUp+run+run, 0, `INSERT 0 1\s+fenced: skipped[^\n]*\n$`)
+	s.want(`psql -X "$FENCED_POSTGRES" -c "INSERT INTO fee VALUES (30)"`, 1, "no fence")
+	if got := s.sql("select amount::text from fee"); got != "[[30]]" {
+		t.Errorf("got the fees %s, want one", got)
+	}
 }
 
 func TestFirstSampleOfTheManualRepeatsANightOfItsCrontab(t *testing.T) {

@@ -70,8 +70,11 @@ func TestCronJobWithoutAShellIsRefused(t *testing.T) {
 		words = append(words, list...)
 	}
 	job := "'" + strings.Join(words, "' '") + "'"
-	s.write("bill", `#!/bin/sh`+"\n"+`echo "$FENCED_ONCE_KEY"`)
-	s.want(job, 0, `^run/billing/once/\d{4}-\d\d-\d\d\n$`)
+	for _, variable := range regexp.MustCompile(`\{name: (\w+), value: (\S+)\}`).FindAllStringSubmatch(manualBlock(t, "args:"), -1) {
+		s.env = append(s.env, variable[1]+"="+variable[2])
+	}
+	s.write("bill", `#!/bin/sh`+"\n"+`echo "$TZ $FENCED_ONCE_KEY"`)
+	s.want(job, 0, `^Europe/Berlin run/billing/once/\d{4}-\d\d-\d\d\n$`)
 }
 
 // systemd replaces %Y, %y, %m and %d in a unit file with paths and the machine ID. So "date

@@ -156,6 +156,30 @@ func TestOrderSurvivesAFailedEnqueueAndALostTicket(t *testing.T) {
 	})
 }
 
+func TestMessageOfAShippedOrderFreesItsLockAndWaitsForNoOther(t *testing.T) {
+	t.Parallel()
+	redisURL, postgresURL := startServers(t)
+	onShop(t, redisURL, postgresURL, func(s shop) {
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		wantAnswer(t, s, "200 queued")
+		if _, err := s.db.ExecContext(ctx, "UPDATE handover_order SET status = 'shipped', parcels = 1"); err != nil {
+			t.Fatal(err)
+		}
+		message := s.rdb.XRange(ctx, stream, "-", "+").Val()[0]
+		if err := s.process(ctx, message); err != nil {
+			t.Fatal(err)
+		}
+		err := s.locker.TryDo(t.Context(), "order/7", nil, func(context.Context, fencedstore.Fence) error {
+			return s.process(ctx, message) // a repeated message, while another holder has the lock
+		})
+		if err != nil {
+			t.Errorf("got %v, want a free lock, and a message that does not wait for it", err)
+		}
+		wantOrder(t, s, "shipped, parcels: 1")
+	})
+}
+
 func TestClientIsToldToRetryIfTheServerDiesBeforeItsMessage(t *testing.T) {
 	t.Parallel()
 	for name, lastStatement := range map[string]string{

@@ -82,17 +82,31 @@ func (s shop) process(ctx context.Context, m redis.XMessage) error {
 		log.Printf("message %s is dropped: %v", m.ID, err)
 		return nil
 	}
+	// A repeated message must not wait for the lock. ship checks again, under the lock.
+	shipped, err := s.isShipped(ctx, ticket.Resources()[0])
+	if err != nil {
+		return err
+	}
+	if shipped {
+		_ = s.locker.Discard(ctx, ticket) // frees the lock, if the ticket still has it
+		return nil
+	}
 	return s.locker.DoTicket(ctx, ticket, nil, s.ship)
+}
+
+func (s shop) isShipped(ctx context.Context, order string) (shipped bool, err error) {
+	err = s.db.QueryRowContext(ctx, "SELECT status = 'shipped' FROM handover_order WHERE name = $1", order).Scan(&shipped)
+	return shipped, err
 }
 
 // ship sends one parcel, unless an earlier holder has done so.
 func (s shop) ship(ctx context.Context, fences []fencedstore.Fence) error {
 	order := fences[0].Resource
-	var status string
-	if err := s.db.QueryRowContext(ctx, "SELECT status FROM handover_order WHERE name = $1", order).Scan(&status); err != nil {
+	shipped, err := s.isShipped(ctx, order)
+	if err != nil {
 		return err
 	}
-	if status == "shipped" {
+	if shipped {
 		log.Printf("%s was shipped before", order)
 		return nil
 	}

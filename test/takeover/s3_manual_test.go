@@ -15,6 +15,7 @@ import (
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
+	"github.com/aws/aws-sdk-go-v2/service/s3/types"
 	"github.com/redis/go-redis/v9"
 
 	"github.com/fenced-go/fenced/fencedlock"
@@ -35,13 +36,14 @@ func openCharts(ctx context.Context, rdb *redis.Client, client *s3.Client) (*fen
 func addChart(ctx context.Context, locker *fencedlock.Locker, store *s3compat.Store, client *s3.Client, line string) error {
 	opts := &fencedlock.AcquireOptions{Stores: []fencedstore.Claimer{store}} // add the job's other stores
 	return locker.Do(ctx, "chart-index", opts, func(ctx context.Context, f fencedstore.Fence) error {
+		var index []byte
 		old, err := client.GetObject(ctx, &s3.GetObjectInput{Bucket: aws.String("charts"), Key: aws.String("index.yaml")})
-		if err != nil {
-			return err
+		if err == nil {
+			defer func() { _ = old.Body.Close() }()
+			index, err = io.ReadAll(old.Body)
 		}
-		defer func() { _ = old.Body.Close() }()
-		index, err := io.ReadAll(old.Body)
-		if err != nil {
+		_, isFirstRun := errors.AsType[*types.NoSuchKey](err)
+		if err != nil && !isFirstRun {
 			return err
 		}
 		if strings.Contains("\n"+string(index), "\n"+line) { // matches a whole line, because line ends in "\n"
@@ -100,12 +102,17 @@ func TestFirstSamplesOfTheS3Page(t *testing.T) {
 	client := x.client(http.DefaultTransport)
 	_, err := client.CreateBucket(ctx, &s3.CreateBucketInput{Bucket: &x.Bucket})
 	must(t, err)
-	must(t, x.put(ctx, client, []byte(`["a",`+"\n")))
 	rdb := redis.NewClient(&redis.Options{Addr: testenv.NewRedis(t).Addr()})
 	defer func() { _ = rdb.Close() }()
 	locker, store, err := openCharts(ctx, rdb, client)
 	must(t, err)
 	defer func() { _ = locker.Close() }()
+	must(t, addChart(ctx, locker, store, client, `["first"]`+"\n")) // there is no index yet
+	if got, err := x.read(ctx, client); err != nil || strings.Join(got, "") != "first" {
+		t.Errorf("got %q, %v, want a new index", got, err)
+	}
+	must(t, x.put(ctx, client, []byte(`["a",`+"\n"))) // an index that Publish has not written
+
 	for range 2 { // the second call is a retry
 		must(t, addChart(ctx, locker, store, client, `"b"]`+"\n"))
 	}
