@@ -33,8 +33,9 @@ import (
 // If the lock's stores include Postgres or MySQL, wrapped handles also guard a write that fn sends
 // with a context that has no fence. For a write that needs no lock, use [fencedstore.WithoutFences].
 //
-// CALL, TRUNCATE and DDL count as writes, and a SELECT never does. The lock is found on the call
-// stack, so the goroutines that fn starts must get the context.
+// For this rule, CALL, TRUNCATE and DDL count as writes. A SELECT does not, even if it calls a
+// function that writes. The lock is found on the call stack, so the goroutines that fn starts must
+// get the context.
 //
 // # Work that finishes later
 //
@@ -51,10 +52,10 @@ func (l *Locker) Do(ctx context.Context, resource string, opts *AcquireOptions, 
 // returns the ErrHeld of an inner lock, the error of TryDo keeps its text and its other classes,
 // but matches neither ErrHeld nor *HeldError.
 //
-// Use it for a job that starts on every replica, but should run on only one. Set
+// Use it for a job that starts on every replica, and must not be retried. Set
 // [AcquireOptions.KeepFor] to also turn away replicas that start late, and [AcquireOptions.MaxHold]
-// to end a job that hangs. If the holder fails, the job stays half done, because the other replicas
-// have already left.
+// to end a job that hangs. If the holder fails, the job stays half done. A periodic job that must
+// finish needs [Locker.Every].
 func (l *Locker) TryDo(ctx context.Context, resource string, opts *AcquireOptions, fn func(ctx context.Context, f fencedstore.Fence) error) error {
 	return l.do(ctx, resource, opts, noWait, fn)
 }

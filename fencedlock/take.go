@@ -145,8 +145,9 @@ func (a *acquisition) requestMissing(ctx context.Context) (*member, error) {
 
 // nextBatch returns the locks to request in the next round trip.
 func (a *acquisition) nextBatch(missing []*member) []*member {
-	// Two tries could each get some of the locks, and both give up. So a try asks for its first lock
-	// alone, and also for a lock that it has found held: see takeIfFree.
+	// If two calls that do not wait sent whole batches, each could get some of the locks, and both
+	// would give up. So such a call requests the set's first lock in a round trip of its own. It does
+	// the same when it polls a lock that it has found held: see takeIfFree.
 	first := missing[0]
 	if a.mode == noWait && (first.index == 0 || first.lastHeld != nil) {
 		return missing[:1]

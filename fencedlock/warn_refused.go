@@ -35,8 +35,8 @@ func (l lockLease) NoteRefusal(f fencedstore.Fence, refusal error) {
 	}
 }
 
-// mayWarn reports whether to log a warning that many locks can have at once. limit applies only to
-// slog.Default: Options.Logger gets every warning.
+// mayWarn reports whether k may log a warning. One cause can make many locks warn at once. So if the
+// warnings go to slog.Default, limit caps their number. If Options.Logger is set, it gets them all.
 func (k *Lock) mayWarn(limit *quota.Names) bool {
 	return k.locker.opts.Logger != noLogger || limit.Allow(k.fence.Resource, k.locker.now().Mono)
 }

@@ -107,7 +107,8 @@ func checkCharacters(name, value string) error {
 	return nil
 }
 
-// warnOfStrayCharacters is checkCharacters for the commands that must reach every existing lock.
+// warnOfStrayCharacters prints the error of checkCharacters as a warning. Commands such as status
+// only warn, because a program may really hold a lock whose name has such characters.
 func warnOfStrayCharacters(name, value string) {
 	if err := checkCharacters(name, value); err != nil {
 		warnf("%v, unless your other programs have it too", err)

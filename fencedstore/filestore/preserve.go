@@ -105,8 +105,8 @@ func (a access) withOwner(uid int) access {
 		a.acl = a.effectiveACL().with(tagNamedUser, uint32(a.uid), owner)
 		a.mode |= owner << 3 // the mask
 	}
-	// Only the owner's bits apply to the new owner, so they must include the rights that the new
-	// owner may have had before. That gives nothing away, because an owner may chmod.
+	// Until now, uid had the rights of the group or of others. As the owner, uid gets only the owner's
+	// bits, so add those rights to them. This is safe, because an owner could add them with chmod.
 	a.mode |= (group | others) << 6
 	a.uid = uid
 	return a

@@ -46,7 +46,8 @@ func (l *load) addHolder(held time.Duration, missed bool) {
 	if !missed {
 		l.anyInTime = true
 	}
-	// A deadline cuts the work short, so a miss shows only the least time that the work needs.
+	// A holder that missed its deadline was cut short, so its work needs more time than held. If held
+	// is well below the estimate, recording it would wrongly lower the estimate.
 	if missed && held <= l.needed*2/3 {
 		return
 	}
@@ -100,7 +101,9 @@ func (l Limit) ReportHolder(held time.Duration, workDeadline time.Time) {
 	defer ms.mu.Unlock()
 	state := ms.byName[l.name]
 	waited := l.timeout - left - held
-	waitedLong := waited > min(l.timeout/2, (l.timeout-state.margin(l.timeout))*3/4) // a large margin allows only short waits
+	// A wait is long if it takes half of the timeout. But with a large margin, a call is late before
+	// that. So three quarters of the time until the call is late count as long too.
+	waitedLong := waited > min(l.timeout/2, (l.timeout-state.margin(l.timeout))*3/4)
 	if state == nil || now.After(state.expiry) {
 		delete(ms.byName, l.name)
 		if !waitedLong {

@@ -31,8 +31,9 @@ func (h *Handle) Unguarded(ctx context.Context) context.Context {
 	return context.WithValue(unguarded.NewContext(ctx), handleKey{}, h)
 }
 
-// CheckWrapped returns an ErrInvalidArgument unless a [Connector] wraps h.DB. A statement with
-// [Handle.Unguarded] must have run, because only that reveals a hidden Connector.
+// CheckWrapped returns an ErrInvalidArgument unless a [Connector] wraps h.DB. First run a
+// statement with the context of [Handle.Unguarded]. If a tracing driver wraps the Connector, the
+// Handle learns of the Connector only from such a statement.
 func (h *Handle) CheckWrapped(pkg storekit.Package) error {
 	if h.Connector() != nil {
 		return nil
