@@ -46,7 +46,7 @@ type client struct {
 
 	bare    jobs // the baseline, which bypasses fenced's wrapper
 	guarded jobs
-	doTx    func(names ...string) job // nil on MySQL
+	doTx    func(names ...string) job
 }
 
 func (s *site) newClient(t *testing.T, store fencedstore.Claimer) *client {
@@ -68,6 +68,15 @@ func (s *site) newClient(t *testing.T, store fencedstore.Claimer) *client {
 func (c *client) locked(run job) job {
 	return func(ctx context.Context) error {
 		return c.locker.Do(ctx, resource, nil, func(ctx context.Context, _ fencedstore.Fence) error { return run(ctx) })
+	}
+}
+
+// useDoTx makes c.doTx run the queries in a transaction of store.
+func (c *client) useDoTx(store fencedstore.TxStore[*sql.Tx], q queries) {
+	c.doTx = func(names ...string) job {
+		return func(ctx context.Context) error {
+			return fencedlock.DoTx(ctx, c.locker, store, names, nil, func(ctx context.Context, tx *sql.Tx) error { return q.deposit(ctx, tx) })
+		}
 	}
 }
 

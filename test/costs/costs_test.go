@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
@@ -43,10 +44,6 @@ const tableHeader = "| client | a claim | no transaction: SET NX | no transactio
 // row measures c's costs, and formats them as a row of the table in docs/costs.md.
 func (c *client) row(t *testing.T, name string) string {
 	t.Helper()
-	doTx := "not available"
-	if c.doTx != nil {
-		doTx = c.measure(t, c.doTx(resource)).String()
-	}
 	cells := []string{
 		name,
 		c.measureClaim(t).String(),
@@ -54,7 +51,7 @@ func (c *client) row(t *testing.T, name string) string {
 		c.measure(t, c.locked(c.guarded.statements)).String(),
 		c.measure(t, c.bare.transaction).String(),
 		c.measure(t, c.locked(c.guarded.transaction)).String(),
-		doTx,
+		c.measure(t, c.doTx(resource)).String(),
 	}
 	return "| " + strings.Join(cells, " | ") + " |\n"
 }
@@ -139,4 +136,41 @@ func TestPageHasTheRareCasesOfMySQL(t *testing.T) {
 		return locks.Release(ctx)
 	})
 	wantSentence(t, "a set of 10 names takes %d commits", set.commits)
+}
+
+func TestDoTxOnMySQLCostsNoMoreThanDoWithATransaction(t *testing.T) {
+	t.Parallel()
+	my := newMySQL(t)
+	for _, c := range []*client{my.openMySQL(t, my.mysql(t)), my.openMySQL(t, my.mysql(t, interpolateParams))} {
+		doTx, do := c.measure(t, c.doTx(resource)), c.measure(t, c.locked(c.guarded.transaction))
+		if doTx.trips > do.trips || doTx.commits > do.commits || doTx.redisTrips > do.redisTrips {
+			t.Errorf("DoTx takes %v and %d round trips to Redis, want at most Do's %v and %d", doTx, doTx.redisTrips, do, do.redisTrips)
+		}
+	}
+}
+
+func TestPageHasTheCostOfAFenceWithoutALeaseOnMySQL(t *testing.T) {
+	t.Parallel()
+	my := newMySQL(t)
+	c := my.openMySQL(t, my.mysql(t))
+	withoutLease := func(ctx context.Context) error {
+		return c.locker.Do(ctx, resource, nil, func(_ context.Context, f fencedstore.Fence) error {
+			return c.guarded.transaction(fencedstore.NewContext(ctx, f))
+		})
+	}
+	extra := c.measure(t, withoutLease).trips - c.measure(t, c.locked(c.guarded.transaction)).trips
+	wantSentence(t, "a fence without a lease costs %d more round trips in each transaction", extra)
+}
+
+func TestPageHasTheCostOfASecondStoreOnTheDatabaseOfDoTx(t *testing.T) {
+	t.Parallel()
+	pg, my := newPostgres(t), newMySQL(t)
+	// The Locker of other lists only its own store, and DoTx adds that of c.
+	withSecondStore := func(c, other *client) fmt.Stringer {
+		c.locker = other.locker
+		return c.measure(t, c.doTx(resource))
+	}
+	wantSentence(t, "`DoTx` takes %v on pgx, and %v on MySQL",
+		withSecondStore(pg.openPool(t, pg.address), pg.openSQL(t, pg.pgx(t, pg.address))),
+		withSecondStore(my.openMySQL(t, my.mysql(t)), my.openMySQL(t, my.mysql(t))))
 }

@@ -63,10 +63,12 @@ func (s *site) openMySQL(t *testing.T, inner driver.Connector) *client {
 	connector, err := mysql.NewConnector(inner, nil)
 	must(t, err)
 	db := openDB(t, connector)
-	c := s.newClient(t, newMySQLStore(t, db))
+	store := newMySQLStore(t, db)
+	c := s.newClient(t, store)
 	c.db = db
 	c.bare = mysqlQueries.jobs(openDB(t, inner))
 	c.guarded = mysqlQueries.jobs(db)
+	c.useDoTx(store, mysqlQueries)
 	return c
 }
 

@@ -134,13 +134,7 @@ func (s *site) openSQL(t *testing.T, inner driver.Connector) *client {
 	c.db = db
 	c.bare = postgresQueries.jobs(openDB(t, inner))
 	c.guarded = postgresQueries.jobs(db)
-	c.doTx = func(names ...string) job {
-		return func(ctx context.Context) error {
-			return fencedlock.DoTx(ctx, c.locker, store, names, nil, func(ctx context.Context, tx *sql.Tx) error {
-				return postgresQueries.deposit(ctx, tx)
-			})
-		}
-	}
+	c.useDoTx(store, postgresQueries)
 	return c
 }
 

@@ -16,7 +16,7 @@ func (s faultSetup) calls() []faults.Call {
 		return []faults.Call{faults.CallAcquire, faults.CallDo}
 	}
 	calls := []faults.Call{faults.CallAcquire, faults.CallDo, faults.CallDoMany, faults.CallNested}
-	if s.Postgres != "" {
+	if s.Postgres != "" || s.MySQL != "" {
 		calls = append(calls, faults.CallDoTx)
 	}
 	if s.Protected {

@@ -127,11 +127,6 @@ func (t pgxTx) write(ctx context.Context, o *faults.Op) error {
 	return err
 }
 
-type postgresSQLRegister struct {
-	sqlRegister
-	txStore *postgres.SQLStore
-}
-
 func newPostgresSQLRegister(driver string, s faultSetup) (txRegister, error) {
 	open := func() (*sql.DB, error) { return postgres.OpenSQL(driver, s.Postgres, nil) }
 	db, err := open()
@@ -146,13 +141,7 @@ func newPostgresSQLRegister(driver string, s faultSetup) (txRegister, error) {
 	}
 	store, err := postgres.NewSQL(claimDB, postgresOptions)
 	queries := registerQueries{read: postgresRead, write: postgresWrite}
-	return postgresSQLRegister{sqlRegister{db, store, queries}, store}, err
-}
-
-func (p postgresSQLRegister) doTx(ctx context.Context, l *fencedlock.Locker, resources []string, fn txFunc) error {
-	return fencedlock.DoTx(ctx, l, p.txStore, resources, nil, func(ctx context.Context, tx *sql.Tx) error {
-		return fn(ctx, sqlTx{tx, p.queries})
-	})
+	return sqlRegister{db, store, queries}, err
 }
 
 func (r *faultRun) withPostgres(p *testenv.Postgres) (db string) {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 
+	"github.com/fenced-go/fenced/fencedlock"
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/test/faults"
 )
@@ -13,8 +14,14 @@ import (
 // sqlRegister reads and writes through a wrapped sql.DB, which takes the fences from the context.
 type sqlRegister struct {
 	db      *sql.DB
-	store   fencedstore.Claimer
+	store   sqlStore
 	queries registerQueries
+}
+
+// sqlStore is the SQLStore of Postgres or MySQL.
+type sqlStore interface {
+	fencedstore.Claimer
+	fencedstore.TxStore[*sql.Tx]
 }
 
 type registerQueries struct {
@@ -61,6 +68,12 @@ func (s sqlRegister) write(ctx context.Context, _ fencedstore.Fence, o *faults.O
 	default:
 		return fmt.Errorf("database/sql has no method %q", o.Path.Method)
 	}
+}
+
+func (s sqlRegister) doTx(ctx context.Context, l *fencedlock.Locker, resources []string, fn txFunc) error {
+	return fencedlock.DoTx(ctx, l, s.store, resources, nil, func(ctx context.Context, tx *sql.Tx) error {
+		return fn(ctx, sqlTx{tx, s.queries})
+	})
 }
 
 func (s sqlRegister) inTx(ctx context.Context, fn func(sqlTx) error) error {

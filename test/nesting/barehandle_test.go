@@ -18,6 +18,8 @@ var databaseSQLClients = []string{"mysql", "pgx", "postgres", "pg"}
 
 type sqlStore interface {
 	fencedstore.Claimer
+	fencedstore.TxStore[*sql.Tx]
+	WithTxOptions(opts sql.TxOptions) fencedstore.TxStore[*sql.Tx]
 	Check(ctx context.Context) error
 }
 
@@ -51,11 +53,9 @@ func TestStoreOnABareHandleIsRefused(t *testing.T) {
 				"Do":    s.locker.Do(t.Context(), "r", nil, job),
 				"Elect": s.locker.Elect(t.Context(), "r", nil, job),
 				"Check": store.Check(t.Context()),
-			}
-			if txStore, ok := store.(*postgres.SQLStore); ok {
-				results["DoTx"] = fencedlock.DoTx(t.Context(), s.locker, txStore, []string{"r"}, nil, func(ctx context.Context, _ *sql.Tx) error {
+				"DoTx": fencedlock.DoTx(t.Context(), s.locker, store, []string{"r"}, nil, func(ctx context.Context, _ *sql.Tx) error {
 					return job(ctx, fencedstore.Fence{})
-				})
+				}),
 			}
 			for name, err := range results {
 				if !errors.Is(err, fencedstore.ErrInvalidArgument) || !strings.Contains(err.Error(), "OpenSQL") {

@@ -130,7 +130,7 @@ func sqlBeginTx(db *sql.DB) transaction {
 	}}
 }
 
-func sqlDoTx(locker *fencedlock.Locker, store *postgres.SQLStore) transaction {
+func sqlDoTx(locker *fencedlock.Locker, store sqlStore) transaction {
 	return transaction{"DoTx", withOwnLock, func(ctx context.Context, _ fencedstore.Fence, level sql.IsolationLevel, fn body) error {
 		return fencedlock.DoTx(ctx, locker, store.WithTxOptions(sql.TxOptions{Isolation: level}), []string{newName()}, listing(store), fn.onSQL)
 	}}

@@ -338,7 +338,7 @@ func TestUnknownOutcomeOfADroppedWriteSpendsTheFence(t *testing.T) {
 }
 
 func TestDroppedWriteBesideDoTxIsRefused(t *testing.T) {
-	forEach(t, postgresClients, func(t *testing.T, s *site) {
+	forEach(t, sqlClients, func(t *testing.T, s *site) {
 		t.Helper()
 		outer := t.Context()
 		doTx := s.transactions[len(s.transactions)-1]

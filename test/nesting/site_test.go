@@ -129,7 +129,7 @@ func (s *site) setUpMySQL(t *testing.T) {
 	s.otherPool = must(mysql.NewSQL(open(s.url), nil))(t)
 	s.otherDatabase = must(mysql.NewSQL(open(newDatabase()), nil))(t)
 	s.calls = sqlCalls(s.db)
-	s.transactions = []transaction{sqlBeginTx(s.db)}
+	s.transactions = []transaction{sqlBeginTx(s.db), sqlDoTx(s.locker, store)}
 	s.setUpAdmin(t, "mysql", "fenced_marks")
 }
 

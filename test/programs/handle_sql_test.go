@@ -8,14 +8,20 @@ import (
 	"strings"
 
 	"github.com/fenced-go/fenced/fencedlock"
-	"github.com/fenced-go/fenced/fencedstore/postgres"
+	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/internal/testenv/parity"
 )
+
+// sqlStore is the SQLStore of Postgres or MySQL.
+type sqlStore interface {
+	fencedstore.Claimer
+	WithTxOptions(opts sql.TxOptions) fencedstore.TxStore[*sql.Tx]
+}
 
 type sqlHandle struct {
 	client   client
 	db       *sql.DB
-	store    *postgres.SQLStore // nil for a bare handle, and for MySQL
+	store    sqlStore // nil for a bare handle
 	locker   *fencedlock.Locker
 	conn     *sql.Conn
 	tx       *sql.Tx
@@ -27,7 +33,7 @@ func (h *sqlHandle) supports(s step) bool {
 	case asCopy:
 		return h.client.name == "pq" && h.tx != nil
 	case doTx:
-		return !h.client.isMySQL() && h.conn == nil
+		return h.conn == nil
 	case afterSet:
 		return h.client.isMySQL() && h.conn != nil
 	case leftOpen:

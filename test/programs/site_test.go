@@ -81,6 +81,13 @@ func newSite(t *testing.T, c client) *site {
 	return s
 }
 
+// newLocker returns the Locker for the steps that call DoTx.
+func newLocker(t *testing.T) *fencedlock.Locker {
+	t.Helper()
+	rdb := closeLater(t, redis.NewClient(&redis.Options{Addr: testenv.NewRedis(t).DirectAddr()}))
+	return closeLater(t, must(fencedlock.New(rdb, &fencedlock.Options{TTL: time.Hour})))
+}
+
 func (s *site) openMySQL(t *testing.T) {
 	t.Helper()
 	s.dialect = dialect{
@@ -106,8 +113,9 @@ func (s *site) openMySQL(t *testing.T) {
 	connector := must(mysqldriver.NewConnector(config))
 	db := closeLater(t, sql.OpenDB(must(mysql.NewConnector(connector, nil))))
 	s.bare = &sqlHandle{client: s.client, db: closeLater(t, sql.OpenDB(connector))}
-	s.wrapped = &sqlHandle{client: s.client, db: db}
-	s.store = must(mysql.NewSQL(db, nil))
+	store := must(mysql.NewSQL(db, nil))
+	s.wrapped = &sqlHandle{client: s.client, db: db, store: store, locker: newLocker(t)}
+	s.store = store
 }
 
 func (s *site) openPostgres(t *testing.T) {
@@ -128,8 +136,7 @@ func (s *site) openPostgres(t *testing.T) {
 	s.admin = closeLater(t, must(sql.Open("pgx", url)))
 	other := closeLater(t, must(postgres.OpenSQL("pgx", url, nil)))
 	s.otherStore = must(postgres.NewSQL(other, &postgres.Options{LockTimeout: claimTimeout, EvictAfter: time.Millisecond}))
-	rdb := closeLater(t, redis.NewClient(&redis.Options{Addr: testenv.NewRedis(t).DirectAddr()}))
-	locker := closeLater(t, must(fencedlock.New(rdb, &fencedlock.Options{TTL: time.Hour})))
+	locker := newLocker(t)
 
 	config := must(pgxpool.ParseConfig(url + "&pool_max_conns=20" + s.params))
 	config.ConnConfig.DialFunc = s.network.DialContext

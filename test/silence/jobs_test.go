@@ -38,10 +38,7 @@ var jobs = []job{
 
 func hasSQL(c *client) bool { return c.db != nil }
 
-func hasDoTx(c *client) bool {
-	_, isPostgres := c.store.(*postgres.SQLStore)
-	return c.pool != nil || (isPostgres && c.db == c.claimDB)
-}
+func hasDoTx(c *client) bool { return c.pool != nil || c.db == c.claimDB }
 
 func (c *client) selectSQL() string { return "SELECT count(*) FROM done WHERE name = " + c.param }
 
@@ -65,7 +62,7 @@ func elect(ctx context.Context, c *client, name string) error {
 }
 
 func doTx(ctx context.Context, c *client, name string) error {
-	if store, ok := c.store.(*postgres.SQLStore); ok {
+	if store, ok := c.store.(fencedstore.TxStore[*sql.Tx]); ok {
 		return fencedlock.DoTx(ctx, c.locker, store, []string{name}, nil, func(ctx context.Context, tx *sql.Tx) error {
 			return c.writeSQL(ctx, tx, name)
 		})
