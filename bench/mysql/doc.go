@@ -18,4 +18,10 @@
 //	open      no triggers
 //	whole     triggers that require one fence for the whole table (Protect)
 //	by        triggers that require the fence of each row's account (ProtectBy)
+//
+// The third benchmark runs a whole job: it takes a lock in a real Redis, claims, and runs one UPDATE
+// in a transaction.
+//
+//	do        Locker.Do, with BeginTx and Commit
+//	dotx      fencedlock.DoTx
 package main

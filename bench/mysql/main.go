@@ -50,7 +50,10 @@ func run(ctx context.Context, p *rounds.Program) (err error) {
 			return err
 		}
 	}
-	return protectedTables(ctx, p, b)
+	if err := protectedTables(ctx, p, b); err != nil {
+		return err
+	}
+	return wholeJob(ctx, p, b)
 }
 
 func createDatabase(ctx context.Context, dsn string) (version string, err error) {
