@@ -85,6 +85,30 @@ func ExampleLocker_Elect() {
 	// ended: <nil>
 }
 
+func ExampleLocker_Every() {
+	rdb, disconnect := connect()
+	defer disconnect()
+	ctx, shutDown := context.WithCancel(context.Background())
+	defer shutDown()
+	hooks := &fencedlock.Hooks{JobSucceeded: func(context.Context, string, fencedlock.Job, time.Time) { shutDown() }}
+	locker, err := fencedlock.New(rdb, &fencedlock.Options{Hooks: hooks}) // a service would keep running
+	if err != nil {
+		fmt.Println(err)
+		return
+	}
+	defer func() { _ = locker.Close() }()
+
+	job := fencedlock.Job{Name: "billing", Period: 24 * time.Hour, Offset: 2 * time.Hour}
+	err = locker.Every(ctx, "ledger", job, nil, func(_ context.Context, f fencedstore.Fence, due time.Time) error {
+		fmt.Println("bills", f.Resource, "up to", due.Format("15:04 MST"))
+		return nil
+	})
+	fmt.Println("shut down:", errors.Is(err, context.Canceled))
+	// Output:
+	// bills ledger up to 02:00 UTC
+	// shut down: true
+}
+
 func ExampleLocker_ForceRelease() {
 	rdb, disconnect := connect()
 	defer disconnect()

@@ -80,9 +80,14 @@ func (l *Locker) Inspect(ctx context.Context, resource string) (Status, error) {
 	if err := l.checkCall(ctx, "inspect", resource); err != nil {
 		return Status{}, err
 	}
+	return l.inspect(ctx, resource, backend.NewKeys(l.opts.Prefix, resource))
+}
+
+// inspect reads the state of keys, which belong to resource, and retries transient failures.
+func (l *Locker) inspect(ctx context.Context, resource string, keys backend.Keys) (Status, error) {
 	var result backend.Result[backend.Snapshot]
 	err := l.withRetries(ctx, "inspect", resource, func(ctx context.Context) error {
-		result = l.backend.Inspect(ctx, []backend.Keys{backend.NewKeys(l.opts.Prefix, resource)})[0]
+		result = l.backend.Inspect(ctx, []backend.Keys{keys})[0]
 		return result.Err
 	})
 	if err != nil {

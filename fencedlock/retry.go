@@ -38,6 +38,8 @@ const (
 	// waitForElection waits for other holders, but not through an outage longer than
 	// reportOutageEvery, so that Elect can report the error and try again.
 	waitForElection
+	// waitForPeriod is the mode of Every. It waits like waitForLock, but long waits are normal.
+	waitForPeriod
 	// waitForSlot is the mode of AcquireAny's background goroutines. It waits like waitForLock, but
 	// never cancels a request in flight: see attemptContext.
 	waitForSlot

@@ -25,6 +25,7 @@ type biller struct {
 	repo    *postgres.Repo
 	bucket  *s3compat.Store // nil if invoices need no objects
 	render  func(ctx context.Context, account, fee int64) (pdf []byte, err error)
+	offset  time.Duration // when billing is due, after midnight UTC
 	maxHold time.Duration
 }
 
@@ -51,64 +52,38 @@ func renderInvoice(_ context.Context, account, fee int64) ([]byte, error) {
 	return fmt.Appendf(nil, "account %d owes %d", account, fee), nil
 }
 
-// billNight retries until every account has its invoice for night, or four hours have passed. Every
-// replica may call it at any time, because each attempt bills only what is left.
-func (b biller) billNight(ctx context.Context, night string) error {
-	ctx, cancel := context.WithTimeout(ctx, 4*time.Hour) // ample for the job, plus the old expiry
-	defer cancel()
-	opts := &fencedlock.AcquireOptions{MaxHold: b.maxHold} // a rival then takes over from a stuck attempt
-	const shortPause = 5 * time.Second
-	pause := shortPause
-	for {
-		began := false
-		err := b.locker.Do(ctx, "billing", opts, func(ctx context.Context, f fencedstore.Fence) error {
-			began = true
-			billed, err := b.billRest(ctx, f, night)
-			if billed > 0 {
-				pause = shortPause // a commit that hangs ends its attempt, so many attempts may be needed
-			}
-			return err
-		})
-		if err == nil {
-			return nil
-		}
-		level := slog.LevelWarn
-		if !began && errors.Is(err, fencedlock.ErrHeld) && !errors.Is(err, fencedlock.ErrUnavailable) {
-			level = slog.LevelInfo // another replica is billing
-		}
-		slog.Log(ctx, level, "billing is not finished", "night", night, "pause", pause, "err", err)
-		select {
-		case <-time.After(pause):
-		case <-ctx.Done():
-			return errors.Join(err, ctx.Err())
-		}
-		if began {
-			pause = min(2*pause, 5*time.Minute) // retry less often, because a bad account fails every attempt
-		}
-	}
+// billNightly bills the last night now, and each further night when it is due, until ctx ends. A run
+// may be repeated, because it bills only what is left.
+func (b biller) billNightly(ctx context.Context) error {
+	job := fencedlock.Job{Name: "invoices", Period: 24 * time.Hour, Offset: b.offset}
+	opts := &fencedlock.AcquireOptions{MaxHold: b.maxHold} // by default, a stuck run would last for a day
+	return b.locker.Every(ctx, "billing", job, opts, func(ctx context.Context, f fencedstore.Fence, due time.Time) error {
+		return b.billRest(ctx, f, nightBefore(due))
+	})
 }
+
+func nightBefore(due time.Time) string { return due.AddDate(0, 0, -1).Format(time.DateOnly) }
 
 // billRest bills the accounts that have no invoice for night. If an account fails, billRest goes on
 // with the other accounts, unless a store has refused the fence.
-func (b biller) billRest(ctx context.Context, f fencedstore.Fence, night string) (billed int, _ error) {
+func (b biller) billRest(ctx context.Context, f fencedstore.Fence, night string) error {
 	rows, err := b.repo.Query(ctx, `SELECT id FROM account
 		WHERE opened <= $1 AND NOT EXISTS (SELECT FROM invoice WHERE account = account.id AND night = $1)
 		ORDER BY random()`, night) // so that each attempt reaches other accounts
 	if err != nil {
-		return 0, err
+		return err
 	}
 	unbilled, err := pgx.CollectRows(rows, pgx.RowTo[int64])
 	if err != nil {
-		return 0, err
+		return err
 	}
 	var failed error // keeps only the last error: in an outage, a list of all would be huge
 	for _, id := range unbilled {
 		if ctx.Err() != nil {
-			return billed, errors.Join(failed, context.Cause(ctx))
+			return errors.Join(failed, context.Cause(ctx))
 		}
 		err := b.billAccount(ctx, f, night, id)
 		if err == nil {
-			billed++
 			continue
 		}
 		slog.WarnContext(ctx, "billing an account has failed", "night", night, "account", id, "err", err)
@@ -117,7 +92,7 @@ func (b biller) billRest(ctx context.Context, f fencedstore.Fence, night string)
 			break
 		}
 	}
-	return billed, failed
+	return failed
 }
 
 // billAccount publishes the invoice's object before it commits the row. In the other order, a crash

@@ -22,7 +22,7 @@ import (
 // This file tests the nightly job with accounts that fail, and what the job logs.
 
 const (
-	unfinishedWarning = "WARN billing is not finished"
+	unfinishedWarning = "WARN fencedlock: a periodic job is not finished"
 	accountWarning    = "WARN billing an account has failed"
 )
 
@@ -57,6 +57,10 @@ func (l *jobLog) await(t *testing.T, texts ...string) {
 // the default logger.
 type jobLogHandler struct{ slog.Handler }
 
+func (h jobLogHandler) WithAttrs(attrs []slog.Attr) slog.Handler {
+	return jobLogHandler{h.Handler.WithAttrs(attrs)}
+}
+
 func (h jobLogHandler) Handle(ctx context.Context, r slog.Record) error {
 	log, ok := ctx.Value(jobLogKey{}).(*jobLog)
 	if !ok {
@@ -77,10 +81,11 @@ func rendering(ctx context.Context, fault func(ctx context.Context, account int6
 	return context.WithValue(ctx, beforeRenderKey{}, fault)
 }
 
-func (r replica) attempt(ctx context.Context) error {
+func (r replica) attempt(ctx context.Context) error { return r.attemptFor(ctx, tonight) }
+
+func (r replica) attemptFor(ctx context.Context, night string) error {
 	return r.locker.Do(ctx, "billing", nil, func(ctx context.Context, f fencedstore.Fence) error {
-		_, err := r.billRest(ctx, f, tonight)
-		return err
+		return r.billRest(ctx, f, night)
 	})
 }
 
@@ -91,15 +96,20 @@ func TestAccountsThatAlwaysFailAreLoggedAndTheOthersBilled(t *testing.T) {
 	faults := map[int64]error{2: errors.New("no such font"), 3: fencedstore.ErrUnknownOutcome}
 	ctx = rendering(ctx, func(_ context.Context, account int64) error { return faults[account] })
 	r := n.newReplica()
-	for _, night := range []string{tonight, "2026-03-10"} {
-		process, log := withJobLog(ctx)
-		process, stop := context.WithCancel(process)
-		wait := n.start(func() error { return r.billNight(process, night) })
-		log.await(t, unfinishedWarning)
-		stop()
-		if err := wait(); !errors.Is(err, context.Canceled) {
-			t.Errorf("%s: got %v, want context.Canceled", night, err)
-		}
+	process, log := withJobLog(ctx)
+	process, stop := context.WithCancel(process)
+	wait := n.start(func() error { return r.billNight(process) })
+	log.await(t, unfinishedWarning)
+	stop()
+	if err := wait(); !errors.Is(err, context.Canceled) {
+		t.Errorf("got %v, want context.Canceled", err)
+	}
+	nextNight := nightBefore(due.AddDate(0, 0, 1))
+	nextProcess, nextLog := withJobLog(ctx)
+	if err := r.attemptFor(nextProcess, nextNight); err == nil {
+		t.Error("the next night has succeeded without the bad accounts")
+	}
+	for night, log := range map[string]*jobLog{tonight: log, nextNight: nextLog} {
 		got := n.query("SELECT string_agg(account::text, ' ' ORDER BY account) FROM invoice WHERE night = '" + night + "'")[0][0]
 		if want := "1 4 6 8 9 10"; got != want {
 			t.Errorf("%s: got invoices for the accounts %q, want %q", night, got, want)
@@ -134,7 +144,7 @@ func TestAccountThatPanicsIsLoggedAndTheOthersBilled(t *testing.T) {
 func TestThirtyStuckAccountsLeaveTimeForTheOthers(t *testing.T) {
 	t.Parallel()
 	ctx, n := newNightScene(t)
-	n.query("INSERT INTO account SELECT n, 1, 0, '2026-01-01' FROM generate_series(11, 40) n")
+	n.query("INSERT INTO account SELECT n, 1, 0, '2000-01-01' FROM generate_series(11, 40) n")
 	r := n.newReplica()
 	var stuckFor time.Duration
 	ctx = rendering(context.WithoutCancel(ctx), func(work context.Context, account int64) error {
@@ -200,7 +210,7 @@ func TestErrorOfAnAttemptStaysShortIfEveryAccountFails(t *testing.T) {
 	t.Parallel()
 	const accounts = 1000
 	ctx, n := newNightScene(t)
-	n.query(fmt.Sprintf("INSERT INTO account SELECT n, 1, 0, '2026-01-01' FROM generate_series(11, %d) n", accounts))
+	n.query(fmt.Sprintf("INSERT INTO account SELECT n, 1, 0, '2000-01-01' FROM generate_series(11, %d) n", accounts))
 	errDown := errors.New("the renderer is down")
 	ctx, log := withJobLog(rendering(ctx, func(context.Context, int64) error { return errDown }))
 	err := n.newReplica().attempt(ctx)
@@ -244,14 +254,14 @@ func TestPauseGrowsWhileAnAccountFails(t *testing.T) {
 		}
 		return nil
 	})
-	must(t, n.newReplica().billNight(ctx, tonight))
+	must(t, n.newReplica().billNight(ctx))
 	n.wantBilled()
-	if pause := attempts[2].Sub(attempts[1]); pause < 10*time.Second {
-		t.Errorf("the second pause took %v, want twice the first of 5 s", pause)
+	if pause := attempts[2].Sub(attempts[1]); pause < 1500*time.Millisecond {
+		t.Errorf("the second pause took %v, want about twice the first of 1 s", pause)
 	}
 }
 
-func TestPauseIsShortAgainAfterProgress(t *testing.T) {
+func TestNightIsFinishedAfterCommitsWithUnknownOutcomes(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)
 	ctx, n := newNightScene(t)
@@ -259,15 +269,15 @@ func TestPauseIsShortAgainAfterProgress(t *testing.T) {
 	calls := 0
 	ctx = rendering(ctx, func(work context.Context, _ int64) error {
 		calls++
-		if calls != 1 && calls != 5 { // the first attempt bills nothing, and the second three accounts
+		if calls != 1 && calls != 5 { // the first run bills nothing, and the second three accounts
 			return nil
 		}
 		return fencedstore.ReportWrite(work, &fencedstore.UnknownOutcomeError{Op: "commit"})
 	})
-	must(t, n.newReplica().billNight(ctx, tonight))
+	must(t, n.newReplica().billNight(ctx))
 	n.wantBilled()
-	if got := log.matching(unfinishedWarning); len(got) != 2 || len(log.matching(unfinishedWarning, "pause=5s")) != 2 {
-		t.Errorf("got %q, want two attempts that end with a pause of 5 s", got)
+	if got := log.matching(unfinishedWarning, "unknown"); len(got) != 2 {
+		t.Errorf("got %q, want two runs that end with an unknown outcome", got)
 	}
 }
 
@@ -279,11 +289,11 @@ func TestReplicaThatWaitsInAHealthyNightDoesNotWarn(t *testing.T) {
 	first, second := n.newReplica(), n.newReplica()
 	var wait func() error
 	process := afterThree(ctx, func(context.Context) error {
-		wait = n.start(func() error { return second.billNight(ctx, tonight) })
-		log.await(t, `"billing" is held`)
+		wait = n.start(func() error { return second.billNight(ctx) })
+		testenv.Eventually(t, patience, "the second replica waits", second.hasWaited.Load)
 		return nil
 	})
-	must(t, first.billNight(process, tonight))
+	must(t, first.billNight(process))
 	must(t, wait())
 	n.wantBilled()
 	if got := log.matching("WARN"); len(got) > 0 {
@@ -303,7 +313,7 @@ func TestLostLockAndBusyInnerLockWarn(t *testing.T) {
 			ctx, n := newNightScene(t)
 			ctx, log := withJobLog(ctx)
 			ctx = afterThree(ctx, func(work context.Context) error { return fault(n, work) })
-			must(t, n.newReplica().billNight(ctx, tonight))
+			must(t, n.newReplica().billNight(ctx))
 			if len(log.matching(unfinishedWarning, cause)) == 0 {
 				t.Errorf("no warning has %q: %q", cause, log.matching())
 			}
@@ -311,7 +321,6 @@ func TestLostLockAndBusyInnerLockWarn(t *testing.T) {
 	}
 }
 
-// The error of a wait that an outage has ended matches ErrHeld too.
 func TestReplicaThatWaitsWarnsOfAnOutage(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)
@@ -320,13 +329,13 @@ func TestReplicaThatWaitsWarnsOfAnOutage(t *testing.T) {
 	_, err := n.newReplica().locker.Acquire(ctx, "billing", nil)
 	must(t, err)
 	r := n.newReplica()
-	wait := n.start(func() error { return r.billNight(ctx, tonight) })
+	wait := n.start(func() error { return r.billNight(ctx) })
 	testenv.Eventually(t, patience, "the replica waits", func() bool {
 		status, err := r.locker.Inspect(ctx, "billing")
 		return err == nil && status.Queued > 0
 	})
 	n.redis.Kill(t)
-	log.await(t, unfinishedWarning, "unavailable")
+	log.await(t, "WARN fencedlock: Redis is unavailable")
 	n.redis.Start(t)
 	must(t, wait())
 	n.wantBilled()
@@ -335,7 +344,7 @@ func TestReplicaThatWaitsWarnsOfAnOutage(t *testing.T) {
 func TestInvoiceHasItsContentType(t *testing.T) {
 	t.Parallel()
 	ctx, n := newNightScene(t)
-	must(t, n.newReplica().billNight(ctx, tonight))
+	must(t, n.newReplica().billNight(ctx))
 	object, err := n.client.HeadObject(ctx, &s3.HeadObjectInput{Bucket: &n.bucket, Key: invoiceKey(1)})
 	must(t, err)
 	if got := aws.ToString(object.ContentType); got != "application/pdf" {

@@ -30,11 +30,16 @@ import (
 
 const (
 	patience = 30 * time.Second
-	tonight  = "2026-03-09"
 	// The invoice table has no unique key, so that tests can see duplicate invoices.
 	billingTables = `CREATE TABLE account AS SELECT n::bigint AS id, 100 * n::bigint AS fee, 0::bigint AS owed,
-			date '2026-01-01' AS opened FROM generate_series(1, 10) n;
+			date '2000-01-01' AS opened FROM generate_series(1, 10) n;
 		CREATE TABLE invoice (account bigint, night date, amount bigint)`
+)
+
+// The tests' job is due when they start, so that no test sees a second night.
+var (
+	due     = time.Now().UTC().Truncate(time.Second)
+	tonight = nightBefore(due)
 )
 
 // nightScene has the servers of the nightly job, and ten accounts to bill.
@@ -77,8 +82,8 @@ func (n *nightScene) query(sql string) [][]string {
 // replica is one instance of the billing service. It reaches Postgres through its own proxy.
 type replica struct {
 	biller
-	link       *testenv.Proxy
-	hasGivenUp *atomic.Bool // set once an acquire has failed with ErrHeld
+	link      *testenv.Proxy
+	hasWaited *atomic.Bool // set once an acquire has found its lock held
 }
 
 func (n *nightScene) newReplica() replica {
@@ -91,20 +96,38 @@ func (n *nightScene) newReplica() replica {
 	must(n.t, err)
 	n.t.Cleanup(pool.Close)
 
-	hasGivenUp := new(atomic.Bool)
-	hooks := &fencedlock.Hooks{AcquireFailed: func(_ context.Context, _ string, err error) {
-		if errors.Is(err, fencedlock.ErrHeld) {
-			hasGivenUp.Store(true)
-		}
-	}}
+	hasWaited := new(atomic.Bool)
+	hooks := &fencedlock.Hooks{
+		Contended: func(context.Context, *fencedlock.HeldError) { hasWaited.Store(true) },
+		JobSucceeded: func(ctx context.Context, _ string, _ fencedlock.Job, _ time.Time) {
+			stop, _ := ctx.Value(stopKey{}).(context.CancelCauseFunc)
+			stop(errBilled)
+		},
+	}
 	bucket, err := s3compat.Open(n.t.Context(), n.client, n.bucket, nil)
 	must(n.t, err)
-	opts := fencedlock.Options{TTL: 8 * time.Second, MaxWait: 5 * time.Second, MaxOutage: 5 * time.Second, Hooks: hooks}
+	opts := fencedlock.Options{TTL: 8 * time.Second, Hooks: hooks}
 	b, err := newBiller(n.rdb, pool, bucket, opts)
 	must(n.t, err)
 	b.render = render
+	b.offset = due.Sub(due.Truncate(24 * time.Hour))
 	n.t.Cleanup(func() { _ = b.locker.Close() })
-	return replica{b, link, hasGivenUp}
+	return replica{b, link, hasWaited}
+}
+
+// stopKey is the context key of the function that ends billNight.
+type stopKey struct{}
+
+var errBilled = errors.New("the night is billed")
+
+// billNight runs the job until any replica has succeeded.
+func (r replica) billNight(ctx context.Context) error {
+	ctx, stop := context.WithCancelCause(ctx)
+	defer stop(nil)
+	if err := r.billNightly(context.WithValue(ctx, stopKey{}, stop)); !errors.Is(err, errBilled) {
+		return err
+	}
+	return nil
 }
 
 // beforeRenderKey is the context key of a hook that render calls first. Tests use the hook to
@@ -225,10 +248,10 @@ func TestNightIsBilledOnceByReplicasThatStartTogetherOrLater(t *testing.T) {
 	t.Parallel()
 	ctx, n := newNightScene(t)
 	first, second := n.newReplica(), n.newReplica()
-	wait := n.start(func() error { return first.billNight(ctx, tonight) })
-	must(t, second.billNight(ctx, tonight))
+	wait := n.start(func() error { return first.billNight(ctx) })
+	must(t, second.billNight(ctx))
 	must(t, wait())
-	must(t, n.newReplica().billNight(ctx, tonight))
+	must(t, n.newReplica().billNight(ctx))
 	n.wantBilled()
 }
 
@@ -236,8 +259,8 @@ func TestNextNightIsNotTakenForFinishedWork(t *testing.T) {
 	t.Parallel()
 	ctx, n := newNightScene(t)
 	r := n.newReplica()
-	must(t, r.billNight(ctx, tonight))
-	must(t, r.billNight(ctx, "2026-03-10"))
+	must(t, r.billNight(ctx))
+	must(t, r.attemptFor(ctx, nightBefore(due.AddDate(0, 0, 1))))
 	if got := n.query("SELECT count(*) FROM account WHERE owed = 2 * fee")[0][0]; got != "10" {
 		t.Errorf("%s accounts owe two fees, want 10", got)
 	}
@@ -247,7 +270,7 @@ func TestLoneReplicaFinishesItsNightAfterRedisRestarts(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)
 	ctx, n := newNightScene(t)
-	must(t, n.newReplica().billNight(afterThree(ctx, n.restartRedis), tonight))
+	must(t, n.newReplica().billNight(afterThree(ctx, n.restartRedis)))
 	n.wantBilled()
 }
 
@@ -259,8 +282,7 @@ func TestRestartOfRedisStopsTheNightUnderTryDoButNotUnderSetNX(t *testing.T) {
 	ctx, n := newNightScene(t)
 	r := n.newReplica()
 	err := r.locker.TryDo(afterThree(ctx, n.restartRedis), "billing", nil, func(ctx context.Context, f fencedstore.Fence) error {
-		_, err := r.billRest(ctx, f, tonight)
-		return err
+		return r.billRest(ctx, f, tonight)
 	})
 	if !errors.Is(err, fencedlock.ErrLost) {
 		t.Errorf("TryDo: got %v, want ErrLost", err)
@@ -291,11 +313,11 @@ func TestCrashBetweenObjectAndRowLosesNeither(t *testing.T) {
 		})
 		return nil
 	})
-	if err := crashing.billNight(process, tonight); !errors.Is(err, context.Canceled) {
+	if err := crashing.billNight(process); !errors.Is(err, context.Canceled) {
 		t.Fatalf("got %v, want context.Canceled", err)
 	}
 	n.wantWritten(3, 4)
-	must(t, n.newReplica().billNight(ctx, tonight))
+	must(t, n.newReplica().billNight(ctx))
 	n.wantBilled()
 }
 
@@ -309,7 +331,7 @@ func TestRetryAfterALostReplyToTheCommitBillsNobodyTwice(t *testing.T) {
 		lost = r.link.LoseReply("commit")
 		return nil
 	})
-	must(t, r.billNight(ctx, tonight))
+	must(t, r.billNight(ctx))
 	n.wantBilled()
 	select {
 	case <-lost:
@@ -318,7 +340,6 @@ func TestRetryAfterALostReplyToTheCommitBillsNobodyTwice(t *testing.T) {
 	}
 }
 
-// The rival's first acquire times out after MaxWait, so it must retry to finish the billing.
 func TestRivalFinishesTheNightOfASlowReplicaThatGivesUp(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)
@@ -328,13 +349,13 @@ func TestRivalFinishesTheNightOfASlowReplicaThatGivesUp(t *testing.T) {
 	defer stop()
 	var wait func() error
 	process = afterThree(process, func(work context.Context) error {
-		wait = n.start(func() error { return rival.billNight(ctx, tonight) })
-		testenv.Eventually(t, patience, "the rival gives up", rival.hasGivenUp.Load)
+		wait = n.start(func() error { return rival.billNight(ctx) })
+		testenv.Eventually(t, patience, "the rival waits", rival.hasWaited.Load)
 		stop()
 		<-work.Done()
 		return nil
 	})
-	if err := slow.billNight(process, tonight); !errors.Is(err, context.Canceled) {
+	if err := slow.billNight(process); !errors.Is(err, context.Canceled) {
 		t.Fatalf("got %v, want context.Canceled", err)
 	}
 	must(t, wait())
@@ -348,7 +369,7 @@ func TestOvertakenReplicaAddsNoInvoice(t *testing.T) {
 	ctx, n := newNightScene(t)
 	paused, rival := n.newReplica(), n.newReplica()
 	takeOver := sync.OnceValue(func() error {
-		return errors.Join(n.rdb.FlushAll(ctx).Err(), rival.billNight(ctx, tonight))
+		return errors.Join(n.rdb.FlushAll(ctx).Err(), rival.billNight(ctx))
 	})
 	process := afterThree(ctx, func(context.Context) error {
 		paused.link.OnRequest(func([]byte) { _ = takeOver() })
@@ -356,8 +377,7 @@ func TestOvertakenReplicaAddsNoInvoice(t *testing.T) {
 	})
 	neverRenewed := &fencedlock.AcquireOptions{TTL: time.Hour}
 	err := paused.locker.Do(process, "billing", neverRenewed, func(ctx context.Context, f fencedstore.Fence) error {
-		_, err := paused.billRest(ctx, f, tonight)
-		return err
+		return paused.billRest(ctx, f, tonight)
 	})
 	if !errors.Is(err, fencedstore.ErrStale) {
 		t.Errorf("got %v, want ErrStale", err)
@@ -374,19 +394,20 @@ func TestRivalTakesOverFromAStuckReplica(t *testing.T) {
 	stuck.maxHold = 3 * time.Second
 	process := afterThree(ctx, func(context.Context) error {
 		// Block the first replica here, past its maxHold, until the rival has finished the billing.
-		must(t, rival.billNight(ctx, tonight))
+		must(t, rival.billNight(ctx))
 		return nil
 	})
-	must(t, stuck.billNight(process, tonight))
+	must(t, stuck.billNight(process))
 	n.wantBilled()
 }
 
 func TestRestartBillsNoAccountForANightBeforeItWasOpened(t *testing.T) {
 	t.Parallel()
 	ctx, n := newNightScene(t)
-	must(t, n.newReplica().billNight(ctx, tonight))
+	must(t, n.newReplica().billNight(ctx))
 	n.query("INSERT INTO account VALUES (11, 1100, 0, date '" + tonight + "' + 1)")
-	must(t, n.newReplica().billNight(ctx, tonight))
+	n.redis.Do(t, "FLUSHALL") // so that the night runs again
+	must(t, n.newReplica().billNight(ctx))
 	n.wantWritten(10, 10)
 }
 
@@ -400,7 +421,7 @@ func TestUniqueKeyStopsAnOldReplicaThatOutlastsItsExpiry(t *testing.T) {
 	n.query(string(regexp.MustCompile("CREATE UNIQUE INDEX .*").Find(readme)))
 	old := afterThree(ctx, func(context.Context) error {
 		n.redis.Do(t, "PEXPIRE", "lock:billing", "1")
-		return n.newReplica().billNight(ctx, tonight)
+		return n.newReplica().billNight(ctx)
 	})
 	err = underSetNX(old, n.rdb, n.oldJob)
 	if refusal, ok := errors.AsType[*pgconn.PgError](err); !ok || refusal.Code != "23505" {
@@ -419,9 +440,9 @@ func TestBusyInnerLockOnlyDelaysTheNight(t *testing.T) {
 	defer func() { _ = fonts.Release(ctx) }()
 	noWork := func(context.Context, fencedstore.Fence) error { return nil }
 	ctx = afterThree(ctx, func(work context.Context) error { return r.locker.TryDo(work, "fonts", nil, noWork) })
-	must(t, r.billNight(ctx, tonight))
+	must(t, r.billNight(ctx))
 	n.wantBilled()
-	if !r.hasGivenUp.Load() {
+	if !r.hasWaited.Load() {
 		t.Error("the inner lock was not busy")
 	}
 }
@@ -433,8 +454,8 @@ func TestNewReplicaWaitsForTheNightOfAnOldReplica(t *testing.T) {
 	r := n.newReplica()
 	var wait func() error
 	old := afterThree(ctx, func(context.Context) error {
-		wait = n.start(func() error { return r.billNight(ctx, tonight) })
-		testenv.Eventually(t, patience, "the new replica gives up", r.hasGivenUp.Load)
+		wait = n.start(func() error { return r.billNight(ctx) })
+		testenv.Eventually(t, patience, "the new replica waits", r.hasWaited.Load)
 		return nil
 	})
 	must(t, underSetNX(old, n.rdb, n.oldJob))
@@ -446,7 +467,7 @@ func TestOldReplicaLeavesTheNightToANewReplica(t *testing.T) {
 	t.Parallel()
 	ctx, n := newNightScene(t)
 	process := afterThree(ctx, func(context.Context) error { return underSetNX(ctx, n.rdb, n.oldJob) })
-	must(t, n.newReplica().billNight(process, tonight))
+	must(t, n.newReplica().billNight(process))
 	must(t, underSetNX(ctx, n.rdb, n.oldJob))
 	n.wantBilled()
 }

@@ -1,5 +1,5 @@
-// Command nightly bills ten accounts for one night. Any number of replicas may run it, together or
-// later, and each account gets one invoice. README.md explains the recipe, which is in biller.go.
+// Command nightly bills ten accounts for the last night. Any number of replicas may run it, together
+// or later, and each account gets one invoice. README.md explains the recipe, which is in biller.go.
 //
 //	go run ./examples/nightly -redis redis://127.0.0.1:6379 -postgres postgres://postgres@127.0.0.1:5432/postgres
 package main
@@ -12,7 +12,6 @@ import (
 	"fmt"
 	"io"
 	"log"
-	"log/slog"
 	"net/url"
 	"os"
 	"os/signal"
@@ -46,7 +45,6 @@ type config struct {
 	redisURL    string
 	postgresURL string
 	bucketURL   string // empty if invoices need no objects
-	night       string
 }
 
 func openPool(ctx context.Context, postgresURL string) (*pgxpool.Pool, error) {
@@ -105,9 +103,6 @@ func openBucket(ctx context.Context, bucketURL string) (*s3compat.Store, error) 
 }
 
 func run(ctx context.Context, out io.Writer, c config) error {
-	if _, err := time.Parse(time.DateOnly, c.night); err != nil {
-		return errors.New("-night is not a date such as 2026-03-09")
-	}
 	redisOptions, err := redis.ParseURL(c.redisURL)
 	if err != nil {
 		return errors.New("-redis is not a URL such as redis://127.0.0.1:6379")
@@ -126,22 +121,29 @@ func run(ctx context.Context, out io.Writer, c config) error {
 	if err := install(ctx, pool); err != nil {
 		return err
 	}
+	// A service would keep running. This program stops once any replica has succeeded today.
+	billing, stop := context.WithCancel(ctx)
+	defer stop()
+	midnight := time.Now().Truncate(24 * time.Hour)
+	hooks := &fencedlock.Hooks{JobSucceeded: func(_ context.Context, _ string, _ fencedlock.Job, at time.Time) {
+		if at.After(midnight) {
+			stop()
+		}
+	}}
 	b, err := newBiller(rdb, pool, bucket, fencedlock.Options{
-		TTL:       10 * time.Minute, // the old lock's expiry: how long a crashed replica blocks others
-		MaxWait:   5 * time.Second,  // billNight then logs that another replica is billing, and retries
-		MaxOutage: 5 * time.Second,  // billNight then warns that Redis is down, and retries
-		Logger:    slog.Default(),
+		TTL:   10 * time.Minute, // the old lock's expiry: how long a crashed replica blocks others
+		Hooks: hooks,
 	})
 	if err != nil {
 		return err
 	}
 	defer func() { _ = b.locker.Close() }()
 
-	if err := b.billNight(ctx, c.night); err != nil {
+	if err := b.billNightly(billing); !errors.Is(err, context.Canceled) {
 		return err
 	}
 	var invoices int
-	err = pool.QueryRow(ctx, "SELECT count(*) FROM invoice WHERE night = $1", c.night).Scan(&invoices)
+	err = pool.QueryRow(ctx, "SELECT count(*) FROM invoice WHERE night = (SELECT max(night) FROM invoice)").Scan(&invoices)
 	if err != nil {
 		return err
 	}
@@ -150,12 +152,10 @@ func run(ctx context.Context, out io.Writer, c config) error {
 }
 
 func main() {
-	yesterday := time.Now().UTC().AddDate(0, 0, -1)
 	var c config
 	flag.StringVar(&c.redisURL, "redis", "redis://127.0.0.1:6379", "URL of Redis")
 	flag.StringVar(&c.postgresURL, "postgres", "postgres://postgres@127.0.0.1:5432/postgres", "URL of a Postgres database")
 	flag.StringVar(&c.bucketURL, "s3", "", "URL of a bucket for the invoices, such as http://accesskey:secretkey@127.0.0.1:7070/bucket")
-	flag.StringVar(&c.night, "night", yesterday.Format(time.DateOnly), "night to bill")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	err := run(ctx, os.Stdout, c)

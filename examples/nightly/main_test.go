@@ -41,7 +41,7 @@ func TestReplicasOfTheProgramBillEachAccountOnce(t *testing.T) {
 			t.Parallel()
 			server := testenv.SharedPostgres(t)
 			database := server.NewDatabase(t)
-			c := config{redisURL: "redis://" + testenv.NewRedis(t).Addr(), postgresURL: server.DirectURL(database), night: tonight}
+			c := config{redisURL: "redis://" + testenv.NewRedis(t).Addr(), postgresURL: server.DirectURL(database)}
 			if hasBucket {
 				c.bucketURL = bucketURL(t, testenv.NewS3(t))
 			}
@@ -58,8 +58,9 @@ func TestReplicasOfTheProgramBillEachAccountOnce(t *testing.T) {
 				})
 			}
 			replicas.Wait()
-			if wrong := server.Do(t, database, "SELECT id, owed FROM "+schemaName+".account WHERE owed <> fee"); len(wrong) > 0 {
-				t.Errorf("these accounts owe other than one fee: %v", wrong)
+			nights := "(SELECT count(DISTINCT night) FROM " + schemaName + ".invoice)" // two if the test spans midnight
+			if wrong := server.Do(t, database, "SELECT id, owed FROM "+schemaName+".account WHERE owed <> fee * "+nights); len(wrong) > 0 {
+				t.Errorf("these accounts owe other than one fee for each night: %v", wrong)
 			}
 		})
 	}
@@ -69,9 +70,8 @@ func TestProgramNamesABadFlag(t *testing.T) {
 	t.Parallel()
 	const unusedRedis = "redis://127.0.0.1:1" // run checks these flags before it connects
 	for flag, c := range map[string]config{
-		"-night": {night: "tonight"},
-		"-redis": {night: tonight, redisURL: "6379"},
-		"-s3":    {night: tonight, redisURL: unusedRedis, bucketURL: "bucket"},
+		"-redis": {redisURL: "6379"},
+		"-s3":    {redisURL: unusedRedis, bucketURL: "bucket"},
 	} {
 		err := run(t.Context(), io.Discard, c)
 		if err == nil || !strings.HasPrefix(err.Error(), flag) {

@@ -14,34 +14,10 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/fenced-go/fenced/fencedlock"
-	"github.com/fenced-go/fenced/fencedlock/locktest"
-	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// These tests run the manual's samples with a crash, a slow job, or an inner lock that is held.
-
-// needsBusyLock holds the lock "inner", and returns a job that fails to acquire it.
-func needsBusyLock(t *testing.T, locker *fencedlock.Locker) func(context.Context) error {
-	t.Helper()
-	lock, err := locker.Acquire(t.Context(), "inner", nil)
-	must(t, err)
-	t.Cleanup(func() { _ = lock.Release(t.Context()) })
-	return func(ctx context.Context) error {
-		return locker.TryDo(ctx, "inner", nil, func(context.Context, fencedstore.Fence) error { return nil })
-	}
-}
-
-func TestHourlyJobReportsABusyInnerLock(t *testing.T) {
-	t.Parallel()
-	locker := locktest.Start(t).Locker(t, nil)
-	bill := needsBusyLock(t, locker)
-	err := billHourly(t.Context(), locker, func(ctx context.Context, _ fencedstore.Fence) error { return bill(ctx) })
-	if err == nil || errors.Is(err, fencedlock.ErrHeld) || !strings.Contains(err.Error(), `"inner" is held`) {
-		t.Errorf("got %v, want a failure that names the inner lock, and is no ErrHeld", err)
-	}
-}
+// These tests run the manual's samples with a crash or a slow job.
 
 func TestGracePeriodBeginsWithTheShutdown(t *testing.T) {
 	t.Parallel()

@@ -66,6 +66,14 @@ func (k Keys) Waiters() string { return strings.TrimSuffix(k.Lock, "lock") + "wa
 // holder.
 func (k Keys) Passed() string { return strings.TrimSuffix(k.Lock, "lock") + "passed" }
 
+// Record returns the keys that record the success of one period of a job on the resource. All periods
+// of the job share the counter. job and period must contain no brace, so that LockPattern never
+// matches a record.
+func (k Keys) Record(job, period string) Keys {
+	stem := strings.TrimSuffix(k.Lock, "lock") + "job/" + job
+	return Keys{Lock: stem + "/" + period + ":lock", Counter: stem + ":fence", Queue: stem + ":queue"}
+}
+
 // LockPattern is a glob for the lock keys of the resources that begin with start.
 func LockPattern(prefix, start string) string {
 	return globEscaper.Replace(prefix+"{"+tagEscaper.Replace(start)) + "*}:lock"

@@ -1,0 +1,33 @@
+package sabotage_test
+
+// periodic are mutations of the rules by which Every counts a success.
+var periodic = []sabotage{
+	{
+		name:   "a periodic job looks for a success again under the lock",
+		file:   "fencedlock/every.go",
+		text:   "may have begun.\n\tif isDue, err := s.advance(ctx); !isDue {\n\t\treturn nil, err\n\t}",
+		by:     "may have begun.",
+		caught: []catch{{lockPkg, "TestEveryReportsEachSuccessOnEachReplica"}},
+	},
+	{
+		name:   "a run that returns nil at a shutdown is no success",
+		file:   "fencedlock/every.go",
+		text:   ", k.Err(), context.Cause(ctx))",
+		by:     ", k.Err())",
+		caught: []catch{{lockPkg, "TestEveryFinishesARunThatReturnsNilAtAShutdown"}},
+	},
+	{
+		name:   "a run that ignores a refusal is no success",
+		file:   "fencedlock/every.go",
+		text:   "return *refusal",
+		by:     "_ = refusal",
+		caught: []catch{{lockPkg, "TestEveryRepeatsARunThatHasNotSucceeded"}},
+	},
+	{
+		name:   "a period without a running replica is logged",
+		file:   "fencedlock/every.go",
+		text:   "(isOvertaken || wasAbandoned)",
+		by:     "(isOvertaken || wasAbandoned && false)",
+		caught: []catch{{lockPkg, "TestEveryLogsAPeriodInWhichNoReplicaWasRunning"}},
+	},
+}
