@@ -160,3 +160,13 @@ groups:
         annotations:
           summary: An acquire has waited for {{ $value | humanizeDuration }}, so its job does not run.
           runbook_url: https://github.com/fenced-go/fenced/blob/main/docs/runbook.md#a-job-does-not-start
+      # No replica knows of a success within a period plus Options.LongHold. The windows bridge the
+      # restarts of replicas that the job keeps crashing.
+      - alert: FencedJobOverdue
+        expr: |
+          min by (job, fenced_group, fenced_job) (last_over_time(fenced_job_overdue_seconds[5m]))
+          > on (job) group_left max by (job) (last_over_time(fenced_lock_hold_threshold_seconds[5m]))
+        labels: {severity: critical}
+        annotations:
+          summary: The periodic job {{ $labels.fenced_job }} has stopped succeeding, and is overdue by {{ $value | humanizeDuration }}.
+          runbook_url: https://github.com/fenced-go/fenced/blob/main/docs/runbook.md#a-periodic-job-does-not-succeed

@@ -80,9 +80,9 @@ func (t *Telemetry) onAcquireFailed(ctx context.Context, resource string, err er
 	excused := k.interrupted
 	switch {
 	case errors.Is(err, fencedlock.ErrHeld):
-		// A candidate in an election waits indefinitely, so it gets ErrHeld only when it is shut
-		// down while waiting. Do not record that as a failure to get the lock.
-		if !k.wait.Election {
+		// A standby replica gets ErrHeld if it is shut down while waiting, and otherwise tries
+		// again. Do not record that as a failure to get the lock.
+		if !isStandby(k.wait) {
 			t.lastEvents.record(eventKey{event: "held", group: t.groupOf(resource)})
 		}
 		t.recordWait(ctx, f, took, "held", nil)

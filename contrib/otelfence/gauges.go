@@ -20,8 +20,11 @@ type phaseKey struct {
 }
 
 func (t *Telemetry) phaseOf(w fencedlock.Wait) phaseKey {
-	return phaseKey{t.groupOf(w.Resource), w.Election}
+	return phaseKey{t.groupOf(w.Resource), isStandby(w)}
 }
+
+// isStandby reports whether the caller waits to replace another replica, so that a long wait is normal.
+func isStandby(w fencedlock.Wait) bool { return w.Election || w.Periodic }
 
 // phases tracks the locks that are currently in one state: being acquired, or being held. The
 // gauges report how many there are, and the age of the oldest.
@@ -123,6 +126,7 @@ type gauges struct {
 	// its locks, but in blockers only for the lock that currently blocks it.
 	blockers   phases
 	lastEvents lastEvents
+	jobs       jobs
 }
 
 // createGauges creates the observable instruments. They stay registered after [Telemetry.Close], so

@@ -49,6 +49,19 @@ func (t *Telemetry) Hooks(own *fencedlock.Hooks) *fencedlock.Hooks {
 			next.Answered(ctx, resource)
 		}
 	}
+	h.JobScheduled = func(ctx context.Context, resource string, job fencedlock.Job) (done func()) {
+		var nextDone func()
+		if next.JobScheduled != nil {
+			nextDone = next.JobScheduled(ctx, resource, job)
+		}
+		return chainDone(t.jobs.add(jobKey{resource, job}), nextDone)
+	}
+	h.JobSucceeded = func(ctx context.Context, resource string, job fencedlock.Job, at time.Time) {
+		t.jobs.recordSuccess(jobKey{resource, job}, at)
+		if next.JobSucceeded != nil {
+			next.JobSucceeded(ctx, resource, job, at)
+		}
+	}
 	h.Interrupted = chain(t.onInterrupted, next.Interrupted)
 	h.Worked = chain(t.onWorked, next.Worked)
 	h.Acquired = chain(t.onAcquired, next.Acquired)
@@ -82,12 +95,15 @@ func chainWait[A any](first, next func(context.Context, A) func()) func(context.
 		// Call the user's hook (next) before ours. In the other order, a panic in their hook would
 		// leave this wait in our gauges forever.
 		nextDone := next(ctx, a)
-		done := first(ctx, a)
-		return func() {
-			done()
-			if nextDone != nil {
-				nextDone()
-			}
+		return chainDone(first(ctx, a), nextDone)
+	}
+}
+
+func chainDone(first, next func()) func() {
+	return func() {
+		first()
+		if next != nil {
+			next()
 		}
 	}
 }
@@ -135,7 +151,7 @@ func (t *Telemetry) onAcquired(ctx context.Context, f fencedstore.Fence, a fence
 // AcquireFailed hook runs for only one, so the other two spans would never get a result.
 func (t *Telemetry) recordWait(ctx context.Context, f fencedstore.Fence, took time.Duration, outcome string, err error) {
 	attrs := append(errorType(err), outcomeKey.String(outcome))
-	if t.waitOf(ctx).Election {
+	if isStandby(t.waitOf(ctx)) {
 		attrs = append(attrs, electionKey.Bool(true))
 	}
 	t.waitTime.Record(ctx, took.Seconds(), t.labels(f.Resource, attrs...))

@@ -68,7 +68,7 @@ func (t *Telemetry) beginWork(k *lockState) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if k.span != nil && !k.ended && k.untrack == nil {
-		k.untrack = t.holds.begin(t.phaseOf(k.wait), k.acquired)
+		k.untrack = t.holds.begin(phaseKey{t.groupOf(k.wait.Resource), k.wait.Election}, k.acquired)
 	}
 }
 

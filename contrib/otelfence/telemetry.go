@@ -39,9 +39,10 @@ type Options struct {
 	// the same group, because the alert FencedHolderStuck matches a holder with its waiters by
 	// group.
 	Groups []string
-	// LongHold is how long a lock may be held or waited for before an alert fires. Set it above
-	// this service's longest normal hold time. It is exported as a metric for the alert rules, and
-	// does not affect the locks. It must be at least a second. The default is [DefaultLongHold].
+	// LongHold is how long a lock may be held or waited for, or a periodic job be overdue, before an
+	// alert fires. Set it above this service's longest normal hold time. It is exported as a metric
+	// for the alert rules, and does not affect the locks. It must be at least a second. The default
+	// is [DefaultLongHold].
 	LongHold time.Duration
 }
 
@@ -78,7 +79,7 @@ func New(opts *Options) (*Telemetry, error) {
 	if err := t.createInstruments(meter); err != nil {
 		return nil, err
 	}
-	if err := t.createGauges(meter, cmp.Or(opts.LongHold, DefaultLongHold)); err != nil {
+	if err := cmp.Or(t.createGauges(meter, cmp.Or(opts.LongHold, DefaultLongHold)), t.createJobGauges(meter)); err != nil {
 		return nil, err
 	}
 	t.stop = fencedstore.Observe(fencedstore.Observer{WriteRefused: t.onWriteRefused, OutcomeUnknown: t.onOutcomeUnknown, Evicted: t.onEvicted})

@@ -201,7 +201,7 @@ func TestEveryOwnHookIsCalled(t *testing.T) {
 	wantErr(t, err, nil)
 	defer telemetry.Close()
 	for field := range reflect.TypeFor[fencedlock.Hooks]().Fields() {
-		beginsWait := field.Name == "Waiting" || field.Name == "Blocked"
+		beginsWait := field.Name == "Waiting" || field.Name == "Blocked" || field.Name == "JobScheduled"
 		own, calls, ended := &fencedlock.Hooks{}, 0, 0
 		reflect.ValueOf(own).Elem().FieldByName(field.Name).Set(reflect.MakeFunc(field.Type, func(in []reflect.Value) []reflect.Value {
 			calls++

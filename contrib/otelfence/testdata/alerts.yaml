@@ -160,3 +160,23 @@ tests:
       - {series: 'fenced_lock_wait_duration_seconds_bucket{fenced_election="true",le="+Inf"}', values: 0+1x20}
     promql_expr_test:
       - {eval_time: 20m, expr: ALERTS, exp_samples: []}
+
+  # Two jobs are overdue from minute 5 to 25, one of them in a replica that keeps crashing. A replica
+  # that hangs while another succeeds fires nothing.
+  - interval: 1m
+    input_series:
+      - {series: 'fenced_lock_hold_threshold_seconds{job="a"}', values: 600x40}
+      - {series: 'fenced_job_overdue_seconds{job="a",instance="1",fenced_job="failing"}', values: 0x5 60+60x19 0x15}
+      - {series: 'fenced_job_overdue_seconds{job="a",instance="2",fenced_job="failing"}', values: 0x5 60+60x30}
+      - {series: 'fenced_job_overdue_seconds{job="a",instance="1",fenced_job="healthy"}', values: 0x40}
+      - {series: 'fenced_job_overdue_seconds{job="a",instance="2",fenced_job="healthy"}', values: 0+60x40}
+      - {series: 'fenced_lock_hold_threshold_seconds{job="b"}', values: _x17 600 stale _x7 600x14}
+      - {series: 'fenced_job_overdue_seconds{job="b",fenced_job="crashing"}', values: _x17 720 stale _x7 0x14}
+    promql_expr_test:
+      - {eval_time: 15m, expr: ALERTS, exp_samples: []}
+      - eval_time: 20m
+        expr: count by (alertname, fenced_job) (ALERTS{alertstate="firing"})
+        exp_samples:
+          - {labels: '{alertname="FencedJobOverdue",fenced_job="failing"}', value: 1}
+          - {labels: '{alertname="FencedJobOverdue",fenced_job="crashing"}', value: 1}
+      - {eval_time: 27m, expr: ALERTS, exp_samples: []}

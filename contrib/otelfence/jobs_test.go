@@ -1,0 +1,81 @@
+package otelfence_test
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/fenced-go/fenced/fencedlock"
+	"github.com/fenced-go/fenced/fencedstore"
+)
+
+// schedule runs a job until stop is called.
+func (s *service) schedule(t *testing.T, resource string, job fencedlock.Job, fn func(context.Context) error) (stop func()) {
+	t.Helper()
+	ctx, cancel := context.WithCancel(t.Context())
+	var wg sync.WaitGroup
+	wg.Go(func() {
+		_ = s.Every(ctx, resource, job, nil, func(ctx context.Context, _ fencedstore.Fence, _ time.Time) error { return fn(ctx) })
+	})
+	stop = func() {
+		cancel()
+		wg.Wait()
+	}
+	t.Cleanup(stop)
+	return stop
+}
+
+func TestJobIsOverdueWhileItFailsOnOneResource(t *testing.T) {
+	s := newService(t)
+	job := fencedlock.Job{Name: "billing", Period: time.Second}
+	var isMended atomic.Bool
+	stopHealthy := s.schedule(t, "a", job, func(context.Context) error { return nil })
+	stopFailing := s.schedule(t, "b", job, func(context.Context) error {
+		if isMended.Load() {
+			return nil
+		}
+		return errors.New("a bad item")
+	})
+	s.wantMetrics(t, `job.overdue{fenced.job=billing} [2-9]\..*`, `job.success.age{fenced.job=billing} [3-9]\..*`)
+	isMended.Store(true)
+	s.wantMetrics(t, "job.overdue{fenced.job=billing} 0", `job.success.age{fenced.job=billing} 0\..*`)
+	stopHealthy()
+	stopFailing()
+	if metrics := s.collect(t); strings.Contains(metrics, "fenced.job") {
+		t.Errorf("a job that has been stopped is still exported: %s", metrics)
+	}
+}
+
+func TestRestartedReplicaKnowsThatItsJobIsOverdue(t *testing.T) {
+	s := newService(t)
+	hooks := s.telemetry.Hooks(nil)
+	job := fencedlock.Job{Name: "billing", Period: time.Hour}
+	defer hooks.JobScheduled(t.Context(), "r", job)()
+	hooks.JobScheduled(t.Context(), "r", job)() // a second call of Every has ended
+	s.wantMetrics(t, "job.overdue{fenced.job=billing} 0")
+	hooks.JobSucceeded(t.Context(), "r", job, time.Now().Add(-3*time.Hour))
+	s.wantMetrics(t, `job.overdue{fenced.job=billing} 72\d\d(\..*)?`)
+}
+
+func TestRunIsAnOrdinaryHoldAndItsStandbyNoSlowWaiter(t *testing.T) {
+	s := newService(t)
+	finish := make(chan struct{})
+	for range 2 {
+		s.schedule(t, "r", fencedlock.Job{Name: "billing", Period: 366 * 24 * time.Hour}, func(ctx context.Context) error {
+			select {
+			case <-finish:
+			case <-ctx.Done():
+			}
+			return nil
+		})
+	}
+	s.wantMetrics(t, "lock.hold.age{fenced.election=false} "+positive, "lock.waiters{fenced.election=true} 1", "lock.waiters{fenced.election=false} 0")
+	close(finish)
+	// The record of the success is no lock, and no incident.
+	s.wantMetrics(t, "lock.wait.duration{fenced.election=true,fenced.outcome=acquired} 2", "lock.hold.duration{} 2", "lock.held{} 0",
+		"lock.losses{fenced.reason=held_too_long} 0", "lock.acquire_errors{} 0")
+}
