@@ -11,7 +11,9 @@ import (
 
 // upgradeSteps lists the incompatible changes since the last release, as apidiff reports them. Each
 // has a step under "Unreleased" in CHANGELOG.md. Empty the list at a release.
-var upgradeSteps []string
+var upgradeSteps = []string{
+	"- ./fencedstore/postgres.CallbackError: changed from CallbackError to github.com/fenced-go/fenced/fencedstore.CallbackError",
+}
 
 type apidiff string
 
