@@ -136,6 +136,7 @@ func (t *Telemetry) createGauges(meter metric.Meter, longHold time.Duration) err
 	t.holds.open = map[phaseKey]*list.List{}
 	t.lastEvents.times = map[eventKey]time.Time{}
 	t.blockers.open = map[phaseKey]*list.List{}
+	t.jobs.states = map[jobKey]*jobState{}
 	waiters, failed := meter.Int64ObservableUpDownCounter("fenced.lock.waiters", metric.WithDescription("Locks that are being acquired."), metric.WithUnit("{lock}"))
 	seconds := func(name, help string) metric.Float64ObservableGauge {
 		g, err := meter.Float64ObservableGauge(name, metric.WithDescription(help), metric.WithUnit("s"))
@@ -146,6 +147,8 @@ func (t *Telemetry) createGauges(meter metric.Meter, longHold time.Duration) err
 	holdAge := seconds("fenced.lock.hold.age", "Age of the oldest lock that is held.")
 	threshold := seconds("fenced.lock.hold.threshold", "Age from which a hold or a wait is too long.")
 	lastEvent := seconds("fenced.last_event.time", "Unix time of the last event of a kind.")
+	successAge := seconds("fenced.job.success.age", "Time since a periodic job last succeeded.")
+	overdue := seconds("fenced.job.overdue", "Time by which a periodic job's next success is late.")
 	if failed != nil {
 		return failed
 	}
@@ -163,6 +166,7 @@ func (t *Telemetry) createGauges(meter metric.Meter, longHold time.Duration) err
 				o.ObserveFloat64(holdAge, held.Seconds(), labels)
 			}
 		}
+		t.observeJobs(o, successAge, overdue)
 		for key, at := range t.lastEvents.collect() {
 			attrs := []attribute.KeyValue{eventNameKey.String(key.event)}
 			if key.reason != "" {
@@ -171,6 +175,6 @@ func (t *Telemetry) createGauges(meter metric.Meter, longHold time.Duration) err
 			o.ObserveFloat64(lastEvent, float64(at.UnixMilli())/1000, groupLabels(key.group, attrs...))
 		}
 		return nil
-	}, waiters, waitAge, holdAge, threshold, lastEvent)
+	}, waiters, waitAge, holdAge, threshold, lastEvent, successAge, overdue)
 	return err
 }

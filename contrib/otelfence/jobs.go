@@ -2,8 +2,6 @@ package otelfence
 
 import (
 	"cmp"
-	"context"
-	"errors"
 	"sync"
 	"time"
 
@@ -19,9 +17,8 @@ type jobKey struct {
 }
 
 type jobState struct {
-	calls       int // of Every that have not returned
-	scheduled   time.Time
-	lastSuccess time.Time // zero if none is known
+	calls       int       // of Every that have not returned
+	lastSuccess time.Time // or when the job was scheduled, if no success is known
 }
 
 // jobs tracks the periodic jobs of this process.
@@ -33,7 +30,7 @@ type jobs struct {
 func (j *jobs) add(key jobKey) (remove func()) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	state := cmp.Or(j.states[key], &jobState{scheduled: time.Now()})
+	state := cmp.Or(j.states[key], &jobState{lastSuccess: time.Now()})
 	state.calls++
 	j.states[key] = state
 	return func() {
@@ -54,39 +51,22 @@ func (j *jobs) recordSuccess(key jobKey, at time.Time) {
 	}
 }
 
-func (t *Telemetry) createJobGauges(meter metric.Meter) error {
-	t.jobs.states = map[jobKey]*jobState{}
-	successAge, ageErr := meter.Float64ObservableGauge("fenced.job.success.age", metric.WithDescription("Time since a periodic job last succeeded."), metric.WithUnit("s"))
-	overdue, overdueErr := meter.Float64ObservableGauge("fenced.job.overdue", metric.WithDescription("Time by which that age exceeds the period."), metric.WithUnit("s"))
-	if err := errors.Join(ageErr, overdueErr); err != nil {
-		return err
-	}
-	_, err := meter.RegisterCallback(func(_ context.Context, o metric.Observer) error {
-		for series, lag := range t.jobLags() {
-			labels := groupLabels(series.group, attribute.String("fenced.job", series.name))
-			o.ObserveFloat64(successAge, lag.successAge.Seconds(), labels)
-			o.ObserveFloat64(overdue, lag.overdue.Seconds(), labels)
-		}
-		return nil
-	}, successAge, overdue)
-	return err
-}
-
-type (
-	jobSeries struct{ group, name string }
-	jobLag    struct{ successAge, overdue time.Duration }
-)
-
-// jobLags returns the worst lag in each series, because jobs of one name can run on many resources.
-func (t *Telemetry) jobLags() map[jobSeries]jobLag {
+// observeJobs reports the worst values of each name and group, because one job can run on many
+// resources.
+func (t *Telemetry) observeJobs(o metric.Observer, successAge, overdue metric.Float64Observable) {
+	type series struct{ group, name string }
+	type lag struct{ successAge, overdue time.Duration }
+	worst := map[series]lag{}
 	t.jobs.mu.Lock()
 	defer t.jobs.mu.Unlock()
-	lags := map[jobSeries]jobLag{}
 	for key, state := range t.jobs.states {
-		series := jobSeries{t.groupOf(key.resource), key.job.Name}
-		age := time.Since(cmp.Or(state.lastSuccess, state.scheduled))
-		worst := lags[series]
-		lags[series] = jobLag{max(worst.successAge, age), max(worst.overdue, age-key.job.Period)}
+		s := series{t.groupOf(key.resource), key.job.Name}
+		age := time.Since(state.lastSuccess)
+		worst[s] = lag{max(worst[s].successAge, age), max(worst[s].overdue, age-key.job.Period)}
 	}
-	return lags
+	for s, l := range worst {
+		labels := groupLabels(s.group, attribute.String("fenced.job", s.name))
+		o.ObserveFloat64(successAge, l.successAge.Seconds(), labels)
+		o.ObserveFloat64(overdue, l.overdue.Seconds(), labels)
+	}
 }

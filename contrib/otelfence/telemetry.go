@@ -79,7 +79,7 @@ func New(opts *Options) (*Telemetry, error) {
 	if err := t.createInstruments(meter); err != nil {
 		return nil, err
 	}
-	if err := cmp.Or(t.createGauges(meter, cmp.Or(opts.LongHold, DefaultLongHold)), t.createJobGauges(meter)); err != nil {
+	if err := t.createGauges(meter, cmp.Or(opts.LongHold, DefaultLongHold)); err != nil {
 		return nil, err
 	}
 	t.stop = fencedstore.Observe(fencedstore.Observer{WriteRefused: t.onWriteRefused, OutcomeUnknown: t.onOutcomeUnknown, Evicted: t.onEvicted})
