@@ -330,7 +330,8 @@ test_on_mysql() {
 	local -x FENCED_TEST_MYSQL_BIN=$dir/bin FENCED_TEST_MYSQL_URL=
 	go_test . ./fencedstore/mysql/...
 	go_test . -run MySQL ./internal/testenv ./migrations/... ./cmd/fenced
-	go_test test -run MySQL ./drivers
+	go_test test -run MySQL ./drivers ./dotx
+	go_test test -run '/(?i)mysql' ./dotx # the tests that Postgres shares
 }
 
 # tests_that_call FUNCTION DIR prints a pattern of the tests that call a function, directly or
