@@ -90,7 +90,7 @@ func ExampleLocker_Every() {
 	defer disconnect()
 	ctx, shutDown := context.WithCancel(context.Background())
 	defer shutDown()
-	hooks := &fencedlock.Hooks{JobSucceeded: func(context.Context, string, fencedlock.Job, time.Time) { shutDown() }}
+	hooks := &fencedlock.Hooks{JobSucceeded: func(context.Context, string, fencedlock.Job, time.Time, time.Time) { shutDown() }}
 	locker, err := fencedlock.New(rdb, &fencedlock.Options{Hooks: hooks}) // a service would keep running
 	if err != nil {
 		fmt.Println(err)

@@ -63,20 +63,20 @@ func (j Job) validate() error {
 // # Failures
 //
 // A replica pauses for about a second after a failed run, and twice as long after each further one,
-// up to a 30th of the period. When the period is over, each replica tries it once more, unless the
-// next period has succeeded or is over too. Older periods are not made up, so let fn do all that is
-// due. Failed runs and skipped periods are logged, by default to slog.Default. [Hooks] report the
-// successes.
+// up to a 30th of the period. During the next period, each replica tries once more, but only until
+// that period's first run, so due does not go back. Older periods are not made up, so let fn do all
+// that is due. Failed runs and skipped periods are logged, by default to slog.Default. [Hooks] report
+// the successes.
 //
-// MaxHold ends a run that hangs. It defaults to the period, or to a minute if that is longer, so set
-// it for a job that needs more. If fn then ignores its context, only other replicas can go on.
-// MaxWait is ignored, and KeepFor is refused.
+// MaxHold ends a run that hangs. If neither opts nor the Locker sets it, it is the period, or a minute
+// if that is longer. If fn then ignores its context, only other replicas can go on. MaxWait is
+// ignored, and KeepFor is refused.
 //
 // # Errors
 //
 // Every never returns nil. When ctx ends, it waits for fn, and returns an error that matches ctx.Err.
-// It returns earlier only with [ErrInvalidArgument], [ErrReentrant] or [ErrClosed], which it also
-// logs. Those never come from fn.
+// It returns earlier only with [ErrInvalidArgument], [ErrReentrant] or [ErrClosed], which never come
+// from fn. It logs every end but a cancellation.
 func (l *Locker) Every(ctx context.Context, resource string, job Job, opts *AcquireOptions, fn func(ctx context.Context, f fencedstore.Fence, due time.Time) error) error {
 	if err := checkContext(ctx); err != nil {
 		return err
@@ -89,7 +89,7 @@ func (l *Locker) Every(ctx context.Context, resource string, job Job, opts *Acqu
 	if err == nil {
 		err = s.repeat(ctx)
 	}
-	if ctx.Err() == nil { // "go locker.Every(...)" drops the error
+	if !errors.Is(ctx.Err(), context.Canceled) { // "go locker.Every(...)" drops the error
 		s.logger().WarnContext(ctx, "fencedlock: a periodic job has stopped for good", "err", err)
 	}
 	return err
@@ -103,12 +103,22 @@ type schedule struct {
 	opts     AcquireOptions
 	fn       func(context.Context, fencedstore.Fence, time.Time) error
 
-	due         time.Time // the start of the oldest period that may still need a run
-	failedRuns  int       // in that period
-	setbacks    int       // that period's attempts that have failed before a run, as in an outage
-	hasRead     bool      // the call has read the job's records before
-	lastSuccess int64     // the fence ID of the newest record that the call knows, or 0
+	due        time.Time // the start of the oldest period that may still need a run
+	failedRuns int       // in that period
+	setbacks   int       // that period's attempts that have failed before a run, as in an outage
+	hasResumed bool
+	unreported *jobSuccess // waits for the release of the lock, because a hook may call the Locker
 }
+
+type jobSuccess struct{ due, at time.Time }
+
+// Each period gets up to two records in Redis. A record is a lock that nobody releases.
+type recordKind string
+
+const (
+	recordBegun recordKind = "begun"
+	recordDone  recordKind = "done"
+)
 
 func (s *schedule) validate(ctx context.Context) error {
 	switch {
@@ -128,7 +138,7 @@ func (s *schedule) repeat(ctx context.Context) error {
 			defer done()
 		}
 	}
-	s.due = s.currentPeriod()
+	s.due = s.periodAt(s.now())
 	for ctx.Err() == nil {
 		var pause time.Duration
 		k, err := s.lockIfDue(ctx)
@@ -142,6 +152,7 @@ func (s *schedule) repeat(ctx context.Context) error {
 		default:
 			pause = s.afterSetback(ctx, err)
 		}
+		s.reportSuccess(ctx)
 		if err := s.locker.sleep(ctx, pause); err != nil {
 			return joinErrors("every", s.resource, err)
 		}
@@ -151,9 +162,13 @@ func (s *schedule) repeat(ctx context.Context) error {
 
 // lockIfDue returns the resource's lock if the period s.due needs a run, and otherwise nil.
 func (s *schedule) lockIfDue(ctx context.Context) (lock *Lock, _ error) {
+	if err := s.resume(ctx); err != nil {
+		return nil, err
+	}
 	if isDue, err := s.advance(ctx); !isDue {
 		return nil, err
 	}
+	s.reportSuccess(ctx) // now, because the run may crash this process
 	k, err := s.locker.acquireOne(ctx, s.resource, &s.opts, waitForPeriod)
 	if err != nil {
 		return nil, err
@@ -168,55 +183,68 @@ func (s *schedule) lockIfDue(ctx context.Context) (lock *Lock, _ error) {
 	if isDue, err := s.advance(ctx); !isDue {
 		return nil, err
 	}
+	if err := s.writeRecord(ctx, recordBegun); err != nil {
+		return nil, err
+	}
 	return k, nil
+}
+
+// resume goes back to the job's last success, once. If no replica has been running since, nobody else
+// would notice the missed periods.
+func (s *schedule) resume(ctx context.Context) error {
+	if s.hasResumed {
+		return nil
+	}
+	_, last, err := s.readRecord(ctx, recordDone, s.due)
+	s.hasResumed = err == nil
+	if last.IsZero() || last.After(s.now()) {
+		return err
+	}
+	s.unreported = &jobSuccess{at: last}
+	due := s.periodAt(last)
+	if s.until(due) <= -2*s.job.Period { // the record of that period may have expired
+		due = due.Add(s.job.Period)
+	}
+	if due.Before(s.due) {
+		s.moveTo(due)
+	}
+	return nil
 }
 
 // advance moves s.due past the periods that have succeeded or may no longer run, and reports whether
 // s.due then needs a run.
 func (s *schedule) advance(ctx context.Context) (isDue bool, _ error) {
-	current := s.currentPeriod()
+	current := s.periodAt(s.now())
 	previous := current.Add(-s.job.Period)
 	if s.due.Sub(current) > 2*s.job.Period { // a smaller step back is waited out
 		s.logger().WarnContext(ctx, "fencedlock: the clock was set back, so a periodic job may repeat periods", "from", current, "until", s.due)
 		s.moveTo(current)
 	}
-	if s.due.After(current) {
-		return false, nil
+	for !s.due.After(current) {
+		isDone, last, err := s.readRecord(ctx, recordDone, s.due)
+		switch {
+		case err != nil:
+			return false, err
+		case isDone:
+			s.unreported = &jobSuccess{s.due, last}
+			s.moveTo(s.end())
+		case s.due.Equal(current):
+			return true, nil
+		case s.due.Before(previous):
+			s.skip(ctx, previous)
+		default: // a late run must not overwrite the work of the current period
+			isOvertaken, _, err := s.readRecord(ctx, recordBegun, current)
+			if !isOvertaken {
+				return err == nil, err
+			}
+			s.skip(ctx, current)
+		}
 	}
-	currentDone, lastSuccess, err := s.readRecord(ctx, current)
-	previousDone := false
-	if err == nil && (s.due.Before(current) || !s.hasRead) {
-		previousDone, _, err = s.readRecord(ctx, previous)
-	}
-	if err != nil {
-		return false, err
-	}
-	if s.due.Before(previous) {
-		s.skip(ctx, s.due, previous)
-	}
-	// A late run must not overwrite the work of a newer period.
-	isOvertaken := currentDone && s.due.Equal(previous)
-	// If no replica was running in the previous period, nobody has logged it.
-	wasAbandoned := !s.hasRead && !currentDone && lastSuccess != 0
-	if !previousDone && (isOvertaken || wasAbandoned) {
-		s.skip(ctx, previous, current)
-	}
-	s.hasRead = true
-	if lastSuccess != 0 && lastSuccess != s.lastSuccess {
-		s.lastSuccess = lastSuccess
-		s.reportSuccess(ctx, fencedstore.Fence{ID: lastSuccess}.Time())
-	}
-	switch {
-	case currentDone:
-		s.moveTo(current.Add(s.job.Period))
-	case previousDone:
-		s.moveTo(current)
-	}
-	return !currentDone, nil
+	return false, nil
 }
 
-func (s *schedule) skip(ctx context.Context, from, until time.Time) {
-	s.logger().WarnContext(ctx, "fencedlock: this replica has skipped periods", "from", from, "until", until)
+func (s *schedule) skip(ctx context.Context, until time.Time) {
+	s.logger().WarnContext(ctx, "fencedlock: this replica has skipped periods", "from", s.due, "until", until)
 	s.moveTo(until)
 }
 
@@ -232,7 +260,7 @@ func (s *schedule) runUnder(ctx context.Context, k *Lock) time.Duration {
 	result := k.work(ctx, func(ctx context.Context, _ fencedstore.Fence) error { return s.run(ctx, k) })
 	switch {
 	case result.work == nil:
-		s.reportSuccess(ctx, s.now())
+		s.unreported = &jobSuccess{s.due, s.now()}
 	case isLate || ctx.Err() != nil:
 		s.logger().WarnContext(ctx, "fencedlock: this replica has given up a period", "due", s.due, "err", result.err(ctx))
 	default:
@@ -274,68 +302,84 @@ func (s *schedule) run(ctx context.Context, k *Lock) (err error) {
 	}()
 	due := s.due
 	stop := context.AfterFunc(ctx, func() { // nothing else would show a function that never returns
-		s.logger().WarnContext(ctx, "fencedlock: a run is being stopped", "due", due, "err", context.Cause(ctx))
+		if cause := stopCause(ctx, k); cause != nil {
+			s.logger().WarnContext(ctx, "fencedlock: a run is being stopped", "due", due, "err", cause)
+		}
 	})
 	defer stop()
 	// The function may return nil although it has stopped early, or has ignored a refusal.
-	if err := cmp.Or(s.fn(ctx, k.fence, due), k.Err(), context.Cause(ctx)); err != nil {
+	if err := cmp.Or(s.fn(ctx, k.fence, due), stopCause(ctx, k)); err != nil {
 		return err
 	}
 	if refusal := k.refusal.Load(); refusal != nil {
 		return *refusal
 	}
 	stop()
-	if err := s.writeRecord(ctx); err != nil {
+	if err := s.writeRecord(ctx, recordDone); err != nil {
 		s.logger().WarnContext(ctx, "fencedlock: a run has succeeded, but may be repeated", "due", due, "err", err)
 	}
 	return nil
 }
 
-// writeRecord records the success of s.due as a lock that nobody releases. It tries through an outage
-// until ctx ends, and at least once.
-func (s *schedule) writeRecord(ctx context.Context) error {
+// stopCause returns why the run under k must stop, or nil. A run may end its own lock with HandOver.
+func stopCause(ctx context.Context, k *Lock) error {
+	if errors.Is(k.Err(), ErrReleased) {
+		return nil
+	}
+	return cmp.Or(k.Err(), context.Cause(ctx))
+}
+
+// writeRecord writes a record of s.due. It tries at least once, and through an outage of up to one TTL.
+func (s *schedule) writeRecord(ctx context.Context, kind recordKind) error {
 	l := s.locker
+	ctx, cancel := context.WithTimeout(ctx, l.opts.TTL)
+	defer cancel()
 	keep := max(s.until(s.end())+s.job.Period, 0) + time.Minute // outlasts the late runs, and allows for skewed clocks
 	req := backend.AcquireRequest{
-		Keys: s.recordKeys(s.due), Holder: fencedstore.NewHolder(), Label: l.opts.Label, Session: l.backend.NewSession(),
+		Keys: s.recordKeys(kind, s.due), Holder: fencedstore.NewHolder(), Label: l.opts.Label, Session: l.backend.NewSession(),
 		TTL: keep, CounterTTL: keep + rememberSuccess, Proposal: l.now().Proposal(),
 	}
 	for attempt := 1; ; attempt++ {
 		request, cancel := deadline.Detach(ctx, l.backend.Timeouts().Request())
-		result := l.backend.Acquire(request, []backend.AcquireRequest{req})[0]
+		err := l.backend.Acquire(request, []backend.AcquireRequest{req})[0].Err
 		cancel()
-		s.lastSuccess = cmp.Or(result.Reply.Grant.FenceID, s.lastSuccess)
-		if !backend.IsTransient(result.Err) || l.sleep(ctx, retry.Backoff(attempt)) != nil {
-			return publicError("record a success on", s.resource, result.Err)
+		if !backend.IsTransient(err) || l.sleep(ctx, retry.Backoff(attempt)) != nil {
+			return publicError("record a run on", s.resource, err)
 		}
 	}
 }
 
-// readRecord reports whether the period has succeeded. lastSuccess is the fence ID of the job's newest
-// record, or 0.
-func (s *schedule) readRecord(ctx context.Context, due time.Time) (done bool, lastSuccess int64, _ error) {
-	status, err := s.locker.inspect(ctx, s.resource, s.recordKeys(due))
-	// Only a success writes a record, so one node of a quorum is proof.
-	done = status.Held || slices.ContainsFunc(status.Nodes, func(n NodeStatus) bool { return n.Held })
-	return done, status.Newest, err
-}
-
-func (s *schedule) recordKeys(due time.Time) backend.Keys {
-	job := fmt.Sprintf("%s/%v/%v", url.PathEscape(s.job.Name), s.job.Period, s.job.Offset)
-	return backend.NewKeys(s.locker.opts.Prefix, s.resource).Record(job, due.Format(time.RFC3339Nano))
-}
-
-func (s *schedule) reportSuccess(ctx context.Context, at time.Time) {
-	if now := s.now(); at.After(now) { // a replica's clock is or was ahead
-		at = now
+// readRecord reports whether a period has a record. last is when the job's newest record of that kind
+// was written, or zero.
+func (s *schedule) readRecord(ctx context.Context, kind recordKind, due time.Time) (exists bool, last time.Time, _ error) {
+	status, err := s.locker.inspect(ctx, s.resource, s.recordKeys(kind, due))
+	if status.Newest != 0 {
+		last = fencedstore.Fence{ID: status.Newest}.Time().UTC()
 	}
-	if h := s.locker.opts.Hooks.JobSucceeded; h != nil {
-		h(context.WithoutCancel(ctx), s.resource, s.job, at.UTC())
-	}
+	// Nobody takes that lock for another reason, so one node of a quorum is proof.
+	exists = status.Held || slices.ContainsFunc(status.Nodes, func(n NodeStatus) bool { return n.Held })
+	return exists, last, err
 }
 
-func (s *schedule) currentPeriod() time.Time {
-	return s.now().Add(-s.job.Offset).Truncate(s.job.Period).Add(s.job.Offset)
+func (s *schedule) recordKeys(kind recordKind, due time.Time) backend.Keys {
+	series := fmt.Sprintf("%s/%v/%v/%s", url.PathEscape(s.job.Name), s.job.Period, s.job.Offset, kind)
+	return backend.NewKeys(s.locker.opts.Prefix, s.resource).Record(series, due.Format(time.RFC3339Nano))
+}
+
+func (s *schedule) reportSuccess(ctx context.Context) {
+	success, h := s.unreported, s.locker.opts.Hooks.JobSucceeded
+	s.unreported = nil
+	if success == nil || h == nil {
+		return
+	}
+	if success.at.IsZero() || success.at.After(s.now()) { // Redis has evicted the counter, or a clock was ahead
+		success.at = s.now()
+	}
+	h(context.WithoutCancel(ctx), s.resource, s.job, success.due, success.at)
+}
+
+func (s *schedule) periodAt(t time.Time) time.Time {
+	return t.Add(-s.job.Offset).Truncate(s.job.Period).Add(s.job.Offset)
 }
 
 // end returns the end of the period s.due.

@@ -3,6 +3,7 @@ package fencedlock_test
 import (
 	"context"
 	"errors"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -97,9 +98,10 @@ func TestRecordsOfEveryAreNoLocksAndExpire(t *testing.T) {
 	records := 0
 	for _, key := range rdb.Keys(t.Context(), "fenced:{r}:job/*").Val() {
 		longest := time.Minute + 2*everySecond.Period
-		if key == "fenced:{r}:job/j/1s/0s:fence" { // the one key that all periods share
+		switch {
+		case key == "fenced:{r}:job/j/1s/0s/done:fence", key == "fenced:{r}:job/j/1s/0s/begun:fence": // all periods share these
 			longest += 40 * 24 * time.Hour
-		} else {
+		case strings.Contains(key, "/done/"):
 			records++
 		}
 		if ttl := rdb.PTTL(t.Context(), key).Val(); ttl <= 0 || ttl > longest {

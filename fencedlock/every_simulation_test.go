@@ -25,9 +25,8 @@ const (
 	deploy       simulatedFault = "deploy"
 	redisFlushed simulatedFault = "flush"
 	redisDown    simulatedFault = "outage"
-	// These two leave a period without a success.
-	alwaysFails simulatedFault = "always fails"
-	allStopped  simulatedFault = "all stopped"
+	allStopped   simulatedFault = "all stopped"
+	alwaysFails  simulatedFault = "always fails"
 )
 
 var (
@@ -120,6 +119,9 @@ func (s *simulation) run(ctx context.Context, k *Lock, due time.Time) error {
 	s.mu.Lock()
 	p := s.period(due)
 	p.runs++
+	if s.period(due.Add(simulatedJob.Period)).runs > 0 {
+		s.t.Errorf("the period %v runs after the next one", due)
+	}
 	fault := p.fault
 	if p.runs > 1 && fault != alwaysFails {
 		fault = ""
@@ -135,9 +137,11 @@ func (s *simulation) run(ctx context.Context, k *Lock, due time.Time) error {
 	case runCrashes:
 		crash(k)
 		pass(simulatedJob.Period / 2) // the lock expires, and the replica is back only later
+		return ErrLost
 	case runPauses:
 		crash(k)
 		pass(simulatedJob.Period * 5 / 2)
+		return ErrLost
 	default:
 		select {
 		case <-ctx.Done():
@@ -208,11 +212,10 @@ func TestEveryLeavesNoPeriodWithoutASuccessOrALogLine(t *testing.T) {
 
 		var missed, repeated int
 		for i, p := range s.periods[:count] {
-			isHopeless := p.fault == alwaysFails || p.fault == allStopped
 			switch {
 			case p.successes == 0 && !p.logged:
 				t.Errorf("period %d (%s) has neither a success nor a log line", i, p.fault)
-			case p.successes == 0 && !isHopeless:
+			case p.successes == 0 && p.fault != alwaysFails:
 				t.Errorf("period %d (%s) has no success", i, p.fault)
 			case p.successes == 0:
 				missed++

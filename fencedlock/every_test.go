@@ -334,17 +334,153 @@ func TestEveryRunsNoPeriodAfterANewerOneHasSucceeded(t *testing.T) {
 	})
 }
 
-func TestEveryLogsAPeriodInWhichNoReplicaWasRunning(t *testing.T) {
+// A run that fails may have committed some work, which an older period must not overwrite.
+func TestEveryRunsNoPeriodAfterANewerOneHasBegun(t *testing.T) {
+	t.Parallel()
+	onEachFleet(t, hourly, func(f *fleet) {
+		f.fn = func(_ context.Context, _ fencedstore.Fence, run int) error {
+			if run == 1 {
+				pass(70 * time.Minute) // as if the process were paused
+			}
+			return errBadItem
+		}
+		f.start()
+		pass(time.Minute)
+		f.start()
+		pass(80 * time.Minute)
+		if runs := f.runs(); !slices.IsSorted(runs) || !slices.Contains(runs, "01T01") {
+			f.t.Errorf("got runs for %v, want two periods in order", runs)
+		}
+		f.wantLog("has skipped periods", "from=2000-01-01T00", "until=2000-01-01T01")
+	})
+}
+
+func TestEveryLogsThePeriodsInWhichNoReplicaWasRunning(t *testing.T) {
 	t.Parallel()
 	onEachFleet(t, hourly, func(f *fleet) {
 		stop := f.start()
 		pass(time.Minute)
 		stop()
-		pass(2 * time.Hour)
+		pass(5 * time.Hour)
 		f.start()
 		pass(time.Minute)
-		f.wantRuns("01T00", "01T02")
-		f.wantLog("has skipped periods", "until=2000-01-01T02")
+		f.wantRuns("01T00", "01T04", "01T05")
+		f.wantLog("has skipped periods", "from=2000-01-01T01", "until=2000-01-01T04")
+	})
+}
+
+func TestEveryLogsNoSkipOfPeriodsThatAnotherReplicaHasFinished(t *testing.T) {
+	t.Parallel()
+	onEachFleet(t, Job{Name: "j", Period: time.Second}, func(f *fleet) {
+		f.start()
+		slow := newFleet(f.t, f.d, f.job)
+		slow.store = f.store
+		slow.hooks = &Hooks{JobSucceeded: func(context.Context, string, Job, time.Time, time.Time) { pass(10 * time.Second) }}
+		pass(100 * time.Millisecond)
+		slow.start()
+		pass(time.Minute)
+		slow.wantLog()
+	})
+}
+
+func TestEveryCountsAHandOverAsASuccess(t *testing.T) {
+	t.Parallel()
+	onEachFleet(t, hourly, func(f *fleet) {
+		worker := f.locker()
+		f.fn = func(ctx context.Context, _ fencedstore.Fence, _ int) error {
+			return HandOver(ctx, time.Minute, func(_ context.Context, ticket Ticket) error {
+				time.AfterFunc(time.Second, func() { _ = worker.Discard(f.t.Context(), ticket) })
+				return nil
+			})
+		}
+		f.start()
+		f.start()
+		pass(30 * time.Minute)
+		f.wantRuns("01T00")
+		f.wantLog()
+	})
+}
+
+func TestEveryCallsItsHooksWithoutTheLock(t *testing.T) {
+	t.Parallel()
+	onEachFleet(t, hourly, func(f *fleet) {
+		f.failFirst(func(context.Context, fencedstore.Fence) error {
+			pass(time.Minute)
+			return nil
+		})
+		handler := f.locker()
+		var handled atomic.Int32
+		f.hooks = &Hooks{JobSucceeded: func(context.Context, string, Job, time.Time, time.Time) {
+			if handler.Do(f.t.Context(), "r", nil, noWork) == nil {
+				handled.Add(1)
+			}
+		}}
+		f.start()
+		f.start()
+		pass(2 * time.Minute)
+		if n := handled.Load(); n != 2 {
+			f.t.Errorf("the hooks of %d replicas have got the job's lock, want 2", n)
+		}
+	})
+}
+
+func TestEveryReportsNoSuccessFromAWrongCounter(t *testing.T) {
+	t.Parallel()
+	for name, shift := range map[string]time.Duration{"an old snapshot": -day, "a clock that was ahead": day} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			onEachFleet(t, hourly, func(f *fleet) {
+				var successes atomic.Int32
+				f.hooks = &Hooks{JobSucceeded: func(context.Context, string, Job, time.Time, time.Time) { successes.Add(1) }}
+				f.fn = func(context.Context, fencedstore.Fence, int) error { return errBadItem }
+				if shift < 0 {
+					f.start()
+					pass(time.Minute)
+				}
+				f.d.each(func(m *backendtest.Memory) {
+					m.Edit(func(model *backendtest.Model) {
+						model.Counters["fenced:{r}:job/j/1h0m0s/0s/done:fence"] = time.Now().Add(shift).UnixMicro()
+					})
+				})
+				if shift > 0 {
+					f.start()
+				}
+				pass(time.Hour)
+				if n := successes.Load(); n > 0 {
+					f.t.Errorf("got %d successes of a job that always fails", n)
+				}
+			})
+		})
+	}
+}
+
+func TestEveryFreesTheResourceIfRedisRefusesOnlyItsRecord(t *testing.T) {
+	t.Parallel()
+	onEachFleet(t, hourly, func(f *fleet) {
+		f.d.fault(func(_ context.Context, c *backendtest.Call) error {
+			if strings.Contains(c.Keys.Lock, "/done/") && c.Op != backendtest.Inspect {
+				return backendtest.ErrDown
+			}
+			return nil
+		})
+		f.start()
+		pass(2 * DefaultTTL)
+		f.wantLog("but may be repeated")
+		if err := f.locker().TryDo(f.t.Context(), "r", nil, noWork); err != nil {
+			f.t.Errorf("a handler got %v", err)
+		}
+	})
+}
+
+func TestEveryLogsThatItsDeadlineHasEndedIt(t *testing.T) {
+	t.Parallel()
+	onEachFleet(t, hourly, func(f *fleet) {
+		startUp, cancel := context.WithTimeout(f.t.Context(), time.Minute)
+		defer cancel()
+		if err := f.locker().Every(startUp, "r", hourly, nil, f.run); !errors.Is(err, context.DeadlineExceeded) {
+			f.t.Errorf("got %v, want DeadlineExceeded", err)
+		}
+		f.wantLog("has stopped for good", "deadline exceeded")
 	})
 }
 
@@ -471,8 +607,8 @@ func TestEveryReportsEachSuccessOnEachReplica(t *testing.T) {
 					scheduled.Add(1)
 					return func() { scheduled.Add(-1) }
 				},
-				JobSucceeded: func(_ context.Context, resource string, job Job, at time.Time) {
-					successes <- fmt.Sprint(resource, " ", job.Name, " ", at.Format("15:04 MST"))
+				JobSucceeded: func(_ context.Context, resource string, job Job, due, at time.Time) {
+					successes <- fmt.Sprint(resource, " ", job.Name, " ", due.Format("2006 15:04"), " at ", at.Format("15:04 MST"))
 				},
 			}
 			return successes, f.start()
@@ -492,8 +628,8 @@ func TestEveryReportsEachSuccessOnEachReplica(t *testing.T) {
 		pass(90 * time.Minute)
 		stopFirst()
 		stopSecond()
-		want(first, "00:05 UTC", "01:05 UTC")
-		want(second, "00:05 UTC", "01:05 UTC")
+		want(first, "2000 00:00 at 00:05 UTC", "2000 01:00 at 01:05 UTC")
+		want(second, "2000 00:00 at 00:05 UTC", "2000 01:00 at 01:05 UTC")
 
 		pass(10 * time.Hour)
 		restarted, stop := watch()
@@ -502,7 +638,7 @@ func TestEveryReportsEachSuccessOnEachReplica(t *testing.T) {
 			f.t.Errorf("got %d scheduled jobs, want 1", n)
 		}
 		stop()
-		want(restarted, "01:05 UTC")
+		want(restarted, "0001 00:00 at 01:05 UTC")
 	})
 }
 
@@ -515,7 +651,7 @@ func TestEveryLeavesNoLockAfterAPanicInAHook(t *testing.T) {
 		})
 		f.start()
 		synctest.Wait()
-		f.hooks = &Hooks{JobSucceeded: func(context.Context, string, Job, time.Time) { panic(errBadItem) }}
+		f.hooks = &Hooks{JobSucceeded: func(context.Context, string, Job, time.Time, time.Time) { panic(errBadItem) }}
 		defer func() {
 			if v := recover(); v != errBadItem { //nolint:errorlint // it is that very value
 				f.t.Errorf("got the panic %v, want the hook's", v)
@@ -602,8 +738,8 @@ func TestEverySendsAFewRequestsForEachPeriodAndReplica(t *testing.T) {
 		pass(periods * time.Hour)
 		each := float64(requests.Load()) / (replicas * periods)
 		t.Logf("%.1f requests", each)
-		if each > 6 {
-			t.Errorf("got %.1f requests for each period and replica, want at most 6", each)
+		if each > 7 {
+			t.Errorf("got %.1f requests for each period and replica, want at most 7", each)
 		}
 	})
 }

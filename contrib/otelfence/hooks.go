@@ -56,10 +56,10 @@ func (t *Telemetry) Hooks(own *fencedlock.Hooks) *fencedlock.Hooks {
 		}
 		return chainDone(t.jobs.add(jobKey{resource, job}), nextDone)
 	}
-	h.JobSucceeded = func(ctx context.Context, resource string, job fencedlock.Job, at time.Time) {
+	h.JobSucceeded = func(ctx context.Context, resource string, job fencedlock.Job, due, at time.Time) {
 		t.jobs.recordSuccess(jobKey{resource, job}, at)
 		if next.JobSucceeded != nil {
-			next.JobSucceeded(ctx, resource, job, at)
+			next.JobSucceeded(ctx, resource, job, due, at)
 		}
 	}
 	h.Interrupted = chain(t.onInterrupted, next.Interrupted)

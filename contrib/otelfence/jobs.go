@@ -19,6 +19,7 @@ type jobKey struct {
 type jobState struct {
 	calls       int       // of Every that have not returned
 	lastSuccess time.Time // or when the job was scheduled, if no success is known
+	nextSuccess time.Time // when a success is expected
 }
 
 // jobs tracks the periodic jobs of this process.
@@ -30,7 +31,8 @@ type jobs struct {
 func (j *jobs) add(key jobKey) (remove func()) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	state := cmp.Or(j.states[key], &jobState{lastSuccess: time.Now()})
+	// A job that has never succeeded runs at once. If it got a period, each deploy would postpone its alert.
+	state := cmp.Or(j.states[key], &jobState{lastSuccess: time.Now(), nextSuccess: time.Now()})
 	state.calls++
 	j.states[key] = state
 	return func() {
@@ -48,6 +50,7 @@ func (j *jobs) recordSuccess(key jobKey, at time.Time) {
 	defer j.mu.Unlock()
 	if state := j.states[key]; state != nil { // nil if the user has replaced our JobScheduled hook
 		state.lastSuccess = at
+		state.nextSuccess = at.Add(key.job.Period)
 	}
 }
 
@@ -61,8 +64,7 @@ func (t *Telemetry) observeJobs(o metric.Observer, successAge, overdue metric.Fl
 	defer t.jobs.mu.Unlock()
 	for key, state := range t.jobs.states {
 		s := series{t.groupOf(key.resource), key.job.Name}
-		age := time.Since(state.lastSuccess)
-		worst[s] = lag{max(worst[s].successAge, age), max(worst[s].overdue, age-key.job.Period)}
+		worst[s] = lag{max(worst[s].successAge, time.Since(state.lastSuccess)), max(worst[s].overdue, time.Since(state.nextSuccess))}
 	}
 	for s, l := range worst {
 		labels := groupLabels(s.group, attribute.String("fenced.job", s.name))

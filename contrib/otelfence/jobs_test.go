@@ -55,9 +55,9 @@ func TestRestartedReplicaKnowsThatItsJobIsOverdue(t *testing.T) {
 	hooks := s.telemetry.Hooks(nil)
 	job := fencedlock.Job{Name: "billing", Period: time.Hour}
 	defer hooks.JobScheduled(t.Context(), "r", job)()
-	hooks.JobScheduled(t.Context(), "r", job)() // a second call of Every has ended
-	s.wantMetrics(t, "job.overdue{fenced.job=billing} 0")
-	hooks.JobSucceeded(t.Context(), "r", job, time.Now().Add(-3*time.Hour))
+	hooks.JobScheduled(t.Context(), "r", job)()                   // a second call of Every has ended
+	s.wantMetrics(t, "job.overdue{fenced.job=billing} "+positive) // no success is known
+	hooks.JobSucceeded(t.Context(), "r", job, time.Time{}, time.Now().Add(-3*time.Hour))
 	s.wantMetrics(t, `job.overdue{fenced.job=billing} 72\d\d(\..*)?`)
 }
 

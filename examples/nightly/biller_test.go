@@ -99,7 +99,7 @@ func (n *nightScene) newReplica() replica {
 	hasWaited := new(atomic.Bool)
 	hooks := &fencedlock.Hooks{
 		Contended: func(context.Context, *fencedlock.HeldError) { hasWaited.Store(true) },
-		JobSucceeded: func(ctx context.Context, _ string, _ fencedlock.Job, _ time.Time) {
+		JobSucceeded: func(ctx context.Context, _ string, _ fencedlock.Job, _, _ time.Time) {
 			stop, _ := ctx.Value(stopKey{}).(context.CancelCauseFunc)
 			stop(errBilled)
 		},

@@ -121,12 +121,12 @@ func run(ctx context.Context, out io.Writer, c config) error {
 	if err := install(ctx, pool); err != nil {
 		return err
 	}
-	// A service would keep running. This program stops once any replica has succeeded today.
+	// A service would keep running. This program stops once any replica has finished today's run.
 	billing, stop := context.WithCancel(ctx)
 	defer stop()
 	midnight := time.Now().Truncate(24 * time.Hour)
-	hooks := &fencedlock.Hooks{JobSucceeded: func(_ context.Context, _ string, _ fencedlock.Job, at time.Time) {
-		if at.After(midnight) {
+	hooks := &fencedlock.Hooks{JobSucceeded: func(_ context.Context, _ string, _ fencedlock.Job, due, _ time.Time) {
+		if !due.Before(midnight) {
 			stop()
 		}
 	}}

@@ -18,7 +18,7 @@ func untilSuccess(t *testing.T, server *locktest.Server, billUpTo func(context.C
 	t.Helper()
 	ctx, stop := context.WithTimeout(t.Context(), 30*time.Second)
 	defer stop()
-	hooks := &fencedlock.Hooks{JobSucceeded: func(context.Context, string, fencedlock.Job, time.Time) { stop() }}
+	hooks := &fencedlock.Hooks{JobSucceeded: func(context.Context, string, fencedlock.Job, time.Time, time.Time) { stop() }}
 	locker := server.Locker(t, &fencedlock.Options{Hooks: hooks}) // server is from locktest.Start
 	err := billHourly(ctx, locker, billUpTo)                      // your code, which calls Every
 	if !errors.Is(err, context.Canceled) {

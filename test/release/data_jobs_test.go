@@ -24,7 +24,7 @@ func TestJobRecordsOfFormat1AreWrittenAndRead(t *testing.T) {
 	runOnce := func() (due, succeeded time.Time) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
-		hooks := &fencedlock.Hooks{JobSucceeded: func(_ context.Context, _ string, _ fencedlock.Job, at time.Time) {
+		hooks := &fencedlock.Hooks{JobSucceeded: func(_ context.Context, _ string, _ fencedlock.Job, _, at time.Time) {
 			succeeded = at
 			cancel()
 		}}
@@ -40,17 +40,22 @@ func TestJobRecordsOfFormat1AreWrittenAndRead(t *testing.T) {
 	}
 
 	due, _ := runOnce()
-	record := stem + "/" + due.Format(time.DateOnly) + "T02:30:00Z:lock"
+	period := due.Format(time.DateOnly) + "T02:30:00Z:lock"
+	record := stem + "/done/" + period
+	if rdb.Exists(t.Context(), stem+"/begun/"+period).Val() != 1 {
+		t.Errorf("got the keys %q, want a record of the run's beginning", rdb.Keys(t.Context(), "*").Val())
+	}
 	var holder string
 	var id int64
 	_, err := fmt.Sscanf(rdb.Get(t.Context(), record).Val(), "%32s:%d:today", &holder, &id)
-	if counter, _ := rdb.Get(t.Context(), stem+":fence").Int64(); err != nil || counter != id {
+	if counter, _ := rdb.Get(t.Context(), stem+"/done:fence").Int64(); err != nil || counter != id {
 		t.Fatalf("got the keys %q and %v, want %s and its counter", rdb.Keys(t.Context(), "*").Val(), err, record)
 	}
 
 	check(t, rdb.FlushAll(t.Context()).Err())
-	check(t, rdb.MSet(t.Context(), record, "3f9c:1696115600000000:released", stem+":fence", "1696115600000000").Err())
-	if due, succeeded := runOnce(); !due.IsZero() || !succeeded.Equal(time.UnixMicro(1696115600000000)) {
+	id = due.UnixMicro()
+	check(t, rdb.MSet(t.Context(), record, fmt.Sprintf("3f9c:%d:released", id), stem+"/done:fence", id).Err())
+	if due, succeeded := runOnce(); !due.IsZero() || !succeeded.Equal(time.UnixMicro(id)) {
 		t.Errorf("got a run for %v and a success at %v, want only the recorded success", due, succeeded)
 	}
 }

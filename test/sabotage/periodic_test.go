@@ -12,8 +12,8 @@ var periodic = []sabotage{
 	{
 		name:   "a run that returns nil at a shutdown is no success",
 		file:   "fencedlock/every.go",
-		text:   ", k.Err(), context.Cause(ctx))",
-		by:     ", k.Err())",
+		text:   "cmp.Or(k.Err(), context.Cause(ctx))",
+		by:     "k.Err()",
 		caught: []catch{{lockPkg, "TestEveryFinishesARunThatReturnsNilAtAShutdown"}},
 	},
 	{
@@ -26,8 +26,15 @@ var periodic = []sabotage{
 	{
 		name:   "a period without a running replica is logged",
 		file:   "fencedlock/every.go",
-		text:   "(isOvertaken || wasAbandoned)",
-		by:     "(isOvertaken || wasAbandoned && false)",
-		caught: []catch{{lockPkg, "TestEveryLogsAPeriodInWhichNoReplicaWasRunning"}},
+		text:   "if due.Before(s.due) {",
+		by:     "if false {",
+		caught: []catch{{lockPkg, "TestEveryLogsThePeriodsInWhichNoReplicaWasRunning"}},
+	},
+	{
+		name:   "a late run does not follow a newer period's run",
+		file:   "fencedlock/every.go",
+		text:   "s.readRecord(ctx, recordBegun, current)",
+		by:     "s.readRecord(ctx, recordDone, current)",
+		caught: []catch{{lockPkg, "TestEveryRunsNoPeriodAfterANewerOneHasBegun"}},
 	},
 }

@@ -66,11 +66,11 @@ func (k Keys) Waiters() string { return strings.TrimSuffix(k.Lock, "lock") + "wa
 // holder.
 func (k Keys) Passed() string { return strings.TrimSuffix(k.Lock, "lock") + "passed" }
 
-// Record returns the keys that record the success of one period of a job on the resource. All periods
-// of the job share the counter. job and period must contain no brace, so that LockPattern never
+// Record returns the keys of one period's record, in a series of records of a job on the resource.
+// The series shares its counter. series and period must contain no brace, so that LockPattern never
 // matches a record.
-func (k Keys) Record(job, period string) Keys {
-	stem := strings.TrimSuffix(k.Lock, "lock") + "job/" + job
+func (k Keys) Record(series, period string) Keys {
+	stem := strings.TrimSuffix(k.Lock, "lock") + "job/" + series
 	return Keys{Lock: stem + "/" + period + ":lock", Counter: stem + ":fence", Queue: stem + ":queue"}
 }
 
