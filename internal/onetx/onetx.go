@@ -42,3 +42,14 @@ func (b Base[T]) txDriver() Driver[T] { return b.driver }
 
 // DriverOf returns the Driver of s, or nil if s is a zero value.
 func DriverOf[T any](s Store[T]) Driver[T] { return s.txDriver() }
+
+type confirmedKey struct{}
+
+// WithConfirmedClaim marks the context of a claim that repeats one which the database has confirmed
+// through another store. If the mark is that fence, a store need not make it durable again.
+func WithConfirmedClaim(ctx context.Context) context.Context {
+	return context.WithValue(ctx, confirmedKey{}, true)
+}
+
+// IsConfirmedClaim reports whether ctx comes from [WithConfirmedClaim].
+func IsConfirmedClaim(ctx context.Context) bool { return ctx.Value(confirmedKey{}) != nil }

@@ -194,3 +194,23 @@ func TestLostLockIsNoCancellation(t *testing.T) {
 		}
 	})
 }
+
+// A bare sql.Tx frees its connection when its context ends, and so ends such a deadlock.
+func TestCancellationFreesAFunctionThatWaitsForItsOwnConnection(t *testing.T) {
+	forEach(t, []way{sqlQuick, sqlOrdinary, mysqlPlain}, func(t *testing.T, w way) {
+		s := w.newSite(t)
+		c := s.open(t, w, config{poolSize: 1})
+		unrelated, giveUp := context.WithTimeout(t.Context(), 20*time.Second)
+		defer giveUp()
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		err := c.doTx(ctx, one, afterDeposit(func(context.Context, handle) error {
+			cancel()
+			return c.db.scan(unrelated, new(int), balance)
+		}))
+		if !errors.Is(err, context.Canceled) || unrelated.Err() != nil {
+			t.Errorf("got %v, and the query's context %v, want context.Canceled before that context ends", err, unrelated.Err())
+		}
+		s.wantBalance(t, "100")
+	})
+}

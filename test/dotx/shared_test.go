@@ -162,3 +162,17 @@ func TestMarkThatIsAheadIsHealedThroughBothHandles(t *testing.T) {
 		s.wantBalance(t, "101")
 	})
 }
+
+// A repeated claim on MySQL updates one row that all names share.
+func TestSecondStoreOnMySQLMakesNoNameWaitForAnother(t *testing.T) {
+	forEach(t, mysqlWays, func(t *testing.T, w way) {
+		s := w.newSite(t)
+		c := s.open(t, w, config{lock: fencedlock.Options{Stores: []fencedstore.Claimer{s.openTwin(t, w).store}}})
+		const repeats = "SELECT n FROM fenced_state WHERE name = 'repeats'"
+		before := s.query(t, repeats)
+		must(t, c.doTx(t.Context(), two, statements(deposit)))
+		if after := s.query(t, repeats); after != before {
+			t.Errorf("the shared row has gone from %s to %s, want no write", before, after)
+		}
+	})
+}

@@ -86,6 +86,12 @@ func (o *OneTx) Begin(ctx context.Context, db Beginner, opts *sql.TxOptions) (er
 // Run calls fn, commits if fn returns nil, and otherwise rolls back. It implements onetx.Run.
 func (o *OneTx) Run(_ context.Context, fn func(tx *sql.Tx) error) error {
 	defer panics.CleanUp(o.end)
+	if o.Conn != nil {
+		// The end of the context rolls the transaction back, but leaves o.Conn in use. fn may be waiting
+		// for that very connection. Close waits until the transaction has ended.
+		stop := context.AfterFunc(o.ctx, func() { _ = o.Conn.Close() })
+		defer stop()
+	}
 	err := fn(o.tx)
 	if err == nil && !o.commitTried {
 		return o.commit()
