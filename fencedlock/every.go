@@ -56,9 +56,9 @@ func (j Job) validate() error {
 // repeated, so fn must skip work that is done. After an error, a panic, a hang, a crash, a shutdown
 // or a lost lock, any replica tries again. Even a success is repeated if Redis loses its record.
 //
-// In each period, beginning with the current one, Every calls fn as [Locker.Do] does, until one run
-// has succeeded. due is the start of the period, in UTC. A run has succeeded if fn returns nil before
-// its context ends, and no store has refused its fence. Between runs, resource is free.
+// In each period, Every calls fn as [Locker.Do] does, until one run has succeeded. A new job begins
+// with the current period. due is the start of the period, in UTC. A run has succeeded if fn returns nil
+// before its context ends, and no store has refused its fence. Between runs, resource is free.
 //
 // # Failures
 //
@@ -110,9 +110,10 @@ type schedule struct {
 	unreported *jobSuccess // waits for the release of the lock, because a hook may call the Locker
 }
 
+// jobSuccess has the arguments of Hooks.JobSucceeded.
 type jobSuccess struct{ due, at time.Time }
 
-// Each period gets up to two records in Redis. A record is a lock that nobody releases.
+// recordKind names the two records that a period gets in Redis. A record is a lock that nobody releases.
 type recordKind string
 
 const (
