@@ -160,8 +160,8 @@ groups:
         annotations:
           summary: An acquire has waited for {{ $value | humanizeDuration }}, so its job does not run.
           runbook_url: https://github.com/fenced-go/fenced/blob/main/docs/runbook.md#a-job-does-not-start
-      # No replica knows of a success within a period plus Options.LongHold. The windows bridge the
-      # restarts of replicas that the job keeps crashing.
+      # No replica knows of a success within a period plus Options.LongHold. A job without any known
+      # success gets only LongHold. The windows bridge the restarts of replicas that the job keeps crashing.
       - alert: FencedJobOverdue
         expr: |
           min by (job, fenced_group, fenced_job) (last_over_time(fenced_job_overdue_seconds[5m]))

@@ -23,6 +23,12 @@ func (t *Telemetry) phaseOf(w fencedlock.Wait) phaseKey {
 	return phaseKey{t.groupOf(w.Resource), isStandby(w)}
 }
 
+// holdPhaseOf is phaseOf for the hold that follows w. Only a leader's hold may last without an alert:
+// the run of a periodic job is an ordinary hold, although its wait is a standby's.
+func (t *Telemetry) holdPhaseOf(resource string, w fencedlock.Wait) phaseKey {
+	return phaseKey{t.groupOf(resource), w.Election}
+}
+
 // isStandby reports whether the caller waits to replace another replica, so that a long wait is normal.
 func isStandby(w fencedlock.Wait) bool { return w.Election || w.Periodic }
 

@@ -55,7 +55,7 @@ func (t *Telemetry) beginHold(ctx context.Context, k *lockState, f fencedstore.F
 	// Keep a lock with MaxHold out of the hold.age gauge for now. The user may just let it expire,
 	// which must not fire an alert.
 	if !k.wait.Expiring {
-		k.untrack = t.holds.begin(phaseKey{t.groupOf(f.Resource), k.wait.Election}, k.acquired)
+		k.untrack = t.holds.begin(t.holdPhaseOf(f.Resource, k.wait), k.acquired)
 	}
 }
 
@@ -68,7 +68,7 @@ func (t *Telemetry) beginWork(k *lockState) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if k.span != nil && !k.ended && k.untrack == nil {
-		k.untrack = t.holds.begin(phaseKey{t.groupOf(k.wait.Resource), k.wait.Election}, k.acquired)
+		k.untrack = t.holds.begin(t.holdPhaseOf(k.wait.Resource, k.wait), k.acquired)
 	}
 }
 
