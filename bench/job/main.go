@@ -29,7 +29,7 @@
 //
 //	redsync   with its default retries
 //	maxwait   Locker.Do with a MaxWait of half the deadline
-//	no_limit  Locker.Do with default options
+//	default   Locker.Do with default options
 package main
 
 import (

@@ -68,10 +68,13 @@ func (p *Program) Write(b []byte) (int, error) { return p.out.Write(b) }
 // Printf adds text to the benchmark's output. It ignores write errors.
 func (p *Program) Printf(format string, args ...any) { _, _ = fmt.Fprintf(p.out, format, args...) }
 
-// timeout limits the whole benchmark, in case a lock hangs.
-const timeout = 15 * time.Minute
+// timeout limits the whole benchmark, in case a lock hangs. The longest ones take a quarter of it.
+const timeout = time.Hour
 
-var errMissed = errors.New("goals missed")
+var (
+	errMissed  = errors.New("goals missed")
+	errTooLong = fmt.Errorf("the benchmark has not ended after %v", timeout)
+)
 
 // Main runs a benchmark command, and exits with status 1 on failure. It reads these environment
 // variables:
@@ -81,9 +84,7 @@ var errMissed = errors.New("goals missed")
 //	CHECK=1   fail if a result misses its goal
 func Main(run func(ctx context.Context, p *Program) error) {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
-	ctx, cancel := context.WithTimeout(ctx, timeout)
 	err := start(ctx, os.Stdout, os.Args, run)
-	cancel()
 	stop()
 	if err != nil {
 		_, _ = fmt.Fprintln(os.Stderr, "bench:", err)
@@ -100,8 +101,11 @@ func start(ctx context.Context, out io.Writer, args []string, run func(context.C
 	p := &Program{Quick: set("QUICK"), once: set("ONCE"), out: out, rand: rand.New(rand.NewPCG(*seed, 0))}
 	_, _ = fmt.Fprintf(out, "%s %s/%s, %d CPUs, seed %d, load %s\n",
 		runtime.Version(), runtime.GOOS, runtime.GOARCH, runtime.GOMAXPROCS(0), *seed, load())
+	ctx, cancel := context.WithTimeoutCause(ctx, timeout, errTooLong)
+	defer cancel()
 	err := profiled(*cpu, *mem, func() error { return run(ctx, p) })
-	if err != nil {
+	// The cause comes first, because the run's own error blames the call that was cut short.
+	if err := errors.Join(context.Cause(ctx), err); err != nil {
 		return err
 	}
 	if err := p.Report.Write(out); err != nil {

@@ -200,3 +200,26 @@ func TestMissedGoalFailsOnlyWhenChecked(t *testing.T) {
 		}
 	}
 }
+
+func TestProgramThatRunsOutOfTimeSaysSo(t *testing.T) {
+	for name, result := range map[string]error{"fails": context.DeadlineExceeded, "counts failures as a result": nil} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				ctx, cancel := context.WithTimeout(t.Context(), 24*time.Hour)
+				defer cancel()
+				var out strings.Builder
+				err := rounds.Start(ctx, &out, []string{"bench"}, func(ctx context.Context, p *rounds.Program) error {
+					<-ctx.Done()
+					p.Report.AtLeast("served", rounds.Spread{}, 1)
+					return result
+				})
+				if !errors.Is(err, rounds.ErrTooLong) {
+					t.Errorf("got %v, want %v", err, rounds.ErrTooLong)
+				}
+				if strings.Contains(out.String(), "ratio:") {
+					t.Errorf("a run that was cut short has a report: %s", &out)
+				}
+			})
+		})
+	}
+}
