@@ -114,7 +114,13 @@ func holdMany(ctx context.Context, o order) (report, error) {
 		if err != nil {
 			return report{}, err
 		}
-		take = func(ctx context.Context, name string) error { _, err := l.Acquire(ctx, name, nil); return err }
+		var locks sync.Map // fencedlock warns of a lock that the program has dropped
+		defer runtime.KeepAlive(&locks)
+		take = func(ctx context.Context, name string) error {
+			lock, err := l.Acquire(ctx, name, nil)
+			locks.Store(name, lock)
+			return err
+		}
 		end = func() { _ = l.Close() }
 	}
 	defer end()
