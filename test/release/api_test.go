@@ -11,9 +11,7 @@ import (
 
 // upgradeSteps lists the incompatible changes since the last release, as apidiff reports them. Each
 // has a step under "Unreleased" in CHANGELOG.md. Empty the list at a release.
-var upgradeSteps = []string{
-	"- ./fencedstore/postgres.CallbackError: changed from CallbackError to github.com/fenced-go/fenced/fencedstore.CallbackError",
-}
+var upgradeSteps []string
 
 type apidiff string
 

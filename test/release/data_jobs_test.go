@@ -3,6 +3,8 @@ package release_test
 import (
 	"context"
 	"fmt"
+	"regexp"
+	"slices"
 	"testing"
 	"time"
 
@@ -13,6 +15,26 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
+// runUntilSuccess returns when Every reports a success. due is zero if the job has not run.
+func runUntilSuccess(t *testing.T, rdb *redis.Client, job fencedlock.Job) (due, succeeded time.Time) {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	hooks := &fencedlock.Hooks{JobSucceeded: func(_ context.Context, _ string, _ fencedlock.Job, _, at time.Time) {
+		succeeded = at
+		cancel()
+	}}
+	locker, err := fencedlock.New(rdb, &fencedlock.Options{Label: "today", Hooks: hooks})
+	check(t, err)
+	defer func() { _ = locker.Close() }()
+	err = locker.Every(ctx, "a{b}", job, nil, func(_ context.Context, _ fencedstore.Fence, d time.Time) error {
+		due = d
+		return nil
+	})
+	wantError(t, "Every", err, context.Canceled)
+	return due, succeeded
+}
+
 // Replicas of different releases share their successes only if they agree on these keys.
 func TestJobRecordsOfFormat1AreWrittenAndRead(t *testing.T) {
 	t.Parallel()
@@ -20,26 +42,8 @@ func TestJobRecordsOfFormat1AreWrittenAndRead(t *testing.T) {
 	defer func() { _ = rdb.Close() }()
 	const stem = "fenced:{a%7Bb%7D}:job/night%2Fly%20run/8784h0m0s/2h30m0s"
 	job := fencedlock.Job{Name: "night/ly run", Period: 366 * 24 * time.Hour, Offset: 150 * time.Minute}
-	// runOnce returns when Every reports a success. due is zero if the job has not run.
-	runOnce := func() (due, succeeded time.Time) {
-		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-		defer cancel()
-		hooks := &fencedlock.Hooks{JobSucceeded: func(_ context.Context, _ string, _ fencedlock.Job, _, at time.Time) {
-			succeeded = at
-			cancel()
-		}}
-		locker, err := fencedlock.New(rdb, &fencedlock.Options{Label: "today", Hooks: hooks})
-		check(t, err)
-		defer func() { _ = locker.Close() }()
-		err = locker.Every(ctx, "a{b}", job, nil, func(_ context.Context, _ fencedstore.Fence, d time.Time) error {
-			due = d
-			return nil
-		})
-		wantError(t, "Every", err, context.Canceled)
-		return due, succeeded
-	}
 
-	due, _ := runOnce()
+	due, _ := runUntilSuccess(t, rdb, job)
 	period := due.Format(time.DateOnly) + "T02:30:00Z:lock"
 	record := stem + "/done/" + period
 	if rdb.Exists(t.Context(), stem+"/begun/"+period).Val() != 1 {
@@ -55,7 +59,63 @@ func TestJobRecordsOfFormat1AreWrittenAndRead(t *testing.T) {
 	check(t, rdb.FlushAll(t.Context()).Err())
 	id = due.UnixMicro()
 	check(t, rdb.MSet(t.Context(), record, fmt.Sprintf("3f9c:%d:released", id), stem+"/done:fence", id).Err())
-	if due, succeeded := runOnce(); !due.IsZero() || !succeeded.Equal(time.UnixMicro(id)) {
+	if due, succeeded := runUntilSuccess(t, rdb, job); !due.IsZero() || !succeeded.Equal(time.UnixMicro(id)) {
 		t.Errorf("got a run for %v and a success at %v, want only the recorded success", due, succeeded)
 	}
 }
+
+// checkJobRecords lets an old version finish a period, which today's code must not run again.
+func checkJobRecords(t *testing.T, w writer) {
+	t.Helper()
+	addr := testenv.NewRedis(t).DirectAddr()
+	rdb := redis.NewClient(&redis.Options{Addr: addr})
+	defer func() { _ = rdb.Close() }()
+	job := fencedlock.Job{Name: "night/ly run", Period: 366 * 24 * time.Hour, Offset: 100 * time.Millisecond}
+	began := time.Now()
+	old := w.start(t, "every", addr, job.Period.String())
+	awaitKey(t, []redis.UniversalClient{rdb}, "fenced:{a%7Bb%7D}:job/night%2Fly%20run/8784h0m0s/100ms/done:fence")
+	old.Kill(t)
+
+	due, succeeded := runUntilSuccess(t, rdb, job)
+	if !due.IsZero() || succeeded.Before(began) {
+		t.Errorf("got a run for %v and a success at %v, want only the recorded success", due, succeeded)
+	}
+}
+
+// checkMixedJob runs a job in processes of the last release and of today's code. The version with the
+// slower link to Redis waits for the other's runs.
+func checkMixedJob(t *testing.T, old writer) {
+	t.Helper()
+	today := writer{path: build(t, ".", "writer", "-tags=v22", "./testdata/writer")}
+	for name, c := range map[string]struct{ fast, slow writer }{"old runs": {old, today}, "today's runs": {today, old}} {
+		t.Run(name, func(t *testing.T) {
+			server := testenv.NewRedis(t)
+			server.Delay(20 * time.Millisecond)
+			fast := []oldHolder{c.fast.start(t, "every", server.DirectAddr(), "1s"), c.fast.start(t, "every", server.DirectAddr(), "1s")}
+			slow := []oldHolder{c.slow.start(t, "every", server.Addr(), "1s"), c.slow.start(t, "every", server.Addr(), "1s")}
+			testenv.Eventually(t, time.Minute, "the fast version has run four periods", func() bool { return len(periodsOf(fast)) >= 4 })
+			periods := periodsOf(slices.Concat(fast, slow))
+			if distinct := slices.Compact(slices.Clone(periods)); len(distinct) != len(periods) {
+				t.Errorf("got runs for %v, want each period once", periods)
+			}
+			for _, replica := range slow {
+				select {
+				case <-replica.Exited():
+					t.Errorf("a replica has stopped: %s", replica.Output())
+				default:
+				}
+			}
+		})
+	}
+}
+
+// periodsOf returns the sorted periods that the replicas have begun to run.
+func periodsOf(replicas []oldHolder) (periods []string) {
+	for _, replica := range replicas {
+		periods = append(periods, unixSeconds.FindAllString(replica.Output(), -1)...)
+	}
+	slices.Sort(periods)
+	return periods
+}
+
+var unixSeconds = regexp.MustCompile(`(?m)^\d+$`)
