@@ -109,6 +109,30 @@ func ExampleLocker_Every() {
 	// shut down: true
 }
 
+func ExampleLocker_InspectJobs() {
+	rdb, disconnect := connect()
+	defer disconnect()
+	ctx, shutDown := context.WithCancel(context.Background())
+	defer shutDown()
+	hooks := &fencedlock.Hooks{JobSucceeded: func(context.Context, string, fencedlock.Job, time.Time, time.Time) { shutDown() }}
+	locker, err := fencedlock.New(rdb, &fencedlock.Options{Hooks: hooks})
+	if err != nil {
+		fmt.Println(err)
+		return
+	}
+	defer func() { _ = locker.Close() }()
+	job := fencedlock.Job{Name: "statements", Months: 1}
+	_ = locker.Every(ctx, "accounts", job, nil, func(context.Context, fencedstore.Fence, time.Time) error { return nil })
+
+	err = locker.InspectJobs(context.Background(), "accounts", func(name string, _, next time.Time) {
+		fmt.Println(name, "is next due on day", next.Day())
+	})
+	fmt.Println(err)
+	// Output:
+	// statements is next due on day 1
+	// <nil>
+}
+
 func ExampleLocker_ForceRelease() {
 	rdb, disconnect := connect()
 	defer disconnect()

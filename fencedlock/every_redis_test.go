@@ -3,6 +3,8 @@ package fencedlock_test
 import (
 	"context"
 	"errors"
+	"fmt"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -77,6 +79,13 @@ func TestEveryRunsEachPeriodOnceOnEachDeployment(t *testing.T) {
 			t.Parallel()
 			newLocker := deploy(t)
 			runPeriods(t, 2, newLocker(), newLocker(), newLocker())
+			var jobs []string
+			err := newLocker().InspectJobs(t.Context(), "r", func(name string, succeeded, _ time.Time) {
+				jobs = append(jobs, fmt.Sprint(name, " has succeeded: ", !succeeded.IsZero()))
+			})
+			if want := []string{"j has succeeded: true"}; err != nil || !slices.Equal(jobs, want) {
+				t.Errorf("got %q and %v, want %q", jobs, err, want)
+			}
 		})
 	}
 }
@@ -99,8 +108,10 @@ func TestRecordsOfEveryAreNoLocksAndExpire(t *testing.T) {
 	for _, key := range rdb.Keys(t.Context(), "fenced:{r}:job/*").Val() {
 		longest := time.Minute + 2*everySecond.Period
 		switch {
-		case key == "fenced:{r}:job/j/1s/0s/done:fence", key == "fenced:{r}:job/j/1s/0s/begun:fence": // all periods share these
+		case key == "fenced:{r}:job/j/1s/0s/done:fence", key == "fenced:{r}:job/j/1s/0s/begun:fence", strings.HasPrefix(key, "fenced:{r}:job/latest"): // all periods share these
 			longest += 40 * 24 * time.Hour
+		case key == "fenced:{r}:job/j/1s/0s/turn:fence":
+			longest = fencedlock.DefaultCounterTTL
 		case strings.Contains(key, "/done/"):
 			records++
 		}

@@ -16,12 +16,11 @@ import (
 	"github.com/fenced-go/fenced/fencedlock/internal/backendtest"
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/memstore"
+	"github.com/fenced-go/fenced/internal/retry"
 )
 
 // The clock of synctest starts on Saturday, 1 January 2000, at midnight UTC. These tests write a
 // period as its day and hour, such as 01T00.
-
-const day = 24 * time.Hour
 
 var (
 	hourly     = Job{Name: "j", Period: time.Hour}
@@ -39,6 +38,7 @@ type fleet struct {
 	hooks    *Hooks
 	store    *memstore.Store
 	clock    *skewed
+	level    slog.Level
 	// fn is the job, if it does anything. run counts the runs of all replicas from 1.
 	fn func(ctx context.Context, f fencedstore.Fence, run int) error
 
@@ -49,7 +49,7 @@ type fleet struct {
 
 func newFleet(t *testing.T, d deployment, job Job) *fleet {
 	t.Helper()
-	return &fleet{t: t, d: d, job: job, resource: "r", store: memstore.New(), clock: newSkewed()}
+	return &fleet{t: t, d: d, job: job, resource: "r", store: memstore.New(), clock: newSkewed(), level: slog.LevelWarn}
 }
 
 func onEachFleet(t *testing.T, job Job, test func(f *fleet)) {
@@ -67,7 +67,7 @@ func (f *fleet) Write(p []byte) (int, error) {
 }
 
 func (f *fleet) locker() *Locker {
-	logger := slog.New(slog.NewTextHandler(f, &slog.HandlerOptions{Level: slog.LevelWarn}))
+	logger := slog.New(slog.NewTextHandler(f, &slog.HandlerOptions{Level: f.level}))
 	opts := &Options{Stores: []fencedstore.Claimer{f.store}, Logger: logger, Hooks: f.hooks}
 	if len(f.d) == 1 {
 		return testLocker(f.t, f.d[0], f.clock, opts)
@@ -88,8 +88,9 @@ func (f *fleet) run(ctx context.Context, fence fencedstore.Fence, due time.Time)
 }
 
 // start starts a replica.
-func (f *fleet) start() (stop func()) {
-	l := f.locker()
+func (f *fleet) start() (stop func()) { return f.startOn(f.locker()) }
+
+func (f *fleet) startOn(l *Locker) (stop func()) {
 	ctx, cancel := context.WithCancel(f.t.Context())
 	var wg sync.WaitGroup
 	wg.Go(func() {
@@ -103,6 +104,25 @@ func (f *fleet) start() (stop func()) {
 	}
 	f.t.Cleanup(stop)
 	return stop
+}
+
+func (f *fleet) startMany(replicas int) (stop func()) {
+	stops := make([]func(), replicas)
+	for i := range stops {
+		stops[i] = f.start()
+	}
+	return func() {
+		for _, stop := range stops {
+			stop()
+		}
+	}
+}
+
+// sibling returns a fleet with its own function, clock and log, for the same job.
+func (f *fleet) sibling() *fleet {
+	other := newFleet(f.t, f.d, f.job)
+	other.store = f.store
+	return other
 }
 
 func (f *fleet) runs() []string {
@@ -131,6 +151,22 @@ func (f *fleet) wantLog(texts ...string) {
 	}
 	if len(texts) > 0 || log != "" {
 		f.t.Errorf("want a log line with %q, got:\n%.3000s", texts, log)
+	}
+}
+
+func (f *fleet) countInLog(text string) int {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return strings.Count(f.log.String(), text)
+}
+
+func failAlways(context.Context, fencedstore.Fence, int) error { return errBadItem }
+
+// runFor returns a job that takes d, unless it is stopped.
+func runFor(d time.Duration) func(context.Context, fencedstore.Fence, int) error {
+	return func(ctx context.Context, _ fencedstore.Fence, _ int) error {
+		retry.Wait(ctx, d)
+		return ctx.Err()
 	}
 }
 
@@ -182,7 +218,7 @@ func TestEveryKeepsDifferentJobsApart(t *testing.T) {
 	}{
 		{"r", hourly},
 		{"r", Job{Name: "k", Period: time.Hour}},
-		{"r", daily},
+		{"r", Job{Name: "latest", Period: time.Hour}},
 		{"r", Job{Name: "j/1h0m0s/0s", Period: time.Hour}},
 		{"r", Job{Name: "j%2F1h0m0s%2F0s", Period: time.Hour}},
 		{"r", Job{Name: "{a}:lock", Period: time.Hour}},
@@ -373,8 +409,7 @@ func TestEveryLogsNoSkipOfPeriodsThatAnotherReplicaHasFinished(t *testing.T) {
 	t.Parallel()
 	onEachFleet(t, Job{Name: "j", Period: time.Second}, func(f *fleet) {
 		f.start()
-		slow := newFleet(f.t, f.d, f.job)
-		slow.store = f.store
+		slow := f.sibling()
 		slow.hooks = &Hooks{JobSucceeded: func(context.Context, string, Job, time.Time, time.Time) { pass(10 * time.Second) }}
 		pass(100 * time.Millisecond)
 		slow.start()
@@ -584,7 +619,7 @@ func TestEveryFollowsTheWallClock(t *testing.T) {
 				pass(2 * time.Hour)
 				f.wantRuns(c.runs...)
 				f.wantLog(c.log...)
-				if reads := f.d[0].Count(backendtest.Inspect); reads > 4*len(c.runs) {
+				if reads := f.d[0].Count(backendtest.Inspect); reads > 6*len(c.runs) { // a late run has the most
 					f.t.Errorf("got %d reads for %d runs", reads, len(c.runs))
 				}
 			})
@@ -684,6 +719,12 @@ func TestEveryRefusesAndLogsMistakesBeforeAnyRequest(t *testing.T) {
 			{"Job.Offset", withJob(Job{Name: "j", Period: day, Offset: 7200})},
 			{"Job.Offset", withJob(Job{Name: "j", Period: day, Offset: -time.Hour})},
 			{"Job.Offset", withJob(Job{Name: "j", Period: day, Offset: day})},
+			{"Job.Offset", withJob(Job{Name: "j", Months: 1, Offset: 28 * day})},
+			{"Job.Offset", withJob(Job{Name: "j", Months: 3, Offset: 90 * day})},
+			{"Job.Months", withJob(Job{Name: "j", Months: 1, Period: day})},
+			{"Job.Months", withJob(Job{Name: "j", Months: 5})},
+			{"Job.Months", withJob(Job{Name: "j", Months: -1})},
+			{"Job.Location", withJob(Job{Name: "j", Period: time.Hour, Location: time.Local})},
 			{"fn", l.Every(ctx, "r", hourly, nil, nil)},
 			{"resource", l.Every(ctx, "", hourly, nil, f.run)},
 			{"resource", l.Every(ctx, strings.Repeat("r", 513), hourly, nil, f.run)},
@@ -738,8 +779,8 @@ func TestEverySendsAFewRequestsForEachPeriodAndReplica(t *testing.T) {
 		pass(periods * time.Hour)
 		each := float64(requests.Load()) / (replicas * periods)
 		t.Logf("%.1f requests", each)
-		if each > 7 {
-			t.Errorf("got %.1f requests for each period and replica, want at most 7", each)
+		if each > 8 {
+			t.Errorf("got %.1f requests for each period and replica, want at most 8", each)
 		}
 	})
 }

@@ -136,11 +136,16 @@ func (l *Locker) list(ctx context.Context, start string, yield func(Status) bool
 	if failed == nil {
 		failed = publicError("list", "", err)
 	}
+	return scanError(ctx, "list", "", failed)
+}
+
+// scanError adds the error of ctx to that of a scan, which may be nil.
+func scanError(ctx context.Context, op, resource string, failed error) error {
 	if isCancellation(ctx, failed) {
-		return joinErrors("list", "", contextError(ctx))
+		return joinErrors(op, resource, contextError(ctx))
 	}
 	if failed != nil && ctx.Err() != nil {
-		return joinErrors("list", "", contextError(ctx), failed)
+		return joinErrors(op, resource, contextError(ctx), failed)
 	}
 	return failed
 }

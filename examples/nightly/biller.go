@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"runtime/debug"
 	"time"
+	_ "time/tzdata" // for images without time zones
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
@@ -25,12 +26,17 @@ type biller struct {
 	repo    *postgres.Repo
 	bucket  *s3compat.Store // nil if invoices need no objects
 	render  func(ctx context.Context, account, fee int64) (pdf []byte, err error)
-	offset  time.Duration // when billing is due, after midnight UTC
+	zone    *time.Location // in which the nights are counted
+	offset  time.Duration  // when billing is due, after midnight in that zone
 	maxHold time.Duration
 }
 
 // newBiller adds the stores and the old lock's key to opts, and opens the Locker. bucket may be nil.
 func newBiller(rdb *redis.Client, pool *pgxpool.Pool, bucket *s3compat.Store, opts fencedlock.Options) (biller, error) {
+	zone, err := time.LoadLocation("Europe/Berlin")
+	if err != nil {
+		return biller{}, err
+	}
 	store, err := postgres.New(pool, nil)
 	if err != nil {
 		return biller{}, err
@@ -44,7 +50,7 @@ func newBiller(rdb *redis.Client, pool *pgxpool.Pool, bucket *s3compat.Store, op
 	if err != nil {
 		return biller{}, err
 	}
-	return biller{locker: locker, repo: store.RepoWith(nil), bucket: bucket, render: renderInvoice, maxHold: time.Hour}, nil
+	return biller{locker: locker, repo: store.RepoWith(nil), bucket: bucket, render: renderInvoice, zone: zone, maxHold: time.Hour}, nil
 }
 
 // renderInvoice stands for your own code, which makes a PDF.
@@ -55,7 +61,7 @@ func renderInvoice(_ context.Context, account, fee int64) ([]byte, error) {
 // billNightly bills the last night now, and each further night when it is due, until ctx ends. A run
 // may be repeated, because it bills only what is left.
 func (b biller) billNightly(ctx context.Context) error {
-	job := fencedlock.Job{Name: "invoices", Period: 24 * time.Hour, Offset: b.offset}
+	job := fencedlock.Job{Name: "invoices", Period: 24 * time.Hour, Offset: b.offset, Location: b.zone}
 	opts := &fencedlock.AcquireOptions{MaxHold: b.maxHold} // by default, a stuck run would last for a day
 	return b.locker.Every(ctx, "billing", job, opts, func(ctx context.Context, f fencedstore.Fence, due time.Time) error {
 		return b.billRest(ctx, f, nightBefore(due))

@@ -290,7 +290,7 @@ func TestReplicaThatWaitsInAHealthyNightDoesNotWarn(t *testing.T) {
 	var wait func() error
 	process := afterThree(ctx, func(context.Context) error {
 		wait = n.start(func() error { return second.billNight(ctx) })
-		testenv.Eventually(t, patience, "the second replica waits", second.hasWaited.Load)
+		testenv.Eventually(t, patience, "the second replica waits", n.isReplicaQueued)
 		return nil
 	})
 	must(t, first.billNight(process))

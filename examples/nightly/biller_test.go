@@ -38,7 +38,8 @@ const (
 
 // The tests' job is due when they start, so that no test sees a second night.
 var (
-	due     = time.Now().UTC().Truncate(time.Second)
+	zone    = time.FixedZone("far east", 14*60*60)
+	due     = time.Now().In(zone).Truncate(time.Second)
 	tonight = nightBefore(due)
 )
 
@@ -110,9 +111,15 @@ func (n *nightScene) newReplica() replica {
 	b, err := newBiller(n.rdb, pool, bucket, opts)
 	must(n.t, err)
 	b.render = render
-	b.offset = due.Sub(due.Truncate(24 * time.Hour))
+	b.zone = zone
+	b.offset = due.Sub(time.Date(due.Year(), due.Month(), due.Day(), 0, 0, 0, 0, zone))
 	n.t.Cleanup(func() { _ = b.locker.Close() })
 	return replica{b, link, hasWaited}
+}
+
+// isReplicaQueued reports whether a replica waits for the job's turn.
+func (n *nightScene) isReplicaQueued() bool {
+	return len(n.rdb.Keys(n.t.Context(), "fenced:{billing}:job/*/turn:queue").Val()) > 0
 }
 
 // stopKey is the context key of the function that ends billNight.
@@ -350,7 +357,7 @@ func TestRivalFinishesTheNightOfASlowReplicaThatGivesUp(t *testing.T) {
 	var wait func() error
 	process = afterThree(process, func(work context.Context) error {
 		wait = n.start(func() error { return rival.billNight(ctx) })
-		testenv.Eventually(t, patience, "the rival waits", rival.hasWaited.Load)
+		testenv.Eventually(t, patience, "the rival waits", n.isReplicaQueued)
 		stop()
 		<-work.Done()
 		return nil

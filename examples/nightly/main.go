@@ -124,9 +124,9 @@ func run(ctx context.Context, out io.Writer, c config) error {
 	// A service would keep running. This program stops once any replica has finished today's run.
 	billing, stop := context.WithCancel(ctx)
 	defer stop()
-	midnight := time.Now().Truncate(24 * time.Hour)
+	started := time.Now()
 	hooks := &fencedlock.Hooks{JobSucceeded: func(_ context.Context, _ string, _ fencedlock.Job, due, _ time.Time) {
-		if !due.Before(midnight) {
+		if due.AddDate(0, 0, 1).After(started) {
 			stop()
 		}
 	}}

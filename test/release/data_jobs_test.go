@@ -64,6 +64,53 @@ func TestJobRecordsOfFormat1AreWrittenAndRead(t *testing.T) {
 	}
 }
 
+func TestKeysOfACalendarJobAreWrittenAndRead(t *testing.T) {
+	t.Parallel()
+	rdb := redis.NewClient(&redis.Options{Addr: testenv.NewRedis(t).DirectAddr()})
+	defer func() { _ = rdb.Close() }()
+	berlin, err := time.LoadLocation("Europe/Berlin")
+	check(t, err)
+	job := fencedlock.Job{Name: "night/ly run", Months: 12, Offset: 2 * time.Hour, Location: berlin}
+	const (
+		schedule = "12mo@Europe%2FBerlin+3600/2h0m0s"
+		stem     = "fenced:{a%7Bb%7D}:job/night%2Fly%20run/" + schedule
+		latest   = "fenced:{a%7Bb%7D}:job/latest"
+	)
+
+	due, succeeded := runUntilSuccess(t, rdb, job)
+	period := fmt.Sprint(due.Year(), "-01-01T02:00:00Z:lock")
+	got := rdb.Keys(t.Context(), "fenced:{a%7Bb%7D}:job/*").Val()
+	slices.Sort(got)
+	want := []string{
+		latest + "/night%2Fly%20run/scheduled:lock", latest + "/night%2Fly%20run:lock", latest + ":fence",
+		stem + "/begun/" + period, stem + "/begun:fence", stem + "/done/" + period, stem + "/done:fence", stem + "/turn:fence",
+	}
+	if !slices.Equal(got, want) {
+		t.Errorf("got the keys %q, want %q", got, want)
+	}
+	value := fmt.Sprintf(`{"schedule":%q,"due":"%d-01-01T01:00:00Z","end":"%d-01-01T01:00:00Z","at":%q}`,
+		schedule, due.Year(), due.Year()+1, succeeded.Format(time.RFC3339Nano))
+	stored := rdb.Get(t.Context(), want[1]).Val()
+	if !regexp.MustCompile(`^every:\d+:` + regexp.QuoteMeta(value) + `$`).MatchString(stored) {
+		t.Errorf("got the latest success %s, want %s", stored, value)
+	}
+
+	check(t, rdb.FlushAll(t.Context()).Err())
+	check(t, rdb.MSet(t.Context(), want[1], "every:41:"+value, latest+":fence", 41, stem+"/maxhold/now:lock", "every:41:72h0m0s").Err())
+	locker, err := fencedlock.New(rdb, nil)
+	check(t, err)
+	defer func() { _ = locker.Close() }()
+	var listed []time.Time
+	check(t, locker.InspectJobs(t.Context(), "a{b}", func(_ string, at, next time.Time) { listed = append(listed, at, next) }))
+	if !slices.EqualFunc(listed, []time.Time{succeeded, due.AddDate(1, 0, 0)}, time.Time.Equal) {
+		t.Errorf("got a success and a next period of %v, want those of %s", listed, value)
+	}
+	runUntilSuccess(t, rdb, job) // a quick success lowers the limit that it has read
+	if limit := rdb.Get(t.Context(), stem+"/maxhold/now:lock").Val(); !regexp.MustCompile(`^every:\d+:24h0m0s$`).MatchString(limit) {
+		t.Errorf("got the limit %s, want a day", limit)
+	}
+}
+
 // checkJobRecords lets an old version finish a period, which today's code must not run again.
 func checkJobRecords(t *testing.T, w writer) {
 	t.Helper()
@@ -79,6 +126,10 @@ func checkJobRecords(t *testing.T, w writer) {
 	due, succeeded := runUntilSuccess(t, rdb, job)
 	if !due.IsZero() || succeeded.Before(began) {
 		t.Errorf("got a run for %v and a success at %v, want only the recorded success", due, succeeded)
+	}
+	job.Offset += time.Millisecond
+	if due, _ := runUntilSuccess(t, rdb, job); !due.IsZero() {
+		t.Errorf("a new schedule has run for %v, although the old version's success stands for that", due)
 	}
 }
 

@@ -66,12 +66,26 @@ func (k Keys) Waiters() string { return strings.TrimSuffix(k.Lock, "lock") + "wa
 // holder.
 func (k Keys) Passed() string { return strings.TrimSuffix(k.Lock, "lock") + "passed" }
 
-// Record returns the keys of one period's record, in a series of records of a job on the resource.
-// The series shares its counter. series and period must contain no brace, so that LockPattern never
+// Record returns the keys of one entry, such as a period's record, in a series of a job on the resource.
+// The series shares its counter. series and entry must contain no brace, so that LockPattern never
 // matches a record.
-func (k Keys) Record(series, period string) Keys {
-	stem := strings.TrimSuffix(k.Lock, "lock") + "job/" + series
-	return Keys{Lock: stem + "/" + period + ":lock", Counter: stem + ":fence", Queue: stem + ":queue"}
+func (k Keys) Record(series, entry string) Keys {
+	stem := k.seriesStem(series)
+	return Keys{Lock: stem + "/" + entry + ":lock", Counter: stem + ":fence", Queue: stem + ":queue"}
+}
+
+// RecordPattern is a glob for the lock keys of a series.
+func (k Keys) RecordPattern(series string) string {
+	return globEscaper.Replace(k.seriesStem(series)) + "/*:lock"
+}
+
+// EntryOf returns the entry of a key that matches RecordPattern.
+func (k Keys) EntryOf(series, key string) string {
+	return strings.TrimSuffix(strings.TrimPrefix(key, k.seriesStem(series)+"/"), ":lock")
+}
+
+func (k Keys) seriesStem(series string) string {
+	return strings.TrimSuffix(k.Lock, "lock") + "job/" + series
 }
 
 // LockPattern is a glob for the lock keys of the resources that begin with start.

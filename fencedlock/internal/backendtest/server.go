@@ -2,8 +2,11 @@ package backendtest
 
 import (
 	"context"
-	"errors"
 	"fmt"
+	"maps"
+	"path"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/fenced-go/fenced/fencedlock/internal/backend"
@@ -126,8 +129,16 @@ func (m *Memory) Inspect(ctx context.Context, keys []backend.Keys) []backend.Res
 	return batch(ctx, m, keys, snapshot, func(k backend.Keys) *Call { return &Call{Op: Inspect, Keys: k} })
 }
 
-// Scan is not supported.
-func (*Memory) Scan(context.Context, string, func([]string) bool) error { return errors.ErrUnsupported }
+// Scan implements [backend.Locks]. It ignores faults, and may yield locks that have expired.
+func (m *Memory) Scan(_ context.Context, pattern string, yield func([]string) bool) error {
+	hideSlashes := strings.NewReplacer("/", "\x00").Replace // in Redis, a star matches slashes too
+	keys := locked(m, func() []string { return slices.Collect(maps.Keys(m.model.Locks)) })
+	yield(slices.DeleteFunc(keys, func(key string) bool {
+		matches, _ := path.Match(hideSlashes(pattern), hideSlashes(key))
+		return !matches
+	}))
+	return nil
+}
 
 // Identify implements [backend.Voter].
 func (m *Memory) Identify(context.Context) (backend.Identity, error) {

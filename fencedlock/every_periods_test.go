@@ -1,0 +1,195 @@
+package fencedlock
+
+import (
+	"log/slog"
+	"testing"
+	"time"
+)
+
+func dailyAt(hour int) Job {
+	return Job{Name: "j", Period: day, Offset: time.Duration(hour) * time.Hour}
+}
+
+// deploy replaces all replicas by two with the given job.
+func (f *fleet) deploy(stop func(), job Job) (stopNew func()) {
+	stop()
+	f.job = job
+	return f.startMany(2)
+}
+
+type move struct {
+	from, to Job
+	at       time.Duration // the time of the deploy on 1 January
+	runs     []string      // from the deploy until 2 January, 3:00
+}
+
+func checkMoves(t *testing.T, moves map[string]move) {
+	t.Helper()
+	for name, c := range moves {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			onEachFleet(t, c.from, func(f *fleet) {
+				stop := f.start()
+				pass(c.at)
+				before := f.runs()
+				f.deploy(stop, c.to)
+				pass(27*time.Hour - c.at)
+				f.wantRuns(append(before, c.runs...)...)
+			})
+		})
+	}
+}
+
+func TestEveryRepeatsNoRunAfterAChangeOfItsSchedule(t *testing.T) {
+	t.Parallel()
+	const halfPastOne = 90 * time.Minute
+	checkMoves(t, map[string]move{
+		"later":                    {dailyAt(1), dailyAt(2), 15 * time.Hour, []string{"02T02"}},
+		"earlier":                  {dailyAt(2), dailyAt(1), 15 * time.Hour, []string{"02T01"}},
+		"later, between the two":   {dailyAt(1), dailyAt(2), halfPastOne, []string{"02T02"}},
+		"earlier, between the two": {dailyAt(2), dailyAt(1), halfPastOne, []string{"01T01", "02T01"}},
+		"later, before both":       {dailyAt(1), dailyAt(2), 30 * time.Minute, []string{"01T02", "02T02"}},
+		"back over midnight":       {dailyAt(1), dailyAt(23), 15 * time.Hour, []string{"01T23"}},
+		"on over midnight":         {dailyAt(23), dailyAt(1), 15 * time.Hour, []string{"02T01"}},
+		"longer period":            {dailyAt(1), Job{Name: "j", Period: 7 * day}, 15 * time.Hour, nil},
+		"shorter period":           {dailyAt(1), Job{Name: "j", Period: 12 * time.Hour}, 15 * time.Hour, []string{"01T12", "02T00"}},
+		// The last daily run is only ten hours before the week, but does not stand for it.
+		"longer period that begins soon": {dailyAt(14), Job{Name: "j", Period: 7 * day, Offset: 6 * day}, 15 * time.Hour, []string{"02T00"}},
+	})
+}
+
+func TestEveryRunsANewScheduleAtOnceIfTheOldOneHasFailed(t *testing.T) {
+	t.Parallel()
+	onEachFleet(t, dailyAt(1), func(f *fleet) {
+		stop := f.start()
+		pass(time.Minute)
+		stop()
+		broken := f.sibling()
+		broken.fn = failAlways
+		stop = broken.start()
+		pass(15 * time.Hour)
+		f.deploy(stop, dailyAt(2))
+		pass(time.Minute)
+		f.wantRuns("31T01", "01T02")
+	})
+}
+
+func TestEveryRepeatsNoRunAfterAChangeBackToItsOldSchedule(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		at   time.Duration // on 5 January
+		runs []string
+	}{
+		"after both":      {15 * time.Hour, []string{"06T01"}},
+		"between the two": {90 * time.Minute, []string{"05T01", "06T01"}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			onEachFleet(t, dailyAt(1), func(f *fleet) {
+				stop := f.start()
+				pass(15 * time.Hour)
+				stop = f.deploy(stop, dailyAt(2))
+				pass(3*day + 9*time.Hour + c.at)
+				before := f.runs()
+				f.deploy(stop, dailyAt(1))
+				pass(27*time.Hour - c.at)
+				f.wantRuns(append(before, c.runs...)...)
+			})
+		})
+	}
+}
+
+func TestEveryRunsTwoSchedulesOfOneName(t *testing.T) {
+	t.Parallel()
+	onEachFleet(t, hourly, func(f *fleet) {
+		pass(15 * time.Hour)
+		for range 3 { // no replica is running when a job is due
+			for _, job := range []Job{dailyAt(14), dailyAt(6)} {
+				f.job = job
+				stop := f.start()
+				pass(time.Hour)
+				stop()
+			}
+			pass(22 * time.Hour)
+		}
+		f.wantRuns("01T14", "02T14", "02T06", "03T14", "03T06")
+		f.wantLog("has a new schedule", "next=2000-01-02T06")
+	})
+}
+
+func TestEveryTakesNoScheduleOfItsOwnLockerForAnOldOne(t *testing.T) {
+	t.Parallel()
+	onEachFleet(t, dailyAt(6), func(f *fleet) {
+		pass(10 * time.Hour)
+		l := f.locker()
+		f.startOn(l)
+		pass(time.Minute)
+		afternoon := f.sibling()
+		afternoon.job = dailyAt(14)
+		afternoon.startOn(l)
+		pass(day)
+		f.wantRuns("01T06", "02T06")
+		afternoon.wantRuns("31T14", "01T14")
+		f.wantLog()
+	})
+}
+
+func TestEveryTakesNoSuccessOfAnotherScheduleForAFailingOne(t *testing.T) {
+	t.Parallel()
+	onEachFleet(t, daily, func(f *fleet) {
+		broken := f.sibling()
+		broken.fn = failAlways
+		stop := broken.start()
+		pass(time.Minute)
+		other := f.sibling()
+		other.job = hourly
+		other.start()
+		pass(5 * time.Hour)
+		f.deploy(stop, daily)
+		pass(time.Minute)
+		f.wantRuns("01T00")
+	})
+}
+
+func TestEveryLogsOnlyItsFirstStart(t *testing.T) {
+	t.Parallel()
+	onEachFleet(t, dailyAt(2), func(f *fleet) {
+		f.level = slog.LevelInfo
+		pass(15 * time.Hour)
+		stop := f.start()
+		pass(time.Minute)
+		f.deploy(stop, f.job)
+		pass(day)
+		f.wantLog("level=INFO", "its current period runs now", "due=2000-01-01T02", "next=2000-01-02T02")
+		if lines := f.countInLog("job=j"); lines != 1 {
+			f.t.Errorf("got %d lines about the job, want 1", lines)
+		}
+	})
+}
+
+func TestEveryWarnsOnceOfAClockThatIsAhead(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		period, lead time.Duration
+		warnings     int
+	}{
+		"within the period":      {time.Hour, 5 * time.Minute, 1},
+		"by many periods":        {10 * time.Second, 5 * time.Minute, 1},
+		"by less than the limit": {time.Hour, 50 * time.Second, 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			onEachFleet(t, Job{Name: "j", Period: c.period}, func(f *fleet) {
+				f.start()
+				pass(time.Second)
+				ahead := f.sibling()
+				ahead.clock.step(c.lead)
+				ahead.start()
+				pass(4 * c.period)
+				if got := f.countInLog("clock is ahead"); got != c.warnings || ahead.countInLog("clock is ahead") > 0 {
+					f.t.Errorf("got %d warnings, want %d, and none from the replica that is ahead", got, c.warnings)
+				}
+			})
+		})
+	}
+}
