@@ -33,6 +33,7 @@ type lockView struct {
 	Waiters int          `json:"waiters"`
 	Mark    *markView    `json:"mark,omitempty"`
 	LastRun *runlog.Run  `json:"last_run,omitempty"` // set only by "fenced status"
+	Jobs    []jobView    `json:"jobs,omitempty"`     // set only by "fenced status"
 	Notes   []string     `json:"notes,omitempty"`
 }
 
@@ -47,8 +48,8 @@ func (ms milliseconds) String() string {
 	return (time.Duration(ms) * time.Millisecond).Round(100 * time.Millisecond).String()
 }
 
-// withDetails gathers what "fenced status" prints: the lock's state, its mark and its last run. If
-// the mark cannot be read, it returns the rest along with the error.
+// withDetails gathers what "fenced status" prints: the lock's state, its mark, its last run and its
+// periodic jobs. If the mark cannot be read, it returns the rest along with the error.
 func (s *servers) withDetails(ctx context.Context, status fencedlock.Status) (lockView, error) {
 	views, markErr := s.withMarks(ctx, []fencedlock.Status{status})
 	view := views[0]
@@ -56,9 +57,14 @@ func (s *servers) withDetails(ctx context.Context, status fencedlock.Status) (lo
 	if view.LastRun, err = s.runs(status.Resource).Last(ctx, status.FenceID); err != nil {
 		view.Notes = append(view.Notes, "The last run cannot be read: "+describe(err))
 	}
+	var jobsErr error
+	if view.Jobs, jobsErr = s.periodicJobs(ctx, status.Resource); jobsErr != nil {
+		view.Notes = append(view.Notes, "The periodic jobs cannot be read: "+describe(jobsErr))
+	}
 	wasClaimed := view.Mark != nil && !view.Mark.ClaimedAt.IsZero()
 	wasLocked := status.Held || status.Newest != 0
-	if !wasLocked && !wasClaimed && view.LastRun == nil && cmp.Or(err, markErr) == nil {
+	hasRun := view.LastRun != nil || len(view.Jobs) > 0
+	if !wasLocked && !wasClaimed && !hasRun && cmp.Or(err, jobsErr, markErr) == nil {
 		view.Notes = append(view.Notes, "No use of this name is on record: check its spelling, --prefix and --redis.")
 	}
 	return view, markErr
@@ -222,6 +228,9 @@ func (v lockView) details() []string {
 	}
 	if v.LastRun != nil {
 		lines = append(lines, runDetails(*v.LastRun)...)
+	}
+	for _, job := range v.Jobs {
+		lines = append(lines, field("job", job))
 	}
 	for _, note := range v.Notes {
 		lines = append(lines, field("note", note))

@@ -45,7 +45,8 @@ func newRuns(s *servers) *cobra.Command {
 			return err
 		}
 		if len(jobs) == 0 {
-			warnf("no job matches %q under the --prefix %q: check both, and --redis; records also expire, and are gone if Redis has lost its data",
+			warnf("no job matches %q under the --prefix %q: this command shows only the jobs of fenced run, and fenced status NAME those of Locker.Every; "+
+				"otherwise check the name, --prefix and --redis; records also expire, and are gone if Redis has lost its data",
 				prefix, cmp.Or(s.lockOptions.Prefix, fencedlock.DefaultPrefix))
 		}
 		if maxAge == 0 {

@@ -13,7 +13,7 @@ import (
 func TestRunsShowsSuccessesAndFailures(t *testing.T) {
 	t.Parallel()
 	s := newShell(t)
-	s.want("fenced runs", 0, "no job matches.*Redis has lost")
+	s.want("fenced runs", 0, "no job matches.*fenced status NAME those of Locker.Every.*Redis has lost")
 	s.want("fenced runs --max-age 1h --json", 1, "^fenced: no job matches[^\n]*\n$")
 	s.want("fenced run bill/a --once 9 -- sh -c 'exit 3'; fenced runs", 0, "\nbill/a +no success [^\n]*\nbill/a +failed +9 +\\S+ +2\\S+Z +3\n$")
 	s.want("fenced run bill/a --once 1 -- true; fenced runs --max-age 1h", 1, `succeeded +1 .*failed +9 .*has failed with the key "9"`)

@@ -1,8 +1,16 @@
 package main
 
 import (
+	"context"
+	"errors"
+	"strings"
 	"testing"
+	"time"
 
+	"github.com/redis/go-redis/v9"
+
+	"github.com/fenced-go/fenced/fencedlock"
+	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
@@ -26,4 +34,86 @@ func TestStatusShowsHolderWaitersAndSessions(t *testing.T) {
 	s.want(releaseJob+" -y && touch go", 0, "first.*Released")
 	s.wantExit(waiter, 0, "")
 	s.wantExit(holder, 76, "released by force")
+}
+
+// tryJobOnce returns when one run of a job of Every has ended with result.
+func tryJobOnce(t *testing.T, newLocker func(*fencedlock.Options) (*fencedlock.Locker, error), job fencedlock.Job, result error) {
+	t.Helper()
+	ctx, stop := context.WithTimeout(t.Context(), within)
+	defer stop()
+	hooks := &fencedlock.Hooks{JobSucceeded: func(context.Context, string, fencedlock.Job, time.Time, time.Time) { stop() }}
+	locker, err := newLocker(&fencedlock.Options{Hooks: hooks})
+	must(t, err)
+	defer func() { _ = locker.Close() }()
+	err = locker.Every(ctx, "ledger", job, nil, func(context.Context, fencedstore.Fence, time.Time) error {
+		if result != nil {
+			stop()
+		}
+		return result
+	})
+	if !errors.Is(err, context.Canceled) {
+		t.Fatalf("got %v, want context.Canceled", err)
+	}
+}
+
+func TestStatusTellsWhenEachPeriodicJobHasSucceeded(t *testing.T) {
+	t.Parallel()
+	for _, deployment := range []string{"one Redis", "Cluster", "quorum"} {
+		t.Run(deployment, func(t *testing.T) {
+			t.Parallel()
+			s := newShell(t)
+			servers := []*testenv.Redis{s.redis}
+			switch deployment {
+			case "Cluster":
+				testenv.SkipIfShort(t)
+				servers = testenv.NewRedisCluster(t, 3)
+				s.env = append(s.env, "FENCED_REDIS="+servers[0].Addr())
+			case "quorum":
+				servers = append(servers, testenv.NewRedis(t), testenv.NewRedis(t))
+				s.env = append(s.env, "FENCED_QUORUM=1", "FENCED_QUORUM_PERSIST=1", "FENCED_REDIS="+strings.Join(testenv.Addrs(servers...), ","))
+			}
+			var clients []redis.UniversalClient
+			for _, server := range servers {
+				client := redis.NewUniversalClient(&redis.UniversalOptions{Addrs: []string{server.Addr()}, IsClusterMode: deployment == "Cluster"})
+				defer func() { _ = client.Close() }()
+				clients = append(clients, client)
+			}
+			newLocker := func(opts *fencedlock.Options) (*fencedlock.Locker, error) {
+				if deployment != "quorum" {
+					return fencedlock.New(clients[0], opts)
+				}
+				opts.NodesPersist = true
+				return fencedlock.NewQuorum(clients, opts)
+			}
+			tryJobOnce(t, newLocker, fencedlock.Job{Name: "statements", Months: 12}, nil)
+			tryJobOnce(t, newLocker, fencedlock.Job{Name: "poll", Period: time.Second}, nil)
+			tryJobOnce(t, newLocker, fencedlock.Job{Name: "broken", Period: time.Hour}, errors.New("a bad item"))
+			for _, client := range clients { // the lock's counter expires an hour after a run
+				must(t, client.Del(t.Context(), "fenced:{ledger}:fence").Err())
+			}
+			if deployment == "quorum" {
+				servers[0].Kill(t)
+			}
+
+			s.want("until fenced status ledger --json 2>/dev/null | jq -e '.jobs[1].open'; do sleep .05; done", 0, "true")
+			s.want("fenced status ledger | grep -v 'quorum does not answer'", 0, `\njob +"broken" has no success on record\n`+
+				`job +"poll" succeeded 2\S+, due since 2\S+\n`+
+				`job +"statements" succeeded 2\S+, next due 2\d+-01-01T00:00:00Z\n$`)
+			s.want("fenced status ledger --json | jq -c .jobs", 0,
+				`\[\{"name":"broken","open":true\},.*\{"name":"statements","succeeded":"2[^"]+","next":"2[^"]+","open":false\}\]`)
+			s.want("fenced runs ledger", 0, "fenced status NAME")
+		})
+	}
+}
+
+func TestStatusShowsTheLockIfItMayNotListTheJobs(t *testing.T) {
+	t.Parallel()
+	s := newShell(t)
+	client := redis.NewClient(&redis.Options{Addr: s.redis.Addr()})
+	defer func() { _ = client.Close() }()
+	newLocker := func(opts *fencedlock.Options) (*fencedlock.Locker, error) { return fencedlock.New(client, opts) }
+	tryJobOnce(t, newLocker, fencedlock.Job{Name: "statements", Months: 1}, nil)
+	s.redis.Do(t, "ACL", "SETUSER", "default", "-scan")
+	s.want("fenced status ledger", 0, `state +free.*The periodic jobs cannot be read: .*needs \+scan`)
+	s.want("fenced status other | grep -c periodic", 1, "^0\n$")
 }
