@@ -19,7 +19,8 @@ func scheduleBilling(s gocron.Scheduler, locker *fencedlock.Locker, bill func(co
 		KeepFor: time.Minute,    // above the clock skew, below the interval
 		MaxHold: 12 * time.Hour, // ends a job that hangs, or it would block all later runs
 	}
-	return s.NewJob(gocron.CronJob("0 2 * * *", false), gocron.NewTask(func(ctx context.Context) error {
+	// Not 2:00, which gocron skips on the night when daylight saving time begins.
+	return s.NewJob(gocron.CronJob("0 4 * * *", false), gocron.NewTask(func(ctx context.Context) error {
 		err := locker.TryDo(ctx, "billing", opts, bill)
 		if errors.Is(err, fencedlock.ErrHeld) {
 			slog.InfoContext(ctx, "another replica runs the job", "reason", err)

@@ -127,7 +127,7 @@ func main() {
 	var c config
 	flag.StringVar(&c.redisURL, "redis", "redis://127.0.0.1:6379", "URL of Redis")
 	flag.StringVar(&c.postgresURL, "postgres", "postgres://postgres@127.0.0.1:5432/postgres", "URL of a Postgres database")
-	flag.BoolVar(&c.runNow, "now", false, "with job: also run the job at once, and not only at 02:00")
+	flag.BoolVar(&c.runNow, "now", false, "with job: also run the job at once, and not only at 04:00")
 	flag.Parse()
 	c.mode = flag.Arg(0)
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
