@@ -162,9 +162,10 @@ groups:
           runbook_url: https://github.com/fenced-go/fenced/blob/main/docs/runbook.md#a-job-does-not-start
       # No replica knows of a success within a period plus Options.LongHold. A job without any known
       # success gets only LongHold. The windows bridge the restarts of replicas that the job keeps crashing.
+      # Other labels stay, or a healthy job in another namespace or cluster would hide this one.
       - alert: FencedJobOverdue
         expr: |
-          min by (job, fenced_group, fenced_job) (last_over_time(fenced_job_overdue_seconds[5m]))
+          min without (instance, pod) (last_over_time(fenced_job_overdue_seconds[5m]))
           > on (job) group_left max by (job) (last_over_time(fenced_lock_hold_threshold_seconds[5m]))
         labels: {severity: critical}
         annotations:

@@ -4,7 +4,7 @@ go 1.27.0
 
 // Minimum versions: raising one raises it for every importer. See docs/internals/dependencies.md.
 require (
-	github.com/fenced-go/fenced v0.0.0-20270108125131-f1f16f9ca003
+	github.com/fenced-go/fenced v0.0.0-20270109031131-a6b5e4d09f87
 	github.com/redis/go-redis/v9 v9.24.1
 	go.opentelemetry.io/otel v1.48.0
 	go.opentelemetry.io/otel/metric v1.48.0

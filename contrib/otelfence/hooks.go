@@ -57,7 +57,7 @@ func (t *Telemetry) Hooks(own *fencedlock.Hooks) *fencedlock.Hooks {
 		return chainDone(t.jobs.add(jobKey{resource, job}), nextDone)
 	}
 	h.JobSucceeded = func(ctx context.Context, resource string, job fencedlock.Job, due, at time.Time) {
-		t.jobs.recordSuccess(jobKey{resource, job}, at)
+		t.jobs.recordSuccess(jobKey{resource, job}, due, at)
 		if next.JobSucceeded != nil {
 			next.JobSucceeded(ctx, resource, job, due, at)
 		}

@@ -45,13 +45,30 @@ func (j *jobs) add(key jobKey) (remove func()) {
 	}
 }
 
-func (j *jobs) recordSuccess(key jobKey, at time.Time) {
+func (j *jobs) recordSuccess(key jobKey, due, at time.Time) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	if state := j.states[key]; state != nil { // nil if the user has replaced our JobScheduled hook
 		state.lastSuccess = at
-		state.nextSuccess = at.Add(key.job.Period)
+		state.nextSuccess = periodAfter(key.job, at)
+		if due.After(at) { // the job has a new schedule, and has had this period's run under the old one
+			state.nextSuccess = periodAfter(key.job, due)
+		}
 	}
+}
+
+// periodAfter returns the time that is one period after t. Outside UTC it adds an hour, because the
+// clocks may go back.
+func periodAfter(job fencedlock.Job, t time.Time) time.Time {
+	zone := cmp.Or(job.Location, time.UTC)
+	_, zoneOffset := t.In(zone).Zone()
+	// Count the months from the date on which the period's calendar month began.
+	start := t.UTC().Add(time.Duration(zoneOffset)*time.Second - job.Offset)
+	length := start.AddDate(0, job.Months, 0).Sub(start) + job.Period
+	if zone != time.UTC {
+		length += time.Hour
+	}
+	return t.Add(length)
 }
 
 // observeJobs reports the worst values of each name and group, because one job can run on many

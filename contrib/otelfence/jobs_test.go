@@ -3,6 +3,7 @@ package otelfence_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -61,11 +62,54 @@ func TestRestartedReplicaKnowsThatItsJobIsOverdue(t *testing.T) {
 	s.wantMetrics(t, `job.overdue{fenced.job=billing} 72\d\d(\..*)?`)
 }
 
+func TestCalendarJobIsOverdueAfterItsOwnPeriod(t *testing.T) {
+	const day = 24 * time.Hour
+	berlin, err := time.LoadLocation("Europe/Berlin")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for name, c := range map[string]struct {
+		job             fencedlock.Job
+		due, at, expect string
+	}{
+		"long month":  {fencedlock.Job{Months: 1}, "2000-03-01T00:00:00Z", "2000-03-01T00:05:00Z", "2000-04-01T00:05:00Z"},
+		"short month": {fencedlock.Job{Months: 1}, "2000-02-01T00:00:00Z", "2000-02-01T00:05:00Z", "2000-03-01T00:05:00Z"},
+		"quarter":     {fencedlock.Job{Months: 3, Offset: 45 * day}, "2001-02-15T00:00:00Z", "2001-02-15T00:05:00Z", "2001-05-16T00:05:00Z"},
+		"local month": {fencedlock.Job{Months: 1, Location: berlin}, "2000-10-01T00:00:00+02:00", "2000-10-01T00:05:00+02:00", "2000-11-01T00:05:00+01:00"},
+		"long day":    {fencedlock.Job{Period: day, Location: berlin}, "2000-10-29T00:00:00+02:00", "2000-10-29T00:05:00+02:00", "2000-10-30T00:05:00+01:00"},
+		"moved job":   {fencedlock.Job{Period: day, Offset: 12 * time.Hour}, "2000-01-02T12:00:00Z", "2000-01-02T09:00:00Z", "2000-01-03T12:00:00Z"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newService(t)
+			hooks := s.telemetry.Hooks(nil)
+			parse := func(text string) time.Time {
+				parsed, err := time.Parse(time.RFC3339, text)
+				if err != nil {
+					t.Fatal(err)
+				}
+				return parsed
+			}
+			c.job.Name = "billing"
+			defer hooks.JobScheduled(t.Context(), "r", c.job)()
+			hooks.JobSucceeded(t.Context(), "r", c.job, parse(c.due), parse(c.at))
+			_, rest, _ := strings.Cut(s.collect(t), "job.overdue{fenced.job=billing} ")
+			var seconds float64
+			if _, err := fmt.Sscan(rest, &seconds); err != nil {
+				t.Fatal(err)
+			}
+			since := time.Now().Add(-time.Duration(seconds) * time.Second)
+			if since.Sub(parse(c.expect)).Abs() > 10*time.Minute {
+				t.Errorf("the job is overdue since %v, want %s", since, c.expect)
+			}
+		})
+	}
+}
+
 func TestRunIsAnOrdinaryHoldAndItsStandbyNoSlowWaiter(t *testing.T) {
 	s := newService(t)
 	finish := make(chan struct{})
-	for range 2 {
-		s.schedule(t, "r", fencedlock.Job{Name: "billing", Period: 366 * 24 * time.Hour}, func(ctx context.Context) error {
+	for _, name := range []string{"billing", "reminders"} {
+		s.schedule(t, "r", fencedlock.Job{Name: name, Period: 366 * 24 * time.Hour}, func(ctx context.Context) error {
 			select {
 			case <-finish:
 			case <-ctx.Done():

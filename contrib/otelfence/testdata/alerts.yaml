@@ -180,3 +180,17 @@ tests:
           - {labels: '{alertname="FencedJobOverdue",fenced_job="failing"}', value: 1}
           - {labels: '{alertname="FencedJobOverdue",fenced_job="crashing"}', value: 1}
       - {eval_time: 27m, expr: ALERTS, exp_samples: []}
+
+  # A healthy job in staging does not hide the same job in production. The replicas of one environment
+  # still count together, also if each has a label for its pod.
+  - interval: 1m
+    input_series:
+      - {series: 'fenced_lock_hold_threshold_seconds{job="a"}', values: 600x20}
+      - {series: 'fenced_job_overdue_seconds{job="a",namespace="production",instance="1",pod="p1",fenced_job="billing"}', values: 0+60x20}
+      - {series: 'fenced_job_overdue_seconds{job="a",namespace="staging",instance="2",pod="s1",fenced_job="billing"}', values: 0x20}
+      - {series: 'fenced_job_overdue_seconds{job="a",namespace="staging",instance="3",pod="s2",fenced_job="billing"}', values: 0+60x20}
+    promql_expr_test:
+      - eval_time: 20m
+        expr: count by (alertname, namespace) (ALERTS{alertstate="firing"})
+        exp_samples:
+          - {labels: '{alertname="FencedJobOverdue",namespace="production"}', value: 1}
