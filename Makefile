@@ -89,7 +89,7 @@ $(GOTESTSUM):
 
 bench: bench-job bench-lock bench-quorum bench-postgres bench-mysql bench-s3 bench-stores ## compare with peers and with bare Redis, Postgres, MySQL and S3; QUICK=1 for a look
 
-bench-job: ## acquire, claim, guarded statements and release, against plain and advisory locks; SETTING=local, remote or overload for one
+bench-job: ## acquire, claim, guarded statements and release, against plain and advisory locks; SETTING=local, remote, overload or periodic for one
 	cd bench && go run ./job
 
 bench-lock: ## free names, one name that many want, and many held, against bare scripts and other libraries

@@ -1,5 +1,5 @@
-// Command job measures a whole job: acquire a lock, update one row, release the lock. It has three
-// scenarios. SETTING=local, remote or overload in the environment selects one of them.
+// Command job measures a whole job: acquire a lock, update one row, release the lock. It has four
+// scenarios. SETTING=local, remote, overload or periodic in the environment selects one of them.
 //
 // In the local scenario, each row has its own lock, so there is no contention. Clients have default
 // options, the pool has 16 connections, and every commit is synced to disk. The variants are:
@@ -30,6 +30,8 @@
 //	redsync   with its default retries
 //	maxwait   Locker.Do with a MaxWait of half the deadline
 //	default   Locker.Do with default options
+//
+// The periodic scenario counts the claims and the requests to Redis of a healthy job of Locker.Every.
 package main
 
 import (
@@ -66,6 +68,8 @@ func run(ctx context.Context, p *rounds.Program) error {
 		return runRemote(ctx, p)
 	case "overload":
 		return runOverload(ctx, p)
+	case "periodic":
+		return runPeriodic(ctx, p)
 	case "":
 		if err := runLocal(ctx, p); err != nil {
 			return err
@@ -73,9 +77,12 @@ func run(ctx context.Context, p *rounds.Program) error {
 		if err := runRemote(ctx, p); err != nil {
 			return err
 		}
-		return runOverload(ctx, p)
+		if err := runOverload(ctx, p); err != nil {
+			return err
+		}
+		return runPeriodic(ctx, p)
 	default:
-		return fmt.Errorf("SETTING is %q, want local, remote or overload", setting)
+		return fmt.Errorf("SETTING is %q, want local, remote, overload or periodic", setting)
 	}
 }
 
