@@ -163,11 +163,13 @@ func TestEveryFollowsALocalCalendar(t *testing.T) {
 		want       []string
 	}{
 		"nights": {
-			Job{Name: "j", Period: day, Offset: 2 * time.Hour, Location: berlin}, 84*day + 12*time.Hour, 2 * day,
+			Job{Name: "j", Period: day, Offset: 2 * time.Hour, Location: berlin},
+			84*day + 12*time.Hour, 2 * day,
 			[]string{"Mar 25 02:00 CET", "Mar 26 03:00 CEST", "Mar 27 02:00 CEST"},
 		},
 		"months": {
-			Job{Name: "j", Months: 1, Location: berlin}, 58 * day, 34 * day,
+			Job{Name: "j", Months: 1, Location: berlin},
+			58 * day, 34 * day,
 			[]string{"Feb 1 00:00 CET", "Mar 1 00:00 CET", "Apr 1 00:00 CEST"},
 		},
 	} {

@@ -141,7 +141,7 @@ func checkMixedJob(t *testing.T, old writer) {
 	for name, c := range map[string]struct{ fast, slow writer }{"old runs": {old, today}, "today's runs": {today, old}} {
 		t.Run(name, func(t *testing.T) {
 			server := testenv.NewRedis(t)
-			server.Delay(20 * time.Millisecond)
+			server.Proxy.Delay(20 * time.Millisecond)
 			fast := []oldHolder{c.fast.start(t, "every", server.DirectAddr(), "1s"), c.fast.start(t, "every", server.DirectAddr(), "1s")}
 			slow := []oldHolder{c.slow.start(t, "every", server.Addr(), "1s"), c.slow.start(t, "every", server.Addr(), "1s")}
 			testenv.Eventually(t, time.Minute, "the fast version has run four periods", func() bool { return len(periodsOf(fast)) >= 4 })
