@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -95,7 +96,8 @@ func runReplica(ctx context.Context, addr, resource string, store fencedstore.Cl
 	defer func() { _ = rdb.Close() }()
 	rdb.AddHook(counts)
 	hooks := &fencedlock.Hooks{Claimed: func(context.Context, fencedstore.Fence, int, time.Duration) { counts.claims.Add(1) }}
-	locker, err := fencedlock.New(rdb, &fencedlock.Options{Stores: []fencedstore.Claimer{store}, Hooks: hooks})
+	quiet := slog.New(slog.DiscardHandler) // each replica would log its first start
+	locker, err := fencedlock.New(rdb, &fencedlock.Options{Stores: []fencedstore.Claimer{store}, Hooks: hooks, Logger: quiet})
 	if err != nil {
 		return err
 	}
