@@ -28,9 +28,10 @@ const pausesPerPeriod = 30
 //
 // # Changing a schedule
 //
-// A job with a new schedule waits for its next period if its name has had the current period's run
-// under a schedule that this Locker does not run. After that, the two are separate jobs. So both run
-// until the replicas with the old schedule have stopped.
+// A job with a new schedule waits for its next period if its name has had a run in the same day, week
+// or month, under a schedule that this Locker does not run. No date is skipped, so a move from 23:00 to
+// 1:00 can run at once. After that, the two schedules are separate jobs. So both run until the replicas
+// with the old one have stopped, and a change back within 40 days repeats runs.
 //
 // # Failures
 //
@@ -42,7 +43,8 @@ const pausesPerPeriod = 30
 //
 // MaxHold ends a run that hangs. If neither opts nor the Locker sets it, it is the period, but at least
 // a minute. It then grows to twice the length of the job's last success, or of a longer run since. So
-// a job that outgrows its period is stopped at first, and finishes later. If fn ignores its context,
+// a job that outgrows its period is stopped at first, and finishes later. But each run that hangs
+// gets twice as long as the one before, so give fn timeouts, or set MaxHold. If fn ignores its context,
 // only other replicas can go on. MaxWait is ignored, and KeepFor is refused.
 //
 // For a job with Months, the limits of the pause and of MaxHold take a day as the period.
@@ -82,6 +84,7 @@ type schedule struct {
 	due           time.Time // the start of the oldest period that may still need a run
 	failedRuns    int       // this replica's, in that period
 	setbacks      int       // that period's attempts that have failed before a run, as in an outage
+	latestFence   int64     // the highest fence that the entry of the latest success is known to have had
 	hasResumed    bool
 	warnedOfClock bool
 	unreported    *jobSuccess // waits for the release of the lock, because a hook may call the Locker
@@ -137,6 +140,9 @@ func (s *schedule) repeat(ctx context.Context) error {
 // they share one log line.
 func (s *schedule) afterSetback(ctx context.Context, err error) time.Duration {
 	logger := s.locker.outageLogger().With("resource", s.resource, "job", s.job.Name)
+	if errors.Is(err, ErrHeld) { // no outage, and at most one line in a period
+		logger = s.logger()
+	}
 	s.setbacks++
 	return s.backOff(ctx, logger, s.setbacks, min(s.job.pace()/pausesPerPeriod, reportOutageEvery), notRun(ctx, err))
 }

@@ -230,8 +230,23 @@ func TestEveryTakesTwoCopiesOfAZoneForOne(t *testing.T) {
 func TestEveryRepeatsNoRunAfterAChangeOfItsCalendar(t *testing.T) {
 	t.Parallel()
 	inTokyo := Job{Name: "j", Period: day, Offset: 10 * time.Hour, Location: time.FixedZone("Tokyo", 9*60*60)}
+	inBerlin := Job{Name: "j", Period: day, Location: time.FixedZone("Berlin", 60*60)}
 	checkMoves(t, map[string]move{
-		"another zone": {dailyAt(1), inTokyo, 15 * time.Hour, []string{"02T10"}},
-		"months":       {dailyAt(1), Job{Name: "j", Months: 1}, 15 * time.Hour, nil},
+		"another zone":                      {dailyAt(1), inTokyo, 15 * time.Hour, []string{"02T10"}},
+		"months":                            {dailyAt(1), Job{Name: "j", Months: 1}, 15 * time.Hour, nil},
+		"the same instant on the next date": {dailyAt(23), inBerlin, 15 * time.Hour, []string{"01T00", "02T00", "03T00"}},
+	})
+}
+
+func TestEverySkipsNoMonthAfterAMoveToItsFirstDay(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		f := newFleet(t, fakeQuorum(1), Job{Name: "j", Months: 1, Offset: 19 * day})
+		pass(24 * day)
+		stop := f.start()
+		pass(time.Minute)
+		f.deploy(stop, Job{Name: "j", Months: 1})
+		pass(8 * day)
+		f.wantRuns("20T00", "01T00")
 	})
 }

@@ -14,34 +14,35 @@ import (
 const (
 	// latestSeries has the latest success of each job of a resource. Its entries are the escaped names.
 	latestSeries = "latest"
-	// scheduledSuffix marks the entry of a job that has had no success. That is an entry of its own,
-	// so that a replica that starts cannot overwrite the first success.
-	scheduledSuffix = "/scheduled"
+	// latestHolder holds all those entries, because only the holder of a lock can replace its label.
+	latestHolder = "every"
 )
 
-// latestSuccess is the newest success of a job's name, under whichever schedule. It is zero if Redis has none.
+// latestSuccess is the newest success of a job's name, under whichever schedule. Redis has it as the
+// label of a lock. Schedule, Due and At are zero before the first success.
 type latestSuccess struct {
-	Schedule string    `json:"schedule"`
-	Due      time.Time `json:"due"`
-	End      time.Time `json:"end"` // when the next run is due
-	At       time.Time `json:"at"`
+	Schedule string        `json:"schedule"`
+	Due      time.Time     `json:"due"` // in the zone of that schedule
+	At       time.Time     `json:"at"`
+	Next     time.Time     `json:"next"`    // when the next run is due
+	Took     time.Duration `json:"took_ns"` // or the length of a longer run that has failed since
 }
 
-func (j Job) success(due, at time.Time) latestSuccess {
-	return latestSuccess{Schedule: j.scheduleName(), Due: due.UTC(), End: j.next(due).UTC(), At: at}
+func (j Job) success(due, at time.Time, took time.Duration) latestSuccess {
+	return latestSuccess{Schedule: j.scheduleName(), Due: due, At: at, Next: j.next(due), Took: took}
 }
 
-// covers reports whether the success can stand for the period from due to end: it was due later, or
-// earlier by less than half of the shorter period.
-func (l latestSuccess) covers(due, end time.Time) bool {
-	shorter := min(end.Sub(due), l.End.Sub(l.Due))
-	return due.Sub(l.Due) < shorter/2
+// covers reports whether the success can stand for a period of job. It never stands for a later day,
+// week or month than its own, because many jobs choose their work by the date of due.
+func (l latestSuccess) covers(job Job, due time.Time) bool {
+	ownWallTime := Job{Location: l.Due.Location()}.wallTime(l.Due)
+	return !job.spanOf(due).After(ownWallTime) && l.Next.After(due)
 }
 
 // InspectJobs calls fn for each job of [Locker.Every] on resource, in the order of their names.
-// succeeded is when the job last succeeded, and next is when the period after that one begins. Both are
-// zero if Redis knows of no success. If a name has several schedules, the latest success of any counts.
-// Redis forgets a job 40 days after it should have run again.
+// succeeded is when the job last succeeded, or zero if Redis knows of no success. next is when the run
+// after that is due, or has been due since. If a name has several schedules, the latest success of any
+// counts. Redis remembers a job for at least 40 days after its last run.
 //
 // If resource has jobs, InspectJobs walks through all keys. Its errors are those of [Locker.List].
 func (l *Locker) InspectJobs(ctx context.Context, resource string, fn func(name string, succeeded, next time.Time)) error {
@@ -56,11 +57,11 @@ func (l *Locker) InspectJobs(ctx context.Context, resource string, fn func(name 
 		return err
 	}
 	for _, name := range names {
-		latest, err := l.readLatest(ctx, resource, name)
+		latest, _, err := l.readLatest(ctx, resource, name)
 		if err != nil {
 			return err
 		}
-		fn(name, latest.At, latest.End)
+		fn(name, latest.At, latest.Next.UTC())
 	}
 	return nil
 }
@@ -74,7 +75,7 @@ func (l *Locker) jobNames(ctx context.Context, resource string) (names []string,
 	own := backend.NewKeys(l.opts.Prefix, resource)
 	err = l.backend.Scan(ctx, own.RecordPattern(latestSeries), func(keys []string) bool {
 		for _, key := range keys {
-			entry := strings.TrimSuffix(own.EntryOf(latestSeries, key), scheduledSuffix)
+			entry := own.EntryOf(latestSeries, key)
 			name, err := url.PathUnescape(entry)
 			// The records of a job that is named "latest" match too, but have longer paths.
 			if err == nil && !strings.Contains(entry, "/") {
@@ -87,29 +88,39 @@ func (l *Locker) jobNames(ctx context.Context, resource string) (names []string,
 	return slices.Compact(names), scanError(ctx, "inspect", resource, publicError("inspect", resource, err))
 }
 
-func (l *Locker) readLatest(ctx context.Context, resource, name string) (latest latestSuccess, _ error) {
-	value, err := l.readValue(ctx, resource, l.latestKeys(resource, url.PathEscape(name)))
-	if json.Unmarshal([]byte(value), &latest) != nil { // there is no value, or one of a later format
-		return latestSuccess{}, err
+func (l *Locker) readLatest(ctx context.Context, resource, name string) (latest latestSuccess, fenceID int64, _ error) {
+	status, err := l.inspect(ctx, resource, l.latestKeys(resource, name))
+	for _, node := range status.Nodes { // some nodes of a quorum may have missed the last write
+		if node.FenceID > status.FenceID {
+			status.FenceID = node.FenceID
+			status.Label = node.Label
+		}
 	}
+	if json.Unmarshal([]byte(status.Label), &latest) != nil { // there is no entry, or one of a later format
+		latest = latestSuccess{}
+	}
+	return latest, status.FenceID, err
+}
+
+func (s *schedule) readLatest(ctx context.Context) (latestSuccess, error) {
+	latest, fenceID, err := s.locker.readLatest(ctx, s.resource, s.job.Name)
+	s.latestFence = max(s.latestFence, fenceID)
 	return latest, err
 }
 
+// writeLatest returns no error, because no period is lost without the entry, and the next success or
+// start writes the entry again.
 func (s *schedule) writeLatest(ctx context.Context, latest latestSuccess) {
-	value, _ := json.Marshal(latest) // fails only after the year 9999
-	s.writeValue(ctx, s.locker.latestKeys(s.resource, url.PathEscape(s.job.Name)), string(value))
+	label, _ := json.Marshal(latest) // fails only after the year 9999
+	req := s.newRequest(s.locker.latestKeys(s.resource, s.job.Name), s.due)
+	req.Holder = latestHolder
+	req.Label = string(label)
+	req.TTL = req.CounterTTL
+	req.MinFence = max(req.Proposal, s.latestFence+1) // Redis replaces a label only for a higher fence
+	fenceID, _ := s.write(ctx, req)
+	s.latestFence = max(req.MinFence, fenceID)
 }
 
-// announce shows a job without a latest success to InspectJobs. succeeded is the last success in the
-// schedule's own records, or zero.
-func (s *schedule) announce(ctx context.Context, succeeded time.Time) {
-	if succeeded.IsZero() {
-		s.writeValue(ctx, s.locker.latestKeys(s.resource, url.PathEscape(s.job.Name)+scheduledSuffix), "")
-		return
-	}
-	s.writeLatest(ctx, s.job.success(s.job.periodAt(succeeded), succeeded))
-}
-
-func (l *Locker) latestKeys(resource, entry string) backend.Keys {
-	return backend.NewKeys(l.opts.Prefix, resource).Record(latestSeries, entry)
+func (l *Locker) latestKeys(resource, name string) backend.Keys {
+	return backend.NewKeys(l.opts.Prefix, resource).Record(latestSeries, url.PathEscape(name))
 }

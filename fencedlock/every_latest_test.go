@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -17,8 +18,8 @@ func (f *fleet) wantJobs(want ...string) {
 	f.t.Helper()
 	var got []string
 	err := f.locker().InspectJobs(f.t.Context(), f.resource, func(name string, succeeded, next time.Time) {
-		if succeeded.IsZero() && next.IsZero() {
-			got = append(got, name)
+		if succeeded.IsZero() {
+			got = append(got, name+" never "+next.Format("02T15:04"))
 		} else {
 			got = append(got, fmt.Sprint(name, " ", succeeded.Format("02T15:04"), " ", next.Format("02T15:04")))
 		}
@@ -33,7 +34,7 @@ func TestInspectJobsTellsTheLatestSuccessOfEachName(t *testing.T) {
 	onEachFleet(t, hourly, func(f *fleet) {
 		f.resource = "r*{[x]}"
 		f.wantJobs()
-		for _, name := range []string{"latest", "scheduled", "a/scheduled", "{*}:lock", "failing"} {
+		for _, name := range []string{"latest", "b", "a/b", "{*}:lock", "failing"} {
 			job := f.sibling()
 			job.resource = f.resource
 			job.job.Name = name
@@ -44,7 +45,7 @@ func TestInspectJobsTellsTheLatestSuccessOfEachName(t *testing.T) {
 			pass(time.Minute)
 		}
 		f.sibling().start() // on another resource
-		f.wantJobs("a/scheduled 01T00:02 01T01:00", "failing", "latest 01T00:00 01T01:00", "scheduled 01T00:01 01T01:00", "{*}:lock 01T00:03 01T01:00")
+		f.wantJobs("a/b 01T00:02 01T01:00", "b 01T00:01 01T01:00", "failing never 01T00:00", "latest 01T00:00 01T01:00", "{*}:lock 01T00:03 01T01:00")
 	})
 }
 
@@ -57,6 +58,39 @@ func TestInspectJobsFollowsAChangeOfTheSchedule(t *testing.T) {
 		f.deploy(stop, dailyAt(2))
 		pass(time.Hour)
 		f.wantJobs("j 01T01:00 02T02:00")
+	})
+}
+
+func TestInspectJobsShowsThatANewScheduleIsDue(t *testing.T) {
+	t.Parallel()
+	onEachFleet(t, daily, func(f *fleet) {
+		stop := f.start()
+		pass(5 * time.Hour)
+		stop()
+		f.fn = failAlways
+		f.deploy(stop, hourly)
+		pass(3 * time.Hour)
+		f.wantJobs("j 01T00:00 01T05:00")
+	})
+}
+
+func TestInspectJobsLearnsOfAMissedSuccessAtTheNextStart(t *testing.T) {
+	t.Parallel()
+	onEachFleet(t, daily, func(f *fleet) {
+		stop := f.start()
+		pass(time.Hour)
+		f.d.fault(func(_ context.Context, c *backendtest.Call) error {
+			if strings.Contains(c.Keys.Lock, "/latest/") && c.Op != backendtest.Inspect {
+				return backendtest.ErrDown
+			}
+			return nil
+		})
+		pass(day)
+		f.d.fault(nil)
+		f.wantJobs("j 01T00:00 02T00:00")
+		f.deploy(stop, daily)
+		pass(time.Minute)
+		f.wantJobs("j 02T00:00 03T00:00")
 	})
 }
 

@@ -8,29 +8,24 @@ import (
 // resume reads the job's history when the call begins. It goes back to the last success, because if no
 // replica has been running since, nobody else would notice the missed periods.
 func (s *schedule) resume(ctx context.Context) error {
-	latest, err := s.locker.readLatest(ctx, s.resource, s.job.Name)
+	latest, err := s.readLatest(ctx)
 	if err != nil {
 		return err
 	}
 	done, err := s.readRecord(ctx, recordDone, s.due)
-	if err != nil {
-		return err
-	}
-	isMoved, err := s.isMoved(ctx, latest, done)
-	if err != nil {
-		return err
-	}
-	if latest.At.IsZero() {
-		s.announce(ctx, done.newest)
-	}
 	switch {
-	case isMoved && latest.covers(s.due, s.end()):
-		return s.takeOver(ctx, latest)
-	case isMoved || done.newest.IsZero():
-		s.logger().InfoContext(ctx, "fencedlock: Redis has no record of this job's success, so its current period runs now", "due", s.due, "next", s.end())
-	case !done.newest.After(s.now()):
-		s.goBackTo(done.newest)
+	case err != nil:
+		return err
+	case done.newest.IsZero():
+		return s.beginSchedule(ctx, latest)
+	case done.newest.After(s.now()): // a clock was ahead
+		return nil
 	}
+	// The latest success is missing if its write has failed, or if the records are from a version without it.
+	if latest.At.Before(done.newest) && !latest.Next.After(done.newest) {
+		s.writeLatest(ctx, s.job.success(s.job.periodAt(done.newest), done.newest, latest.Took))
+	}
+	s.goBackTo(done.newest)
 	return nil
 }
 
@@ -46,21 +41,21 @@ func (s *schedule) goBackTo(success time.Time) {
 	}
 }
 
-// isMoved reports whether the job comes from another schedule, under which it has had the previous
-// period's run or a later one. The name may be meant to have both schedules instead: if the Locker runs
-// the other one too, or if this one has run since the previous period began.
-func (s *schedule) isMoved(ctx context.Context, latest latestSuccess, done record) (bool, error) {
-	previous := s.job.previous(s.due)
-	isFromWrongClock := s.until(latest.Due) > maxClockSkew
-	if !latest.covers(previous, s.due) || isFromWrongClock {
-		return false, nil
-	}
-	runsBoth := s.locker.jobs.has(jobID{s.resource, s.job.Name, latest.Schedule})
-	if runsBoth || !done.newest.Before(previous) {
-		return false, nil
-	}
+// beginSchedule starts a schedule that has no success. If the job has moved here from another schedule,
+// it may have had the current period's run.
+func (s *schedule) beginSchedule(ctx context.Context, latest latestSuccess) error {
 	begun, err := s.readRecord(ctx, recordBegun, s.due)
-	return begun.newest.Before(previous), err
+	if err != nil {
+		return err
+	}
+	// A name may be meant to have two schedules, which must not stand in for each other.
+	hasBoth := !begun.newest.IsZero() || s.locker.jobs.has(jobID{s.resource, s.job.Name, latest.Schedule})
+	isFromWrongClock := s.until(latest.Due) > maxClockSkew
+	if !hasBoth && !isFromWrongClock && latest.covers(s.job, s.due) {
+		return s.takeOver(ctx, latest)
+	}
+	s.logger().InfoContext(ctx, "fencedlock: Redis has no success of this job on its schedule, so its current period runs now", "due", s.due, "next", s.end())
+	return nil
 }
 
 // takeOver records the periods for which the latest success of another schedule stands.
@@ -72,14 +67,14 @@ func (s *schedule) takeOver(ctx context.Context, latest latestSuccess) error {
 	// That is not so if the coming period is a month, of which the old run has served only a day.
 	next := s.end()
 	nextEnd := s.job.next(next)
-	if latest.covers(next, nextEnd) && latest.End.Sub(next) > nextEnd.Sub(next)/2 {
+	if latest.covers(s.job, next) && latest.Next.Sub(next) > nextEnd.Sub(next)/2 {
 		if err := s.writeRecord(ctx, recordDone, next); err != nil {
 			return err
 		}
 		next = nextEnd
 	}
 	s.logger().WarnContext(ctx, "fencedlock: a periodic job has a new schedule, and waits for its next period", "succeeded", latest.At, "next", next)
-	latest.End = next.UTC()
+	latest.Next = next
 	s.writeLatest(ctx, latest)
 	return nil
 }

@@ -20,7 +20,7 @@ func (f *fleet) deploy(stop func(), job Job) (stopNew func()) {
 type move struct {
 	from, to Job
 	at       time.Duration // the time of the deploy on 1 January
-	runs     []string      // from the deploy until 2 January, 3:00
+	runs     []string      // from the deploy until 3 January, 0:30
 }
 
 func checkMoves(t *testing.T, moves map[string]move) {
@@ -33,7 +33,7 @@ func checkMoves(t *testing.T, moves map[string]move) {
 				pass(c.at)
 				before := f.runs()
 				f.deploy(stop, c.to)
-				pass(27*time.Hour - c.at)
+				pass(2*day + 30*time.Minute - c.at)
 				f.wantRuns(append(before, c.runs...)...)
 			})
 		})
@@ -49,10 +49,11 @@ func TestEveryRepeatsNoRunAfterAChangeOfItsSchedule(t *testing.T) {
 		"later, between the two":   {dailyAt(1), dailyAt(2), halfPastOne, []string{"02T02"}},
 		"earlier, between the two": {dailyAt(2), dailyAt(1), halfPastOne, []string{"01T01", "02T01"}},
 		"later, before both":       {dailyAt(1), dailyAt(2), 30 * time.Minute, []string{"01T02", "02T02"}},
-		"back over midnight":       {dailyAt(1), dailyAt(23), 15 * time.Hour, []string{"01T23"}},
-		"on over midnight":         {dailyAt(23), dailyAt(1), 15 * time.Hour, []string{"02T01"}},
-		"longer period":            {dailyAt(1), Job{Name: "j", Period: 7 * day}, 15 * time.Hour, nil},
-		"shorter period":           {dailyAt(1), Job{Name: "j", Period: 12 * time.Hour}, 15 * time.Hour, []string{"01T12", "02T00"}},
+		"back over midnight":       {dailyAt(1), dailyAt(23), 15 * time.Hour, []string{"01T23", "02T23"}},
+		"on over midnight":         {dailyAt(23), dailyAt(1), 15 * time.Hour, []string{"01T01", "02T01"}}, // no date is skipped
+		"to the next week":         {Job{Name: "j", Period: 7 * day, Offset: 5 * day}, Job{Name: "j", Period: 7 * day}, 15 * time.Hour, []string{"03T00"}},
+		"longer period":            {dailyAt(1), Job{Name: "j", Period: 7 * day}, 15 * time.Hour, []string{"03T00"}},
+		"shorter period":           {dailyAt(1), Job{Name: "j", Period: 12 * time.Hour}, 15 * time.Hour, []string{"01T12", "02T00", "02T12", "03T00"}},
 		// The last daily run is only ten hours before the week, but does not stand for it.
 		"longer period that begins soon": {dailyAt(14), Job{Name: "j", Period: 7 * day, Offset: 6 * day}, 15 * time.Hour, []string{"02T00"}},
 	})
@@ -74,29 +75,21 @@ func TestEveryRunsANewScheduleAtOnceIfTheOldOneHasFailed(t *testing.T) {
 	})
 }
 
-func TestEveryRepeatsNoRunAfterAChangeBackToItsOldSchedule(t *testing.T) {
+func TestEveryRunsAScheduleThatReturnsBesideAnother(t *testing.T) {
 	t.Parallel()
-	for name, c := range map[string]struct {
-		at   time.Duration // on 5 January
-		runs []string
-	}{
-		"after both":      {15 * time.Hour, []string{"06T01"}},
-		"between the two": {90 * time.Minute, []string{"05T01", "06T01"}},
-	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			onEachFleet(t, dailyAt(1), func(f *fleet) {
-				stop := f.start()
-				pass(15 * time.Hour)
-				stop = f.deploy(stop, dailyAt(2))
-				pass(3*day + 9*time.Hour + c.at)
-				before := f.runs()
-				f.deploy(stop, dailyAt(1))
-				pass(27*time.Hour - c.at)
-				f.wantRuns(append(before, c.runs...)...)
-			})
-		})
-	}
+	onEachFleet(t, dailyAt(17), func(f *fleet) {
+		stop := f.start()
+		pass(time.Minute)
+		stop()
+		morning := f.sibling()
+		morning.job = dailyAt(9)
+		morning.start()
+		pass(4*day + 18*time.Hour)
+		f.start()
+		pass(time.Minute)
+		f.wantRuns("31T17", "04T17", "05T17")
+		f.wantLog("has skipped periods")
+	})
 }
 
 func TestEveryRunsTwoSchedulesOfOneName(t *testing.T) {

@@ -13,26 +13,22 @@ import (
 	"github.com/fenced-go/fenced/internal/retry"
 )
 
-// Every keeps its state in Redis as locks that nobody releases, so it works on every backend. A record
-// belongs to one period, and is written once. A value is a lock's label, and is replaced.
+// A period's record is a lock that nobody releases, so it works on every backend.
 
 const (
 	// rememberSuccess is how long Redis keeps the time of a job's last success after its record.
 	rememberSuccess = 40 * day
 	// maxClockSkew is how far the replicas' clocks may differ.
 	maxClockSkew = time.Minute
-	// valueHolder is the holder of all values, because only the holder of a lock can replace its label.
-	valueHolder = "every"
 )
 
 // series names a group of a schedule's keys that share a counter.
 type series string
 
 const (
-	recordBegun   series = "begun"
-	recordDone    series = "done"
-	seriesTurn    series = "turn"
-	seriesMaxHold series = "maxhold"
+	recordBegun series = "begun"
+	recordDone  series = "done"
+	seriesTurn  series = "turn"
 )
 
 // record is what Redis knows of one period's record, and of its series.
@@ -72,34 +68,6 @@ func (s *schedule) recordTTL(due time.Time) time.Duration {
 	return max(s.until(endOfNext), 0) + maxClockSkew
 }
 
-// readValue returns "" if Redis has no value at keys.
-func (l *Locker) readValue(ctx context.Context, resource string, keys backend.Keys) (string, error) {
-	status, err := l.inspect(ctx, resource, keys)
-	for _, node := range status.Nodes { // some nodes of a quorum may have missed the newest value
-		if node.FenceID > status.FenceID {
-			status.FenceID = node.FenceID
-			status.Label = node.Label
-		}
-	}
-	return status.Label, err
-}
-
-// writeValue replaces the value at keys. It returns no error, because no run depends on a value, and the
-// next success writes the value again.
-func (s *schedule) writeValue(ctx context.Context, keys backend.Keys, value string) {
-	req := s.newRequest(keys, s.due)
-	req.Holder = valueHolder
-	req.Label = value
-	req.TTL = req.CounterTTL
-	req.MinFence = req.Proposal + 1 // Redis replaces a label only together with the fence
-	fenceID, err := s.write(ctx, req)
-	if err == nil && fenceID > max(req.MinFence, s.locker.now().Proposal()) {
-		// The old value is from a clock that was ahead, so its fence was high enough, and has stayed.
-		req.MinFence = fenceID + 1
-		_, _ = s.write(ctx, req)
-	}
-}
-
 func (s *schedule) newRequest(keys backend.Keys, due time.Time) backend.AcquireRequest {
 	l := s.locker
 	ttl := s.recordTTL(due)
@@ -126,10 +94,6 @@ func (s *schedule) recordKeys(kind series, due time.Time) backend.Keys {
 	wall := s.job.spanOf(due).Add(s.job.Offset)
 	return s.keys(kind, wall.Format(time.RFC3339Nano))
 }
-
-func (s *schedule) turnKeys() backend.Keys { return s.keys(seriesTurn, "now") }
-
-func (s *schedule) maxHoldKeys() backend.Keys { return s.keys(seriesMaxHold, "now") }
 
 func (s *schedule) keys(kind series, entry string) backend.Keys {
 	path := fmt.Sprintf("%s/%s/%s", url.PathEscape(s.job.Name), s.job.scheduleName(), kind)

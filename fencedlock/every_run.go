@@ -11,6 +11,22 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
+// prepareRun returns the acquisition of the resource for one run.
+func (s *schedule) prepareRun(ctx context.Context) (*acquisition, error) {
+	latest, err := s.readLatest(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if latest.Next.IsZero() || latest.Next.After(s.due) { // the job or its schedule is new, and InspectJobs must show that it is due
+		latest.Next = s.due
+		s.writeLatest(ctx, latest)
+	}
+	// Only a longer try can tell a long run from a hang.
+	opts := s.opts
+	opts.MaxHold = cmp.Or(opts.MaxHold, max(2*latest.Took, s.job.timeLimit()))
+	return s.locker.newAcquisition(ctx, []string{s.resource}, &opts, waitForPeriod)
+}
+
 // runIfDue runs the job under k if s.due still needs a run, and releases k. It returns the pause after a
 // failed run.
 func (s *schedule) runIfDue(ctx context.Context, k *Lock) (pause time.Duration, _ error) {
@@ -33,19 +49,26 @@ func (s *schedule) runUnder(ctx context.Context, k *Lock) time.Duration {
 	isLate := s.until(s.end()) <= 0
 	result := k.work(ctx, func(ctx context.Context, _ fencedstore.Fence) error { return s.run(ctx, k) })
 	ended := s.now()
-	s.adaptMaxHold(ctx, k, result.work == nil)
-	switch {
-	case result.work == nil:
+	took := min(k.lease.Age(), k.lease.Terms().MaxHold)
+	if result.work == nil {
 		s.unreported = &jobSuccess{s.due, ended}
-		s.writeLatest(ctx, s.job.success(s.due, ended))
-	case isLate || ctx.Err() != nil:
-		s.logger().WarnContext(ctx, "fencedlock: this replica has given up a period", "due", s.due, "err", result.err(ctx))
-	default:
-		s.failedRuns++
-		return s.backOff(ctx, s.logger(), s.failedRuns, s.job.pace()/pausesPerPeriod, result.err(ctx))
+		s.writeLatest(ctx, s.job.success(s.due, ended, took))
+		s.moveTo(s.end())
+		return 0
 	}
-	s.moveTo(s.end())
-	return 0
+	// The next run may be on another replica, so Redis must know how long this one has taken.
+	if latest, err := s.readLatest(ctx); err == nil && took > latest.Took {
+		latest.Took = took
+		s.writeLatest(ctx, latest)
+	}
+	if isLate || ctx.Err() != nil {
+		s.logger().WarnContext(ctx, "fencedlock: this replica has given up a period", "due", s.due, "err", result.err(ctx))
+		s.moveTo(s.end())
+		return 0
+	}
+	s.failedRuns++
+	longestPause := min(s.job.pace()/pausesPerPeriod, s.until(s.end())) // all replicas wait, so not into the next period
+	return s.backOff(ctx, s.logger(), s.failedRuns, longestPause, result.err(ctx))
 }
 
 // run calls the job's function, and records a success before another replica can get the lock.
@@ -82,29 +105,4 @@ func stopCause(ctx context.Context, k *Lock) error {
 		return nil
 	}
 	return cmp.Or(k.Err(), context.Cause(ctx))
-}
-
-// maxHold returns the limit of the next run. Its default is kept in Redis. Otherwise each replica would
-// stop a long run once, and again after each deploy.
-func (s *schedule) maxHold(ctx context.Context) (time.Duration, error) {
-	if s.opts.MaxHold != 0 {
-		return s.opts.MaxHold, nil
-	}
-	value, err := s.locker.readValue(ctx, s.resource, s.maxHoldKeys())
-	adapted, _ := time.ParseDuration(value) // 0 if there is no value
-	return max(adapted, s.job.timeLimit()), err
-}
-
-// adaptMaxHold gives the next run twice as long as the run under k, because only a longer try can tell
-// a long run from a hang. A failure may have come early, so only a success lowers the limit.
-func (s *schedule) adaptMaxHold(ctx context.Context, k *Lock, succeeded bool) {
-	if s.opts.MaxHold != 0 {
-		return
-	}
-	limit := k.lease.Terms().MaxHold
-	took := min(k.lease.Age(), limit)
-	next := max(2*took, s.job.timeLimit())
-	if next > limit || (succeeded && next < limit) {
-		s.writeValue(ctx, s.maxHoldKeys(), next.String())
-	}
 }

@@ -7,7 +7,6 @@ import (
 	"github.com/fenced-go/fenced/fencedlock/internal/backend"
 	"github.com/fenced-go/fenced/fencedlock/internal/waitqueue"
 	"github.com/fenced-go/fenced/fencedstore"
-	"github.com/fenced-go/fenced/internal/retry"
 )
 
 // The replicas of a job queue for its turn, which is a lock without stores, hooks or a Legacy key. Only
@@ -32,11 +31,7 @@ func (s *schedule) tryIfDue(ctx context.Context) error {
 		return err
 	}
 	defer func() { _ = turn.Release(ctx) }() // the Locker repeats a release that fails
-	// Usually, the previous holder of the turn has finished the period.
-	if isDue, err := s.advance(ctx); !isDue {
-		return err
-	}
-	pause, err := s.lockAndRun(ctx, turn)
+	pause, err := s.useTurn(ctx, turn)
 	if err != nil {
 		return err
 	}
@@ -58,7 +53,7 @@ func (s *schedule) awaitTurn(ctx context.Context) (*Lock, error) {
 	// No operator can release the turn of a crashed replica, so it must not last for a long TTL.
 	ttl := min(t.TTL, DefaultTTL)
 	t = terms{TTL: ttl, RenewEvery: min(t.RenewEvery, ttl/3), label: t.label}
-	owner := backend.Owner{Keys: s.turnKeys(), Holder: fencedstore.NewHolder()}
+	owner := backend.Owner{Keys: s.keys(seriesTurn, "now"), Holder: fencedstore.NewHolder()}
 	m := new(l.newMemberOf(owner, observer{ctx, &noHooks}, s.resource+", job "+s.job.Name, t, waitForPeriod))
 	err = m.try(ctx)
 	if m.isHeld(err) {
@@ -71,34 +66,28 @@ func (s *schedule) awaitTurn(ctx context.Context) (*Lock, error) {
 	return m.lock, nil
 }
 
-// lockAndRun locks the resource, and runs the job if it is still due. It returns the pause after a failed run.
-func (s *schedule) lockAndRun(ctx context.Context, turn *Lock) (pause time.Duration, err error) {
-	opts := s.opts
-	opts.MaxHold, err = s.maxHold(ctx)
+// useTurn locks the resource, and runs the job if it is still due. It returns the pause after a failed run.
+//
+// A function, a store, a hook or a logger may hang. A watchdog then passes the turn on: after the longest
+// wait for the resource, or soon after the resource's lock has ended.
+func (s *schedule) useTurn(ctx context.Context, turn *Lock) (pause time.Duration, _ error) {
+	watchdog := time.AfterFunc(s.opts.MaxWait, func() { _ = turn.Release(ctx) })
+	defer watchdog.Stop()
+	onLockEnd := func(error) { watchdog.Reset(claimGrace) }
+	// Usually, the previous holder of the turn has finished the period.
+	if isDue, err := s.advance(ctx); !isDue {
+		return 0, err
+	}
+	a, err := s.prepareRun(ctx)
 	if err != nil {
 		return 0, err
 	}
-	a, err := s.locker.newAcquisition(ctx, []string{s.resource}, &opts, waitForPeriod)
-	if err != nil {
-		return 0, err
-	}
-	returned := make(chan struct{})
-	defer close(returned)
-	go releaseIfStuck(ctx, turn, a.members[0].lock.lease.Done(), returned)
+	a.members[0].lock.lease.AddCancel(onLockEnd)
 	if err := a.run(ctx); err != nil {
 		return 0, err
 	}
-	return s.runIfDue(ctx, a.members[0].lock)
-}
-
-// releaseIfStuck passes the turn on if a function or a store has not returned soon after the end of
-// the resource's lock.
-func releaseIfStuck(ctx context.Context, turn *Lock, lockEnded, returned <-chan struct{}) {
-	select {
-	case <-returned:
-	case <-lockEnded:
-		if retry.Sleep(claimGrace, returned, nil) {
-			_ = turn.Release(ctx)
-		}
-	}
+	k := a.members[0].lock
+	watchdog.Stop()
+	k.lease.AddCancel(onLockEnd) // again, because the lock may have ended just before the stop
+	return s.runIfDue(ctx, k)
 }

@@ -157,6 +157,51 @@ func TestEveryTakesOverFromAHungRunWhoseLockIsForced(t *testing.T) {
 	})
 }
 
+// blockedLog is a log whose writes never return, as on a full pipe.
+type blockedLog struct{ done <-chan struct{} }
+
+func (b blockedLog) Write(p []byte) (int, error) {
+	<-b.done
+	return len(p), nil
+}
+
+func TestEveryTakesOverFromAReplicaThatBlocksWithTheTurn(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		f := newFleet(t, fakeQuorum(1), Job{Name: "j", Period: 10 * time.Second})
+		f.failFirst(func(context.Context, fencedstore.Fence) error {
+			pass(35 * time.Second) // so that the next holder of the turn logs a skip
+			return nil
+		})
+		f.start()
+		pass(time.Second)
+		logger := slog.New(slog.NewTextHandler(blockedLog{t.Context().Done()}, &slog.HandlerOptions{Level: slog.LevelWarn}))
+		f.startOn(testLocker(t, f.d[0], f.clock, &Options{Logger: logger}))
+		pass(10 * time.Minute)
+		if runs := len(f.runs()); runs < 50 {
+			t.Errorf("got %d runs, want one in each period after the first two minutes", runs)
+		}
+	})
+}
+
+func TestEveryDoesNotPauseIntoTheNextPeriod(t *testing.T) {
+	t.Parallel()
+	onEachFleet(t, daily, func(f *fleet) {
+		end := time.Now().Add(day)
+		f.fn = func(context.Context, fencedstore.Fence, int) error {
+			if left := time.Until(end); left > 0 && left < 2*time.Hour {
+				pass(left + time.Minute)
+			}
+			return errBadItem
+		}
+		f.startMany(3)
+		pass(day + 2*time.Minute)
+		if runs := f.runs(); runs[len(runs)-1] != "02T00" {
+			f.t.Errorf("got runs for %v, want one for the next day", runs)
+		}
+	})
+}
+
 // An operator can release the resource of a crashed replica, but not its turn.
 func TestTurnDoesNotLastForALongTTL(t *testing.T) {
 	t.Parallel()
@@ -273,10 +318,18 @@ func TestJobsShareOneWarningWhileTheDatabaseIsDown(t *testing.T) {
 			wg.Go(func() { _ = l.Every(ctx, fmt.Sprint("r", i), hourly, nil, f.run) })
 		}
 		pass(8 * time.Second)
-		cancel()
-		wg.Wait()
 		if lines := f.countInLog("level=WARN"); lines != 1 {
 			t.Errorf("got %d warnings, want 1", lines)
+		}
+
+		// Those jobs must not hide another job's trouble.
+		mustAcquire(t, f.locker(), "held")
+		wg.Go(func() { _ = l.Every(ctx, "held", Job{Name: "night", Period: time.Minute}, nil, f.run) })
+		pass(150 * time.Second)
+		cancel()
+		wg.Wait()
+		if lines := f.countInLog("is held by"); lines != 2 {
+			t.Errorf("got %d warnings of a holder that never leaves, want one for each period", lines)
 		}
 	})
 }

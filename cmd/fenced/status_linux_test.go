@@ -100,7 +100,7 @@ func TestStatusTellsWhenEachPeriodicJobHasSucceeded(t *testing.T) {
 				`job +"poll" succeeded 2\S+, due since 2\S+\n`+
 				`job +"statements" succeeded 2\S+, next due 2\d+-01-01T00:00:00Z\n$`)
 			s.want("fenced status ledger --json | jq -c .jobs", 0,
-				`\[\{"name":"broken","open":true\},.*\{"name":"statements","succeeded":"2[^"]+","next":"2[^"]+","open":false\}\]`)
+				`\[\{"name":"broken","next":"2[^"]+","open":true\},.*\{"name":"statements","succeeded":"2[^"]+","next":"2[^"]+","open":false\}\]`)
 			s.want("fenced runs ledger", 0, "fenced status NAME")
 		})
 	}

@@ -82,21 +82,21 @@ func TestKeysOfACalendarJobAreWrittenAndRead(t *testing.T) {
 	got := rdb.Keys(t.Context(), "fenced:{a%7Bb%7D}:job/*").Val()
 	slices.Sort(got)
 	want := []string{
-		latest + "/night%2Fly%20run/scheduled:lock", latest + "/night%2Fly%20run:lock", latest + ":fence",
+		latest + "/night%2Fly%20run:lock", latest + ":fence",
 		stem + "/begun/" + period, stem + "/begun:fence", stem + "/done/" + period, stem + "/done:fence", stem + "/turn:fence",
 	}
 	if !slices.Equal(got, want) {
 		t.Errorf("got the keys %q, want %q", got, want)
 	}
-	value := fmt.Sprintf(`{"schedule":%q,"due":"%d-01-01T01:00:00Z","end":"%d-01-01T01:00:00Z","at":%q}`,
-		schedule, due.Year(), due.Year()+1, succeeded.Format(time.RFC3339Nano))
-	stored := rdb.Get(t.Context(), want[1]).Val()
-	if !regexp.MustCompile(`^every:\d+:` + regexp.QuoteMeta(value) + `$`).MatchString(stored) {
-		t.Errorf("got the latest success %s, want %s", stored, value)
+	value := fmt.Sprintf(`{"schedule":%q,"due":"%d-01-01T02:00:00+01:00","at":%q,"next":"%d-01-01T02:00:00+01:00","took_ns":`,
+		schedule, due.Year(), succeeded.Format(time.RFC3339Nano), due.Year()+1)
+	stored := rdb.Get(t.Context(), want[0]).Val()
+	if !regexp.MustCompile(`^every:\d+:` + regexp.QuoteMeta(value) + `[1-9]\d*\}$`).MatchString(stored) {
+		t.Errorf("got the latest success %s, want %s and a length", stored, value)
 	}
 
 	check(t, rdb.FlushAll(t.Context()).Err())
-	check(t, rdb.MSet(t.Context(), want[1], "every:41:"+value, latest+":fence", 41, stem+"/maxhold/now:lock", "every:41:72h0m0s").Err())
+	check(t, rdb.MSet(t.Context(), want[0], "every:41:"+value+"5}", latest+":fence", 41).Err())
 	locker, err := fencedlock.New(rdb, nil)
 	check(t, err)
 	defer func() { _ = locker.Close() }()
@@ -104,10 +104,6 @@ func TestKeysOfACalendarJobAreWrittenAndRead(t *testing.T) {
 	check(t, locker.InspectJobs(t.Context(), "a{b}", func(_ string, at, next time.Time) { listed = append(listed, at, next) }))
 	if !slices.EqualFunc(listed, []time.Time{succeeded, due.AddDate(1, 0, 0)}, time.Time.Equal) {
 		t.Errorf("got a success and a next period of %v, want those of %s", listed, value)
-	}
-	runUntilSuccess(t, rdb, job) // a quick success lowers the limit that it has read
-	if limit := rdb.Get(t.Context(), stem+"/maxhold/now:lock").Val(); !regexp.MustCompile(`^every:\d+:24h0m0s$`).MatchString(limit) {
-		t.Errorf("got the limit %s, want a day", limit)
 	}
 }
 

@@ -12,15 +12,15 @@ var periodic = []sabotage{
 	{
 		name:   "a function that hangs does not keep the job's turn",
 		file:   "fencedlock/every_turn.go",
-		text:   "if retry.Sleep(claimGrace, returned, nil) {",
-		by:     "if retry.Sleep(time.Hour, returned, nil) {",
+		text:   "watchdog.Reset(claimGrace)",
+		by:     "watchdog.Reset(time.Hour)",
 		caught: []catch{{lockPkg, "TestEveryTakesOverFromAHungRunWhoseLockIsForced"}},
 	},
 	{
 		name:   "a second schedule on one Locker is not taken for a change",
 		file:   "fencedlock/every_periods.go",
-		text:   "if runsBoth || ",
-		by:     "if (runsBoth && false) || ",
+		text:   " || s.locker.jobs.has(jobID{s.resource, s.job.Name, latest.Schedule})",
+		by:     "",
 		caught: []catch{{lockPkg, "TestEveryTakesNoScheduleOfItsOwnLockerForAnOldOne"}},
 	},
 	{
