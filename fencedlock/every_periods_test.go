@@ -11,10 +11,10 @@ func dailyAt(hour int) Job {
 }
 
 // deploy replaces all replicas by two with the given job.
-func (f *fleet) deploy(stop func(), job Job) (stopNew func()) {
+func (f *fleet) deploy(stop func(), job Job) {
 	stop()
 	f.job = job
-	return f.startMany(2)
+	f.startMany(2)
 }
 
 type move struct {
