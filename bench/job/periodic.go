@@ -79,11 +79,11 @@ func measurePeriodic(ctx context.Context, p *rounds.Program, addr string, replic
 	}
 	stop()
 	wg.Wait()
-	if len(claims) == 0 {
-		errs = append(errs, errors.New("the periodic job has not run"))
-	}
 	if err := errors.Join(errors.Join(errs...), ctx.Err()); err != nil {
 		return err
+	}
+	if len(claims) == 0 {
+		return errors.New("the periodic job has not run")
 	}
 	p.Report.AtMost(fmt.Sprint("every_claims_per_run_", replicas), rounds.SpreadOf(claims), 1)
 	p.Report.AtMost(fmt.Sprint("every_requests_per_replica_", replicas), rounds.SpreadOf(requests), 11)
