@@ -230,6 +230,7 @@ suite_integration() {
 # suite_system tests the Go module in the folder test. The fault suite runs with one seed, which is 1 by
 # default.
 suite_system() {
+	local minutes=$((minutes > 20 ? minutes : 20)) # on empty caches, the package release downloads and builds for over 10
 	internal/testenv/install.sh services
 	need_engine
 	RACE='' go_test test ./model ./platforms # these two packages have no races to find
