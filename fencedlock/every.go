@@ -139,9 +139,9 @@ func (s *schedule) repeat(ctx context.Context) error {
 // short, so that the job runs soon after an outage. All jobs of the Locker may fail in that outage, so
 // they share one log line.
 func (s *schedule) afterSetback(ctx context.Context, err error) time.Duration {
-	logger := s.locker.outageLogger().With("resource", s.resource, "job", s.job.Name)
-	if errors.Is(err, ErrHeld) { // no outage, and at most one line in a period
-		logger = s.logger()
+	logger := s.logger()
+	if !errors.Is(err, ErrHeld) { // a holder that never leaves is no outage, and is logged at most once in a period
+		logger = s.locker.outageLogger().With("resource", s.resource, "job", s.job.Name)
 	}
 	s.setbacks++
 	return s.backOff(ctx, logger, s.setbacks, min(s.job.pace()/pausesPerPeriod, reportOutageEvery), notRun(ctx, err))

@@ -49,9 +49,10 @@ func (s *schedule) beginSchedule(ctx context.Context, latest latestSuccess) erro
 		return err
 	}
 	// A name may be meant to have two schedules, which must not stand in for each other.
-	hasBoth := !begun.newest.IsZero() || s.locker.jobs.has(jobID{s.resource, s.job.Name, latest.Schedule})
+	runsBoth := s.locker.jobs.has(jobID{s.resource, s.job.Name, latest.Schedule})
+	hasRun := !begun.newest.IsZero()
 	isFromWrongClock := s.until(latest.Due) > maxClockSkew
-	if !hasBoth && !isFromWrongClock && latest.covers(s.job, s.due) {
+	if !runsBoth && !hasRun && !isFromWrongClock && latest.covers(s.job, s.due) {
 		return s.takeOver(ctx, latest)
 	}
 	s.logger().InfoContext(ctx, "fencedlock: Redis has no success of this job on its schedule, so its current period runs now", "due", s.due, "next", s.end())

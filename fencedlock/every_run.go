@@ -56,7 +56,8 @@ func (s *schedule) runUnder(ctx context.Context, k *Lock) time.Duration {
 		s.moveTo(s.end())
 		return 0
 	}
-	// The next run may be on another replica, so Redis must know how long this one has taken.
+	// The next run may be on another replica, so Redis must know how long this one has taken. Read
+	// the entry again, because another replica may have succeeded while this run was stuck.
 	if latest, err := s.readLatest(ctx); err == nil && took > latest.Took {
 		latest.Took = took
 		s.writeLatest(ctx, latest)

@@ -19,8 +19,8 @@ var periodic = []sabotage{
 	{
 		name:   "a second schedule on one Locker is not taken for a change",
 		file:   "fencedlock/every_periods.go",
-		text:   " || s.locker.jobs.has(jobID{s.resource, s.job.Name, latest.Schedule})",
-		by:     "",
+		text:   "s.locker.jobs.has(jobID{s.resource, s.job.Name, latest.Schedule})",
+		by:     "false",
 		caught: []catch{{lockPkg, "TestEveryTakesNoScheduleOfItsOwnLockerForAnOldOne"}},
 	},
 	{
