@@ -15,16 +15,22 @@ import (
 
 const (
 	nobody = 65534
+	// daemonOnHost is the host's ID for the container's user and group 1, daemon.
+	daemonOnHost = 61030
 	// containerRoot names the store's root directory for the test's process in the container.
 	containerRoot = "FILESTORE_CONTAINER_ROOT"
 )
 
 // runInContainer runs the test t again, as the user id of a user namespace. As in a rootless
-// container, root is an ordinary user of the host, bob, and nobody is another, stranger. No other
-// user or group is mapped. The process stays in bob's group team, as with Podman's keep-groups.
+// container, root is an ordinary user of the host, bob, and nobody is another, stranger. Only daemon
+// is mapped besides. The process stays in bob's group team, as with Podman's keep-groups.
 func runInContainer(t *testing.T, id uint32, root string) {
 	t.Helper()
-	ids := []syscall.SysProcIDMap{{ContainerID: 0, HostID: bob.id, Size: 1}, {ContainerID: nobody, HostID: stranger.id, Size: 1}}
+	ids := []syscall.SysProcIDMap{
+		{ContainerID: 0, HostID: bob.id, Size: 1},
+		{ContainerID: 1, HostID: daemonOnHost, Size: 1},
+		{ContainerID: nobody, HostID: stranger.id, Size: 1},
+	}
 	cmd := exec.CommandContext(t.Context(), "/proc/self/exe", "-test.run=^"+t.Name()+"$")
 	cmd.Env = append(os.Environ(), containerRoot+"="+root)
 	cmd.SysProcAttr = &syscall.SysProcAttr{
@@ -66,6 +72,7 @@ func replaceInContainer(t *testing.T, id uint32, files []containerFile) {
 	}
 	s := open(t, testRoots["everyone"].mkdir(t, sharedDisk(t).Path+"/root"))
 	place{gid: team, mode: 0o2777}.mkdir(t, s.root+"/setgid")
+	place{gid: daemonOnHost, mode: 0o2777}.mkdir(t, s.root+"/daemon's")
 	place{mode: 0o777, defaultACL: aclWith(0o660, guest, 6)}.mkdir(t, s.root+"/default ACL")
 	before := map[string]string{}
 	for _, f := range files {
@@ -111,6 +118,14 @@ func TestNobodyInAContainerReplacesOnlyItsOwnFiles(t *testing.T) {
 		{"host's owner", place{uid: service.id, gid: service.id, mode: 0o644}, fs.ErrPermission},
 		{"host's group", place{uid: stranger.id, gid: guests, mode: 0o640}, fs.ErrPermission},
 		{"container's root", place{uid: bob.id, gid: bob.id, mode: 0o644}, fs.ErrPermission},
+	})
+}
+
+// The user database does not list root in the group daemon, but a container's root needs no group.
+func TestGroupsFileInAContainerPassesToTheWriter(t *testing.T) {
+	t.Parallel()
+	replaceInContainer(t, nobody, []containerFile{
+		{"daemon's/file", place{uid: bob.id, gid: daemonOnHost, acl: aclWith(0o660, stranger, 6)}, nil},
 	})
 }
 
