@@ -77,9 +77,9 @@ func (s *Store) raiseMark(ctx context.Context, r records, f fencedstore.Fence) e
 				return err
 			}
 		}
-		err = s.startTenure(ctx, r, old, f)
+		next, err := s.startTenure(ctx, r, old, f)
 		if err == nil {
-			s.claims.add(r, f.ID)
+			s.claims.add(r, next)
 		}
 		if !errors.Is(err, fs.ErrNotExist) {
 			return err
@@ -87,9 +87,9 @@ func (s *Store) raiseMark(ctx context.Context, r records, f fencedstore.Fence) e
 	}
 }
 
-// startTenure creates a staging directory for f, and changes the mark from old to f. It returns
-// fs.ErrNotExist if the mark has changed since the caller read it.
-func (s *Store) startTenure(ctx context.Context, r records, old mark, f fencedstore.Fence) error {
+// startTenure creates a staging directory for f, and changes the mark from old to f. It returns the
+// new mark, or fs.ErrNotExist if the mark has changed since the caller read it.
+func (s *Store) startTenure(ctx context.Context, r records, old mark, f fencedstore.Fence) (mark, error) {
 	next := mark{id: f.ID, holder: storekit.HolderHash(f), nonce: rand.Text()}
 	// Create the staging directory before setting the mark. A newer claim stops f's writes by
 	// deleting this directory, and could miss it if we created it later.
@@ -104,5 +104,5 @@ func (s *Store) startTenure(ctx context.Context, r records, old mark, f fencedst
 	if err != nil {
 		_ = os.Remove(r.staging(next)) // best effort; the next claim also removes it
 	}
-	return err
+	return next, err
 }

@@ -2,6 +2,7 @@ package filestore
 
 import (
 	"fmt"
+	"os"
 	"sync"
 
 	"github.com/fenced-go/fenced/fencedstore"
@@ -12,17 +13,17 @@ import (
 type claimMemory struct {
 	mu          sync.Mutex
 	lastRecords records
-	lastID      int64
+	lastMark    mark
 	highestID   int64 // of all claims
 	lostUpTo    int64 // highestID at the last rollback
 }
 
-func (c *claimMemory) add(r records, id int64) {
+func (c *claimMemory) add(r records, m mark) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.lastRecords = r
-	c.lastID = id
-	c.highestID = max(c.highestID, id)
+	c.lastMark = m
+	c.highestID = max(c.highestID, m.id)
 }
 
 // check refuses f if a rollback may have undone a newer claim. Like the floor, the refusal applies to
@@ -30,14 +31,18 @@ func (c *claimMemory) add(r records, id int64) {
 func (c *claimMemory) check(f fencedstore.Fence) error {
 	c.mu.Lock()
 	r := c.lastRecords
-	last := fencedstore.Fence{ID: c.lastID}
+	last := c.lastMark
 	highestID := c.highestID
 	c.mu.Unlock()
+	if r == "" {
+		return nil
+	}
 
 	isRolledBack := false
-	if r != "" {
+	// While the claim's mark file exists, one system call rules out a rollback. A listing takes five.
+	if _, err := os.Lstat(r.markFile(last)); err != nil {
 		// Any error will do: damaged records must not stop the other resources.
-		_, refusal := r.checkClaimable(last)
+		_, refusal := r.checkClaimable(fencedstore.Fence{ID: last.id})
 		isRolledBack = refusal == nil
 	}
 

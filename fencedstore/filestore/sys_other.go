@@ -27,7 +27,8 @@ func readACLAt(string) (acl, error)                              { return nil, e
 func procPath(*os.File) string                                   { return "" }
 func writeACL(*os.File, acl) error                               { return errNotLinux }
 func inodeOf(fs.FileInfo) inode                                  { return inode{} }
-func volumeAt(string) (volume, error)                            { return volume{}, errNotLinux }
+func fileSystemID(string) ([2]int32, error)                      { return [2]int32{}, errNotLinux }
+func mountID(string) uint64                                      { return 0 }
 func checkWritable(string) error                                 { return errNotLinux }
 func mkdirAt(*os.File, string, fs.FileMode) error                { return errNotLinux }
 func renameAt(*os.File, string, string) error                    { return errNotLinux }
