@@ -11,6 +11,7 @@ import (
 	"github.com/fenced-go/fenced/fencedlock/internal/cleanup"
 	"github.com/fenced-go/fenced/fencedlock/internal/ticket"
 	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/internal/shorten"
 )
 
 // ErrTicketGone says that a [Ticket] has expired, or was already accepted, discarded, released by
@@ -24,7 +25,7 @@ type TicketGoneError struct {
 }
 
 func (e *TicketGoneError) Error() string {
-	return fmt.Sprintf("fencedlock: the ticket for %q is gone: used, expired, released by force or lost", e.Resource)
+	return fmt.Sprintf("fencedlock: the ticket for %q is gone: used, expired, released by force or lost", shorten.Text(e.Resource))
 }
 
 // Is makes errors.Is(e, ErrTicketGone) true.
@@ -139,7 +140,7 @@ func (l *Locker) newAcceptance(ctx context.Context, t Ticket, opts *AcquireOptio
 		return nil, err
 	}
 	if !f.HasPrefix(l.opts.Prefix) {
-		return nil, invalid("ticket", fmt.Sprintf("was made under another Options.Prefix than %q", l.opts.Prefix))
+		return nil, invalid("ticket", fmt.Sprintf("was made under another Options.Prefix than %q", shorten.Text(l.opts.Prefix)))
 	}
 	if err := l.checkNoLegacy("accept", f.Resources[0]); err != nil {
 		return nil, err

@@ -14,6 +14,7 @@ import (
 	"github.com/fenced-go/fenced/internal/panics"
 	"github.com/fenced-go/fenced/internal/phrase"
 	"github.com/fenced-go/fenced/internal/retry"
+	"github.com/fenced-go/fenced/internal/shorten"
 )
 
 const (
@@ -141,7 +142,7 @@ func (m *member) claimAll(ctx context.Context, a *acquisition) (mark int64, err 
 		}
 		newest := markOf(e)
 		if err == nil || newest == 0 {
-			err = fmt.Errorf("fencedlock: acquire %q: "+phrase.Store+": %w", k.fence.Resource, i, k.stores[i], e)
+			err = fmt.Errorf("fencedlock: acquire %q: "+phrase.Store+": %w", shorten.Text(k.fence.Resource), i, k.stores[i], e)
 		}
 		if newest == 0 {
 			return 0, err

@@ -141,7 +141,7 @@ func (s *schedule) repeat(ctx context.Context) error {
 func (s *schedule) afterSetback(ctx context.Context, err error) time.Duration {
 	logger := s.logger()
 	if !errors.Is(err, ErrHeld) { // a holder that never leaves is no outage, and is logged at most once in a period
-		logger = s.locker.outageLogger().With("resource", s.resource, "job", s.job.Name)
+		logger = s.locker.outageLogger().With("resource", shorten.Text(s.resource), "job", s.job.Name)
 	}
 	s.setbacks++
 	return s.backOff(ctx, logger, s.setbacks, min(s.job.pace()/pausesPerPeriod, reportOutageEvery), notRun(ctx, err))

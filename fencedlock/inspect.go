@@ -9,6 +9,7 @@ import (
 
 	"github.com/fenced-go/fenced/fencedlock/internal/backend"
 	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/internal/shorten"
 )
 
 // Status is what Redis knows about one resource at one instant.
@@ -60,14 +61,14 @@ type NodeStatus struct {
 // String describes the status in one line.
 func (s Status) String() string {
 	if !s.Held {
-		return fmt.Sprintf("%q is free, %d queued", s.Resource, s.Queued)
+		return fmt.Sprintf("%q is free, %d queued", shorten.Text(s.Resource), s.Queued)
 	}
 	by := ""
 	if s.Label != "" {
 		by = " (" + s.Label + ")"
 	}
 	text := fmt.Sprintf("%q is held by fence %d%s since %s, %v left, %d queued",
-		s.Resource, s.FenceID, by, s.Since.UTC().Format(time.RFC3339), s.TTL, s.Queued)
+		shorten.Text(s.Resource), s.FenceID, by, s.Since.UTC().Format(time.RFC3339), s.TTL, s.Queued)
 	if s.Kept {
 		text += "; the holder has released the lock, but it is kept"
 	}

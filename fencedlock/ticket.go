@@ -8,6 +8,7 @@ import (
 	"unique"
 
 	"github.com/fenced-go/fenced/fencedlock/internal/ticket"
+	"github.com/fenced-go/fenced/internal/shorten"
 )
 
 // MaxTicket is the maximum length of a [Ticket]'s text, in bytes. A ticket for one resource is
@@ -120,9 +121,9 @@ func (t Ticket) String() string {
 	case 0:
 		return "no ticket"
 	case 1:
-		return fmt.Sprintf("ticket for %q", resources[0])
+		return fmt.Sprintf("ticket for %q", shorten.Text(resources[0]))
 	default:
-		return fmt.Sprintf("ticket for %q and %d more", resources[0], len(resources)-1)
+		return fmt.Sprintf("ticket for %q and %d more", shorten.Text(resources[0]), len(resources)-1)
 	}
 }
 

@@ -118,8 +118,8 @@ func TestEveryVerbPrintsTheSame(t *testing.T) {
 			t.Errorf("%s of a pointer: got %s, want %s", verb, got, want)
 		}
 	}
-	odd := with(func(f *fencedstore.Fence) { f.Resource = "a\nb\"" })
-	if got, want := fmt.Sprint(odd), `fence 42 on "a\nb\""`; got != want {
+	odd := with(func(f *fencedstore.Fence) { f.Resource = "a\"\nb" })
+	if got, want := fmt.Sprint(odd), `fence 42 on "a\"\n... (cut at a control character)"`; got != want {
 		t.Errorf("got %s, want %s: a resource must not forge a log line", got, want)
 	}
 }

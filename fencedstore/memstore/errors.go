@@ -7,6 +7,7 @@ import (
 
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
+	"github.com/fenced-go/fenced/internal/shorten"
 )
 
 var (
@@ -45,7 +46,7 @@ type ConflictError struct {
 }
 
 func (e *ConflictError) Error() string {
-	return fmt.Sprintf("memstore: transaction conflict: %q was changed after it was read", e.Key)
+	return fmt.Sprintf("memstore: transaction conflict: %q was changed after it was read", shorten.Text(e.Key))
 }
 
 // Is makes errors.Is(e, ErrConflict) true.

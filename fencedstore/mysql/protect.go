@@ -13,6 +13,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/internal/sqldriver"
 	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
+	"github.com/fenced-go/fenced/internal/shorten"
 	"github.com/fenced-go/fenced/internal/triggers"
 	"github.com/fenced-go/fenced/internal/unguarded"
 )
@@ -131,7 +132,7 @@ func alterTriggers(ctx context.Context, db *sql.DB, op, table string, script tri
 		err = fmt.Errorf("%w: %s: %w", ErrRights, remedy, err)
 	}
 	if err != nil {
-		return fmt.Errorf("mysql: %s %q: %w", op, table, storekit.WithCause(ctx, err))
+		return fmt.Errorf("mysql: %s %q: %w", op, shorten.Text(table), storekit.WithCause(ctx, err))
 	}
 	return nil
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/fenced-go/fenced/fencedlock/internal/backend"
 	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/internal/shorten"
 )
 
 // This file parses the replies of the Lua scripts. Each reply is a string such as "granted 42", so
@@ -146,7 +147,7 @@ func parseCount(text string) (int, bool) {
 func parseFailure(keys backend.Keys, text string) error {
 	switch text {
 	case "broken lock":
-		return &backend.ConfigError{Need: "the key " + strconv.Quote(keys.Lock) + " must hold a lock, it holds something else"}
+		return &backend.ConfigError{Need: "the key " + strconv.Quote(shorten.Text(keys.Lock)) + " must hold a lock, it holds something else"}
 	case "broken counter":
 		return backend.BadCounter(keys)
 	case "broken fence":

@@ -8,6 +8,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgerr"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgsql"
 	"github.com/fenced-go/fenced/internal/panics"
+	"github.com/fenced-go/fenced/internal/shorten"
 )
 
 // Evict ends the sessions that guard resource, and returns their process IDs.
@@ -15,7 +16,7 @@ func Evict(ctx context.Context, db Client, resource string) ([]int32, error) {
 	if err := fencedstore.ValidateResource(resource); err != nil {
 		return nil, err
 	}
-	call := pgerr.Call(fmt.Sprintf("evict from %q", resource))
+	call := pgerr.Call(fmt.Sprintf("evict from %q", shorten.Text(resource)))
 	conn, err := acquire(ctx, db)
 	if err != nil {
 		return nil, call.Wrap(ctx, err)

@@ -15,6 +15,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgxconn"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgxtx"
 	"github.com/fenced-go/fenced/internal/phrase"
+	"github.com/fenced-go/fenced/internal/shorten"
 )
 
 // RunOnce runs fn and records key in one transaction. It skips fn if key is already recorded.
@@ -71,7 +72,7 @@ func Once(ctx context.Context, tx pgx.Tx, key string) (first bool, err error) {
 	return first, nil
 }
 
-func onceCall(key string) pgerr.Call { return pgerr.Call(fmt.Sprintf(phrase.Once, key)) }
+func onceCall(key string) pgerr.Call { return pgerr.Call(fmt.Sprintf(phrase.Once, shorten.Text(key))) }
 
 func onceStatement(ctx context.Context, key string, idle time.Duration) pgsql.Statement {
 	wait := pgsql.Timeout(ctx, 0)

@@ -22,7 +22,9 @@ const truncatedLen = 100
 // Segment encodes a resource's name as one path segment. A long name is truncated, and followed by
 // "~" and a hash of the full name. Any other "~" is escaped.
 func Segment(resource string) string {
-	resource = shorten.Text(resource) // the error that refuses an oversized name includes its segment
+	if len(resource) > shorten.Limit { // the error that refuses an oversized name includes its segment
+		resource = shorten.Text(resource)
+	}
 	name := Escape(resource)
 	if len(name) <= maxSegment {
 		return name
