@@ -70,7 +70,7 @@ func describe(err error) string {
 	default:
 		remedy = explain.Remedy(err, "")
 	}
-	text := rewordForCLI(secrets.Redact(explain.Text(err))) // redact first: a reworded password would no longer match
+	text := rewordForCLI(explain.Text(err))
 	if remedy != "" {
 		text += "; " + remedy
 	}
