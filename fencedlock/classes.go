@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 
+	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/internal/errclass"
 )
 
@@ -41,7 +43,38 @@ func lossWithoutCanceled(ctx context.Context, err error) error {
 	return err
 }
 
-// notRun returns the error of a call whose acquire or claim has failed with err.
+var errNotRun = errors.New("fencedlock: the function was not called")
+
+// notRun returns the error of a call whose acquire or claim has failed with err. Neither its class
+// nor its message is an unknown outcome, which would say that the function may have written.
 func notRun(ctx context.Context, err error) error {
+	// Check ctx too. If another call's ErrUnknownOutcome canceled ctx, as in an errgroup, err does
+	// not match that error but may still quote its message.
+	if errors.Is(err, fencedstore.ErrUnknownOutcome) || errors.Is(context.Cause(ctx), fencedstore.ErrUnknownOutcome) {
+		err = notRunError{err}
+	}
 	return errclass.HideUnknownOutcome(lossWithoutCanceled(ctx, err))
+}
+
+// notRunError says that a call has failed before it called its function.
+type notRunError struct{ cause error }
+
+// Error says that nothing was committed, and reports a lost reply to an acquire or a claim as "no answer".
+func (e notRunError) Error() string {
+	text := e.cause.Error()
+	if unknown, ok := errors.AsType[*fencedstore.UnknownOutcomeError](e.cause); ok {
+		text = strings.ReplaceAll(text, unknown.Error(), noAnswerMessage(unknown))
+	}
+	text = strings.ReplaceAll(text, fencedstore.ErrUnknownOutcome.Error(), "no answer")
+	return fmt.Sprintf("%v, so nothing was committed: %s", errNotRun, withoutPackage(text))
+}
+
+func (e notRunError) Unwrap() error { return e.cause }
+
+// noAnswerMessage rewords a claim's error as "no answer to the <operation>".
+func noAnswerMessage(e *fencedstore.UnknownOutcomeError) string {
+	if e.Err == nil {
+		return "no answer to the " + e.Op
+	}
+	return fmt.Sprintf("no answer to the %s: %s", e.Op, e.Err.Error())
 }

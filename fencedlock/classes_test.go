@@ -3,9 +3,11 @@ package fencedlock
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/fenced-go/fenced/fencedlock/internal/backendtest"
@@ -226,6 +228,35 @@ func TestInterruptedAcquireIsNoUnknownOutcome(t *testing.T) {
 		time.AfterFunc(time.Millisecond, cancel)
 		wantClasses(t, call(ctx, mustNotRun(t)), context.Canceled)
 	})
+}
+
+// The runbook's reader would take "outcome unknown" for a write that may have been committed.
+func TestCallWithoutAnAnswerSaysThatItsFunctionWasNotCalled(t *testing.T) {
+	t.Parallel()
+	onEachMethod(t, allMethods, func(t *testing.T, d deployment, method string) {
+		t.Helper()
+		call := prepareCall(t, d.locker(t, Options{}), method, &AcquireOptions{Stores: []fencedstore.Claimer{silentStore{}}})
+		wantNotCalled(t, call(expiringIn(t, time.Second), mustNotRun(t)))
+	})
+}
+
+func TestTryDoWithoutAReplyFromRedisSaysThatItsFunctionWasNotCalled(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		d := deployment(fakeQuorum(1))
+		call := prepareCall(t, d.locker(t, Options{}), "TryDo", nil)
+		d.fault(hang)
+		defer d.fault(nil)
+		wantNotCalled(t, call(expiringIn(t, time.Second), mustNotRun(t)))
+	})
+}
+
+func wantNotCalled(t *testing.T, err error) {
+	t.Helper()
+	text := fmt.Sprint(err)
+	if !strings.Contains(text, "the function was not called, so nothing was committed") || strings.Contains(text, "unknown") {
+		t.Errorf("got %q, want a text that says that nothing was committed, and calls nothing unknown", text)
+	}
 }
 
 func TestElectThatEndsBetweenCampaignsHasNoUnknownOutcome(t *testing.T) {

@@ -18,7 +18,7 @@ func TestDoTxWordsNoOtherOutcomeAsUnknown(t *testing.T) {
 		"no answer to the claim: context deadline exceeded": &late,
 		"it may be locked: no answer":                       fmt.Errorf("it may be locked: %w", fencedstore.ErrUnknownOutcome),
 	} {
-		got := txNotRun(t.Context(), joinErrors("acquire", "r", cause)).Error()
+		got := notRun(t.Context(), joinErrors("acquire", "r", cause)).Error()
 		want = `fencedlock: the function was not called, so nothing was committed: acquire "r": ` + want
 		if got != want {
 			t.Errorf("got %q, want %q", got, want)

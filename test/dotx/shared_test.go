@@ -71,16 +71,17 @@ func TestOtherHandleIsRefusedBesideTheTransaction(t *testing.T) {
 		outer := t.Context()
 		for _, stores := range [][]fencedstore.Claimer{{c.store, twin.store}, {twin.store}, {c.store}} {
 			c.useLocker(t, s, fencedlock.Options{Stores: stores, Logger: quiet})
-			must(t, c.doTx(outer, one, func(ctx context.Context, tx handle) error {
+			wantBesideTx(t, "DoTx", c.doTx(outer, one, func(ctx context.Context, tx handle) error {
 				for _, err := range []error{twin.db.exec(ctx, deposit), twin.db.exec(outer, deposit), c.db.exec(ctx, deposit), c.db.exec(outer, deposit)} {
 					if !errors.Is(err, fencedstore.ErrInvalidArgument) || !strings.Contains(err.Error(), "use the tx") {
 						t.Errorf("got %v, want ErrInvalidArgument with %q", err, "use the tx")
 					}
 				}
-				return tx.exec(ctx, deposit)
+				must(t, tx.exec(ctx, deposit)) // the refusals have not ended the transaction or its lock
+				return nil
 			}))
 		}
-		s.wantBalance(t, "103")
+		s.wantBalance(t, "100")
 	})
 }
 

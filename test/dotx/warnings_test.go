@@ -120,13 +120,13 @@ func TestIgnoredRefusalIsLogged(t *testing.T) {
 		} {
 			for _, names := range [][]string{one, two} {
 				log := c.newLog(t, s)
-				must(t, c.doTx(t.Context(), names, fn))
+				wantBesideTx(t, name, c.doTx(t.Context(), names, fn))
 				// The second call must not warn again: each lock gets at most one warning a day.
-				must(t, c.doTx(t.Context(), names, fn))
+				wantBesideTx(t, name, c.doTx(t.Context(), names, fn))
 				wantWarnings(t, name, log, 0, 1)
 			}
 		}
-		s.wantBalance(t, "104")
+		s.wantBalance(t, "100")
 		if got := s.query(t, "SELECT count(*) FROM account"); got != "4" {
 			t.Errorf("got %s rows, want 4", got)
 		}
@@ -142,7 +142,7 @@ func TestEarlyReturnsHideNoOtherWarningWithoutALogger(t *testing.T) {
 	for i := range 12 {
 		must(t, c.doTx(t.Context(), []string{fmt.Sprint("account/", i)}, statements()))
 	}
-	must(t, c.doTx(t.Context(), one, c.depositAndAudit))
+	wantBesideTx(t, "a refusal", c.doTx(t.Context(), one, c.depositAndAudit))
 	wantWarnings(t, "twelve early returns and a refusal", log, 10, 1)
 	must(t, c.locker.Do(t.Context(), "account/77", nil, func(context.Context, fencedstore.Fence) error { return nil }))
 	wantWarnings(t, "then Do without a guarded query", log, 11, 1)

@@ -27,8 +27,14 @@ const besideTxReason = "belongs to DoTx, whose fence works only in its transacti
 
 // RefuseBesideTx returns the error for a query that has the fence of a DoTx, but is not in its
 // transaction. cause is the database's refusal, or nil if nothing was sent.
+//
+// No DoTx of ctx will commit. One on another database may have needed the query's result too.
 func RefuseBesideTx(ctx context.Context, pkg storekit.Package, cause error) error {
-	return ExplainAdopted(ctx, &fencedstore.ArgumentError{Package: string(pkg), Name: "ctx", Reason: besideTxReason, Err: cause})
+	err := ExplainAdopted(ctx, &fencedstore.ArgumentError{Package: string(pkg), Name: "ctx", Reason: besideTxReason, Err: cause})
+	for _, t := range slices.Concat(fencedstore.Tenures(ctx)) {
+		bridge.NoteQueryOutsideTx(t.Lease, err)
+	}
+	return err
 }
 
 // AsBesideTxError logs a warning and returns the error of [RefuseBesideTx], if the database has
