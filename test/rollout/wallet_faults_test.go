@@ -89,7 +89,7 @@ func (s teller) withdraw(ctx context.Context, want outcome, work txWork) {
 	s.t.Helper()
 	if s.isHandler {
 		response := httptest.NewRecorder()
-		serveWithdrawal(ctx, response, s.locker, s.store, work)
+		serveWithdrawal(ctx, response, withdrawalFrom("42"), s.locker, s.store, work)
 		if response.Code != want.status {
 			s.t.Errorf("got %d %q, want %d", response.Code, response.Body, want.status)
 		}
