@@ -119,7 +119,87 @@ func TestSentWriteOutlivesItsContext(t *testing.T) {
 		})
 		wantErr(t, postAndRead(ctx, s.client, pipeURL), nil)
 		wantFenceUsable(ctx, t, true)
-	}, bothEnds...)
+	}, context.Canceled)
+}
+
+func wantTimedOutWrite(ctx context.Context, t *testing.T, err error) {
+	t.Helper()
+	wantOnly(t, err, fencedstore.ErrUnknownOutcome)
+	wantErr(t, err, context.DeadlineExceeded)
+	wantFenceUsable(ctx, t, false)
+}
+
+// Client libraries replace a late success by the timeout, so the lock must keep the job from retrying.
+func TestSuccessAfterTheDeadlineIsAnUnknownOutcome(t *testing.T) {
+	for name, c := range map[string]struct {
+		beginsInTime bool
+		early, late  string
+	}{
+		"a late status":          {},
+		"a late status and body": {late: "done"},
+		"a late body":            {beginsInTime: true, late: "done"},
+		"a late part":            {beginsInTime: true, early: "do", late: "ne"},
+		"a late end":             {beginsInTime: true, early: "done"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			eachEnd(t, func(ctx context.Context, t *testing.T, p protocol) { //nolint:thelper // it is the test
+				s := p.servePipe(t, func(w http.ResponseWriter, _ *http.Request) {
+					if c.beginsInTime {
+						_, _ = io.WriteString(w, c.early)
+						_ = http.NewResponseController(w).Flush()
+					}
+					elapse(patience + time.Millisecond)
+					_, _ = io.WriteString(w, c.late)
+				})
+				wantTimedOutWrite(ctx, t, postAndRead(ctx, s.client, pipeURL))
+			}, context.DeadlineExceeded)
+		})
+	}
+}
+
+// lateTimer is a context whose timer has not fired at its deadline, as after a pause of the process.
+type lateTimer struct {
+	context.Context
+	deadline time.Time
+}
+
+func (c lateTimer) Deadline() (time.Time, bool) { return c.deadline, true }
+
+func TestLateSuccessThatOvertakesTheTimerIsAnUnknownOutcome(t *testing.T) {
+	eachEnd(t, func(ctx context.Context, t *testing.T, p protocol) { //nolint:thelper // it is the test
+		s := p.servePipe(t, func(http.ResponseWriter, *http.Request) { elapse(patience / 2) })
+		ctx = lateTimer{ctx, time.Now().Add(patience / 4)}
+		wantTimedOutWrite(ctx, t, postAndRead(ctx, s.client, pipeURL))
+	}, context.DeadlineExceeded)
+}
+
+func TestCancellationKeepsItsGraceBeyondTheDeadline(t *testing.T) {
+	eachEnd(t, func(ctx context.Context, t *testing.T, p protocol) { //nolint:thelper // it is the test
+		s := p.servePipe(t, func(w http.ResponseWriter, _ *http.Request) {
+			elapse(3 * patience)
+			_, _ = io.WriteString(w, "done")
+		})
+		ctx, cancel := context.WithTimeout(ctx, 2*patience)
+		defer cancel()
+		wantErr(t, postAndRead(ctx, s.client, pipeURL), nil)
+		wantFenceUsable(ctx, t, true)
+	}, context.Canceled)
+}
+
+func TestAnswerThatWasReadInTimeCanBeDrainedLater(t *testing.T) {
+	eachEnd(t, func(ctx context.Context, t *testing.T, p protocol) { //nolint:thelper // it is the test
+		s := p.servePipe(t, func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "done") })
+		req, err := http.NewRequestWithContext(ctx, http.MethodPost, pipeURL, http.NoBody)
+		wantErr(t, err, nil)
+		resp, err := s.client.Do(req)
+		wantErr(t, err, nil)
+		_, err = io.ReadFull(resp.Body, make([]byte, len("done")))
+		wantErr(t, err, nil)
+		elapse(2 * patience)
+		_, err = io.Copy(io.Discard, resp.Body)
+		wantErr(t, errors.Join(err, resp.Body.Close()), nil)
+		wantFenceUsable(ctx, t, true)
+	}, context.DeadlineExceeded)
 }
 
 func TestWriteToASilentServiceEndsAfterTheGrace(t *testing.T) {
@@ -263,15 +343,14 @@ func TestAnswerAfterTheDeadlineLeadsToNoSecondWrite(t *testing.T) {
 		status  int // zero for none
 		body    string
 		isEarly bool // the answer begins before the deadline
-		want    error
 	}{
 		"a success with a body":    {body: "done"},
 		"a success with a status":  {status: http.StatusNoContent},
-		"a return":                 {want: fencedstore.ErrUnknownOutcome},
-		"a router's status":        {status: http.StatusOK, want: fencedstore.ErrUnknownOutcome},
-		"an early success":         {status: http.StatusCreated, isEarly: true, want: fencedstore.ErrUnknownOutcome},
-		"a failed look-up":         {status: http.StatusNotFound, want: fencedstore.ErrUnknownOutcome},
-		"a failure of a next step": {status: http.StatusInternalServerError, want: fencedstore.ErrUnknownOutcome},
+		"a return":                 {},
+		"a router's status":        {status: http.StatusOK},
+		"an early success":         {status: http.StatusCreated, isEarly: true},
+		"a failed look-up":         {status: http.StatusNotFound},
+		"a failure of a next step": {status: http.StatusInternalServerError},
 	} {
 		t.Run(name, func(t *testing.T) {
 			eachEnd(t, func(ctx context.Context, t *testing.T, p protocol) { //nolint:thelper // it is the test
@@ -288,8 +367,7 @@ func TestAnswerAfterTheDeadlineLeadsToNoSecondWrite(t *testing.T) {
 						_, _ = io.WriteString(w, c.body)
 					}
 				})
-				wantErr(t, postAndRead(ctx, s.client, pipeURL), c.want)
-				wantFenceUsable(ctx, t, c.want == nil)
+				wantTimedOutWrite(ctx, t, postAndRead(ctx, s.client, pipeURL))
 			}, context.DeadlineExceeded)
 		})
 	}
