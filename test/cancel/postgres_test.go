@@ -32,10 +32,19 @@ func (d *database) isWaiting(pattern string) bool {
 	return ask(d.t, d.admin, "select exists (select from pg_stat_activity where wait_event = 'SyncRep' and query like $1)")(pattern)
 }
 
+// requireStandby sets synchronous_standby_names, until reset is called.
+func (d *database) requireStandby(name string) (reset func()) {
+	d.exec("alter system set synchronous_standby_names = '" + name + "'")
+	d.exec("select pg_reload_conf()")
+	return func() {
+		d.exec("alter system reset synchronous_standby_names")
+		d.exec("select pg_reload_conf()")
+	}
+}
+
 // loseStandby makes commits wait for a standby, until catchUp is called.
 func (d *database) loseStandby() (catchUp func()) {
-	d.exec("alter system set synchronous_standby_names = 'missing'")
-	d.exec("select pg_reload_conf()")
+	catchUp = d.requireStandby("missing")
 	// The server's processes take the setting over one by one, so commit until a commit really waits.
 	ctx, cancel := context.WithCancel(d.t.Context())
 	awaitProbe := start(d.t, func() (err error) {
@@ -48,10 +57,7 @@ func (d *database) loseStandby() (catchUp func()) {
 	cancel()
 	_ = awaitProbe()
 	testenv.Eventually(d.t, patience, "the probe has ended", func() bool { return !d.isWaiting("%") })
-	return func() {
-		d.exec("alter system reset synchronous_standby_names")
-		d.exec("select pg_reload_conf()")
-	}
+	return catchUp
 }
 
 // cancelInStandbyWait cancels a write whose commit waits for a standby, and then calls afterCancel.
@@ -166,6 +172,113 @@ func TestCancelRequestIsAwaitedBehindPgBouncer(t *testing.T) {
 	deliver()
 	w.wantTrue(t, w.try(t, w.whileBlocked))
 	w.warmUp(t)
+}
+
+// cancelDropper is a connection that loses a cancel request while drops returns true.
+type cancelDropper struct {
+	net.Conn
+	drops func() bool
+}
+
+func (c cancelDropper) Write(request []byte) (int, error) {
+	if isCancelRequest(request) && c.drops() {
+		return len(request), c.Close()
+	}
+	return c.Conn.Write(request)
+}
+
+// Postgres drops a cancel request between two statements of a batch, and a second PgBouncer drops it too.
+func TestDroppedCancelRequestIsRepeated(t *testing.T) {
+	t.Parallel()
+	d := newDatabase(t)
+	var requests atomic.Int32
+	w := d.execOn(d.pool(func(config *pgxpool.Config) {
+		config.ConnConfig.DialFunc = func(ctx context.Context, network, addr string) (net.Conn, error) {
+			conn, err := new(net.Dialer).DialContext(ctx, network, addr)
+			return cancelDropper{conn, func() bool { return requests.Add(1) <= 2 }}, err
+		}
+	}))
+	r := w.try(t, w.whileBlocked)
+	w.wantTrue(t, r)
+	if !errors.Is(r.err, context.DeadlineExceeded) {
+		t.Errorf("got %v, want context.DeadlineExceeded", r.err)
+	}
+	sent := requests.Load()
+	for range 5 {
+		hold()
+	}
+	if late := requests.Load() - sent; late != 0 {
+		t.Errorf("%d cancel requests were sent after the call had returned", late)
+	}
+}
+
+func TestWriteInTheQueueOfPgBouncerIsCanceled(t *testing.T) {
+	t.Parallel()
+	d := newDatabase(t)
+	bouncer := testenv.NewPgBouncer(t, d.url, "pool_mode = transaction", "default_pool_size = 1")
+	d.url = bouncer.URL(t, d.url)
+	pool := d.pool(func(config *pgxpool.Config) {
+		config.ConnConfig.DefaultQueryExecMode = pgx.QueryExecModeExec
+		config.MinConns = 2 // one for the write, and one for the transaction that occupies the server
+	})
+	w := d.execOn(pool)
+	w.warmUp(t)
+	r := w.try(t, func(held context.Context, key string) (context.Context, context.CancelFunc) {
+		occupant, err := pool.Begin(held)
+		must(t, err)
+		ctx, cancel := w.whileBlocked(held, key)
+		// The first cancel request comes 100 ms after the deadline, while the write is still in the queue.
+		time.AfterFunc(400*time.Millisecond, func() { _ = occupant.Rollback(held) })
+		return ctx, cancel
+	})
+	w.wantTrue(t, r)
+}
+
+// succeedDespiteCancel makes a blocked write of w finish just before its cancel request arrives.
+func succeedDespiteCancel(t *testing.T, d *database, w *way) result {
+	t.Helper()
+	w.warmUp(t)
+	defer d.proxy.OnRequest(nil)
+	return w.try(t, func(held context.Context, key string) (context.Context, context.CancelFunc) {
+		unblock := w.block(key)
+		d.proxy.OnRequest(func(request []byte) {
+			if isCancelRequest(request) {
+				unblock()
+				testenv.Eventually(t, patience, "the write is committed", func() bool { return w.isWritten(key) })
+			}
+		})
+		return context.WithTimeout(held, 200*time.Millisecond)
+	})
+}
+
+// withoutLargeObjects returns a way whose role may not call lo_create.
+func (d *database) withoutLargeObjects() *way {
+	d.exec(`create role app; revoke execute on function lo_create from public;
+		grant all on item to app; grant usage on schema fencedstore to app;
+		grant all on all tables in schema fencedstore to app; grant all on all functions in schema fencedstore to app`)
+	return d.execOn(d.pool(func(config *pgxpool.Config) { config.ConnConfig.RuntimeParams["role"] = "app" }))
+}
+
+func TestCanceledCommitNeedsLargeObjectsOnlyForAStandby(t *testing.T) {
+	testenv.SkipIfShort(t)
+	t.Parallel()
+	primary := testenv.NewPrimary(t)
+	d := connect(t, primary.DirectURL(schema.NewDatabase(t, primary)))
+	w := d.withoutLargeObjects()
+	r := succeedDespiteCancel(t, d, w)
+	must(t, r.err)
+	w.wantTrue(t, r)
+
+	testenv.NewStandby(t, primary)
+	defer d.requireStandby("standby")()
+	isInState := ask(t, d.admin, "select exists (select from pg_stat_replication where sync_state = $1)")
+	testenv.Eventually(t, patience, "the standby is synchronous", func() bool { return isInState("sync") })
+	wantSpent(t, succeedDespiteCancel(t, d, w)) // nothing proves that the standby has the commit
+
+	d.exec("grant execute on function lo_create to app")
+	r = succeedDespiteCancel(t, d, w)
+	must(t, r.err)
+	w.wantTrue(t, r)
 }
 
 func TestWriteThatWaitsForAWrappedPoolIsNotSentLater(t *testing.T) {

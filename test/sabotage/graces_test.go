@@ -22,6 +22,20 @@ var graces = []sabotage{
 		caught: []catch{{cancelPkg, "TestLeaderPassesOverALockedRow"}},
 	},
 	{
+		name:   "a dropped cancel request is repeated",
+		file:   pgxWriteFile,
+		text:   "time.After(cancelInterval)",
+		by:     "time.After(cancelTimeout)",
+		caught: []catch{{cancelPkg, "TestDroppedCancelRequestIsRepeated"}},
+	},
+	{
+		name:   "an HTTP success after the deadline ends the lock",
+		file:   "fencedstore/httpfence/body.go",
+		text:   "return hasDeadline && ",
+		by:     "return false && hasDeadline && ",
+		caught: []catch{{httpPkg, "TestSuccessAfterTheDeadlineIsAnUnknownOutcome"}},
+	},
+	{
 		name:   "a cancel request is awaited beyond its call",
 		file:   pgxWriteFile,
 		text:   "context.WithTimeout(context.WithoutCancel(ctx), cancelTimeout)",

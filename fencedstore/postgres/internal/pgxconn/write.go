@@ -22,6 +22,10 @@ const (
 	// cancelDelay is how long a batch may run after its context has ended, before the server is asked
 	// to cancel it. Most writes finish within that time, and so keep their connection.
 	cancelDelay = 100 * time.Millisecond
+	// cancelInterval is the pause before a cancel request is repeated. Postgres drops a request that
+	// arrives between two statements. PgBouncer drops it if the batch waits for a server connection, or
+	// has gone through another PgBouncer.
+	cancelInterval = 50 * time.Millisecond
 	// cancelTimeout limits a cancel request, as in pgx. The request may outlast the call, because
 	// PgBouncer 1.18 crashes if the sender hangs up before the answer.
 	cancelTimeout = 15 * time.Second
@@ -73,17 +77,18 @@ const (
 type sentWrite struct {
 	ctx        context.Context // outlives the caller's context
 	stopGrace  func() bool
-	stopCancel func() bool // nil behind a wrapper
-	gate       *Gate       // nil without a wrapper
+	stopCancel func() // nil behind a wrapper
+	gate       *Gate  // nil without a wrapper
 
 	state      atomic.Int32
-	cancelDone chan struct{} // closed when the cancel request has ended; read it only in the state canceled
+	cancelDone chan struct{} // closed when the last cancel request has ended; read it only in the state canceled
 }
 
 // cancelAfter asks the server to cancel the batch, unless it is answered within cancelDelay after ctx
-// has ended.
+// has ended. It asks again until the batch or its grace ends, one request at a time.
 func (w *sentWrite) cancelAfter(ctx context.Context, session *pgconn.PgConn) {
-	w.stopCancel = context.AfterFunc(ctx, func() {
+	unanswered, stopRepeating := context.WithCancel(w.ctx)
+	stopWatching := context.AfterFunc(ctx, func() {
 		time.Sleep(cancelDelay)
 		w.cancelDone = make(chan struct{})
 		defer close(w.cancelDone)
@@ -92,12 +97,23 @@ func (w *sentWrite) cancelAfter(ctx context.Context, session *pgconn.PgConn) {
 		}
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cancelTimeout)
 		defer cancel()
-		_ = session.CancelRequest(ctx) // after a failure, the batch ends by itself or with its grace
+		for {
+			_ = session.CancelRequest(ctx) // after a failure, the batch ends by itself or with its grace
+			select {
+			case <-time.After(cancelInterval):
+			case <-unanswered.Done():
+				return
+			}
+		}
 	})
+	w.stopCancel = func() {
+		stopWatching()
+		stopRepeating()
+	}
 }
 
 // end records that the batch is over, and reports whether a cancel request has been sent. It waits for
-// the answer to that request until the grace ends. end is idempotent.
+// the answer to the last request until the grace ends. end is idempotent.
 func (w *sentWrite) end() (wasCanceled bool) {
 	defer w.stopGrace()
 	if w.stopCancel != nil {
