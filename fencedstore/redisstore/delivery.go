@@ -49,21 +49,18 @@ type delivery struct {
 	abandoned bool
 }
 
-var errAbandoned = errors.New("the caller has stopped waiting")
-
-// MarshalBinary counts an attempt to send the script, or aborts the attempt if the caller has given
-// up.
+// MarshalBinary counts an attempt to send the script. If the caller has given up, it tells the script
+// to do nothing. It never fails, because go-redis would close a connection that other commands may share,
+// as when a wrapper hides a FullDuplex pipeliner.
 //
 // We pass d as a dummy script argument. go-redis encodes the arguments anew for each attempt, and
 // so calls this method every time.
 func (d *delivery) MarshalBinary() ([]byte, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.abandoned {
-		return nil, errAbandoned
-	}
-	if err := d.ctx.Err(); err != nil { // as while go-redis has logged in on a new connection
-		return nil, err
+	if d.abandoned || d.ctx.Err() != nil { // as while go-redis has logged in on a new connection
+		d.awaiting = false // the script's rejection says nothing of an earlier attempt
+		return []byte("skip"), nil
 	}
 	d.inDoubt++
 	d.awaiting = true
@@ -125,11 +122,25 @@ func (d *delivery) unknown(cause error) error {
 // just the last.
 type observedCmd struct {
 	*redis.Cmd
-	delivery *delivery
+	delivery   *delivery
+	mustDivert bool // a FullDuplex pipeliner has yet to choose the command's connection
 }
 
-// SetErr is called by go-redis after each attempt.
+// isFullDuplex reports whether c is an AutoPipeliner whose pipelines share one connection.
+func isFullDuplex(c redis.Cmdable) bool {
+	pipeliner, ok := c.(interface {
+		Config() redis.AutoPipelineOptions
+	})
+	return ok && pipeliner.Config().FullDuplex
+}
+
+// NoRetry makes a FullDuplex pipeliner use a pooled connection. On its shared connection, go-redis also
+// encodes a command to measure it, and retries without SetErr, so that every refusal would be in doubt.
+func (c *observedCmd) NoRetry() bool { return c.mustDivert || c.Cmd.NoRetry() }
+
+// SetErr is called by go-redis after each attempt, and when it diverts the command.
 func (c *observedCmd) SetErr(err error) {
+	c.mustDivert = false
 	c.delivery.observe(err)
 	c.Cmd.SetErr(err)
 }

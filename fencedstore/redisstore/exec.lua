@@ -20,7 +20,7 @@
 -- ARGV[7]    the number of required fences, which come first: the call's own, and those of the
 --            context's locks that list this store. The others need not have been claimed here.
 -- ARGV[8..]  the mark of each fence, and then the commands. Each command begins with its length:
---            3 set k v 2 incr n. The last argument is empty; delivery.go uses it to count retries.
+--            3 set k v 2 incr n. The last argument belongs to prelude.lua.
 --
 -- Replies:
 --   {OK, 3}                          The reply of each command that has run.

@@ -9,6 +9,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 	"github.com/fenced-go/fenced/internal/refusals"
+	"github.com/fenced-go/fenced/internal/shorten"
 )
 
 // markKey returns the Redis key that holds resource's mark. The key has the same hash tag as the
@@ -57,7 +58,7 @@ func parseID(pattern *regexp.Regexp, stored string) (id int64, ok bool) {
 	return id, err == nil
 }
 
-func corruptError(key string) error { return fmt.Errorf("%w in key %q", ErrCorrupt, key) }
+func corruptError(key string) error { return fmt.Errorf("%w in key %q", ErrCorrupt, shorten.Text(key)) }
 
 // markRefusal returns the error for a fence that does not match the stored mark. stored is empty if
 // there is no mark.

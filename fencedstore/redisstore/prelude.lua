@@ -26,3 +26,7 @@ local function reject(message)
   return redis.error_reply(message .. ' (nothing was changed)')
 end
 
+-- The last argument of each script is empty, or "skip" if the caller gave up before this attempt was
+-- sent. delivery.go writes it.
+if ARGV[#ARGV] == 'skip' then return reject('SKIPPED the caller has stopped waiting') end
+

@@ -1,6 +1,7 @@
 package redisstore
 
 import (
+	"cmp"
 	"context"
 	_ "embed"
 	"fmt"
@@ -48,7 +49,7 @@ func (s script) run(ctx context.Context, c redis.Cmdable, d *delivery, keys []st
 		for _, list := range args {
 			words = append(words, list...)
 		}
-		cmd := &observedCmd{redis.NewCmd(ctx, append(words, d)...), d}
+		cmd := &observedCmd{Cmd: redis.NewCmd(ctx, append(words, d)...), delivery: d, mustDivert: isFullDuplex(c)}
 		cmd.SetFirstKeyPos(3)
 		// Use a pipeline, so that go-redis calls SetErr after every attempt. We need each attempt's
 		// error to tell whether the script may have run.
@@ -59,7 +60,10 @@ func (s script) run(ctx context.Context, c redis.Cmdable, d *delivery, keys []st
 	}
 	reply, err := send("evalsha", s.digest)
 	if err != nil && redis.HasErrorPrefix(err, "NOSCRIPT") {
-		return send("eval", s.source)
+		reply, err = send("eval", s.source)
+	}
+	if redis.HasErrorPrefix(err, "SKIPPED") {
+		return nil, cmp.Or(d.ctx.Err(), err)
 	}
 	return reply, err
 }
