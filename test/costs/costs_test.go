@@ -93,6 +93,13 @@ func TestPageHasTheRareCasesOfPostgres(t *testing.T) {
 		pg.openSQL(t, pg.pq(t, serializable)).measureClaim(t).trips)
 }
 
+func TestPageHasTheCommitsOfTwoNamesOnLibpq(t *testing.T) {
+	t.Parallel()
+	pg := newPostgres(t)
+	c := pg.openSQL(t, pg.pq(t, pg.address))
+	wantSentence(t, "On lib/pq, `DoTx` for two names takes %d commits.", c.measure(t, c.doTx(resource, "account/2")).commits)
+}
+
 func TestPageHasTheCostOfDoTxWithASynchronousStandby(t *testing.T) {
 	t.Parallel()
 	pg := newSynchronousPostgres(t)
