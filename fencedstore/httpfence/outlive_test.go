@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -41,6 +42,7 @@ func (pipeListener) Addr() net.Addr { return &net.UnixAddr{} }
 // pipeService has a client whose requests to pipeURL reach a handler below Require.
 type pipeService struct {
 	client   *http.Client
+	base     http.RoundTripper // below the fenced transport of client
 	dialTime time.Duration
 }
 
@@ -57,6 +59,7 @@ func (p protocol) servePipe(t *testing.T, h http.HandlerFunc) *pipeService {
 		conns <- far
 		return near, nil
 	}
+	s.base = base
 	s.client = clientOn(t, base, pipeURL)
 	t.Cleanup(func() {
 		elapse(time.Minute) // lets dials and handlers end
@@ -371,6 +374,35 @@ func TestAnswerAfterTheDeadlineLeadsToNoSecondWrite(t *testing.T) {
 			}, context.DeadlineExceeded)
 		})
 	}
+}
+
+// retrier repeats a request after status 504, as go-retryablehttp and many proxies do.
+type retrier struct{ base http.RoundTripper }
+
+func (r retrier) RoundTrip(req *http.Request) (*http.Response, error) {
+	resp, err := r.base.RoundTrip(req)
+	if err != nil || resp.StatusCode != http.StatusGatewayTimeout {
+		return resp, err
+	}
+	_ = resp.Body.Close()
+	return r.base.RoundTrip(req)
+}
+
+func TestLateSuccessIsNotRepeatedByARetrierBelowTheTransport(t *testing.T) {
+	eachEnd(t, func(ctx context.Context, t *testing.T, p protocol) { //nolint:thelper // it is the test
+		var writes atomic.Int32
+		s := p.servePipe(t, func(w http.ResponseWriter, r *http.Request) {
+			writeUntilTheDeadline(r)
+			writes.Add(1)
+			_, _ = io.WriteString(w, "done")
+		})
+		client, err := httpfence.NewClient(&http.Client{Transport: retrier{s.base}}, pipeURL)
+		wantErr(t, err, nil)
+		wantTimedOutWrite(ctx, t, postAndRead(ctx, client, pipeURL))
+		if n := writes.Load(); n != 1 {
+			t.Errorf("the service has written %d times, want once", n)
+		}
+	}, context.DeadlineExceeded)
 }
 
 // watchedContext counts the functions that wait for its end.

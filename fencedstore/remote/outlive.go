@@ -33,8 +33,8 @@ func Outlive(ctx context.Context, isSent func() bool) (_ context.Context, timeou
 //
 // Call stop when the handler has ended. isCut reports whether the deadline may have cut the handler's work
 // short. The transport then sends a timeout, because handlers answer a cut in any way, or just return.
-// Callers retry after a timeout, so a request must not be settled if its handler may have written below
-// [Serve]. Such a handler's success may stay if clients never replace it by their timeout, as in gRPC.
+// Callers retry after a timeout, so two things differ if the handler may have written below [Serve]:
+// a deliberate success stays, and any other request must not be settled.
 func WithTimeout(ctx context.Context, header string) (_ context.Context, stop func() (isCut, mayHaveWritten bool)) {
 	if header == "" {
 		return ctx, neverCut
