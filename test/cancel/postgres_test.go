@@ -251,9 +251,9 @@ func succeedDespiteCancel(t *testing.T, d *database, w *way) result {
 	})
 }
 
-// withoutLargeObjects returns a way whose role may not call lo_create.
+// withoutLargeObjects returns a way whose role may neither call lo_create nor run a DO block.
 func (d *database) withoutLargeObjects() *way {
-	d.exec(`create role app; revoke execute on function lo_create from public;
+	d.exec(`create role app; revoke execute on function lo_create from public; revoke usage on language plpgsql from public;
 		grant all on item to app; grant usage on schema fencedstore to app;
 		grant all on all tables in schema fencedstore to app; grant all on all functions in schema fencedstore to app`)
 	return d.execOn(d.pool(func(config *pgxpool.Config) { config.ConnConfig.RuntimeParams["role"] = "app" }))

@@ -43,12 +43,14 @@ const (
 const Durable = "set_config('synchronous_commit', case when current_setting('synchronous_commit') in ('off', 'local', 'remote_write')" +
 	" then 'on' else current_setting('synchronous_commit') end, true) is not null"
 
+const ifStandby = " where current_setting('synchronous_standby_names') <> '' and " + Durable
+
+// HasStandby returns a row if commits wait for a synchronous standby.
+const HasStandby = "select" + ifStandby
+
 // AwaitStandby waits until any synchronous standby has all earlier commits. A commit waits only if it
 // has written to the WAL. A large object that is deleted at once needs no table, and leaves no trace.
-//
-// A SELECT would need the right to call lo_create even without a standby.
-const AwaitStandby = "do $$ begin if current_setting('synchronous_standby_names') <> '' and " + Durable +
-	" then perform pg_catalog.lo_unlink(pg_catalog.lo_create(0)); end if; end $$"
+const AwaitStandby = "select pg_catalog.lo_unlink(pg_catalog.lo_create(0))" + ifStandby
 
 // LimitIdle lowers the idle timeout for the rest of the transaction, and never raises it.
 func LimitIdle(idle time.Duration) Statement {

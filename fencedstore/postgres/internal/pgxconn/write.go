@@ -142,7 +142,12 @@ func (c *Conn) confirmCanceled(ctx context.Context) error {
 	graceCtx, stop := outlive.Context(ctx, outlive.WriteGrace, nil)
 	defer stop()
 	ResetReplicated(c.conn)
-	if err := c.conn.PgConn().Exec(graceCtx, pgsql.AwaitStandby).Close(); err != nil {
+	// AwaitStandby needs the right to call lo_create even without a standby, so ask first.
+	results, err := c.conn.PgConn().Exec(graceCtx, pgsql.HasStandby).ReadAll()
+	if err == nil && results[0].CommandTag.RowsAffected() > 0 {
+		err = c.conn.PgConn().Exec(graceCtx, pgsql.AwaitStandby).Close()
+	}
+	if err != nil {
 		return storekit.WithContextErr(ctx, pgerr.ErrLateCommit)
 	}
 	return CheckReplicated(graceCtx, c.conn)
