@@ -49,7 +49,11 @@ func TestIgnoredRefusalRollsBack(t *testing.T) {
 			"another DoTx":                func(ctx context.Context) error { return c.doTx(ctx, []string{"audit"}, statements(audit)) },
 		} {
 			for _, names := range [][]string{one, two} {
-				wantBesideTx(t, name, c.doTx(t.Context(), names, depositAfter(side)))
+				err := c.doTx(t.Context(), names, depositAfter(side))
+				wantBesideTx(t, name, err)
+				if fencedstore.IsRefused(err) {
+					t.Errorf("%s: got %v, which stops the manual's loop over items", name, err)
+				}
 				s.wantBalance(t, "100")
 			}
 		}

@@ -342,7 +342,7 @@ func TestDroppedWriteBesideDoTxIsRefused(t *testing.T) {
 		t.Helper()
 		outer := t.Context()
 		doTx := s.transactions[len(s.transactions)-1]
-		s.want(t, "a write through tx", nil, func(id int64) error {
+		s.want(t, "a write through tx after the refusals", fencedstore.ErrInvalidArgument, func(id int64) error {
 			return doTx.run(outer, fencedstore.Fence{}, sql.LevelReadCommitted, func(_ context.Context, tx openTx) error {
 				for _, c := range s.lenientCalls(t) {
 					s.want(t, c.name, fencedstore.ErrInvalidArgument, func(id int64) error {
@@ -351,6 +351,12 @@ func TestDroppedWriteBesideDoTxIsRefused(t *testing.T) {
 						return err
 					})
 				}
+				check(t, tx.exec(outer, insert(id)))
+				return nil
+			})
+		})
+		s.want(t, "a write through tx alone", nil, func(id int64) error {
+			return doTx.run(outer, fencedstore.Fence{}, sql.LevelReadCommitted, func(_ context.Context, tx openTx) error {
 				return tx.exec(outer, insert(id))
 			})
 		})
@@ -368,7 +374,7 @@ func TestDroppedWriteBesideDoTxNeedsNoConnection(t *testing.T) {
 	outer, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	queue := must(postgres.NewQueue(s.pgx.RepoWith(&postgres.RepoOptions{AllowUnfenced: true}), pgx.Identifier{"job"}, nil))(t)
-	check(t, fencedlock.DoTx(outer, s.locker, s.pgx, []string{newName()}, nil, func(context.Context, pgx.Tx) error {
+	wantRemedy(t, "DoTx", fencedlock.DoTx(outer, s.locker, s.pgx, []string{newName()}, nil, func(context.Context, pgx.Tx) error {
 		wantRemedy(t, "a Queue on a Repo", errorOf(queue.Take(outer, 1, time.Hour)))
 		wantRemedy(t, "a Repo", s.execLeniently(outer, "DELETE FROM setting"))
 		wantRemedy(t, "RunOnce", errorOf(postgres.RunOnce(outer, pool, newName(), func(pgx.Tx) error { return nil })))
