@@ -161,7 +161,7 @@ const guardCheck = `  IF NOT (IS_USED_LOCK(CONCAT('fenced:', COALESCE(LEFT(SHA2(
 // value of column.
 func requireGuard(table, name, column string) string {
 	resource := literal("_binary", name)
-	message := literal("_utf8mb4", printable("a write to "+shorten.Text(table)+" needs the lock "+shorten.Text(name)))
+	message := literal("_utf8mb4", printable("a write to "+table+" needs the lock "+name))
 	if column != "" {
 		value := "CONVERT(" + column + " USING utf8mb4)"
 		resource += ", CAST(" + value + " AS BINARY)"
