@@ -50,7 +50,8 @@ var errNotRun = errors.New("fencedlock: the function was not called")
 func notRun(ctx context.Context, err error) error {
 	// Check ctx too. If another call's ErrUnknownOutcome canceled ctx, as in an errgroup, err does
 	// not match that error but may still quote its message.
-	if errors.Is(err, fencedstore.ErrUnknownOutcome) || errors.Is(context.Cause(ctx), fencedstore.ErrUnknownOutcome) {
+	mayQuote := ctx != nil && errors.Is(context.Cause(ctx), fencedstore.ErrUnknownOutcome)
+	if mayQuote || errors.Is(err, fencedstore.ErrUnknownOutcome) {
 		err = notRunError{err}
 	}
 	return errclass.HideUnknownOutcome(lossWithoutCanceled(ctx, err))
