@@ -13,11 +13,12 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/remote"
 )
 
-// createStubbornSleep defines a sleep that survives one cancel request, so that the server gives no
-// answer. It needs two handlers, because Postgres signals both the backend and its process group.
-const createStubbornSleep = `create function stubborn_sleep(seconds int) returns bool language plpgsql as $$ begin
-	begin raise notice 'x'; perform pg_sleep(seconds); exception when query_canceled then perform pg_sleep(seconds); end;
-	return true;
+// createStubbornSleep defines a sleep that survives all cancel requests of a grace, so that the server
+// gives no answer. Each request can use up two of the nested handlers, because Postgres signals both the
+// backend and its process group.
+const createStubbornSleep = `create function stubborn_sleep(seconds int, handlers int = 60) returns bool language plpgsql as $$ begin
+	if handlers > 1 then return stubborn_sleep(seconds, handlers - 1); end if;
+	raise notice 'x'; perform pg_sleep(seconds); return true;
 exception when query_canceled then perform pg_sleep(seconds); return true;
 end $$`
 
