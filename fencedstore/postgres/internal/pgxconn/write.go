@@ -77,19 +77,23 @@ const (
 type sentWrite struct {
 	ctx        context.Context // outlives the caller's context
 	stopGrace  func() bool
-	stopCancel func() // nil behind a wrapper
-	gate       *Gate  // nil without a wrapper
+	stopCancel func() bool // nil behind a wrapper
+	gate       *Gate       // nil without a wrapper
 
-	state      atomic.Int32
-	cancelDone chan struct{} // closed when the last cancel request has ended; read it only in the state canceled
+	state atomic.Int32
+	// Read these fields only in the state canceled.
+	stopRepeating context.CancelFunc
+	cancelDone    chan struct{} // closed when the last cancel request has ended
 }
 
 // cancelAfter asks the server to cancel the batch, unless it is answered within cancelDelay after ctx
 // has ended. It asks again until the batch or its grace ends, one request at a time.
 func (w *sentWrite) cancelAfter(ctx context.Context, session *pgconn.PgConn) {
-	unanswered, stopRepeating := context.WithCancel(w.ctx)
-	stopWatching := context.AfterFunc(ctx, func() {
+	w.stopCancel = context.AfterFunc(ctx, func() {
 		time.Sleep(cancelDelay)
+		unanswered, stopRepeating := context.WithCancel(w.ctx)
+		defer stopRepeating()
+		w.stopRepeating = stopRepeating
 		w.cancelDone = make(chan struct{})
 		defer close(w.cancelDone)
 		if !w.state.CompareAndSwap(running, canceled) {
@@ -106,10 +110,6 @@ func (w *sentWrite) cancelAfter(ctx context.Context, session *pgconn.PgConn) {
 			}
 		}
 	})
-	w.stopCancel = func() {
-		stopWatching()
-		stopRepeating()
-	}
 }
 
 // end records that the batch is over, and reports whether a cancel request has been sent. It waits for
@@ -123,6 +123,7 @@ func (w *sentWrite) end() (wasCanceled bool) {
 	if w.state.Load() != canceled {
 		return false
 	}
+	w.stopRepeating()
 	select {
 	case <-w.cancelDone:
 	case <-w.ctx.Done():
