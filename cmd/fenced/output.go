@@ -53,9 +53,7 @@ func learnSecrets(addresses []string) {
 var controlCharacter = regexp.MustCompile(`\p{Cc}|\\([abfnrtv]|x[017][[:xdigit:]]|u00[89][[:xdigit:]])|%([01].|7F|C2%[89].)`)
 
 // redact hides passwords, and ends each argument or variable in text at its first control character.
-// The start of a tail counts too, because parsers split values and servers truncate them.
 func redact(text string) string {
-	const enough = 8 // bytes that tell a tail from the next line of a message
 	text = secrets.Redact(text)
 	if len(tails) == 0 {
 		return text
@@ -64,22 +62,28 @@ func redact(text string) string {
 	for at := controlCharacter.FindStringIndex(text); at != nil; at = controlCharacter.FindStringIndex(text) {
 		b.WriteString(text[:at[1]])
 		text = text[at[1]:]
-		longest := 0
-		for _, tail := range tails {
-			n := 0
-			for n < min(len(tail), len(text)) && tail[n] == text[n] {
-				n++
-			}
-			if n >= min(len(tail), enough) {
-				longest = max(longest, n)
-			}
-		}
-		if longest > 0 {
+		if n := tailLength(text); n > 0 {
 			b.WriteString(shorten.Note)
-			text = text[longest:]
+			text = text[n:]
 		}
 	}
 	return b.String() + text
+}
+
+// tailLength returns how many bytes at the start of text repeat one of tails. The start of a tail
+// counts too, because parsers split values and servers truncate them.
+func tailLength(text string) (longest int) {
+	const minMatch = 8 // bytes that tell a tail from the next line of a message
+	for _, tail := range tails {
+		n := 0
+		for n < min(len(tail), len(text)) && tail[n] == text[n] {
+			n++
+		}
+		if n >= min(len(tail), minMatch) {
+			longest = max(longest, n)
+		}
+	}
+	return longest
 }
 
 // stderr is os.Stderr with passwords redacted. Write whole messages: a password that is split
