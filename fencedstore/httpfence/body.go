@@ -5,15 +5,14 @@ import (
 	"errors"
 	"io"
 	"sync/atomic"
-	"time"
+
+	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 )
 
 // isTimedOut reports whether the deadline of ctx has passed before any cancellation. A success must
 // not be returned then: client libraries replace it by the timeout, after which their callers retry.
 func isTimedOut(ctx context.Context) bool {
-	// After a pause of the process, the answer can overtake the timer of ctx, so ask the clock.
-	deadline, hasDeadline := ctx.Deadline()
-	return hasDeadline && !time.Now().Before(deadline) && !errors.Is(ctx.Err(), context.Canceled)
+	return errors.Is(storekit.Ended(ctx), context.DeadlineExceeded)
 }
 
 // writeBody wraps the response body of a fenced write, and reports a truncated body as an unknown

@@ -31,8 +31,8 @@ var graces = []sabotage{
 	{
 		name:   "an HTTP success after the deadline ends the lock",
 		file:   "fencedstore/httpfence/body.go",
-		text:   "return hasDeadline && ",
-		by:     "return false && hasDeadline && ",
+		text:   "return errors.Is(storekit.Ended(ctx)",
+		by:     "return false && errors.Is(storekit.Ended(ctx)",
 		caught: []catch{{httpPkg, "TestSuccessAfterTheDeadlineIsAnUnknownOutcome"}},
 	},
 	{

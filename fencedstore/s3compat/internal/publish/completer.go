@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/bucket"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/s3err"
@@ -128,7 +129,7 @@ func (c *completer) attempt(ctx context.Context) error {
 		}
 		return nil
 	})
-	if bucket.Ended(ctx) != nil {
+	if storekit.Ended(ctx) != nil {
 		return cmp.Or(tryErr, err)
 	}
 	c.facts.OutOfRetries = err != nil
