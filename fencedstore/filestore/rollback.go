@@ -41,7 +41,8 @@ func (c *claimMemory) check(f fencedstore.Fence) error {
 	isRolledBack := false
 	// While the claim's mark file exists, one system call rules out a rollback. A listing takes five.
 	if _, err := os.Lstat(r.markFile(last)); err != nil {
-		// Any error will do: damaged records must not stop the other resources.
+		// The disk has lost the last claim if its ID could be claimed again. An error from damaged
+		// records does not count as a rollback, because a rollback refuses the fences of all resources.
 		_, refusal := r.checkClaimable(fencedstore.Fence{ID: last.id})
 		isRolledBack = refusal == nil
 	}

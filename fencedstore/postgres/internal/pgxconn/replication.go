@@ -59,7 +59,9 @@ func (c *Conn) CheckReplicated(ctx context.Context) error {
 		if c.write.end() {
 			return c.confirmCanceled(ctx)
 		}
-		ctx = c.write.ctx // the context that pgx has watched
+		// The batch was sent with c.write.ctx, which outlives the caller's context. So only the end of
+		// c.write.ctx can have made pgx interrupt the wait for the standby.
+		ctx = c.write.ctx
 	}
 	if c.conn == nil {
 		return CheckLate(ctx, c.resultConn)
