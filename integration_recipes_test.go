@@ -3,9 +3,12 @@ package fenced_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log"
+	"log/slog"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/fenced-go/fenced/fencedlock/locktest"
 	"github.com/fenced-go/fenced/fencedstore"
@@ -13,6 +16,18 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 	"github.com/fenced-go/fenced/internal/testenv/testdb"
 )
+
+// saveAsStaleHolder claims two fences, and calls save with the older one. A guarded save then returns
+// a fencedstore.ErrStale. Users have this recipe from the manuals of earlier releases, so it must
+// keep working.
+func saveAsStaleHolder(ctx context.Context, store fencedstore.Claimer, save func(context.Context) error) error {
+	older := fencedstore.Fence{Resource: "ledger", ID: time.Now().UnixMicro(), Holder: fencedstore.NewHolder()}
+	newer := fencedstore.Fence{Resource: older.Resource, ID: older.ID + 1, Holder: fencedstore.NewHolder()}
+	if err := errors.Join(store.Claim(ctx, older), store.Claim(ctx, newer)); err != nil {
+		return errors.New("cannot claim: " + err.Error()) // not wrapped: only save may return ErrStale
+	}
+	return save(fencedstore.NewContext(ctx, older)) // the context that Do would give it
+}
 
 func TestRecipeForAStaleHolderIsRefused(t *testing.T) {
 	t.Parallel()
@@ -57,13 +72,36 @@ func TestRecipeForAStaleHolderIsRefused(t *testing.T) {
 	}
 }
 
+// billAll goes on after a bad account, but not after the end of the lock. docs/errors.md shows its loop.
+func billAll(ctx context.Context, accounts []int64, bill func(context.Context, int64) error) error {
+	var failed error // keeps only the last error: in an outage, a list of all would be huge
+	for _, account := range accounts {
+		if ctx.Err() != nil {
+			return errors.Join(failed, context.Cause(ctx))
+		}
+		err := bill(ctx, account)
+		if err == nil {
+			continue
+		}
+		slog.WarnContext(ctx, "billing an account has failed", "account", account, "err", err)
+		failed = err
+		if fencedstore.IsRefused(err) {
+			break
+		}
+	}
+	return failed
+}
+
 func TestBillAllStopsAsTheGuideSays(t *testing.T) {
 	t.Parallel()
 	for cause, want := range map[error]int{
 		errors.New("bad account"): 3, fencedstore.ErrStale: 1, fencedstore.ErrFenceReused: 1, fencedstore.ErrNotClaimed: 1,
 	} {
 		calls := 0
-		err := billAll(t.Context(), []int64{1, 2, 3}, func(context.Context, int64) error { calls++; return &RepoError{"bill", cause} })
+		err := billAll(t.Context(), []int64{1, 2, 3}, func(context.Context, int64) error {
+			calls++
+			return fmt.Errorf("bill: %w", cause) // the loop must recognize a wrapped refusal
+		})
 		if !errors.Is(err, cause) || calls != want {
 			t.Errorf("got %v after %d calls, want %v after %d", err, calls, cause, want)
 		}
@@ -83,7 +121,7 @@ func TestBillAllStopsAfterAnUnknownOutcome(t *testing.T) {
 	err := locker.Do(t.Context(), "billing", nil, func(ctx context.Context, f fencedstore.Fence) error {
 		loopErr = billAll(ctx, []int64{1, 2, 3}, func(ctx context.Context, _ int64) error {
 			calls++
-			return &RepoError{"bill", fencedstore.ReportWrite(ctx, &fencedstore.UnknownOutcomeError{Op: "write", Fence: f})}
+			return fmt.Errorf("bill: %w", fencedstore.ReportWrite(ctx, &fencedstore.UnknownOutcomeError{Op: "write", Fence: f}))
 		})
 		return loopErr
 	})
