@@ -2,28 +2,92 @@
 // token, the fence. The store that has the data checks the fence, and refuses the writes of an older
 // holder.
 //
-// This package has no code. Most services need only these ten calls and types:
+// This package has no code. The locks are in [github.com/fenced-go/fenced/fencedlock], and the stores
+// are below [github.com/fenced-go/fenced/fencedstore].
 //
-//   - [github.com/fenced-go/fenced/migrations/migrate.Up] installs fenced's tables in Postgres.
-//   - [github.com/fenced-go/fenced/fencedstore/postgres.New] makes a store on a pgx pool.
-//   - [github.com/fenced-go/fenced/fencedstore/postgres.Store.RepoWith] replaces that pool in
-//     your repositories, and guards each query with the fences of its context.
-//   - [github.com/fenced-go/fenced/fencedstore/postgres.OpenSQL] opens a handle of database/sql that
-//     does the same. NewSQL makes its store. Package mysql has both calls too.
-//   - [github.com/fenced-go/fenced/fencedlock.New] makes a Locker on a Redis client. Give it the store
-//     in Options.Stores.
-//   - [github.com/fenced-go/fenced/fencedlock.Locker.Do] runs a function under a lock. TryDo does not
-//     wait for a holder.
-//   - [github.com/fenced-go/fenced/fencedstore.Fence] is the token that the function gets.
-//   - [github.com/fenced-go/fenced/fencedlock.ErrLost] says that the lock ended before its release.
-//   - [github.com/fenced-go/fenced/fencedstore.ErrStale] says that the store has refused a write,
-//     because it knows a newer fence.
-//   - [github.com/fenced-go/fenced/fencedstore.ErrUnknownOutcome] says that a write may or may not
-//     have happened.
+// # Set-up
 //
-// Other packages in the directory fencedstore check fences for S3, files, data in Redis, and HTTP
-// services. [github.com/fenced-go/fenced/cmd/fenced] runs scripts under a lock, and checks your servers.
+// [github.com/fenced-go/fenced/fencedstore/postgres.OpenSQL] returns a wrapped handle, which checks
+// the fence in each query under a lock. [github.com/fenced-go/fenced/migrations/migrate.Up] installs
+// the tables for those checks. rdb is a client of go-redis:
 //
-// This package's example runs without a server. README.md has one on Redis and Postgres, and links
-// to the manual.
+//	db, err := postgres.OpenSQL("pgx", url, nil) // was sql.Open
+//	check(err)
+//	_, err = migrate.Up(ctx, db) // creates fenced's own tables
+//	check(err)
+//	store, err := postgres.NewSQL(db, nil)
+//	check(err)
+//	locker, err := fencedlock.New(rdb, &fencedlock.Options{Stores: []fencedstore.Claimer{store}})
+//	check(err)
+//	defer locker.Close()
+//	s := &Service{locker: locker, store: store, accounts: Accounts{db: db}}
+//
+// Package mysql has the same calls. For a pgx pool, use [github.com/fenced-go/fenced/fencedstore/postgres.New].
+//
+// # One service, three calls
+//
+// Do runs slow work, here through an unchanged repository on the wrapped handle:
+//
+//	func (s *Service) Recalculate(ctx context.Context, id int64) error {
+//		ctx, cancel := context.WithTimeout(ctx, time.Hour) // limits the wait and the work
+//		defer cancel()
+//		return s.locker.Do(ctx, fmt.Sprint("account/", id), nil, func(ctx context.Context, _ fencedstore.Fence) error {
+//			balance, err := s.accounts.ComputeBalance(ctx, id) // slow; this ctx carries the fence
+//			if err != nil {
+//				return err
+//			}
+//			return s.accounts.SetBalance(ctx, id, balance) // refused after a takeover
+//		})
+//	}
+//
+// DoTx runs one short transaction, as in a request handler. It locks account/ID because the
+// recalculation shares its rows:
+//
+//	func (s *Service) Pay(ctx context.Context, id int64, key string, amount int64) error {
+//		ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
+//		defer cancel()
+//		names := []string{fmt.Sprint("account/", id)}
+//		return fencedlock.DoTx(ctx, s.locker, s.store, names, nil, func(ctx context.Context, tx *sql.Tx) error {
+//			accounts := Accounts{db: tx} // send every query through tx
+//			if paid, err := accounts.HasPayment(ctx, id, key); paid || err != nil {
+//				return err // a retry with the same key pays nothing
+//			}
+//			if err := accounts.AddPayment(ctx, id, key, amount); err != nil {
+//				return err
+//			}
+//			return accounts.Debit(ctx, id, amount)
+//		})
+//	}
+//
+// Every runs a periodic job on one of the replicas that call it, and repeats a run that fails.
+// This job has a lock of its own, and calls the handler's use case for each account:
+//
+//	func (s *Service) BillNightly(ctx context.Context, zone *time.Location) error {
+//		job := fencedlock.Job{Name: "fees", Period: 24 * time.Hour, Offset: 2 * time.Hour, Location: zone}
+//		return s.locker.Every(ctx, "billing", job, nil, func(ctx context.Context, _ fencedstore.Fence, due time.Time) error {
+//			return s.Bill(ctx, due)
+//		})
+//	}
+//
+//	func (s *Service) Bill(ctx context.Context, due time.Time) error {
+//		key := "fee/" + due.Format(time.DateOnly) // a repeated run bills nobody twice
+//		ids, failed := s.accounts.IDs(ctx)
+//		for _, id := range ids {
+//			if err := s.Pay(ctx, id, key, 1); err != nil {
+//				failed = fmt.Errorf("account %d: %w", id, err) // goes on with the other accounts
+//			}
+//		}
+//		return failed
+//	}
+//
+// After an error, DoTx has stored nothing, unless the error is an
+// [github.com/fenced-go/fenced/fencedstore.ErrUnknownOutcome]. Do keeps its earlier commits.
+//
+// Other stores check fences for S3, files, data in Redis, and HTTP services.
+// [github.com/fenced-go/fenced/cmd/fenced] runs scripts under a lock, and checks your servers.
+//
+// This package's example runs without a server. [docs/getting-started.md] has the service as a whole
+// program.
+//
+// [docs/getting-started.md]: https://github.com/fenced-go/fenced/blob/main/docs/getting-started.md
 package fenced

@@ -11,7 +11,7 @@ import (
 )
 
 // unlocker and jobLocker have the shape that schedulers such as gocron ask for. It cannot pass
-// the fence to the job: for a job that writes to a store, see docs/locks.md.
+// the fence to the job: for a job that writes to a store, see docs/periodic.md.
 type unlocker interface {
 	Unlock(ctx context.Context) error
 }

@@ -51,7 +51,7 @@ func TestPrintedCommandsFailIfTheirFirstStepFails(t *testing.T) {
 		"protecting in MySQL": {"fenced", pageBlock(t, "../../docs/mysql.md", "fenced triggers")},
 		"operating shards":    {"fenced", pageBlock(t, "../../docs/shards.md", "fenced forget")},
 		"retiring a job":      {"redis-cli", manualBlock(t, "redis-cli")},
-		"moving a database":   {"pg_dump", pageBlock(t, "../../docs/postgres-operations.md", "CREATE SUBSCRIPTION")},
+		"moving a database":   {"pg_dump", pageBlock(t, "../../docs/internals/rare-postgres.md", "CREATE SUBSCRIPTION")},
 		"migrating by psql":   {"cat", commentBlock(t, "migrations/doc.go", "cat ")},
 		"migrating by goose":  {"psql", commentBlock(t, "migrations/doc.go", "CREATE SCHEMA")},
 		"migrating by mysql":  {"cat", commentBlock(t, "migrations/mysql/doc.go", "cat ")},

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"os"
 	"regexp"
 	"strings"
 	"testing"
@@ -56,12 +55,11 @@ func (m *move) wantNothingLost() {
 	m.next.Do(m.t, m.nextDB, "insert into fencedstore.goose_version (version_id, is_applied) values (99, true)")
 }
 
-// postgresManual returns the first group of pattern's only match in docs/postgres-operations.md.
+// postgresManual returns the first group of pattern's only match in the pages on moving a database.
 func postgresManual(t *testing.T, pattern string) string {
 	t.Helper()
-	manual, err := os.ReadFile("../../docs/postgres-operations.md")
-	must(t, err)
-	found := regexp.MustCompile(pattern).FindAllStringSubmatch(string(manual), -1)
+	manual := manualText(t, "postgres-operations.md", "(?s).*") + manualText(t, "internals/rare-postgres.md", "(?s).*")
+	found := regexp.MustCompile(pattern).FindAllStringSubmatch(manual, -1)
 	if len(found) != 1 {
 		t.Fatalf("the manual has %d matches of %s, want one", len(found), pattern)
 	}

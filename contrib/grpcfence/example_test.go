@@ -53,7 +53,8 @@ func Example() {
 	go func() { _ = server.Serve(listener) }()
 	defer server.Stop()
 
-	conn, err := grpc.NewClient(listener.Addr().String(), append(grpcfence.DialOptions(), grpc.WithTransportCredentials(insecure.NewCredentials()))...)
+	address, creds := listener.Addr().String(), insecure.NewCredentials() // use TLS in production
+	conn, err := grpc.NewClient(address, append(grpcfence.DialOptions(), grpc.WithTransportCredentials(creds))...)
 	check(err)
 	defer func() { _ = conn.Close() }()
 	claimer, err := grpcfence.NewClaimer(conn, nil)

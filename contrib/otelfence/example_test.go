@@ -9,16 +9,22 @@ import (
 
 	"github.com/fenced-go/fenced/contrib/otelfence"
 	"github.com/fenced-go/fenced/fencedlock"
+	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/memstore"
 )
 
 func Example() {
 	rdb := redis.NewClient(&redis.Options{Addr: "127.0.0.1:6379"})
+	store := memstore.New()
 
 	telemetry, err := otelfence.New(nil) // once, after the global providers are set
 	if err != nil {
 		panic(err)
 	}
-	locker, err := fencedlock.New(rdb, &fencedlock.Options{Hooks: telemetry.Hooks(nil)}) // or Hooks(yours)
+	locker, err := fencedlock.New(rdb, &fencedlock.Options{
+		Stores: []fencedstore.Claimer{store},
+		Hooks:  telemetry.Hooks(nil), // or Hooks(yours)
+	})
 	if err != nil {
 		panic(err)
 	}

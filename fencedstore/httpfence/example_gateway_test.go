@@ -14,12 +14,12 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/memstore"
 )
 
-func newGateway(base http.RoundTripper, ledger *url.URL) (http.Handler, error) {
-	transport, err := httpfence.NewTransport(base, ledger.String())
+func newGateway(base http.RoundTripper, target *url.URL) (http.Handler, error) {
+	transport, err := httpfence.NewTransport(base, target.String())
 	if err != nil {
 		return nil, err
 	}
-	proxy := httputil.NewSingleHostReverseProxy(ledger)
+	proxy := httputil.NewSingleHostReverseProxy(target)
 	proxy.Transport = transport
 	proxy.ErrorHandler = func(w http.ResponseWriter, _ *http.Request, err error) {
 		// Pass a refusal on. After any other error, Require knows whether the caller's lock must end.

@@ -39,11 +39,12 @@ func Example() {
 	ledger := httptest.NewServer(newLedger(memstore.New()))
 	defer ledger.Close()
 
-	client, err := httpfence.NewClient(ledger.Client(), ledger.URL)
+	base, ledgerURL := ledger.Client(), ledger.URL
+	client, err := httpfence.NewClient(base, ledgerURL)
 	if err != nil {
 		panic(err)
 	}
-	claimer, err := httpfence.NewClaimer(client, ledger.URL+"/fence/claim", nil)
+	claimer, err := httpfence.NewClaimer(client, ledgerURL+"/fence/claim", nil)
 	if err != nil {
 		panic(err)
 	}
@@ -55,7 +56,7 @@ func Example() {
 	fmt.Println(claimer.Claim(ctx, paused), claimer.Claim(ctx, successor))
 
 	for _, f := range []fencedstore.Fence{successor, paused} {
-		req, _ := http.NewRequestWithContext(fencedstore.NewContext(ctx, f), http.MethodPost, ledger.URL+"/close/2026-12", nil)
+		req, _ := http.NewRequestWithContext(fencedstore.NewContext(ctx, f), http.MethodPost, ledgerURL+"/close/2026-12", nil)
 		resp, err := client.Do(req)
 		if err != nil {
 			fmt.Println(f.ID, "stale:", errors.Is(err, fencedstore.ErrStale))

@@ -19,7 +19,7 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// These tests cover "Citus and foreign tables" in docs/postgres-operations.md, and run its SQL.
+// These tests cover "Rows on another server" in docs/internals/rare-postgres.md, and run its SQL.
 
 const (
 	foreignServerSQL = "create extension postgres_fdw; create server other foreign data wrapper postgres_fdw"
@@ -166,7 +166,7 @@ var plainJob = accountJob{readSQL: "select balance from account where id = 7", w
 // their SQL from the docs.
 func remedies(t *testing.T) map[string]accountJob {
 	t.Helper()
-	page := samplesIn(t, "../../docs/postgres-operations.md", "```sql\n(.* account .*)\n```", 3)
+	page := samplesIn(t, "../../docs/internals/rare-postgres.md", "```sql\n(.* account .*)\n```", 3)
 	return map[string]accountJob{
 		"row lock": {readSQL: page[0], writeSQL: plainJob.writeSQL},
 		"row mark": {readSQL: page[1], writeSQL: page[2], takesFence: true},

@@ -14,7 +14,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgtest"
 )
 
-// These tests run the SQL of the README, of docs/sql.md and of the comments in row.go.
+// These tests run the SQL of docs/sql.md and of the comments in row.go.
 
 // samplesIn returns the first group of each match in a file. The file must have n matches.
 func samplesIn(t *testing.T, file, pattern string, n int) (samples []string) {
@@ -85,15 +85,6 @@ func TestPageQuotesTheInstalledClaimAndGuard(t *testing.T) {
 		and strpos(regexp_replace(prosrc, '\s+', ' ', 'g'), regexp_replace($2, '\s+', ' ', 'g')) > 0`
 	wantRowCount(t, pool, 1, quoted, "fencedstore.claim", samples.claim)
 	wantRowCount(t, pool, 1, quoted, "fencedstore.guard", samples.guard)
-}
-
-func TestShortClaimOfTheReadmeRuns(t *testing.T) {
-	t.Parallel()
-	store, pool := pgtest.SetUp(t)
-	claim := samplesIn(t, "../../README.md", sqlBlock, 1)[0]
-	pgtest.Claim(t, store, "ledger", 41)
-	wantRowCount(t, pool, 1, claim, 42, "ledger")
-	wantRowCount(t, pool, 0, claim, 41, "ledger")
 }
 
 func TestRowModeInSQLHasNeitherTrap(t *testing.T) {

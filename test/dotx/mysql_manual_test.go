@@ -4,78 +4,61 @@ import (
 	"context"
 	"database/sql"
 	"errors"
-	"os"
-	"os/exec"
-	"path/filepath"
-	"strings"
+	"log/slog"
 	"testing"
-	"time"
+
+	mysqldriver "github.com/go-sql-driver/mysql"
+	"github.com/redis/go-redis/v9"
 
 	"github.com/fenced-go/fenced/fencedlock"
 	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/mysql"
 	"github.com/fenced-go/fenced/internal/testenv"
+	"github.com/fenced-go/fenced/migrations/mysql/migrate"
 )
 
-// These tests run the samples of docs/mysql.md.
+// connect is the set-up of docs/mysql.md.
+func connect(ctx context.Context, dsn string, rdb *redis.Client) (*sql.DB, *mysql.SQLStore, *fencedlock.Locker, error) {
+	db, err := mysql.OpenSQL("mysql", dsn, nil) // was sql.Open
+	if err != nil {
+		return nil, nil, nil, err
+	}
+	if _, err := migrate.Up(ctx, db); err != nil { // creates fenced's own tables
+		return nil, nil, nil, err
+	}
+	store, err := mysql.NewSQL(db, nil)
+	if err != nil {
+		return nil, nil, nil, err
+	}
+	if err := store.Check(ctx); err != nil { // names a missing grant, or a server that is not safe
+		return nil, nil, nil, err
+	}
+	locker, err := fencedlock.New(rdb, &fencedlock.Options{Stores: []fencedstore.Claimer{store}, Logger: slog.Default()})
+	return db, store, locker, err
+}
 
-func TestMySQLProgramOfTheManualPaysWhollyAndOnce(t *testing.T) {
-	testenv.SkipIfShort(t)
+func TestMySQLSetUpOfTheManualCommitsAllOrNothing(t *testing.T) {
 	t.Parallel()
 	server := testenv.SharedMySQL(t)
 	s := site{dialect: onMySQL, redis: testenv.NewRedis(t), mysql: server, database: server.NewDatabase(t)}
-	page, err := os.ReadFile("../../docs/mysql.md")
+	s.query(t, "CREATE TABLE payment (amount int, CONSTRAINT low CHECK (amount < 50))")
+	rdb := redis.NewClient(&redis.Options{Addr: s.redis.DirectAddr()})
+	db, store, locker, err := connect(t.Context(), s.url(), rdb)
 	must(t, err)
-	_, program, _ := strings.Cut(string(page), "```go\n")
-	program, _, _ = strings.Cut(program, "```")
-	file := filepath.Join(t.TempDir(), "main.go")
-	must(t, os.WriteFile(file, []byte(strings.Replace(program, "127.0.0.1:6379", s.redis.DirectAddr(), 1)), 0o600))
-	run := func(wantOutput, wantState string) {
-		t.Helper()
-		cmd := exec.CommandContext(t.Context(), "go", "run", "-C", "../..", file)
-		cmd.Env = append(cmd.Environ(), "MYSQL_DSN="+s.url())
-		out, err := cmd.CombinedOutput()
-		if (err == nil) != (wantOutput == "") || !strings.Contains(string(out), wantOutput) {
-			t.Fatalf("got %v and the output %q, want %q", err, out, wantOutput)
-		}
-		if got := s.query(t, "SELECT CONCAT((SELECT COUNT(*) FROM payment), ' ', balance) FROM account"); got != wantState {
-			t.Errorf("got the payments and the balance %q, want %q", got, wantState)
-		}
-	}
-	run("", "1 30")
-	run("", "1 30") // a retry
-	s.query(t, "DELETE FROM payment; ALTER TABLE account ADD CONSTRAINT low CHECK (balance < 50)")
-	run("low", "0 30") // the second write fails
-}
-
-func reconcile(ctx context.Context, locker *fencedlock.Locker, db *sql.DB, recalculate func(int64) int64) error {
-	ctx, cancel := context.WithTimeout(ctx, time.Hour)
-	defer cancel()
-	return locker.Do(ctx, "account/7", nil, func(ctx context.Context, _ fencedstore.Fence) error {
-		var paid int64
-		err := db.QueryRowContext(ctx, "SELECT COALESCE(SUM(amount), 0) FROM payment WHERE account = 7").Scan(&paid)
-		if err != nil {
+	defer func() { must(t, errors.Join(locker.Close(), rdb.Close(), db.Close())) }()
+	payTwice := func(first, second int) error {
+		return fencedlock.DoTx(t.Context(), locker, store, []string{"account/7"}, nil, func(ctx context.Context, tx *sql.Tx) error {
+			_, err := tx.ExecContext(ctx, "INSERT INTO payment VALUES (?)", first)
+			must(t, err)
+			_, err = tx.ExecContext(ctx, "INSERT INTO payment VALUES (?)", second)
 			return err
-		}
-		balance := recalculate(paid) // may be slow, because no transaction is open
-		_, err = db.ExecContext(ctx, "UPDATE account SET balance = ? WHERE id = 7", balance)
-		return err // a late holder writes nothing, and Do returns ErrLost or ErrStale
-	})
-}
-
-func TestMySQLSampleOfDoWritesNothingAfterATakeover(t *testing.T) {
-	t.Parallel()
-	s := mysqlPlain.newSite(t)
-	s.query(t, "INSERT INTO account VALUES (7, 0); CREATE TABLE payment (account int, amount int); INSERT INTO payment VALUES (7, 30)")
-	older, newer := s.openSQL(t), s.openSQL(t)
-	err := reconcile(t.Context(), older.locker, older.sqlDB, func(int64) int64 {
-		s.redis.Do(t, "FLUSHALL")
-		must(t, reconcile(t.Context(), newer.locker, newer.sqlDB, func(paid int64) int64 { return paid + 1 }))
-		return 0
-	})
-	if !errors.Is(err, fencedstore.ErrStale) && !errors.Is(err, fencedlock.ErrLost) {
-		t.Errorf("got %v, want ErrStale or ErrLost", err)
+		})
 	}
-	if got := s.query(t, "SELECT balance FROM account WHERE id = 7"); got != "31" {
-		t.Errorf("the balance is %s, want 31", got)
+	must(t, payTwice(1, 2))
+	if _, ok := errors.AsType[*mysqldriver.MySQLError](payTwice(4, 50)); !ok {
+		t.Error("the second write has not broken the constraint")
+	}
+	if got := s.query(t, "SELECT SUM(amount) FROM payment"); got != "3" {
+		t.Errorf("got payments of %s, want 3", got)
 	}
 }

@@ -8,8 +8,7 @@ import (
 	"testing"
 )
 
-// Every Go block in docs/postgres.md and docs/postgres-operations.md must appear verbatim in a test
-// or an example.
+// Every Go block in the pages on Postgres and MySQL must appear verbatim in a test.
 func TestDocumentedCodeIsWhatRuns(t *testing.T) {
 	t.Parallel()
 	files, err := filepath.Glob("*_test.go")
@@ -17,10 +16,10 @@ func TestDocumentedCodeIsWhatRuns(t *testing.T) {
 		t.Fatal(err)
 	}
 	var all strings.Builder
-	for _, name := range append(files, "../../examples/transfer/main.go", "../droppedcontext/recipes_test.go", "../manual/samples_test.go", "gormsettings/main.go") {
+	for _, name := range append(files, "../dotx/mysql_manual_test.go", "../droppedcontext/recipes_test.go", "../manual/samples_test.go", "gormsettings/main.go") {
 		all.WriteString(read(t, name))
 	}
-	pages := read(t, "../../docs/postgres.md") + read(t, "../../docs/postgres-operations.md")
+	pages := read(t, "../../docs/postgres.md") + read(t, "../../docs/postgres-operations.md") + read(t, "../../docs/mysql.md")
 	blocks := regexp.MustCompile("(?s)```go\n(.*?)```").FindAllStringSubmatch(pages, -1)
 	if len(blocks) == 0 {
 		t.Fatal("docs/postgres.md has no Go block")
@@ -29,7 +28,7 @@ func TestDocumentedCodeIsWhatRuns(t *testing.T) {
 	for _, block := range blocks {
 		code := fileHead.ReplaceAllString(block[1], "")
 		if !strings.Contains(all.String(), code) {
-			t.Errorf("a block of the pages on Postgres is not here:\n%s", block[1])
+			t.Errorf("a block of the pages is not here:\n%s", block[1])
 		}
 	}
 }

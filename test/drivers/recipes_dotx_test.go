@@ -8,6 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"entgo.io/ent/dialect"
+	entsql "entgo.io/ent/dialect/sql"
 	"github.com/jmoiron/sqlx"
 	"github.com/jmoiron/sqlx/reflectx"
 	"gorm.io/gorm"
@@ -17,13 +19,27 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 	fencedpg "github.com/fenced-go/fenced/fencedstore/postgres"
 	"github.com/fenced-go/fenced/internal/testenv"
+	"github.com/fenced-go/fenced/test/drivers/ent"
 )
 
-// gormInTx is the manual's recipe for GORM inside DoTx.
 func gormInTx(ctx context.Context, gormDB *gorm.DB, tx *sql.Tx) *gorm.DB {
 	g := gormDB.WithContext(ctx)
 	g.Statement.ConnPool = tx
 	return g
+}
+
+// txDriver keeps the transactions that ent begins by itself inside the transaction of DoTx.
+type txDriver struct{ dialect.Driver }
+
+func (d txDriver) Tx(context.Context) (dialect.Tx, error) { return dialect.NopTx(d), nil }
+
+func entInTx(dialectName string, tx *sql.Tx) *ent.Client {
+	driver := entsql.NewDriver(dialectName, entsql.Conn{ExecQuerier: tx})
+	return ent.NewClient(ent.Driver(txDriver{driver}))
+}
+
+func payEnt(ctx context.Context, client *ent.Client) error {
+	return client.Account.UpdateOneID(7).AddBalance(-1).Exec(ctx)
 }
 
 // sqlxInTx is the manual's recipe for sqlx inside DoTx.
@@ -169,6 +185,36 @@ func TestBeginOfGORMInsideDoTxCommitsTheWorkSoFar(t *testing.T) {
 		t.Errorf("got %v, want GORM's error in a CallbackError", err)
 	}
 	s.wantBalance("the Commit of g.Begin", 70)
+}
+
+func TestEntWorksInsideDoTx(t *testing.T) {
+	t.Parallel()
+	forDrivers(t, func(t *testing.T, driver string) {
+		t.Helper()
+		newTxService(t, driver).wantOneTransaction(func(ctx context.Context, tx *sql.Tx) error {
+			return payEnt(ctx, entInTx(dialect.Postgres, tx))
+		})
+	})
+}
+
+// The Commit and Rollback of ent's own transaction do nothing inside DoTx.
+func TestOnlyTheErrorOfDoTxRollsEntBack(t *testing.T) {
+	t.Parallel()
+	s := newTxService(t, "pgx")
+	payAndEnd := func(end func(*ent.Tx) error, result error) error {
+		return s.doTx(func(ctx context.Context, tx *sql.Tx) error {
+			inner, err := entInTx(dialect.Postgres, tx).Tx(ctx)
+			check(t, err)
+			check(t, errors.Join(payEnt(ctx, inner.Client()), end(inner)))
+			return result
+		})
+	}
+	if err := payAndEnd((*ent.Tx).Commit, errUndo); !errors.Is(err, errUndo) {
+		t.Errorf("got %v, want the function's error", err)
+	}
+	s.wantBalance("ent's Commit and an error", 100)
+	check(t, payAndEnd((*ent.Tx).Rollback, nil))
+	s.wantBalance("ent's Rollback and nil", 99)
 }
 
 // payment has "col" tags, which sqlx reads only with a custom mapper. The queries below fail if the

@@ -130,7 +130,7 @@ func TestExampleForGORMChangesNothing(t *testing.T) {
 }
 
 // Since v1.6.0, GORM's Postgres driver shifts times if it is given an existing sql.DB whose DSN
-// sets TimeZone. This test confirms that version, which docs/postgres.md cites.
+// sets TimeZone. This test confirms that version, which the comment of openGuardedGORM cites.
 func TestThreeCallsForGORMOnEachVersionOfItsDriver(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)

@@ -2,18 +2,25 @@ package drivers_test
 
 import (
 	"context"
+	"database/sql"
+	"errors"
 	"testing"
 
+	"entgo.io/ent/dialect"
 	"github.com/jmoiron/sqlx"
 	"gorm.io/driver/mysql"
 	"gorm.io/gorm"
 	"gorm.io/gorm/logger"
+
+	"github.com/fenced-go/fenced/fencedlock"
+	"github.com/fenced-go/fenced/fencedstore"
+	fencedmysql "github.com/fenced-go/fenced/fencedstore/mysql"
 )
 
 const mysqlEvents = "CREATE TABLE events (id BIGINT PRIMARY KEY, wall DATETIME(3), zoned TIMESTAMP(3) NULL)"
 
 // compareOnMySQL checks that program gets the same results whether its library is opened as usual
-// or as docs/mysql.md says.
+// or as docs/orms.md says.
 func compareOnMySQL[L any](t *testing.T, usual func(t *testing.T, dsn string) L, recipe func(s *mysqlService, dsn string) L, program func(context.Context, L) transcript) {
 	t.Helper()
 	for _, params := range []string{"loc=UTC", "loc=America%2FLima", "loc=America%2FLima&interpolateParams=true"} {
@@ -83,4 +90,46 @@ func TestRecipeForGORMChangesNothingOnMySQL(t *testing.T) {
 		return g
 	}
 	compareOnMySQL(t, usual, recipe, runMySQLGORM)
+}
+
+func TestLibrariesWorkInsideDoTxOnMySQL(t *testing.T) {
+	t.Parallel()
+	type payment = func(ctx context.Context, s *mysqlService, tx *sql.Tx) error
+	withGORM := func(name string, prepare bool) payment {
+		return func(ctx context.Context, s *mysqlService, tx *sql.Tx) error {
+			gormDB, err := gorm.Open(mysql.New(mysql.Config{Conn: s.db}), &gorm.Config{PrepareStmt: prepare, Logger: logger.Discard})
+			check(s.t, err)
+			return gormPayments[name](gormInTx(ctx, gormDB, tx))
+		}
+	}
+	for name, pay := range map[string]payment{
+		"GORM":                          withGORM("default transaction", false),
+		"GORM with PrepareStmt":         withGORM("default transaction", true),
+		"GORM with nested transactions": withGORM("nested transactions", false),
+		"ent": func(ctx context.Context, _ *mysqlService, tx *sql.Tx) error {
+			return payEnt(ctx, entInTx(dialect.MySQL, tx))
+		},
+		"sqlx": func(ctx context.Context, s *mysqlService, tx *sql.Tx) error {
+			return errorOf((&sqlx.Tx{Tx: tx, Mapper: sqlx.NewDb(s.db, "mysql").Mapper}).ExecContext(ctx, mysqlPay, 1, 7))
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := newMySQLService(t, "")
+			check(t, fencedmysql.Protect(t.Context(), s.db, "account", "account/7"))
+			store, err := fencedmysql.NewSQL(s.db, nil)
+			check(t, err)
+			opts := &fencedlock.AcquireOptions{Stores: []fencedstore.Claimer{store}}
+			for _, result := range []error{nil, errUndo} {
+				err := fencedlock.DoTx(t.Context(), s.locker, store, []string{"account/7"}, opts, func(ctx context.Context, tx *sql.Tx) error {
+					check(t, pay(ctx, s, tx))
+					return result
+				})
+				if !errors.Is(err, result) {
+					t.Errorf("got %v, want %v", err, result)
+				}
+				s.wantBalance(99)
+			}
+		})
+	}
 }

@@ -29,7 +29,7 @@ import (
 // These tests open SQL libraries, such as sqlx and GORM, the way our docs recommend. Each library
 // must behave as it does without fenced.
 
-// Each inline code recipe in docs/postgres.md and docs/mysql.md must appear in a test.
+// Each inline code recipe in docs/orms.md must appear in a test.
 // TestDocumentedCodeIsWhatRuns checks only code blocks.
 func TestDocumentedRecipesAreWhatRuns(t *testing.T) {
 	t.Parallel()
@@ -40,15 +40,13 @@ func TestDocumentedRecipesAreWhatRuns(t *testing.T) {
 		tests.WriteString(read(t, name))
 	}
 	recipe := regexp.MustCompile("`((?:&?(?:sqlx|gorm|bun|ent)\\.\\w+[({]|g[ .][^`]*=)[^`]*)`")
-	for _, page := range []string{"docs/postgres.md", "docs/mysql.md"} {
-		found := recipe.FindAllStringSubmatch(read(t, "../../"+page), -1)
-		if len(found) == 0 {
-			t.Errorf("%s has no recipe", page)
-		}
-		for _, m := range found {
-			if !strings.Contains(tests.String(), m[1]) {
-				t.Errorf("%s: no test runs %s", page, m[1])
-			}
+	found := recipe.FindAllStringSubmatch(read(t, "../../docs/orms.md"), -1)
+	if len(found) == 0 {
+		t.Error("docs/orms.md has no recipe")
+	}
+	for _, m := range found {
+		if !strings.Contains(tests.String(), m[1]) {
+			t.Errorf("no test runs %s", m[1])
 		}
 	}
 }

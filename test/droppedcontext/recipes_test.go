@@ -11,8 +11,8 @@ import (
 
 	"github.com/fenced-go/fenced/fencedlock"
 	"github.com/fenced-go/fenced/fencedstore"
-	fencedmysql "github.com/fenced-go/fenced/fencedstore/mysql"
-	fencedpg "github.com/fenced-go/fenced/fencedstore/postgres"
+	"github.com/fenced-go/fenced/fencedstore/mysql"
+	"github.com/fenced-go/fenced/fencedstore/postgres"
 )
 
 // The manual shows these functions, or parts of them.
@@ -28,13 +28,13 @@ func protectInPostgres(t *testing.T, db *sql.DB) {
 
 func protectInMySQL(t *testing.T, db *sql.DB) {
 	t.Helper()
-	if err := fencedmysql.Protect(t.Context(), db, "users", "rehash"); err != nil {
+	if err := mysql.Protect(t.Context(), db, "users", "rehash"); err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { _ = fencedmysql.Unprotect(context.Background(), db, "users") })
+	t.Cleanup(func() { _ = mysql.Unprotect(context.Background(), db, "users") })
 }
 
-// lockContext returns a context like the one that Do gives to its function. It needs no Redis.
+// lockContext claims a new fence, and returns a context that carries it. It needs no Redis.
 func lockContext(t *testing.T, store fencedstore.Claimer, name string) context.Context {
 	t.Helper()
 	time.Sleep(20 * time.Millisecond) //nolint:forbidigo // the ID must rise, and Windows' clock may tick only every 15.6 ms
@@ -46,12 +46,12 @@ func lockContext(t *testing.T, store fencedstore.Claimer, name string) context.C
 }
 
 func openForJob(url string) (*sql.DB, error) {
-	jobDB, err := fencedpg.OpenSQL("pgx", url, &fencedpg.ConnectorOptions{Strict: true})
+	jobDB, err := postgres.OpenSQL("pgx", url, &postgres.ConnectorOptions{Strict: true})
 	return jobDB, err
 }
 
 func openOnPool(pool *pgxpool.Pool) (*sql.DB, error) {
-	connector, err := fencedpg.NewConnector(stdlib.GetPoolConnector(pool), nil)
+	connector, err := postgres.NewConnector(stdlib.GetPoolConnector(pool), nil)
 	if err != nil {
 		return nil, err
 	}

@@ -11,15 +11,17 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"github.com/fenced-go/fenced/fencedlock"
+	"github.com/fenced-go/fenced/fencedlock/locktest"
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/memstore"
-	fencedpg "github.com/fenced-go/fenced/fencedstore/postgres"
+	"github.com/fenced-go/fenced/fencedstore/postgres"
 	"github.com/fenced-go/fenced/internal/testenv"
 	"github.com/fenced-go/fenced/migrations/migrate"
 )
 
-// docs/testing.md quotes the next two helpers and TestStaleHolderIsRefused, except for its t.Setenv
-// line. Keep them in sync.
+// docs/testing.md quotes the next two helpers and two tests, except for their t.Setenv lines.
+// Keep them in sync.
 
 // testDatabaseURL creates an empty database, and drops it after the test.
 func testDatabaseURL(t *testing.T) string {
@@ -42,17 +44,17 @@ func testDatabaseURL(t *testing.T) string {
 	return address.String()
 }
 
-func openTestDB(t *testing.T, url string) (*sql.DB, *fencedpg.SQLStore) {
+func openTestDB(t *testing.T, url string) (*sql.DB, *postgres.SQLStore) {
 	t.Helper()
-	db, err := fencedpg.OpenSQL("pgx", url, nil)
+	db, err := postgres.OpenSQL("pgx", url, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = db.Close() })
-	if _, err := migrate.Up(t.Context(), db); err != nil { // github.com/fenced-go/fenced/migrations/migrate
+	if _, err := migrate.Up(t.Context(), db); err != nil {
 		t.Fatal(err)
 	}
-	store, err := fencedpg.NewSQL(db, nil)
+	store, err := postgres.NewSQL(db, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -65,7 +67,7 @@ func TestStaleHolderIsRefused(t *testing.T) {
 	if _, err := db.ExecContext(t.Context(), "CREATE TABLE invoice (id int PRIMARY KEY)"); err != nil { // your migrations
 		t.Fatal(err)
 	}
-	// The protection catches a write that drops the context after a guarded read.
+	// Without the protection, a guarded read would hide a later write that drops the context.
 	if _, err := db.ExecContext(t.Context(), "SELECT fencedstore.protect('invoice', 'ledger')"); err != nil {
 		t.Fatal(err)
 	}
@@ -78,6 +80,33 @@ func TestStaleHolderIsRefused(t *testing.T) {
 	if err := saveInvoice(current, db); err != nil {
 		t.Errorf("the successor got %v, want no error", err)
 	}
+}
+
+func TestRetryInDoTxAddsNoInvoice(t *testing.T) {
+	t.Setenv("TEST_DATABASE_URL", testenv.SharedPostgres(t).DirectURL("postgres"))
+	db, store := openTestDB(t, testDatabaseURL(t))
+	if _, err := db.ExecContext(t.Context(), "CREATE TABLE invoice (id int)"); err != nil { // your migrations
+		t.Fatal(err)
+	}
+	locker := locktest.Start(t).Locker(t, &fencedlock.Options{Stores: []fencedstore.Claimer{store}})
+
+	for range 2 { // the second call is a retry
+		if err := addInvoice(t.Context(), locker, store); err != nil { // your code, which calls DoTx
+			t.Fatal(err)
+		}
+	}
+	var invoices int
+	err := db.QueryRowContext(t.Context(), "SELECT count(*) FROM invoice").Scan(&invoices)
+	if err != nil || invoices != 1 {
+		t.Errorf("got %d invoices and %v, want one", invoices, err)
+	}
+}
+
+func addInvoice(ctx context.Context, locker *fencedlock.Locker, store *postgres.SQLStore) error {
+	return fencedlock.DoTx(ctx, locker, store, []string{"ledger"}, nil, func(ctx context.Context, tx *sql.Tx) error {
+		_, err := tx.ExecContext(ctx, "INSERT INTO invoice SELECT 1 WHERE NOT EXISTS (SELECT FROM invoice)")
+		return err
+	})
 }
 
 func saveInvoice(ctx context.Context, db *sql.DB) error {

@@ -12,7 +12,8 @@ import (
 
 func campaign(ctx context.Context, term func(context.Context) error) {
 	for ctx.Err() == nil {
-		slog.InfoContext(ctx, "the term is over", "err", term(ctx))
+		err := term(ctx)
+		slog.InfoContext(ctx, "the term is over", "err", err)
 		select {
 		case <-time.After(ttl/2 + rand.N(ttl)): // lets another candidate go first, and spreads the restarts after a stall
 		case <-ctx.Done():

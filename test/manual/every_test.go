@@ -14,16 +14,20 @@ import (
 )
 
 // untilSuccess is the test of a periodic job in testing.md.
-func untilSuccess(t *testing.T, server *locktest.Server, billUpTo func(context.Context, time.Time) error) {
+func untilSuccess(t *testing.T, server *locktest.Server, runJob func(context.Context, *fencedlock.Locker) error) {
 	t.Helper()
 	ctx, stop := context.WithTimeout(t.Context(), 30*time.Second)
 	defer stop()
 	hooks := &fencedlock.Hooks{JobSucceeded: func(context.Context, string, fencedlock.Job, time.Time, time.Time) { stop() }}
 	locker := server.Locker(t, &fencedlock.Options{Hooks: hooks}) // server is from locktest.Start
-	err := billHourly(ctx, locker, billUpTo)                      // your code, which calls Every
+	err := runJob(ctx, locker)                                    // your code, which calls Every
 	if !errors.Is(err, context.Canceled) {
 		t.Errorf("no run has succeeded: %v", err)
 	}
+}
+
+func hourly(billUpTo func(context.Context, time.Time) error) func(context.Context, *fencedlock.Locker) error {
+	return func(ctx context.Context, locker *fencedlock.Locker) error { return billHourly(ctx, locker, billUpTo) }
 }
 
 func TestHourlyJobRunsAgainOnlyAfterAWipe(t *testing.T) {
@@ -37,11 +41,11 @@ func TestHourlyJobRunsAgainOnlyAfterAWipe(t *testing.T) {
 		dues = append(dues, due)
 		return nil
 	}
-	untilSuccess(t, server, bill)
-	untilSuccess(t, server, bill)
+	untilSuccess(t, server, hourly(bill))
+	untilSuccess(t, server, hourly(bill))
 	dues = nil
 	server.Wipe()
-	untilSuccess(t, server, bill)
+	untilSuccess(t, server, hourly(bill))
 	if len(dues) == 0 {
 		t.Error("the job has not run after the wipe")
 	}
@@ -54,13 +58,13 @@ func TestHourlyJobIsRepeatedAfterABusyInnerLock(t *testing.T) {
 	inner, err := locker.Acquire(t.Context(), "inner", nil)
 	must(t, err)
 	billed := false
-	untilSuccess(t, server, func(ctx context.Context, _ time.Time) error {
+	untilSuccess(t, server, hourly(func(ctx context.Context, _ time.Time) error {
 		defer func() { _ = inner.Release(ctx) }()
 		return locker.TryDo(ctx, "inner", nil, func(context.Context, fencedstore.Fence) error {
 			billed = true
 			return nil
 		})
-	})
+	}))
 	if !billed {
 		t.Error("the run that found the inner lock busy has counted as a success")
 	}

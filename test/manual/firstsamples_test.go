@@ -4,103 +4,61 @@ import (
 	"context"
 	"database/sql"
 	"errors"
-	"os"
-	"os/exec"
-	"path/filepath"
-	"regexp"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
-	_ "github.com/go-sql-driver/mysql" // for testenv.MySQLDatabase
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/redis/go-redis/v9"
 
 	"github.com/fenced-go/fenced/fencedlock"
 	"github.com/fenced-go/fenced/fencedstore"
-	fencedpg "github.com/fenced-go/fenced/fencedstore/postgres"
+	"github.com/fenced-go/fenced/fencedstore/postgres"
 	"github.com/fenced-go/fenced/internal/testenv"
+	"github.com/fenced-go/fenced/migrations/migrate"
 )
 
-// This file has the first samples of the README and of docs/locks.md, and runs the README's program.
+// These tests run the README's set-up and its three calls.
 
-func pay(ctx context.Context, locker *fencedlock.Locker, store fencedstore.TxStore[*sql.Tx], key string) error {
-	ctx, cancel := context.WithTimeout(ctx, 5*time.Second) // limits the wait and the work
-	defer cancel()
-	return fencedlock.DoTx(ctx, locker, store, []string{"account/7"}, nil, func(ctx context.Context, tx *sql.Tx) error {
-		accounts := &Accounts{db: tx} // your repository, or sqlc's New(tx)
-		if paid, err := accounts.HasPayment(ctx, key); paid || err != nil {
-			return err // a retry with the same key pays nothing
-		}
-		if err := accounts.AddPayment(ctx, key, 7, 30); err != nil {
-			return err
-		}
-		return accounts.Debit(ctx, 7, 30)
-	})
-}
-
-func reconcile(ctx context.Context, locker *fencedlock.Locker, db *sql.DB, recalculate func(payments int64) int64) error {
-	ctx, cancel := context.WithTimeout(ctx, time.Hour)
-	defer cancel()
-	accounts := &Accounts{db: db} // db is a wrapped handle, as from postgres.OpenSQL
-	return locker.Do(ctx, "account/7", nil, func(ctx context.Context, _ fencedstore.Fence) error {
-		payments, err := accounts.Payments(ctx, 7) // pass this ctx to every query: it carries the fence
-		if err != nil {
-			return err
-		}
-		balance := recalculate(payments) // may be slow, because no transaction is open
-		// After a takeover, this writes nothing, and Do returns ErrLost or ErrStale.
-		return accounts.SetBalance(ctx, 7, balance)
-	})
-}
-
-// Accounts is the reader's repository, which knows nothing of fenced.
-type Accounts struct {
-	db interface {
-		QueryRowContext(ctx context.Context, query string, args ...any) *sql.Row
-		ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error)
-	}
-}
-
-func (a *Accounts) HasPayment(ctx context.Context, key string) (paid bool, err error) {
-	err = a.db.QueryRowContext(ctx, "SELECT EXISTS (SELECT FROM payment WHERE key = $1)", key).Scan(&paid)
-	return paid, err
-}
-
-func (a *Accounts) AddPayment(ctx context.Context, key string, account, amount int64) error {
-	_, err := a.db.ExecContext(ctx, "INSERT INTO payment VALUES ($1, $2, $3)", key, account, amount)
-	return err
-}
-
-func (a *Accounts) Debit(ctx context.Context, account, amount int64) error {
-	_, err := a.db.ExecContext(ctx, "UPDATE account SET balance = balance - $2 WHERE id = $1", account, amount)
-	return err
-}
-
-func (a *Accounts) Payments(ctx context.Context, account int64) (sum int64, err error) {
-	err = a.db.QueryRowContext(ctx, "SELECT coalesce(sum(amount), 0) FROM payment WHERE account = $1", account).Scan(&sum)
-	return sum, err
-}
-
-func (a *Accounts) SetBalance(ctx context.Context, account, balance int64) error {
-	_, err := a.db.ExecContext(ctx, "UPDATE account SET balance = $2 WHERE id = $1", account, balance)
-	return err
+// withReplica calls fn with a Service that has the README's set-up.
+func withReplica(ctx context.Context, url string, rdb *redis.Client, check func(error), fn func(*Service)) {
+	db, err := postgres.OpenSQL("pgx", url, nil) // was sql.Open
+	check(err)
+	_, err = migrate.Up(ctx, db) // creates fenced's own tables
+	check(err)
+	store, err := postgres.NewSQL(db, nil)
+	check(err)
+	locker, err := fencedlock.New(rdb, &fencedlock.Options{Stores: []fencedstore.Claimer{store}})
+	check(err)
+	defer locker.Close() //nolint:errcheck // as in the README
+	s := &Service{locker: locker, store: store, accounts: Accounts{db: db}}
+	fn(s)
+	check(db.Close())
 }
 
 // newBankWithPayments returns a bank whose balances cannot fall below 50.
-func newBankWithPayments(t *testing.T) bank {
+func newBankWithPayments(t *testing.T) (bank, *Service) {
 	t.Helper()
 	b := newBank(t)
-	_, err := b.pool.Exec(t.Context(), `CREATE TABLE payment (key text PRIMARY KEY, account int, amount int);
+	_, err := b.pool.Exec(t.Context(), `CREATE TABLE payment (account int, request text, amount int, PRIMARY KEY (account, request));
 		ALTER TABLE account ADD CHECK (balance >= 50)`)
 	must(t, err)
-	return b
+	return b, &Service{locker: b.locker, store: b.store, accounts: Accounts{db: b.db}}
 }
 
-func (b bank) wantPayments(t *testing.T, want int64) {
+// payments lists the keys of an account's payments.
+func (b bank) payments(t *testing.T, id int64) (keys string) {
 	t.Helper()
-	got, err := (&Accounts{db: b.db}).Payments(t.Context(), 7)
-	must(t, err)
-	if got != want {
-		t.Errorf("got payments of %d, want %d", got, want)
+	const query = "SELECT coalesce(string_agg(request, ' ' ORDER BY request), '') FROM payment WHERE account = $1"
+	must(t, b.pool.QueryRow(t.Context(), query, id).Scan(&keys))
+	return keys
+}
+
+func (b bank) wantPayments(t *testing.T, id int64, want string) {
+	t.Helper()
+	if got := b.payments(t, id); got != want {
+		t.Errorf("account %d has the payments %q, want %q", id, got, want)
 	}
 }
 
@@ -114,42 +72,98 @@ func (b bank) overtake(t *testing.T) {
 	must(t, successor.TryDo(t.Context(), "account/7", nil, func(context.Context, fencedstore.Fence) error { return nil }))
 }
 
+func wantBrokenConstraint(t *testing.T, err error) {
+	t.Helper()
+	const checkViolation = "23514"
+	if refusal, ok := errors.AsType[*pgconn.PgError](err); !ok || refusal.Code != checkViolation {
+		t.Errorf("got %v, want that the balance breaks its constraint", err)
+	}
+}
+
 func TestPaymentIsWholeAndSafeToRepeat(t *testing.T) {
 	t.Parallel()
-	b := newBankWithPayments(t)
+	b, s := newBankWithPayments(t)
 	for range 2 {
-		must(t, pay(t.Context(), b.locker, b.store, "first"))
+		must(t, s.Pay(t.Context(), 7, "first", 30))
 	}
-	if err := pay(t.Context(), b.locker, b.store, "second"); err == nil {
-		t.Error("got no error, want that the second write breaks the constraint")
-	}
-	b.wantPayments(t, 30)
+	wantBrokenConstraint(t, s.Pay(t.Context(), 7, "second", 30))
+	b.wantPayments(t, 7, "first")
 	b.wantBalances(t, "70 100")
 }
 
 func TestOneStoreGuardsEveryWrappedHandleOnItsDatabase(t *testing.T) {
 	t.Parallel()
-	b := newBankWithPayments(t)
-	other, err := fencedpg.OpenSQL("pgx", b.url, nil)
+	b, s := newBankWithPayments(t)
+	other, err := postgres.OpenSQL("pgx", b.url, nil)
 	must(t, err)
 	defer func() { _ = other.Close() }()
 	for _, db := range []*sql.DB{b.db, other} {
-		must(t, reconcile(t.Context(), b.locker, db, func(int64) int64 { return 90 }))
-		err := reconcile(t.Context(), b.locker, db, func(int64) int64 {
-			b.overtake(t)
-			return 80
-		})
-		if !errors.Is(err, fencedstore.ErrStale) {
+		s.accounts = Accounts{db: db}
+		_, err := b.pool.Exec(t.Context(), "TRUNCATE payment; INSERT INTO payment VALUES (7, 'first', 10)")
+		must(t, err)
+		must(t, s.Recalculate(t.Context(), 7))
+
+		_, err = b.pool.Exec(t.Context(), "INSERT INTO payment VALUES (7, 'second', 10)")
+		must(t, err)
+		s.accounts.stall = func() { b.overtake(t) }
+		if err := s.Recalculate(t.Context(), 7); !errors.Is(err, fencedstore.ErrStale) {
 			t.Errorf("got %v, want ErrStale", err)
 		}
 		b.wantBalances(t, "90 100")
 	}
 }
 
+func TestBillingGoesOnAfterABadAccountAndChargesOnce(t *testing.T) {
+	t.Parallel()
+	b, s := newBankWithPayments(t)
+	must(t, s.Pay(t.Context(), 7, "all", 50))
+	wantBrokenConstraint(t, billByHand(t.Context(), s, "2026-12-31", time.UTC))
+	b.wantBalances(t, "50 99")
+
+	must(t, s.Pay(t.Context(), 7, "refund", -10))
+	must(t, billByHand(t.Context(), s, "2026-12-31", time.UTC))
+	b.wantBalances(t, "59 99")
+}
+
+func TestReplicasBillANightOnceBehindARecalculation(t *testing.T) {
+	t.Parallel()
+	b, s := newBankWithPayments(t)
+	zone := time.FixedZone("noon", (12-time.Now().UTC().Hour())*60*60) // no second night begins during the test
+	today := time.Now().In(zone).Format(time.DateOnly)
+	check := func(err error) {
+		if err != nil {
+			t.Error(err)
+		}
+	}
+	ctx, stop := context.WithCancel(t.Context())
+	var replicas sync.WaitGroup
+	defer replicas.Wait()
+	defer stop()
+	s.accounts.stall = func() {
+		for range 2 {
+			replicas.Go(func() {
+				withReplica(t.Context(), b.url, b.rdb, check, func(s *Service) {
+					if err := s.BillNightly(ctx, zone); !errors.Is(err, context.Canceled) {
+						t.Errorf("got %v, want context.Canceled", err)
+					}
+				})
+			})
+		}
+		testenv.Eventually(t, time.Minute, "the free account is billed", func() bool { return b.payments(t, 8) != "" })
+		b.wantPayments(t, 7, "")
+	}
+	must(t, s.Recalculate(t.Context(), 7))
+	testenv.Eventually(t, time.Minute, "the run is repeated", func() bool { return b.payments(t, 7) != "" })
+
+	must(t, billByHand(t.Context(), s, today, zone))
+	b.wantPayments(t, 7, "fee/"+today)
+	b.wantBalances(t, "99 99")
+}
+
 func TestWriteBesideTheTransactionIsRefusedOrSurvives(t *testing.T) {
 	t.Parallel()
-	b := newBankWithPayments(t)
-	const insert = "INSERT INTO payment VALUES ('beside', 7, 30)"
+	b, _ := newBankWithPayments(t)
+	const insert = "INSERT INTO payment VALUES (7, 'beside', 30)"
 	err := fencedlock.DoTx(t.Context(), b.locker, b.store, []string{"account/7"}, nil, func(ctx context.Context, _ *sql.Tx) error {
 		_, err := b.pool.Exec(ctx, insert)
 		must(t, err)
@@ -159,7 +173,7 @@ func TestWriteBesideTheTransactionIsRefusedOrSurvives(t *testing.T) {
 	if !errors.Is(err, fencedstore.ErrInvalidArgument) {
 		t.Errorf("the wrapped handle got %v, want ErrInvalidArgument", err)
 	}
-	b.wantPayments(t, 30)
+	b.wantPayments(t, 7, "beside")
 	b.wantBalances(t, "100 100")
 }
 
@@ -171,63 +185,4 @@ func TestNameThatIsTooLongIsAnInvalidArgument(t *testing.T) {
 	if !errors.Is(err, fencedstore.ErrInvalidArgument) {
 		t.Errorf("got %v, want ErrInvalidArgument", err)
 	}
-}
-
-// readmeBlock returns the README's first code block that begins with start.
-func readmeBlock(t *testing.T, start string) string {
-	t.Helper()
-	page, err := os.ReadFile("../../README.md")
-	must(t, err)
-	for _, m := range regexp.MustCompile("(?s)```\\w+\n(.*?)```").FindAllStringSubmatch(string(page), -1) {
-		if strings.HasPrefix(m[1], start) {
-			return m[1]
-		}
-	}
-	t.Fatalf("the README has no block that begins with %q", start)
-	return ""
-}
-
-func replaceOnce(t *testing.T, program, from, to string) string {
-	t.Helper()
-	if n := strings.Count(program, from); n != 1 {
-		t.Fatalf("the program has %q %d times, want once", from, n)
-	}
-	return strings.Replace(program, from, to, 1)
-}
-
-// forMySQL applies the README's changes for MySQL to its program.
-func forMySQL(t *testing.T, program string) string {
-	t.Helper()
-	change := regexp.MustCompile(`(?m)^-(.*\n)(?:\+(.*\n))?`)
-	for _, m := range change.FindAllStringSubmatch(readmeBlock(t, "-\t"), -1) {
-		program = replaceOnce(t, program, m[1], m[2])
-	}
-	return strings.ReplaceAll(program, "$1", "?")
-}
-
-// wantReadmeOutput runs program on a Redis of its own, and compares its output with the README's.
-func wantReadmeOutput(t *testing.T, program string) {
-	t.Helper()
-	program = replaceOnce(t, program, "127.0.0.1:6379", testenv.NewRedis(t).Addr())
-	file := filepath.Join(t.TempDir(), "main.go")
-	must(t, os.WriteFile(file, []byte(program), 0o600))
-	_, shown, _ := strings.Cut(readmeBlock(t, "go mod tidy && go run"), "\n")
-	want := strings.ReplaceAll(shown, "# ", "")
-	out, err := exec.CommandContext(t.Context(), "go", "run", "-C", "../..", file).CombinedOutput()
-	if err != nil || !strings.HasSuffix(string(out), want) {
-		t.Errorf("got %v and:\n%swant:\n%s", err, out, want)
-	}
-}
-
-func TestProgramOfTheReadmeOnPostgres(t *testing.T) {
-	t.Parallel()
-	server := testenv.SharedPostgres(t)
-	url := server.DirectURL(server.NewDatabase(t))
-	wantReadmeOutput(t, replaceOnce(t, readmeBlock(t, "package main"), "postgres://postgres@127.0.0.1:5432/postgres", url))
-}
-
-func TestProgramOfTheReadmeOnMySQL(t *testing.T) {
-	t.Parallel()
-	program := forMySQL(t, readmeBlock(t, "package main"))
-	wantReadmeOutput(t, replaceOnce(t, program, "USER:PASSWORD@tcp(HOST:3306)/DATABASE", testenv.MySQLDatabase(t)))
 }

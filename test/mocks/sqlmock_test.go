@@ -40,3 +40,30 @@ func TestLockLeavesSQLMockExpectationsUnchanged(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+func debit(ctx context.Context, tx *sql.Tx, amount int) error {
+	_, err := tx.ExecContext(ctx, "UPDATE account SET balance = balance - $1 WHERE id = 42", amount)
+	return err
+}
+
+func TestFunctionOfDoTxTakesAMockedTransaction(t *testing.T) {
+	t.Parallel()
+	db, mock, err := sqlmock.New()
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = db.Close() })
+
+	mock.ExpectBegin()
+	mock.ExpectExec("UPDATE account").WithArgs(30).WillReturnResult(sqlmock.NewResult(0, 1))
+	tx, err := db.BeginTx(t.Context(), nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := debit(t.Context(), tx, 30); err != nil { // your code, which DoTx calls
+		t.Fatal(err)
+	}
+	if err := mock.ExpectationsWereMet(); err != nil {
+		t.Error(err)
+	}
+}

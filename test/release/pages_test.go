@@ -139,10 +139,37 @@ func TestPagesWorkFromAClone(t *testing.T) {
 }
 
 func (n newcomer) followTutorial(t *testing.T) {
-	n.follow(t, readPage(t, "docs/getting-started.md")+readPage(t, "docs/production.md"))
-	if got := fmt.Sprint(n.postgres.Do(t, "bank", "SELECT balance FROM account")); got != "[[80]]" {
-		t.Errorf("the database has the balance %s, want 80: 100 - 30 + 5 + 5", got)
+	checklist, roles := cutPage(t, readPage(t, "docs/production.md"), "\n### Roles\n")
+	n.follow(t, readPage(t, "docs/getting-started.md")+checklist)
+	if got := fmt.Sprint(n.postgres.Do(t, "postgres", "SELECT balance FROM account")); got != "[[44]]" {
+		t.Errorf("the database has the balance %s, want 44: 100 - 30 - 1 - 30 + 5", got)
 	}
+	n.postgres.Do(t, "postgres", "DROP TABLE account, payment") // the examples have tables of their own
+	n.followRoles(t, roles)
+}
+
+// followRoles installs the schema as a role that is no superuser, and writes as a restricted role.
+func (n newcomer) followRoles(t *testing.T, roles string) {
+	t.Helper()
+	n.postgres.Do(t, "postgres", "CREATE ROLE bank_owner LOGIN PASSWORD 'secret'")
+	n.postgres.Do(t, "postgres", "CREATE ROLE bank_app LOGIN PASSWORD 'secret'")
+	n.postgres.Do(t, "postgres", "CREATE DATABASE bank OWNER bank_owner")
+	n.follow(t, shellBlock(
+		"OWNER_URL=postgres://bank_owner:secret@"+postgresAddr+"/bank",
+		"export FENCED_REDIS="+redisAddr+" FENCED_POSTGRES=postgres://bank_app:secret@"+postgresAddr+"/bank",
+	)+strings.ReplaceAll(roles, "grants app", "grants bank_app")+shellBlock(
+		`psql -X "$OWNER_URL" -c "CREATE TABLE account AS SELECT 100 AS balance; GRANT SELECT, UPDATE ON account TO bank_app"`,
+		`psql -X "$OWNER_URL" -c "SELECT fencedstore.protect('account', 'ledger', p_warn => true)"`,
+		`psql -X "$FENCED_POSTGRES" -c "UPDATE account SET balance = balance + 5"`,
+		`psql -X "$OWNER_URL" -Atc "SELECT role, table_name, operation, code FROM fencedstore.warnings"`,
+		"# bank_app|public.account|UPDATE|ZF004",
+		`psql -X "$OWNER_URL" -c "SELECT fencedstore.protect('account', 'ledger')"`,
+		`fenced run ledger -- psql -X "$FENCED_POSTGRES" -c "UPDATE account SET balance = balance + 5"`,
+		"# UPDATE 1",
+		"fenced status ledger",
+		"fenced check",
+		"# account is protected",
+	))
 }
 
 func (n newcomer) followRunbook(t *testing.T) {

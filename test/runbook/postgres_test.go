@@ -70,7 +70,7 @@ func TestRunbookHandsOverTheSchemaOfTheSuperuser(t *testing.T) {
 	_, err = migrate.Up(ctx, owner)
 	wantErrorsSection(t, err, migrating, nil)
 
-	page, err := os.ReadFile("../../docs/runbook.md")
+	page, err := os.ReadFile("../../docs/internals/rare-postgres.md")
 	must(t, err)
 	server.Do(t, "postgres", regexp.MustCompile("DO [$]+ DECLARE object [^`]*").FindString(string(page)))
 	if steps, err := migrate.Up(ctx, owner); len(steps) != 1 || err != nil {
