@@ -128,7 +128,8 @@ func lineOf(t *testing.T, file, prefix string) string {
 func TestPagesWorkFromAClone(t *testing.T) {
 	n := newNewcomer(t)
 	t.Run("README", func(t *testing.T) { n.follow(t, readPage(t, "README.md")) })
-	t.Run("tutorial and checklist", n.followTutorial)
+	t.Run("tutorial", n.followTutorial)
+	t.Run("checklist", n.followChecklist)
 	t.Run("command and runbook", n.followRunbook)
 	t.Run("examples", n.runExamples)
 	t.Run("pgx repository", n.followRepository)
@@ -139,18 +140,16 @@ func TestPagesWorkFromAClone(t *testing.T) {
 }
 
 func (n newcomer) followTutorial(t *testing.T) {
-	checklist, roles := cutPage(t, readPage(t, "docs/production.md"), "\n### Roles\n")
-	n.follow(t, readPage(t, "docs/getting-started.md")+checklist)
+	n.follow(t, readPage(t, "docs/getting-started.md"))
 	if got := fmt.Sprint(n.postgres.Do(t, "postgres", "SELECT balance FROM account")); got != "[[44]]" {
 		t.Errorf("the database has the balance %s, want 44: 100 - 30 - 1 - 30 + 5", got)
 	}
 	n.postgres.Do(t, "postgres", "DROP TABLE account, payment") // the examples have tables of their own
-	n.followRoles(t, roles)
 }
 
-// followRoles installs the schema as a role that is no superuser, and writes as a restricted role.
-func (n newcomer) followRoles(t *testing.T, roles string) {
-	t.Helper()
+// followChecklist installs the schema as a role that is no superuser, and works as a restricted role.
+func (n newcomer) followChecklist(t *testing.T) {
+	checklist, roles := cutPage(t, readPage(t, "docs/production.md"), "\n### Roles\n")
 	n.postgres.Do(t, "postgres", "CREATE ROLE bank_owner LOGIN PASSWORD 'secret'")
 	n.postgres.Do(t, "postgres", "CREATE ROLE bank_app LOGIN PASSWORD 'secret'")
 	n.postgres.Do(t, "postgres", "CREATE DATABASE bank OWNER bank_owner")
@@ -167,9 +166,7 @@ func (n newcomer) followRoles(t *testing.T, roles string) {
 		`fenced run ledger -- psql -X "$FENCED_POSTGRES" -c "UPDATE account SET balance = balance + 5"`,
 		"# UPDATE 1",
 		"fenced status ledger",
-		"fenced check",
-		"# account is protected",
-	))
+	)+checklist)
 }
 
 func (n newcomer) followRunbook(t *testing.T) {
