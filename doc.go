@@ -70,11 +70,16 @@
 //	}
 //
 //	func (s *Service) Bill(ctx context.Context, due time.Time) error {
-//		key := "fee/" + due.Format(time.DateOnly) // a repeated run bills nobody twice
-//		ids, failed := s.accounts.IDs(ctx)
-//		for _, id := range ids {
-//			if err := s.Pay(ctx, id, key, 1); err != nil {
-//				failed = fmt.Errorf("account %d: %w", id, err) // goes on with the other accounts
+//		day := due.Format(time.DateOnly)
+//		key := "fee/" + day // a repeated run bills nobody twice; clients' keys need another prefix
+//		ids, failed := s.accounts.Unbilled(ctx, day, key)
+//		for _, i := range rand.Perm(len(ids)) { // in random order, so that a stuck account starves no other
+//			if ctx.Err() != nil {
+//				return context.Cause(ctx)
+//			}
+//			if err := s.Pay(ctx, ids[i], key, 1); err != nil {
+//				slog.ErrorContext(ctx, "billing has failed", "account", ids[i], "err", err)
+//				failed = err // fails the run, after the other accounts
 //			}
 //		}
 //		return failed

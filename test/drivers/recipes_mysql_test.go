@@ -110,7 +110,10 @@ func TestLibrariesWorkInsideDoTxOnMySQL(t *testing.T) {
 			return payEnt(ctx, entInTx(dialect.MySQL, tx))
 		},
 		"sqlx": func(ctx context.Context, s *mysqlService, tx *sql.Tx) error {
-			return errorOf((&sqlx.Tx{Tx: tx, Mapper: sqlx.NewDb(s.db, "mysql").Mapper}).ExecContext(ctx, mysqlPay, 1, 7))
+			x := &sqlx.Tx{Tx: tx, Mapper: sqlx.NewDb(s.db, "mysql").Mapper}
+			var account Account
+			check(s.t, x.GetContext(ctx, &account, "SELECT * FROM account"))
+			return errorOf(x.ExecContext(ctx, mysqlPay, 1, account.ID))
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -14,13 +14,13 @@ import (
 )
 
 // untilSuccess is the test of a periodic job in testing.md.
-func untilSuccess(t *testing.T, server *locktest.Server, runJob func(context.Context, *fencedlock.Locker) error) {
+func untilSuccess(t *testing.T, server *locktest.Server, runJob func(context.Context, *fencedlock.Locker) error, stores ...fencedstore.Claimer) {
 	t.Helper()
 	ctx, stop := context.WithTimeout(t.Context(), 30*time.Second)
 	defer stop()
 	hooks := &fencedlock.Hooks{JobSucceeded: func(context.Context, string, fencedlock.Job, time.Time, time.Time) { stop() }}
-	locker := server.Locker(t, &fencedlock.Options{Hooks: hooks}) // server is from locktest.Start
-	err := runJob(ctx, locker)                                    // your code, which calls Every
+	locker := server.Locker(t, &fencedlock.Options{Stores: stores, Hooks: hooks}) // server is from locktest.Start
+	err := runJob(ctx, locker)                                                    // your code, which calls Every
 	if !errors.Is(err, context.Canceled) {
 		t.Errorf("no run has succeeded: %v", err)
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/fenced-go/fenced/fencedlock"
+	"github.com/fenced-go/fenced/fencedlock/locktest"
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/postgres"
 	"github.com/fenced-go/fenced/internal/testenv"
@@ -42,7 +43,7 @@ func newBankWithPayments(t *testing.T) (bank, *Service) {
 	t.Helper()
 	b := newBank(t)
 	_, err := b.pool.Exec(t.Context(), `CREATE TABLE payment (account int, request text, amount int, PRIMARY KEY (account, request));
-		ALTER TABLE account ADD CHECK (balance >= 50)`)
+		ALTER TABLE account ADD CHECK (balance >= 50), ADD opened date DEFAULT '2020-01-01'`)
 	must(t, err)
 	return b, &Service{locker: b.locker, store: b.store, accounts: Accounts{db: b.db}}
 }
@@ -55,10 +56,10 @@ func (b bank) payments(t *testing.T, id int64) (keys string) {
 	return keys
 }
 
-func (b bank) wantPayments(t *testing.T, id int64, want string) {
+func (b bank) wantPayments(t *testing.T, want string) {
 	t.Helper()
-	if got := b.payments(t, id); got != want {
-		t.Errorf("account %d has the payments %q, want %q", id, got, want)
+	if got := b.payments(t, 7); got != want {
+		t.Errorf("account 7 has the payments %q, want %q", got, want)
 	}
 }
 
@@ -87,7 +88,7 @@ func TestPaymentIsWholeAndSafeToRepeat(t *testing.T) {
 		must(t, s.Pay(t.Context(), 7, "first", 30))
 	}
 	wantBrokenConstraint(t, s.Pay(t.Context(), 7, "second", 30))
-	b.wantPayments(t, 7, "first")
+	b.wantPayments(t, "first")
 	b.wantBalances(t, "70 100")
 }
 
@@ -125,6 +126,42 @@ func TestBillingGoesOnAfterABadAccountAndChargesOnce(t *testing.T) {
 	b.wantBalances(t, "59 99")
 }
 
+func TestBillingSparesAnAccountThatWasOpenedLater(t *testing.T) {
+	t.Parallel()
+	b, s := newBankWithPayments(t)
+	must(t, billByHand(t.Context(), s, "2020-01-01", time.UTC))
+	b.wantBalances(t, "100 100")
+}
+
+// An unknown outcome ends the lock of the whole run, and not only that of its account.
+func TestBillingGetsPastAnAccountWhoseOutcomeIsAlwaysUnknown(t *testing.T) {
+	t.Parallel()
+	b, s := newBankWithPayments(t)
+	_, err := b.pool.Exec(t.Context(), `
+		CREATE FUNCTION hang_up() RETURNS trigger LANGUAGE plpgsql AS
+			'BEGIN PERFORM pg_terminate_backend(pg_backend_pid()), pg_sleep(1); RETURN NULL; END';
+		CREATE CONSTRAINT TRIGGER at_commit AFTER INSERT ON payment INITIALLY DEFERRED
+			FOR EACH ROW WHEN (NEW.account = 7) EXECUTE FUNCTION hang_up()`)
+	must(t, err)
+	testenv.Eventually(t, time.Minute, "the other account is billed", func() bool {
+		if err := billByHand(t.Context(), s, "2026-12-31", time.UTC); !errors.Is(err, fencedstore.ErrUnknownOutcome) {
+			t.Fatalf("got %v, want ErrUnknownOutcome", err)
+		}
+		return b.payments(t, 8) != ""
+	})
+	b.wantBalances(t, "100 99")
+}
+
+func TestRecipeForTestsRunsTheNightlyJob(t *testing.T) {
+	t.Parallel()
+	b, s := newBankWithPayments(t)
+	untilSuccess(t, locktest.Start(t), func(ctx context.Context, locker *fencedlock.Locker) error {
+		s.locker = locker
+		return s.BillNightly(ctx, time.UTC)
+	}, b.store)
+	b.wantBalances(t, "99 99")
+}
+
 func TestReplicasBillANightOnceBehindARecalculation(t *testing.T) {
 	t.Parallel()
 	b, s := newBankWithPayments(t)
@@ -150,13 +187,13 @@ func TestReplicasBillANightOnceBehindARecalculation(t *testing.T) {
 			})
 		}
 		testenv.Eventually(t, time.Minute, "the free account is billed", func() bool { return b.payments(t, 8) != "" })
-		b.wantPayments(t, 7, "")
+		b.wantPayments(t, "")
 	}
 	must(t, s.Recalculate(t.Context(), 7))
-	testenv.Eventually(t, time.Minute, "the run is repeated", func() bool { return b.payments(t, 7) != "" })
+	testenv.Eventually(t, time.Minute, "the other account is billed", func() bool { return b.payments(t, 7) != "" })
 
 	must(t, billByHand(t.Context(), s, today, zone))
-	b.wantPayments(t, 7, "fee/"+today)
+	b.wantPayments(t, "fee/"+today)
 	b.wantBalances(t, "99 99")
 }
 
@@ -173,7 +210,7 @@ func TestWriteBesideTheTransactionIsRefusedOrSurvives(t *testing.T) {
 	if !errors.Is(err, fencedstore.ErrInvalidArgument) {
 		t.Errorf("the wrapped handle got %v, want ErrInvalidArgument", err)
 	}
-	b.wantPayments(t, 7, "beside")
+	b.wantPayments(t, "beside")
 	b.wantBalances(t, "100 100")
 }
 

@@ -4,6 +4,8 @@ import (
 	"context"
 	"database/sql"
 	"fmt"
+	"log/slog"
+	"math/rand/v2"
 	"time"
 
 	"github.com/fenced-go/fenced/fencedlock"
@@ -55,11 +57,16 @@ func (s *Service) BillNightly(ctx context.Context, zone *time.Location) error {
 }
 
 func (s *Service) Bill(ctx context.Context, due time.Time) error {
-	key := "fee/" + due.Format(time.DateOnly) // a repeated run bills nobody twice
-	ids, failed := s.accounts.IDs(ctx)
-	for _, id := range ids {
-		if err := s.Pay(ctx, id, key, 1); err != nil {
-			failed = fmt.Errorf("account %d: %w", id, err) // goes on with the other accounts
+	day := due.Format(time.DateOnly)
+	key := "fee/" + day // a repeated run bills nobody twice; clients' keys need another prefix
+	ids, failed := s.accounts.Unbilled(ctx, day, key)
+	for _, i := range rand.Perm(len(ids)) { // in random order, so that a stuck account starves no other
+		if ctx.Err() != nil {
+			return context.Cause(ctx)
+		}
+		if err := s.Pay(ctx, ids[i], key, 1); err != nil {
+			slog.ErrorContext(ctx, "billing has failed", "account", ids[i], "err", err)
+			failed = err // fails the run, after the other accounts
 		}
 	}
 	return failed
@@ -103,8 +110,10 @@ func (a Accounts) Debit(ctx context.Context, id, amount int64) error {
 	return err
 }
 
-func (a Accounts) IDs(ctx context.Context) (ids []int64, err error) {
-	rows, err := a.db.QueryContext(ctx, "SELECT id FROM account ORDER BY id")
+// Unbilled lists the accounts that were opened before day, and have no payment with key.
+func (a Accounts) Unbilled(ctx context.Context, day, key string) (ids []int64, err error) {
+	rows, err := a.db.QueryContext(ctx, `SELECT id FROM account
+		WHERE opened < $1 AND id NOT IN (SELECT account FROM payment WHERE request = $2)`, day, key)
 	if err != nil {
 		return nil, err
 	}
