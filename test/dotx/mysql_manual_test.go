@@ -5,6 +5,7 @@ import (
 	"database/sql"
 	"errors"
 	"log/slog"
+	"strings"
 	"testing"
 
 	mysqldriver "github.com/go-sql-driver/mysql"
@@ -55,8 +56,9 @@ func TestMySQLSetUpOfTheManualCommitsAllOrNothing(t *testing.T) {
 		})
 	}
 	must(t, payTwice(1, 2))
-	if _, ok := errors.AsType[*mysqldriver.MySQLError](payTwice(4, 50)); !ok {
-		t.Error("the second write has not broken the constraint")
+	err = payTwice(4, 50)
+	if refusal, ok := errors.AsType[*mysqldriver.MySQLError](err); !ok || !strings.Contains(refusal.Message, "low") {
+		t.Errorf("got %v, want that the second write breaks the constraint low", err)
 	}
 	if got := s.query(t, "SELECT SUM(amount) FROM payment"); got != "3" {
 		t.Errorf("got payments of %s, want 3", got)

@@ -167,6 +167,9 @@ func (n newcomer) followChecklist(t *testing.T) {
 		"# UPDATE 1",
 		"fenced status ledger",
 	)+checklist)
+	if got := fmt.Sprint(n.postgres.Do(t, "bank", "SELECT balance FROM account")); got != "[[110]]" {
+		t.Errorf("the database has the balance %s, want 110: 100 + 5 + 5", got)
+	}
 }
 
 func (n newcomer) followRunbook(t *testing.T) {
