@@ -94,15 +94,14 @@ func TestRecipeForGORMChangesNothingOnMySQL(t *testing.T) {
 
 func TestLibrariesWorkInsideDoTxOnMySQL(t *testing.T) {
 	t.Parallel()
-	type payment = func(ctx context.Context, s *mysqlService, tx *sql.Tx) error
-	withGORM := func(name string, prepare bool) payment {
+	type payFunc = func(ctx context.Context, s *mysqlService, tx *sql.Tx) error
+	withGORM := func(name string, prepare bool) payFunc {
 		return func(ctx context.Context, s *mysqlService, tx *sql.Tx) error {
-			gormDB, err := gorm.Open(mysql.New(mysql.Config{Conn: s.db}), &gorm.Config{PrepareStmt: prepare, Logger: logger.Discard})
-			check(s.t, err)
+			gormDB := openMySQLGORM(s.t, s.db, prepare)
 			return gormPayments[name](gormInTx(ctx, gormDB, tx))
 		}
 	}
-	for name, pay := range map[string]payment{
+	for name, pay := range map[string]payFunc{
 		"GORM":                          withGORM("default transaction", false),
 		"GORM with PrepareStmt":         withGORM("default transaction", true),
 		"GORM with nested transactions": withGORM("nested transactions", false),

@@ -26,8 +26,14 @@ func untilSuccess(t *testing.T, server *locktest.Server, runJob func(context.Con
 	}
 }
 
+// hourly returns a job that calls billUpTo each hour, under the lock account/7.
 func hourly(billUpTo func(context.Context, time.Time) error) func(context.Context, *fencedlock.Locker) error {
-	return func(ctx context.Context, locker *fencedlock.Locker) error { return billHourly(ctx, locker, billUpTo) }
+	return func(ctx context.Context, locker *fencedlock.Locker) error {
+		job := fencedlock.Job{Name: "billing", Period: time.Hour}
+		return locker.Every(ctx, "account/7", job, nil, func(ctx context.Context, _ fencedstore.Fence, due time.Time) error {
+			return billUpTo(ctx, due)
+		})
+	}
 }
 
 func TestHourlyJobRunsAgainOnlyAfterAWipe(t *testing.T) {
@@ -75,7 +81,7 @@ func TestHourlyJobExcludesHandlersAndLocksOtherNames(t *testing.T) {
 	b := newBank(t)
 	ctx, stop := context.WithCancel(t.Context())
 	defer stop()
-	err := billHourly(ctx, b.locker, func(ctx context.Context, _ time.Time) error {
+	runJob := hourly(func(ctx context.Context, _ time.Time) error {
 		defer stop()
 		err := b.locker.TryDo(t.Context(), "account/7", nil, func(context.Context, fencedstore.Fence) error { return nil })
 		if !errors.Is(err, fencedlock.ErrHeld) {
@@ -91,7 +97,7 @@ func TestHourlyJobExcludesHandlersAndLocksOtherNames(t *testing.T) {
 		}))
 		return nil
 	})
-	if !errors.Is(err, context.Canceled) {
+	if err := runJob(ctx, b.locker); !errors.Is(err, context.Canceled) {
 		t.Errorf("got %v, want context.Canceled", err)
 	}
 	b.wantBalances(t, "99 101")

@@ -87,7 +87,6 @@ func followTutorial(t *testing.T, program string) {
 	if err := paused.Wait(t, time.Minute); err == nil || !strings.Contains(paused.Output(), "is stale") {
 		t.Errorf("got %v and %q, want that the database refuses the late write", err, paused.Output())
 	}
-	t.Log(paused.Output())
 	wantPay("second", "39")
 }
 
