@@ -51,6 +51,8 @@ type Op struct {
 	Saw string `json:"saw,omitempty"`
 	// Path is set for a write.
 	Path Path `json:"path,omitzero"`
+	// AfterNil is set for the release of a lock whose function has returned nil.
+	AfterNil bool `json:"afterNil,omitempty"`
 
 	Began  time.Time `json:"began"`
 	Ended  time.Time `json:"ended,omitzero"`

@@ -29,6 +29,7 @@ var rules = []Rule{
 	{"lost update", "who writes has seen what it replaces", (*scene).lostUpdate},
 	{"lost write", "what was acknowledged is there, once", (*scene).lostWrite},
 	{"false refusal", "what was refused or failed is not there", (*scene).falseRefusal},
+	{"false failure", "a call whose function has returned nil is done or unknown", (*scene).falseFailure},
 	{"old read", "who reads sees what was acknowledged before", (*scene).oldRead},
 	{"strange value", "what was read or accepted was written by somebody, and is kept", (*scene).strangeValue},
 }

@@ -120,6 +120,10 @@ var badHistories = []struct {
 		s.write(1, "", "a", faults.Refused)
 		return []faults.Accepted{kept(1, "", "a")}
 	}},
+	{"a finished function is called a failure", "false failure", 1, func(s *story) []faults.Accepted {
+		s.tell(faults.Op{Kind: faults.Release, Fence: 1, AfterNil: true, Result: faults.Failed}, 1)
+		return nil
+	}},
 	{"a failed write was done", "false refusal", 1, func(s *story) []faults.Accepted {
 		s.write(1, "", "a", faults.Failed)
 		return []faults.Accepted{kept(1, "", "a")}

@@ -172,6 +172,15 @@ func (s *scene) falseRefusal() (vs []Violation) {
 	return vs
 }
 
+func (s *scene) falseFailure() (vs []Violation) {
+	for _, o := range s.ops {
+		if o.AfterNil && (o.Result == Refused || o.Result == Failed) {
+			vs = append(vs, found([]*Op{o}, "the function has returned nil, and its caller was told that it %s", o.Result))
+		}
+	}
+	return vs
+}
+
 // oldRead compares each read with the last write that was acknowledged before it
 // began.
 func (s *scene) oldRead() (vs []Violation) {
