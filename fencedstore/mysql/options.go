@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/internal/unguarded"
 )
 
 // Defaults of [Options] and [ConnectorOptions].
@@ -74,4 +75,4 @@ func (opts *Options) withDefaults() (Options, error) {
 	return o, err
 }
 
-func (opts *Options) logger() *slog.Logger { return cmp.Or(opts.Logger, slog.Default()) }
+func (opts *Options) logger() *slog.Logger { return unguarded.Logger(opts.Logger) }

@@ -1,5 +1,6 @@
-// Package unguarded marks the library's own statements, such as claims and migrations. The
-// database/sql wrappers run them without a guard, even in strict mode.
+// Package unguarded keeps the caller's locks away from the library's own statements and log lines. The
+// database/sql wrappers run those statements, such as claims and migrations, without a guard, even in
+// strict mode.
 package unguarded
 
 import (
