@@ -11,7 +11,6 @@ import (
 
 	"github.com/fenced-go/fenced/fencedlock"
 	"github.com/fenced-go/fenced/fencedstore"
-	"github.com/fenced-go/fenced/fencedstore/postgres"
 )
 
 // wantBesideTx fails the test unless err is the refusal of a query beside tx, with its remedy.
@@ -35,9 +34,7 @@ func TestIgnoredRefusalRollsBack(t *testing.T) {
 	forEach(t, allWays, func(t *testing.T, w way) {
 		s := w.newSite(t)
 		c := s.open(t, w, config{})
-		if c.pgxStore != nil { // the default Repo refuses every call without a fence, also outside DoTx
-			c.db = pgxHandle{db: c.pgxStore.RepoWith(&postgres.RepoOptions{AllowUnfenced: true})}
-		}
+		c.db = c.lenient()
 		other := s.openSQL(t).db
 		read := func(ctx context.Context) error { return c.db.scan(ctx, new(int), balance) }
 		for name, side := range map[string]func(context.Context) error{
@@ -63,6 +60,52 @@ func TestIgnoredRefusalRollsBack(t *testing.T) {
 			return nil
 		})))
 		s.wantBalance(t, "101")
+	})
+}
+
+func TestIgnoredErrNoFenceRollsBack(t *testing.T) {
+	forEach(t, allWays, func(t *testing.T, w way) {
+		s := w.newSite(t)
+		c := s.open(t, w, config{})
+		strict := s.openStrict(t, c)
+		read := func(ctx context.Context) error { return strict.scan(ctx, new(int), balance) }
+		for name, side := range map[string]func(context.Context) error{
+			"a read without the context":  func(context.Context) error { return read(t.Context()) },
+			"a write without the context": func(context.Context) error { return strict.exec(t.Context(), audit) },
+			"WithoutFences":               func(ctx context.Context) error { return read(fencedstore.WithoutFences(ctx)) },
+			"under an inner lock": func(ctx context.Context) error {
+				return c.locker.Do(ctx, "inner", nil, func(context.Context, fencedstore.Fence) error { return read(t.Context()) })
+			},
+		} {
+			err := c.doTx(t.Context(), two, depositAfter(side))
+			if !errors.Is(err, fencedstore.ErrNoFence) || !errors.Is(err, fencedstore.ErrInvalidArgument) || fencedstore.IsRefused(err) {
+				t.Errorf("%s: got %v, want ErrNoFence and ErrInvalidArgument", name, err)
+			}
+			if !strings.Contains(fmt.Sprint(err), "use the tx") {
+				t.Errorf("%s: got %v, want the advice to use tx", name, err)
+			}
+			s.wantBalance(t, "100")
+		}
+		// Another goroutine's refusal is none of this transaction's business.
+		must(t, c.doTx(t.Context(), one, depositAfter(func(context.Context) error {
+			return onAGoroutine(func() error { return read(t.Context()) })
+		})))
+		s.wantBalance(t, "101")
+	})
+}
+
+func TestAdviceToUseWithoutFencesExcludesStrictHandles(t *testing.T) {
+	forEach(t, allWays, func(t *testing.T, w way) {
+		s := w.newSite(t)
+		c := s.open(t, w, config{})
+		log := c.newLog(t, s)
+		err := c.doTx(t.Context(), one, c.depositAndAudit)
+		wantWarnings(t, "a refusal", log, 0, 1)
+		for _, message := range []string{fmt.Sprint(err), log.String()} {
+			if !strings.Contains(message, "WithoutFences on a handle that is not strict") {
+				t.Errorf("got %q, want the advice to say which handle", message)
+			}
+		}
 	})
 }
 
