@@ -70,6 +70,8 @@ type outcome struct {
 	length   time.Duration
 	tenures  int
 	commands int64
+	scripts  int64
+	slots    int
 	counts   []float64 // acquisitions per waiter
 	longest  time.Duration
 	drain    time.Duration // time for all queued waiters to hold the lock once

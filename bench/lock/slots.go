@@ -9,6 +9,8 @@ import (
 	"text/tabwriter"
 	"time"
 
+	"github.com/redis/go-redis/v9"
+
 	"github.com/fenced-go/fenced/bench/internal/rounds"
 	"github.com/fenced-go/fenced/fencedlock"
 	"github.com/fenced-go/fenced/fencedstore"
@@ -21,19 +23,20 @@ const (
 	slotWarmUp = time.Second
 )
 
-var slotSizes = []struct{ processes, callers int }{{4, 16}, {8, 8}, {64, 1}}
+// The last size shows the limit of the queue, and has no goal.
+var slotSizes = []struct{ processes, callers, slots int }{{4, 16, slotCount}, {8, 8, slotCount}, {64, 1, slotCount}, {64, 1, 32}}
 
-// slots benchmarks a semaphore built on Locker.DoAny: 64 callers each wait for any one of 8 locks.
+// slots benchmarks a semaphore built on Locker.DoAny: 64 callers each wait for any one of several locks.
 func slots(ctx context.Context, p *rounds.Program, addr string) error {
-	p.Printf("\n%d slots, %v of work: medians of the rounds\n\n", slotCount, slotJob)
+	p.Printf("\nslots, %v of work: medians of the rounds; commands and scripts are for each job\n\n", slotJob)
 	t := tabwriter.NewWriter(p, 0, 0, 2, ' ', tabwriter.AlignRight)
-	_, _ = fmt.Fprint(t, "busy %\tcommands\tJain\tfewest jobs\tmost jobs\tlongest wait ms\t processes x callers\n")
+	_, _ = fmt.Fprint(t, "busy %\tcommands\tscripts\tJain\tfewest jobs\tmost jobs\tlongest wait ms\tslots\t processes x callers\n")
 	for _, s := range slotSizes {
 		size := fmt.Sprintf("%dx%d", s.processes, s.callers)
 		var found []outcome
 		for round := range rounds.Pick(p, 3, 1) {
 			o, err := shareSlots(ctx, s.processes, order{
-				Op: "slots", Addr: addr, Name: fmt.Sprintf("slots:%s:%d:", size, round), Waiters: s.callers,
+				Op: "slots", Addr: addr, Name: fmt.Sprintf("slots:%s:%d:%d:", size, s.slots, round), Waiters: s.callers, Slots: s.slots,
 				For: rounds.Pick(p, 8*time.Second, 3*time.Second),
 			})
 			if err != nil {
@@ -42,9 +45,12 @@ func slots(ctx context.Context, p *rounds.Program, addr string) error {
 			found = append(found, o)
 		}
 		mid := func(f func(outcome) float64) float64 { return over(found, f).Mid }
-		_, _ = fmt.Fprintf(t, "%.1f\t%.2f\t%.3f\t%.0f\t%.0f\t%.0f\t %s\n", 100*mid(busy), mid(commands), mid(jain),
+		_, _ = fmt.Fprintf(t, "%.1f\t%.2f\t%.2f\t%.3f\t%.0f\t%.0f\t%.0f\t%d\t %s\n", 100*mid(busy), mid(commands), mid(scripts), mid(jain),
 			mid(func(o outcome) float64 { return slices.Min(o.counts) }), mid(func(o outcome) float64 { return slices.Max(o.counts) }),
-			mid(func(o outcome) float64 { return o.longest.Seconds() * 1e3 }), size)
+			mid(func(o outcome) float64 { return o.longest.Seconds() * 1e3 }), s.slots, size)
+		if s.slots != slotCount {
+			continue
+		}
 		p.Report.AtLeast("slots_busy_"+size, over(found, busy), 0.9)
 		p.Report.AtLeast("slots_jain_"+size, over(found, jain), 0.9)
 	}
@@ -52,7 +58,9 @@ func slots(ctx context.Context, p *rounds.Program, addr string) error {
 }
 
 // busy returns the slots' utilization, from 0 to 1.
-func busy(o outcome) float64 { return float64(o.ideal) / float64(slotCount*o.length) }
+func busy(o outcome) float64 { return float64(o.ideal) / (float64(o.slots) * float64(o.length)) }
+
+func scripts(o outcome) float64 { return float64(o.scripts) / float64(o.tenures) }
 
 func shareSlots(ctx context.Context, processes int, job order) (o outcome, err error) {
 	c, err := muster(ctx, processes)
@@ -60,18 +68,28 @@ func shareSlots(ctx context.Context, processes int, job order) (o outcome, err e
 		return o, err
 	}
 	defer func() { err = errors.Join(err, c.dismiss()) }()
+	rdb := redis.NewClient(&redis.Options{Addr: job.Addr})
+	defer func() { err = errors.Join(err, rdb.Close()) }()
+	if err := rdb.ConfigResetStat(ctx).Err(); err != nil {
+		return o, err
+	}
 	job.From = time.Now().Add(slotWarmUp)
 	reports, err := c.obey(job)
 	if err != nil {
 		return o, err
 	}
-	return judgeSlots(reports, job)
+	o, err = judgeSlots(reports, job)
+	if err != nil {
+		return o, err
+	}
+	o.scripts, err = scriptsRun(ctx, rdb)
+	return o, err
 }
 
 // judgeSlots checks that no slot of the semaphore had two holders at once. It also adds up the jobs
 // and their working time within the measured period.
 func judgeSlots(reports []report, job order) (outcome, error) {
-	o := outcome{length: job.For, counts: make([]float64, len(reports)*job.Waiters)}
+	o := outcome{length: job.For, slots: job.Slots, counts: make([]float64, len(reports)*job.Waiters)}
 	from, to := job.From.UnixNano(), job.From.Add(job.For).UnixNano()
 	bySlot := map[string][]tenure{}
 	for i, r := range reports {
@@ -105,7 +123,7 @@ func workInSlots(ctx context.Context, o order) (r report, err error) {
 		return r, err
 	}
 	defer func() { err = errors.Join(err, locker.Close()) }()
-	names := make([]string, slotCount)
+	names := make([]string, o.Slots)
 	for i := range names {
 		names[i] = fmt.Sprint(o.Name, i)
 	}

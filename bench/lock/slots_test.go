@@ -8,7 +8,7 @@ import (
 )
 
 func TestSlotsCountOnlyTheWorkWithinTheRound(t *testing.T) {
-	job := order{Waiters: 2, From: time.Unix(0, 100), For: 100}
+	job := order{Waiters: 2, Slots: slotCount, From: time.Unix(0, 100), For: 100}
 	reports := []report{
 		{Tenures: []tenure{{Slot: "a", Fence: 1, From: 0, To: 50}, {Slot: "a", Fence: 2, From: 60, To: 150}}},
 		{Tenures: []tenure{{Slot: "b", Fence: 1, Waiter: 1, Asked: 110, From: 170, To: 300}}},

@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"os"
+	"regexp"
 	"strconv"
 	"strings"
 	"syscall"
@@ -30,6 +31,19 @@ func serverCPU(ctx context.Context, rdb *redis.Client) time.Duration {
 	}
 	return time.Duration(sum * float64(time.Second))
 }
+
+// scriptsRun returns how many scripts the server has run since its statistics were reset.
+func scriptsRun(ctx context.Context, rdb *redis.Client) (int64, error) {
+	stats, err := rdb.Info(ctx, "commandstats").Result()
+	var sum int64
+	for _, match := range scriptCalls.FindAllStringSubmatch(stats, -1) {
+		calls, _ := strconv.ParseInt(match[1], 10, 64)
+		sum += calls
+	}
+	return sum, err
+}
+
+var scriptCalls = regexp.MustCompile(`cmdstat_eval\w*:calls=(\d+)`)
 
 func resident() int64 {
 	text, _ := os.ReadFile("/proc/self/statm")

@@ -29,6 +29,8 @@ type order struct {
 	For     time.Duration
 	// From is when measuring begins. Only the operation "slots" uses it.
 	From time.Time
+	// Slots is the size of the semaphore in the operation "slots".
+	Slots int
 }
 
 // tenure records one acquisition of a lock. Its times are Unix nanoseconds.
