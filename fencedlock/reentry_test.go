@@ -37,6 +37,9 @@ func wantReentrant(t *testing.T, call string, err error, own fencedstore.Fence) 
 	if strings.Contains(err.Error(), own.Holder) {
 		t.Errorf("%s: the error has the holder's secret", call)
 	}
+	if strings.Contains(err.Error(), "Tx") {
+		t.Errorf("%s: got %v, whose advice is for DoTx", call, err)
+	}
 }
 
 func TestCallUnderItsOwnLockIsRefused(t *testing.T) {
