@@ -75,6 +75,7 @@ var cases = map[string]func(Client){
 	"RollbackToAnEarlierSavepointKeepsTheFence":           rollbackToAnEarlierSavepointKeepsTheFence,
 	"ReadOnlyTransactionImportsASnapshot":                 readOnlyTransactionImportsASnapshot,
 	"RoleOfTheTransactionNeedsNoRightToGuard":             roleOfTheTransactionNeedsNoRightToGuard,
+	"ProcedureThatCommitsGetsARemedy":                     procedureThatCommitsGetsARemedy,
 	"SQLThatWouldEscapeTheGuardIsRefused":                 sqlThatWouldEscapeTheGuardIsRefused,
 	"SavepointBeforeATableLockKeepsTheFence":              savepointBeforeATableLockKeepsTheFence,
 	"SlowReaderOutlastsTheIdleTimeout":                    slowReaderOutlastsTheIdleTimeout,

@@ -4,6 +4,8 @@ import (
 	"context"
 	"database/sql"
 	"errors"
+	"fmt"
+	"strings"
 	"time"
 
 	"github.com/fenced-go/fenced/fencedstore"
@@ -77,6 +79,29 @@ func sqlThatWouldEscapeTheGuardIsRefused(w Client) {
 		w.T.Error("a COMMIT in DO: got no error")
 	}
 	w.Want("DO", w.Exec(ctx, "ANALYZE account; DO 'BEGIN "+PayOne+"; END'"), nil)
+	w.WantBalance(99)
+}
+
+func procedureThatCommitsGetsARemedy(w Client) {
+	const call = "CALL pay()"
+	check(w.T, w.Exec(w.T.Context(), "CREATE PROCEDURE pay() LANGUAGE plpgsql AS 'BEGIN "+PayOne+"; COMMIT; END'"))
+	ctx := w.Hold(w.T.Context(), "r", 1)
+	results := map[string]error{
+		"exec":  w.Exec(ctx, call),
+		"query": w.Scan(ctx, call, new(int64)),
+		"DO":    w.Exec(ctx, "DO 'BEGIN COMMIT; END'"),
+	}
+	if w.batch != nil {
+		results["batch"] = w.batch(ctx, PayOne, call)
+	}
+	for name, err := range results {
+		w.Want(name, err, fencedstore.ErrInvalidArgument)
+		if sqlState(err) != "2D000" || strings.Count(fmt.Sprint(err), "WithoutFences") != 1 {
+			w.T.Errorf("%s: got %v, want the server's error, and the remedy once", name, err)
+		}
+	}
+	w.WantBalance(100)
+	w.Want("the remedy", w.Exec(fencedstore.WithoutFences(ctx), call), nil)
 	w.WantBalance(99)
 }
 
