@@ -30,10 +30,12 @@ import (
 var tables string
 
 // The example's tables get their own schema, so that they cannot collide with yours. The advisory
-// lock is needed because several processes may create the tables at once.
+// lock is needed because several processes may create the tables at once. After the wait for the
+// lock, the connection's cache can still say that the schema is missing. Reading pg_namespace
+// refreshes the cache.
 const (
 	schemaName   = "payment_example"
-	createSchema = "SELECT pg_advisory_xact_lock(hashtext('" + schemaName + "')); CREATE SCHEMA IF NOT EXISTS " + schemaName + ";"
+	createSchema = "SELECT pg_advisory_xact_lock(hashtext('" + schemaName + "')); SELECT FROM pg_namespace; CREATE SCHEMA IF NOT EXISTS " + schemaName + ";"
 )
 
 type config struct {
