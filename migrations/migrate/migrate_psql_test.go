@@ -1,6 +1,7 @@
 package migrate_test
 
 import (
+	"errors"
 	"io/fs"
 	"os/exec"
 	"regexp"
@@ -136,5 +137,36 @@ func TestUpSQLWaitsForOtherMigrators(t *testing.T) {
 	holdLock(t, db)
 	if _, err := db.ExecContext(t.Context(), "SET lock_timeout = 10;"+migrations.UpSQL()); err == nil || !strings.Contains(err.Error(), "55P03") {
 		t.Errorf("got %v, want a lock timeout", err)
+	}
+}
+
+// An advisory lock does not refresh the session's cache of the catalog. The script sees the other
+// migrator's schema only because its first query locks pg_proc, which does.
+func TestUpSQLSeesTheSchemaThatItHasWaitedFor(t *testing.T) {
+	t.Parallel()
+	url := testenv.Database(t)
+	db, second := open(t, url), open(t, url)
+	second.SetMaxOpenConns(1)
+	// Fill the cache with all that the script looks up, and with the fact that the schema is missing.
+	mustExec(t, second, "BEGIN;"+migrations.UpSQL()+"ROLLBACK")
+	mustExec(t, second, "SELECT to_regprocedure('fencedstore.version()'), to_regnamespace('fencedstore')")
+	first, err := db.BeginTx(t.Context(), nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := first.ExecContext(t.Context(), migrations.UpSQL()); err != nil {
+		t.Fatal(err)
+	}
+
+	ended := make(chan error, 1)
+	go func() {
+		_, err := second.ExecContext(t.Context(), migrations.UpSQL())
+		ended <- err
+	}()
+	testenv.Eventually(t, within, "the second script waits for the first", func() bool {
+		return len(ended) > 0 || count(t, db, sessionLocks+" AND NOT granted") == 1
+	})
+	if err := errors.Join(first.Commit(), <-ended); err != nil {
+		t.Error(err)
 	}
 }
