@@ -2,9 +2,12 @@ package release_test
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
+	"net/url"
 	"regexp"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -127,6 +130,112 @@ func checkJobRecords(t *testing.T, w writer) {
 	if due, _ := runUntilSuccess(t, rdb, job); !due.IsZero() {
 		t.Errorf("a new schedule has run for %v, although the old version's success stands for that", due)
 	}
+}
+
+// checkCalendarJobs lets an old version finish a period on each kind of calendar. Today's code must
+// list those successes, and must not repeat them under the same schedule or a new one.
+func checkCalendarJobs(t *testing.T, w writer) {
+	t.Helper()
+	addr := testenv.NewRedis(t).DirectAddr()
+	rdb := redis.NewClient(&redis.Options{Addr: addr})
+	defer func() { _ = rdb.Close() }()
+	berlin, err := time.LoadLocation("Europe/Berlin")
+	check(t, err)
+	jobs := []fencedlock.Job{ // the jobs of the writer, in the order of their names
+		{Name: "days/in Berlin", Period: 366 * 24 * time.Hour, Offset: 2 * time.Hour, Location: berlin},
+		{Name: "months/in Berlin", Months: 12, Offset: 2 * time.Hour, Location: berlin},
+		{Name: "months/in UTC", Months: 6, Offset: 2 * time.Hour},
+		{Name: "months/local", Months: 12, Offset: 2 * time.Hour, Location: time.Local},
+	}
+	type success struct {
+		Name     string
+		At, Next time.Time
+	}
+	var written, listed []success
+	began := time.Now()
+	check(t, json.NewDecoder(strings.NewReader(run(t, ".", w.path, "calendars", addr))).Decode(&written))
+
+	locker, err := fencedlock.New(rdb, nil)
+	check(t, err)
+	defer func() { _ = locker.Close() }()
+	check(t, locker.InspectJobs(t.Context(), "a{b}", func(name string, at, next time.Time) {
+		listed = append(listed, success{name, at, next})
+	}))
+	isSame := func(a, b success) bool { return a.Name == b.Name && a.At.Equal(b.At) && a.Next.Equal(b.Next) }
+	if len(listed) != len(jobs) || !slices.EqualFunc(listed, written, isSame) {
+		t.Errorf("got the latest successes %v, want %v", listed, written)
+	}
+
+	// A new schedule has no records, so only the latest success can stop its run.
+	for _, job := range jobs {
+		before := readLatest(t, rdb, job)
+		job.Offset -= time.Millisecond
+		if due, _ := runUntilSuccess(t, rdb, job); !due.IsZero() {
+			t.Errorf("%s: a new schedule has run for %v, although the old version's success stands for that", job.Name, due)
+		}
+		// Today's code has written the entry again, with the next period of the new schedule.
+		after := readLatest(t, rdb, job)
+		for field, want := range before {
+			if changed := after[field] != want; changed != (field == "next") {
+				t.Errorf("%s: got %s = %v after %v, want only next to change", job.Name, field, after[field], want)
+			}
+		}
+	}
+	// Without the latest success, only the records under the old version's name of the calendar can.
+	for _, job := range jobs {
+		check(t, rdb.Del(t.Context(), latestKey(job)).Err())
+		if due, succeeded := runUntilSuccess(t, rdb, job); !due.IsZero() || succeeded.Before(began) {
+			t.Errorf("%s: got a run for %v and a success at %v, want only the recorded success", job.Name, due, succeeded)
+		}
+	}
+}
+
+func latestKey(job fencedlock.Job) string {
+	return "fenced:{a%7Bb%7D}:job/latest/" + url.PathEscape(job.Name) + ":lock"
+}
+
+// readLatest returns the JSON fields of the job's latest success.
+func readLatest(t *testing.T, rdb *redis.Client, job fencedlock.Job) (fields map[string]any) {
+	t.Helper()
+	value, err := rdb.Get(t.Context(), latestKey(job)).Result()
+	check(t, err)
+	_, afterFence, _ := strings.Cut(value, ":{")
+	check(t, json.Unmarshal([]byte("{"+afterFence), &fields))
+	return fields
+}
+
+// checkTurn lets an old version hold the turn of a job. Today's code must queue for the turn, not for
+// the resource, and must run the job when the old version has given up.
+func checkTurn(t *testing.T, w writer) {
+	t.Helper()
+	addr := testenv.NewRedis(t).DirectAddr()
+	rdb := redis.NewClient(&redis.Options{Addr: addr})
+	defer func() { _ = rdb.Close() }()
+	nodes := []redis.UniversalClient{rdb}
+	old := w.start(t, "turn", addr)
+	awaitKey(t, nodes, "fenced:{a%7Bb%7D}:job/yearly/12mo/0s/begun:fence")
+
+	locker, err := fencedlock.New(rdb, nil)
+	check(t, err)
+	defer func() { _ = locker.Close() }()
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	job := fencedlock.Job{Name: "yearly", Months: 12}
+	ended := make(chan error, 1)
+	go func() {
+		ended <- locker.Every(ctx, "a{b}", job, nil, func(context.Context, fencedstore.Fence, time.Time) error {
+			cancel()
+			return nil
+		})
+	}()
+	awaitKey(t, nodes, "fenced:{a%7Bb%7D}:job/yearly/12mo/0s/turn:queue")
+	status, err := locker.Inspect(t.Context(), "a{b}")
+	if err != nil || !status.Held || status.Queued != 0 {
+		t.Errorf("got %v and %v, want the old version's lock without a waiter", status, err)
+	}
+	check(t, old.stdin.Close())
+	check(t, old.Wait(t, time.Minute))
+	wantError(t, "Every", <-ended, context.Canceled)
 }
 
 // checkMixedJob runs a job in processes of the last release and of today's code. The version with the
