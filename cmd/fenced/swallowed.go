@@ -51,9 +51,8 @@ func isKeyOfVariables(args []string, i int) bool {
 	return (hasFlag || followsFlag) && variableList.MatchString(key)
 }
 
-// pgxVariables matches the variables that pgx reads. Others, such as PGP_KEY, belong to the job.
-const pgxVariables = `PG(HOST|PORT|DATABASE|USER|PASSWORD|PASSFILE|APPNAME|CONNECT_TIMEOUT|SSL[A-Z]+|TARGETSESSIONATTRS|` +
-	`SERVICE|SERVICEFILE|TZ|OPTIONS|(MIN|MAX)PROTOCOLVERSION|CHANNELBINDING|REQUIREAUTH)`
+// pgxVariables matches the names of Postgres' variables. Others, such as PGP_KEY, belong to the job.
+const pgxVariables = `PG([A-Z]+|CONNECT_TIMEOUT)`
 
 var (
 	pgxVariable = regexp.MustCompile(`^` + pgxVariables + `$`)
