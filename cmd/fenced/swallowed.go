@@ -16,7 +16,7 @@ import (
 
 // swallowedLinesError names the variable or argument, and never quotes its value.
 func swallowedLinesError(name string) error {
-	return fmt.Errorf("%s has a line break with a variable after it, as if it had swallowed later lines of an env file: "+
+	return fmt.Errorf("%s has a line break with a variable or a comment after it, as if it had swallowed later lines of an env file: "+
 		"save the file with LF line ends, and load it line by line", name)
 }
 
@@ -40,8 +40,8 @@ func checkArgumentLines(command string, args []string) error {
 	return nil
 }
 
-// variableList matches lines of which the first is an assignment too.
-var variableList = regexp.MustCompile(`^[A-Z_][A-Z0-9_]*=[^\r]*$`)
+// variableList matches a whole env file, whose first line is a comment or an assignment too.
+var variableList = regexp.MustCompile(`^(#|(export +)?[A-Z_][A-Z0-9_]*=)[^\r]*$`)
 
 // isKeyOfVariables reports whether args[i] is a key such as --once "$(cat version.env)". That key
 // consists of variables on purpose, whereas a value that has swallowed lines begins with its own text.
@@ -60,8 +60,15 @@ var (
 	// counts as swallowed only after a bare carriage return.
 	swallowedSetting    = regexp.MustCompile(`\r[ \t]*(export +)?FENCED_\w+ *=`)
 	swallowedPgxSetting = regexp.MustCompile(`\r[ \t]*(export +)?` + pgxVariables + ` *=`)
-	firstWord           = regexp.MustCompile(`[\w.-]+`)
+	// bareLineEnd matches a carriage return before more text, but not one at the end of a list's item.
+	bareLineEnd = regexp.MustCompile(`\r[\w#]`)
+	firstWord   = regexp.MustCompile(`[\w.-]+`)
 )
+
+// isDamagedSetting is stricter than [shorten.HasSwallowedLines], because no setting has raw bytes.
+func isDamagedSetting(value string) bool {
+	return shorten.HasSwallowedLines(value) || bareLineEnd.MatchString(value)
+}
 
 // checkEnvironmentLines refuses any variable that has swallowed a setting of fenced, because a job
 // would take another lock without the setting. If usesPostgres is true, it does the same for the
@@ -70,8 +77,8 @@ var (
 func checkEnvironmentLines(usesPostgres bool) error {
 	for _, entry := range os.Environ() {
 		name, value, _ := strings.Cut(entry, "=")
-		damagesPgx := swallowedPgxSetting.MatchString(value) || (pgxVariable.MatchString(name) && shorten.HasSwallowedLines(value))
-		if swallowedSetting.MatchString(value) || (usesPostgres && damagesPgx) {
+		damagesPgx := swallowedPgxSetting.MatchString(entry) || (pgxVariable.MatchString(name) && isDamagedSetting(value))
+		if swallowedSetting.MatchString(entry) || (usesPostgres && damagesPgx) {
 			// If the file's first line has no =, name includes that line, which may have a password.
 			return swallowedLinesError(firstWord.FindString(name))
 		}

@@ -23,7 +23,7 @@ func laterLines(lineEnd string) string {
 
 // refusalOf matches an output that consists of one refusal of the named variable or argument.
 func refusalOf(name string) string {
-	return "^fenced: " + name + " has a line break with a variable after it[^\n]*\n$"
+	return "^fenced: " + name + " has a line break with a variable or a comment after it[^\n]*\n$"
 }
 
 func TestPrefixWithSwallowedLinesIsRefused(t *testing.T) {
@@ -35,6 +35,10 @@ func TestPrefixWithSwallowedLinesIsRefused(t *testing.T) {
 	for _, command := range []string{"check", "list", "status job", "runs"} {
 		s.want(load+"fenced "+command, 1, refusalOf("FENCED_PREFIX"))
 	}
+	for _, line := range []string{"# old password: sesame", "PW=sesame\xe9"} { // the second is Latin-1
+		s.write("env", "FENCED_PREFIX=shop:\r"+line+"\r")
+		s.want(load+"fenced list", 1, refusalOf("FENCED_PREFIX"))
+	}
 }
 
 func TestSwallowedSettingIsRefused(t *testing.T) {
@@ -45,6 +49,7 @@ func TestSwallowedSettingIsRefused(t *testing.T) {
 		s.want(`export "$(cat app.env)"; fenced run job -- echo ran`, 125, refusalOf("APP"))
 	}
 	s.want(`env $'TOKEN: sesame\rA=b\rFENCED_TTL=5s' fenced list`, 1, refusalOf("TOKEN"))
+	s.want(`env $'# shop\rFENCED_PREFIX=shop:' fenced list`, 1, refusalOf("shop"))
 	s.want(`APP=$'shop\rPGDATABASE=shop' fenced list --postgres postgres://127.0.0.1:1`, 1, refusalOf("APP"))
 	s.want(`FENCED_PREFIX=$'shop:\rFENCED_TTL=5s\rTOKEN=sesame' fenced list`, 1, refusalOf("FENCED_PREFIX"))
 }
@@ -127,6 +132,8 @@ func TestValuesThatRightlyHaveLineBreaksStillWork(t *testing.T) {
 	s.want(run+`printf %s $'one\rA=two\nB=three'`, 0, "one\rA=two\nB=three$")
 	s.want(run+"echo ran", 0, "fenced: skipped: [^\n]*other[^\n]*\n$")
 	s.want(`fenced run job --once $'VERSION=1\nBUILD=1' -- echo ran`, 0, "^ran\n$")
+	s.want(`fenced run job --once $'# generated\nVERSION=1' -- echo ran`, 0, "^ran\n$")
+	s.want(`fenced run job --once $'export VERSION=1\nexport BUILD=1' -- echo ran`, 0, "^ran\n$")
 	s.want(`fenced run job --once=$'VERSION=1\nBUILD=2' -- echo ran`, 0, "^ran\n$")
 	s.want(`FENCED_REDIS=$'\r\n'$FENCED_REDIS$'\r\n' FENCED_TTL=$'5s\r' PEM=$'a\nb' fenced run job -- printenv PEM`, 0, "^a\nb\n$")
 	// fenced reads neither a variable whose flag is given nor, without Postgres, a variable of pgx.
