@@ -94,7 +94,7 @@ func TestIgnoredErrNoFenceRollsBack(t *testing.T) {
 	})
 }
 
-func TestAdviceToUseWithoutFencesExcludesStrictHandles(t *testing.T) {
+func TestAdviceToUseWithoutFencesNamesASafeHandle(t *testing.T) {
 	forEach(t, allWays, func(t *testing.T, w way) {
 		s := w.newSite(t)
 		c := s.open(t, w, config{})
@@ -102,7 +102,7 @@ func TestAdviceToUseWithoutFencesExcludesStrictHandles(t *testing.T) {
 		err := c.doTx(t.Context(), one, c.depositAndAudit)
 		wantWarnings(t, "a refusal", log, 0, 1)
 		for _, message := range []string{fmt.Sprint(err), log.String()} {
-			if !strings.Contains(message, "WithoutFences on a handle that is not strict") {
+			if !strings.Contains(message, "WithoutFences on a handle that is not strict and has its own pool") {
 				t.Errorf("got %q, want the advice to say which handle", message)
 			}
 		}
