@@ -19,7 +19,10 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 	"github.com/fenced-go/fenced/internal/bridge"
 	"github.com/fenced-go/fenced/internal/panics"
+	"github.com/fenced-go/fenced/internal/uncached"
 )
+
+func init() { uncached.Context = redis.WithoutCache }
 
 // DefaultPrefix is the default of [Options.Prefix].
 const DefaultPrefix = "fencedstore:"

@@ -9,7 +9,9 @@ import (
 
 	"github.com/fenced-go/fenced/fencedlock"
 	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/leader"
 	"github.com/fenced-go/fenced/fencedstore/redisstore"
+	"github.com/fenced-go/fenced/fencedstore/remote"
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
@@ -21,6 +23,11 @@ func TestHolderReadsPastTheClientSideCache(t *testing.T) {
 	store, err := redisstore.New(rdb, nil)
 	must(t, err)
 	locker := newLocker(t, rdb, &fencedlock.Options{Stores: []fencedstore.Claimer{store}})
+	text, err := fencedstore.Fence{Resource: "c", ID: 1, Holder: "caller"}.MarshalText()
+	must(t, err)
+	fencer, err := leader.New("d", []fencedstore.Claimer{store}, nil)
+	must(t, err)
+	isLeader := func(context.Context) (bool, error) { return true, nil }
 	type readFunc func(ctx context.Context) error
 	for name, hold := range map[string]func(read readFunc) error{
 		"Do": func(read readFunc) error {
@@ -31,6 +38,14 @@ func TestHolderReadsPastTheClientSideCache(t *testing.T) {
 		},
 		"Acquire": func(read readFunc) error {
 			return readUnderAcquire(t, locker, read)
+		},
+		"a service": func(read readFunc) error {
+			ctx, err := remote.NewContext(t.Context(), []string{string(text)})
+			must(t, err)
+			return read(ctx)
+		},
+		"another elector": func(read readFunc) error {
+			return fencer.Do(t.Context(), isLeader, func(ctx context.Context, _ fencedstore.Fence) error { return read(ctx) })
 		},
 	} {
 		cached := newStaleCache(t, server, name)
