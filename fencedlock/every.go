@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"time"
 
+	"github.com/fenced-go/fenced/fencedlock/internal/periodic"
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/internal/retry"
 	"github.com/fenced-go/fenced/internal/shorten"
@@ -81,17 +82,10 @@ type schedule struct {
 	opts     AcquireOptions // MaxHold is 0 if it follows the length of the runs
 	fn       func(context.Context, fencedstore.Fence, time.Time) error
 
-	due           time.Time // the start of the oldest period that may still need a run
-	failedRuns    int       // this replica's, in that period
-	setbacks      int       // that period's attempts that have failed before a run, as in an outage
-	latestFence   int64     // the highest fence that the entry of the latest success is known to have had
-	hasResumed    bool
-	warnedOfClock bool
-	unreported    *jobSuccess // waits for the release of the lock, because a hook may call the Locker
+	ledger     *jobLedger
+	cursor     periodic.Cursor
+	hasResumed bool
 }
-
-// jobSuccess has the arguments of Hooks.JobSucceeded.
-type jobSuccess struct{ due, at time.Time }
 
 func (s *schedule) validate(ctx context.Context) error {
 	switch {
@@ -106,7 +100,9 @@ func (s *schedule) validate(ctx context.Context) error {
 }
 
 func (s *schedule) repeat(ctx context.Context) error {
-	unregister, err := s.locker.jobs.add(ctx, jobID{s.resource, s.job.Name, s.job.scheduleName()})
+	calendar := s.job.calendar()
+	id := jobID{s.resource, s.job.Name, calendar.Name()}
+	unregister, err := s.locker.jobs.add(ctx, id)
 	if err != nil {
 		return err
 	}
@@ -116,12 +112,13 @@ func (s *schedule) repeat(ctx context.Context) error {
 			defer done()
 		}
 	}
-	s.due = s.job.periodAt(s.now())
+	s.ledger = &jobLedger{jobID: id, locker: s.locker}
+	s.cursor = periodic.Cursor{Calendar: calendar, Ledger: s.ledger, Now: s.now, Logger: s.logger, RunsToo: s.runsToo, Due: calendar.PeriodAt(s.now())}
 	for ctx.Err() == nil {
 		var pause time.Duration
 		switch err := s.tryIfDue(ctx); {
 		case err == nil || ctx.Err() != nil:
-			pause = min(s.until(s.due), time.Minute) // the clock may be set meanwhile
+			pause = min(s.until(s.cursor.Due), time.Minute) // the clock may be set meanwhile
 		case errors.Is(err, ErrInvalidArgument), errors.Is(err, ErrReentrant), errors.Is(err, ErrClosed):
 			return notRun(ctx, err)
 		default:
@@ -143,35 +140,36 @@ func (s *schedule) afterSetback(ctx context.Context, err error) time.Duration {
 	if !errors.Is(err, ErrHeld) { // a holder that never leaves is no outage, and is logged at most once in a period
 		logger = s.locker.outageLogger().With("resource", shorten.Text(s.resource), "job", s.job.Name)
 	}
-	s.setbacks++
-	return s.backOff(ctx, logger, s.setbacks, min(s.job.pace()/pausesPerPeriod, reportOutageEvery), notRun(ctx, err))
+	s.cursor.Setbacks++
+	return s.backOff(ctx, logger, s.cursor.Setbacks, min(s.job.pace()/pausesPerPeriod, reportOutageEvery), notRun(ctx, err))
 }
 
 // backOff logs err, and returns the pause after the given number of failures.
 func (s *schedule) backOff(ctx context.Context, logger *slog.Logger, failures int, limit time.Duration, err error) time.Duration {
 	pause := retry.Exponential(time.Second, max(limit, time.Second), failures-1)
 	pause = pause*3/4 + retry.Jitter(pause/2) // jobs that one stall has ended must not restart together
-	if left := s.until(s.end()); left > 0 {
+	if left := s.until(s.cursor.End()); left > 0 {
 		pause = min(pause, left) // the next period must begin on time
 	}
-	logger.WarnContext(ctx, "fencedlock: a periodic job is not finished, trying again", "due", s.due, "pause", pause, "err", err)
+	logger.WarnContext(ctx, "fencedlock: a periodic job is not finished, trying again", "due", s.cursor.Due, "pause", pause, "err", err)
 	return pause
 }
 
+// reportSuccess must follow the release of the lock, because a hook may call the Locker.
 func (s *schedule) reportSuccess(ctx context.Context) {
-	success, h := s.unreported, s.locker.opts.Hooks.JobSucceeded
-	s.unreported = nil
+	success, h := s.cursor.TakeSuccess(), s.locker.opts.Hooks.JobSucceeded
 	if success == nil || h == nil {
 		return
 	}
-	if success.at.IsZero() || success.at.After(s.now()) { // Redis has evicted the counter, or a clock was ahead
-		success.at = s.now()
+	if success.At.IsZero() || success.At.After(s.now()) { // Redis has evicted the counter, or a clock was ahead
+		success.At = s.now()
 	}
-	h(context.WithoutCancel(ctx), s.resource, s.job, success.due, success.at)
+	h(context.WithoutCancel(ctx), s.resource, s.job, success.Due, success.At)
 }
 
-// end returns the end of the period s.due.
-func (s *schedule) end() time.Time { return s.job.next(s.due) }
+func (s *schedule) runsToo(schedule string) bool {
+	return s.locker.jobs.has(jobID{s.resource, s.job.Name, schedule})
+}
 
 func (s *schedule) until(t time.Time) time.Duration { return t.Sub(s.now()) }
 

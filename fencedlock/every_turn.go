@@ -17,12 +17,12 @@ import (
 // so that all replicas share the pause.
 func (s *schedule) tryIfDue(ctx context.Context) error {
 	if !s.hasResumed {
-		if err := s.resume(ctx); err != nil {
+		if err := s.cursor.Resume(ctx); err != nil {
 			return err
 		}
 		s.hasResumed = true
 	}
-	if isDue, err := s.advance(ctx); !isDue {
+	if isDue, err := s.cursor.Advance(ctx); !isDue {
 		return err
 	}
 	s.reportSuccess(ctx) // now, because the run may crash this process
@@ -53,7 +53,7 @@ func (s *schedule) awaitTurn(ctx context.Context) (*Lock, error) {
 	// No operator can release the turn of a crashed replica, so it must not last for a long TTL.
 	ttl := min(t.TTL, DefaultTTL)
 	t = terms{TTL: ttl, RenewEvery: min(t.RenewEvery, ttl/3), label: t.label}
-	owner := backend.Owner{Keys: s.keys(seriesTurn, "now"), Holder: fencedstore.NewHolder()}
+	owner := backend.Owner{Keys: s.ledger.keys("turn", "now"), Holder: fencedstore.NewHolder()}
 	m := new(l.newMemberOf(owner, observer{ctx, &noHooks}, s.resource+", job "+s.job.Name, t, waitForPeriod))
 	err = m.try(ctx)
 	if m.isHeld(err) {
@@ -75,7 +75,7 @@ func (s *schedule) useTurn(ctx context.Context, turn *Lock) (pause time.Duration
 	defer watchdog.Stop()
 	onLockEnd := func(error) { watchdog.Reset(claimGrace) }
 	// Usually, the previous holder of the turn has finished the period.
-	if isDue, err := s.advance(ctx); !isDue {
+	if isDue, err := s.cursor.Advance(ctx); !isDue {
 		return 0, err
 	}
 	a, err := s.prepareRun(ctx)

@@ -5,7 +5,7 @@ var periodic = []sabotage{
 	{
 		name:   "a periodic job looks for a success again under the lock",
 		file:   "fencedlock/every_run.go",
-		text:   "may have begun.\n\tif isDue, err := s.advance(ctx); !isDue {\n\t\treturn 0, err\n\t}",
+		text:   "may have begun.\n\tif isDue, err := s.cursor.Advance(ctx); !isDue {\n\t\treturn 0, err\n\t}",
 		by:     "may have begun.",
 		caught: []catch{{lockPkg, "TestEverySeesTheSuccessOfAReplicaThatHasLostItsTurn"}},
 	},
@@ -18,8 +18,8 @@ var periodic = []sabotage{
 	},
 	{
 		name:   "a second schedule on one Locker is not taken for a change",
-		file:   "fencedlock/every_periods.go",
-		text:   "s.locker.jobs.has(jobID{s.resource, s.job.Name, latest.Schedule})",
+		file:   "fencedlock/every.go",
+		text:   "s.locker.jobs.has(jobID{s.resource, s.job.Name, schedule})",
 		by:     "false",
 		caught: []catch{{lockPkg, "TestEveryTakesNoScheduleOfItsOwnLockerForAnOldOne"}},
 	},
@@ -39,16 +39,16 @@ var periodic = []sabotage{
 	},
 	{
 		name:   "a period without a running replica is logged",
-		file:   "fencedlock/every_periods.go",
-		text:   "if due.Before(s.due) {",
+		file:   "fencedlock/internal/periodic/resume.go",
+		text:   "if due.Before(c.Due) {",
 		by:     "if false {",
 		caught: []catch{{lockPkg, "TestEveryLogsThePeriodsInWhichNoReplicaWasRunning"}},
 	},
 	{
 		name:   "a late run does not follow a newer period's run",
-		file:   "fencedlock/every_periods.go",
-		text:   "s.readRecord(ctx, recordBegun, current)",
-		by:     "s.readRecord(ctx, recordDone, current)",
+		file:   "fencedlock/internal/periodic/cursor.go",
+		text:   "c.readRecord(ctx, Begun, current)",
+		by:     "c.readRecord(ctx, Done, current)",
 		caught: []catch{{lockPkg, "TestEveryRunsNoPeriodAfterANewerOneHasBegun"}},
 	},
 }

@@ -1,0 +1,101 @@
+package periodic
+
+import (
+	"context"
+	"time"
+)
+
+// Ledger keeps the history of one job, which all replicas share.
+type Ledger interface {
+	// ReadRecord returns the record of the period that is due at the wall time.
+	ReadRecord(ctx context.Context, kind Kind, wall time.Time) (Record, error)
+	// WriteRecord adds that record for ttl, unless it exists.
+	WriteRecord(ctx context.Context, kind Kind, wall time.Time, ttl time.Duration) error
+	// ReadLatest returns the zero Latest if the job's name has no entry.
+	ReadLatest(ctx context.Context) (Latest, error)
+	// WriteLatest replaces that entry for at least ttl. It returns no error, because no period is lost
+	// without the entry, and the next success or start writes the entry again.
+	WriteLatest(ctx context.Context, latest Latest, ttl time.Duration)
+}
+
+// Kind is what a record says of its period. Its text is a stored format.
+type Kind string
+
+// The kinds of records.
+const (
+	Begun Kind = "begun" // a run has begun, so no older period may run any more
+	Done  Kind = "done"  // the period needs no further run
+)
+
+// Record is what a [Ledger] knows of one period's record.
+type Record struct {
+	Exists bool
+	TTL    time.Duration
+	Newest time.Time // when the schedule's newest record of that kind was written, or zero
+}
+
+// Latest is the newest success of a job's name, under whichever schedule. Schedule, Due and At are zero
+// before the first success. Its JSON is a stored format.
+type Latest struct {
+	Schedule string        `json:"schedule"`
+	Due      time.Time     `json:"due"` // in the zone of that schedule
+	At       time.Time     `json:"at"`
+	Next     time.Time     `json:"next"`    // when the next run is due
+	Took     time.Duration `json:"took_ns"` // or the length of a longer run that has failed since
+}
+
+func (c Calendar) success(due, at time.Time, took time.Duration) Latest {
+	return Latest{Schedule: c.Name(), Due: due, At: at, Next: c.Next(due), Took: took}
+}
+
+// ExpectRun notes that c.Due needs a run, and returns how long the job's runs take.
+func (c *Cursor) ExpectRun(ctx context.Context) (took time.Duration, _ error) {
+	latest, err := c.Ledger.ReadLatest(ctx)
+	if err != nil {
+		return 0, err
+	}
+	if latest.Next.IsZero() || latest.Next.After(c.Due) { // the job or its schedule is new, and InspectJobs must show that it is due
+		latest.Next = c.Due
+		c.writeLatest(ctx, latest)
+	}
+	return latest.Took, nil
+}
+
+// Succeeded notes the success of this replica's run, and moves on to the next period.
+func (c *Cursor) Succeeded(ctx context.Context, at time.Time, took time.Duration) {
+	c.unreported = &Success{c.Due, at}
+	c.writeLatest(ctx, c.Calendar.success(c.Due, at, took))
+	c.MoveOn()
+}
+
+// Failed notes how long a failed run has taken, because the next run may be on another replica.
+func (c *Cursor) Failed(ctx context.Context, took time.Duration) {
+	// Read the entry again, because another replica may have succeeded while this run was stuck.
+	latest, err := c.Ledger.ReadLatest(ctx)
+	if err == nil && took > latest.Took {
+		latest.Took = took
+		c.writeLatest(ctx, latest)
+	}
+}
+
+// WriteRecord records that the period due has begun, or is done.
+func (c *Cursor) WriteRecord(ctx context.Context, kind Kind, due time.Time) error {
+	return c.Ledger.WriteRecord(ctx, kind, c.Calendar.wallDue(due), c.recordTTL(due))
+}
+
+func (c *Cursor) readRecord(ctx context.Context, kind Kind, due time.Time) (Record, error) {
+	return c.Ledger.ReadRecord(ctx, kind, c.Calendar.wallDue(due))
+}
+
+// wallDue names a period by its wall time, on which replicas agree even if their zone data differ.
+func (c Calendar) wallDue(due time.Time) time.Time { return c.spanOf(due).Add(c.Offset) }
+
+// recordTTL lets a record outlast the late runs of its period.
+func (c *Cursor) recordTTL(due time.Time) time.Duration {
+	endOfNext := c.Calendar.Next(c.Calendar.Next(due))
+	return max(c.until(endOfNext), 0) + maxClockSkew
+}
+
+func (c *Cursor) writeLatest(ctx context.Context, latest Latest) {
+	c.Ledger.WriteLatest(ctx, latest, c.recordTTL(c.Due))
+}
