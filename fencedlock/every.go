@@ -48,7 +48,7 @@ const pausesPerPeriod = 30
 // gets twice as long as the one before, so give fn timeouts, or set MaxHold. If fn ignores its context,
 // only other replicas can go on. MaxWait is ignored, and KeepFor is refused.
 //
-// For a job with Months, the limits of the pause and of MaxHold take a day as the period.
+// For these limits of the pause and of MaxHold, a longer period counts as a day.
 //
 // # Errors
 //
@@ -137,7 +137,7 @@ func (s *schedule) repeat(ctx context.Context) error {
 // they share one log line.
 func (s *schedule) afterSetback(ctx context.Context, err error) time.Duration {
 	logger := s.logger()
-	if !errors.Is(err, ErrHeld) { // a holder that never leaves is no outage, and is logged at most once in a period
+	if !errors.Is(err, ErrHeld) { // a holder that never leaves is no outage, and is logged at most once in a period or day
 		logger = s.locker.outageLogger().With("resource", shorten.Text(s.resource), "job", s.job.Name)
 	}
 	s.cursor.Setbacks++

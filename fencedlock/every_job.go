@@ -72,8 +72,8 @@ func (j Job) calendar() periodic.Calendar {
 	return periodic.Calendar{Period: j.Period, Months: j.Months, Offset: j.Offset, Location: j.Location}
 }
 
-// pace is the period by which pauses and limits are measured. A run that hangs must not last for months.
-func (j Job) pace() time.Duration { return cmp.Or(j.Period, day) }
+// pace is the period by which pauses and limits are measured. A run that hangs must not last for weeks.
+func (j Job) pace() time.Duration { return min(cmp.Or(j.Period, day), day) }
 
 // timeLimit is the longest wait for the resource, and the lowest default of MaxHold.
 func (j Job) timeLimit() time.Duration { return max(j.pace(), time.Minute) }

@@ -97,3 +97,31 @@ func TestEveryKeepsTheLimitOfALongJobThroughAnEarlyFailure(t *testing.T) {
 		}
 	})
 }
+
+func TestEveryEndsAHungWeeklyRunAfterADay(t *testing.T) {
+	t.Parallel()
+	onEachFleet(t, weekly, func(f *fleet) {
+		f.failFirst(func(ctx context.Context, _ fencedstore.Fence) error {
+			<-ctx.Done()
+			return ctx.Err()
+		})
+		f.start()
+		pass(day + time.Minute)
+		f.wantRuns("27T00", "27T00")
+		f.wantLog("a run is being stopped", "MaxHold=24h0m0s")
+	})
+}
+
+func TestEveryRetriesAFailingWeeklyJobAtLeastHourly(t *testing.T) {
+	t.Parallel()
+	onEachFleet(t, weekly, func(f *fleet) {
+		f.fn = failAlways
+		f.start()
+		pass(12 * time.Hour)
+		before := len(f.runs())
+		pass(12 * time.Hour)
+		if got := len(f.runs()) - before; got < 12 || got > 20 {
+			f.t.Errorf("got %d runs in 12 hours, want 12 to 20", got)
+		}
+	})
+}

@@ -25,6 +25,7 @@ import (
 var (
 	hourly     = Job{Name: "j", Period: time.Hour}
 	daily      = Job{Name: "j", Period: day}
+	weekly     = Job{Name: "j", Period: 7 * day}
 	errBadItem = errors.New("a bad item")
 )
 
