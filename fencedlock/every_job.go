@@ -24,7 +24,8 @@ type Job struct {
 	// Months replaces Period. It is 1, 2, 3, 4, 6 or 12, and the months are counted from January.
 	Months int
 	// Offset delays the start of each period, for example to 2:00. It is 0, or from 1 ms to less than
-	// the shortest period. The 15th of a month has an Offset of 14 days.
+	// the longest period. The 15th of a month has an Offset of 14 days. A period that is too short for
+	// its Offset begins on its last day, so 30 days give the last day of each month.
 	Offset time.Duration
 	// Location is the time zone of the calendar and of Offset, by default UTC. Another zone needs
 	// Months, or a Period of whole days. Replicas with time.Local share their successes by the date,
@@ -46,10 +47,10 @@ func (j Job) validate() error {
 	if cmp.Or(j.Location, time.UTC) != time.UTC && j.Period%day != 0 {
 		return invalid("Job.Location", fmt.Sprintf("needs Months or a Period of whole days, not %v", j.Period))
 	}
-	shortest := j.calendar().ShortestSpan()
-	isOffsetInSpan := j.Offset >= time.Millisecond && j.Offset < shortest
+	longest := j.calendar().LongestSpan()
+	isOffsetInSpan := j.Offset >= time.Millisecond && j.Offset < longest
 	if j.Offset != 0 && !isOffsetInSpan {
-		return invalid("Job.Offset", fmt.Sprintf("is %v, it must be 0, or from 1ms to less than the shortest period of %v", j.Offset, shortest))
+		return invalid("Job.Offset", fmt.Sprintf("is %v, it must be 0, or from 1ms to less than the longest period of %v", j.Offset, longest))
 	}
 	return checkLabel("Job.Name", j.Name)
 }

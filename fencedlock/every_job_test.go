@@ -32,6 +32,11 @@ func TestEveryFollowsALocalCalendar(t *testing.T) {
 			58 * day, 34 * day,
 			[]string{"Feb 1 00:00 CET", "Mar 1 00:00 CET", "Apr 1 00:00 CEST"},
 		},
+		"month ends": {
+			Job{Name: "j", Months: 1, Offset: 30 * day, Location: berlin},
+			58 * day, 34 * day,
+			[]string{"Jan 31 00:00 CET", "Feb 29 00:00 CET", "Mar 31 00:00 CEST"},
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -51,7 +51,7 @@ func (c Calendar) Next(due time.Time) time.Time {
 
 // dueIn returns when the job is due in span. ok is false if the zone has skipped the whole span.
 func (c Calendar) dueIn(span time.Time) (due time.Time, ok bool) {
-	wall := span.Add(c.Offset)
+	wall := c.wallDueIn(span)
 	// The two readings differ only near a change of the clocks, where time.Date may return either.
 	byOldClock := c.instantOf(wall, c.zoneOffset(wall.Add(-day)))
 	byNewClock := c.instantOf(wall, c.zoneOffset(wall.Add(day)))
@@ -64,6 +64,16 @@ func (c Calendar) dueIn(span time.Time) (due time.Time, ok bool) {
 		return byOldClock, true
 	}
 	return byNewClock, c.spanOf(byNewClock).Equal(span)
+}
+
+// wallDueIn returns the wall time that the job asks for in span. If the span is too short for the
+// offset, that time is on its last day.
+func (c Calendar) wallDueIn(span time.Time) time.Time {
+	wall := span.Add(c.Offset)
+	for !wall.Before(c.addSpans(span, 1)) {
+		wall = wall.Add(-day)
+	}
+	return wall
 }
 
 func (c Calendar) spanOf(t time.Time) time.Time {
@@ -79,9 +89,9 @@ func (c Calendar) addSpans(span time.Time, n int) time.Time {
 	return span.AddDate(0, n*c.Months, 0).Add(time.Duration(n) * c.Period)
 }
 
-// ShortestSpan returns the length of the shortest span.
-func (c Calendar) ShortestSpan() time.Duration {
-	span := c.spanOf(time.Date(2001, time.February, 14, 0, 0, 0, 0, time.UTC)) // a February of 28 days
+// LongestSpan returns the length of the longest span.
+func (c Calendar) LongestSpan() time.Duration {
+	span := c.spanOf(time.Date(2004, time.July, 14, 0, 0, 0, 0, time.UTC)) // July and August have 31 days, and 2004 is a leap year
 	return c.addSpans(span, 1).Sub(span)
 }
 

@@ -47,6 +47,18 @@ func calendarUnit(calendar Calendar, t time.Time) int {
 	return int(sinceMonday / calendar.Period)
 }
 
+// isOnItsDate reports whether due is the offset's number of days into its months, or else on their last day.
+func isOnItsDate(calendar Calendar, due time.Time) bool {
+	year, month, date := due.Date()
+	first := month - (month-1)%time.Month(calendar.Months)
+	want := time.Date(year, first, 1+int(calendar.Offset/day), 0, 0, 0, 0, time.UTC)
+	last := time.Date(year, first+time.Month(calendar.Months), 0, 0, 0, 0, 0, time.UTC)
+	if want.After(last) {
+		want = last
+	}
+	return want.Equal(time.Date(year, month, date, 0, 0, 0, 0, time.UTC))
+}
+
 func checkPeriod(t *testing.T, calendar Calendar, due, next time.Time, random *rand.Rand) {
 	t.Helper()
 	fail := func(what string) { t.Fatalf("%+v: %s: %v is followed by %v", calendar, what, due, next) }
@@ -76,6 +88,9 @@ func checkPeriod(t *testing.T, calendar Calendar, due, next time.Time, random *r
 	if !mayBeSkipped && next.Format(time.TimeOnly) != clock {
 		fail("wrong time of day")
 	}
+	if calendar.Months != 0 && !mayBeSkipped && !isOnItsDate(calendar, next) {
+		fail("wrong date")
+	}
 	wentBack := time.Duration(eastBefore-east) * time.Second
 	if wentBack > 0 && next.Add(-wentBack).Format(time.DateTime) == next.Format(time.DateTime) {
 		fail("the second of two equal times")
@@ -94,8 +109,9 @@ func TestEachLocalDayWeekAndMonthHasOnePeriodInEveryZone(t *testing.T) {
 	periods := 0
 	for _, zone := range zones {
 		calendars := []Calendar{{Period: day}, {Period: day, Offset: 150 * time.Minute}, {Period: day, Offset: day - 30*time.Minute}, {Months: 1}}
+		calendars = append(calendars, Calendar{Months: 1, Offset: 30 * day}, Calendar{Months: 1, Offset: 31*day - 30*time.Minute}, Calendar{Months: 3, Offset: 91 * day})
 		for _, calendar := range []Calendar{{Period: day}, {Period: 2 * day}, {Period: 7 * day}, {Months: 1}, {Months: 3}, {Months: 12}} {
-			calendar.Offset = time.Duration(random.Int64N(int64(calendar.ShortestSpan()))).Truncate(time.Minute)
+			calendar.Offset = time.Duration(random.Int64N(int64(calendar.LongestSpan()))).Truncate(time.Minute)
 			calendars = append(calendars, calendar)
 		}
 		for _, calendar := range calendars {
@@ -141,6 +157,40 @@ func TestJobIsDueOnceWhenTheClocksChange(t *testing.T) {
 		due := calendar.PeriodAt(at)
 		if got := due.Format(time.RFC3339) + " " + calendar.Next(due).Format(time.RFC3339); got != c.due+" "+c.next {
 			t.Errorf("%s: got %s, want %s and %s", c.zone, got, c.due, c.next)
+		}
+	}
+}
+
+func TestShortPeriodBeginsOnItsLastDay(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		calendar Calendar
+		year     int
+		want     string
+	}{
+		{Calendar{Months: 1, Offset: 28 * day}, 2027, "01-29T00 02-28T00 03-29T00 04-29T00"},
+		{Calendar{Months: 1, Offset: 29*day + 23*time.Hour}, 2028, "01-30T23 02-29T23 03-30T23 04-30T23"},
+		{Calendar{Months: 1, Offset: 30 * day}, 2027, "01-31T00 02-28T00 03-31T00 04-30T00"},
+		{Calendar{Months: 2, Offset: 61 * day}, 2027, "02-28T00 04-30T00 06-30T00 08-31T00"},
+		{Calendar{Months: 3, Offset: 91 * day}, 2027, "03-31T00 06-30T00 09-30T00 12-31T00"},
+		{Calendar{Months: 4, Offset: 122 * day}, 2027, "04-30T00 08-31T00 12-31T00 04-30T00"},
+		{Calendar{Months: 6, Offset: 183 * day}, 2027, "06-30T00 12-31T00 06-30T00 12-31T00"},
+		{Calendar{Months: 12, Offset: 365 * day}, 2027, "12-31T00 12-31T00 12-31T00 12-31T00"},
+	} {
+		var got []string
+		due := c.calendar.PeriodAt(time.Date(c.year, 1, 1, 0, 0, 0, 0, time.UTC))
+		for range 4 {
+			due = c.calendar.Next(due)
+			got = append(got, due.Format("01-02T15"))
+			if wall := c.calendar.wallDue(due); !wall.Equal(due) {
+				t.Errorf("%+v: the records of %v have the name %v", c.calendar, due, wall)
+			}
+		}
+		if strings.Join(got, " ") != c.want {
+			t.Errorf("%+v: got %v, want %s", c.calendar, got, c.want)
+		}
+		if longest := c.calendar.LongestSpan(); c.calendar.Offset >= longest {
+			t.Errorf("%+v: got a longest span of only %v", c.calendar, longest)
 		}
 	}
 }

@@ -88,7 +88,7 @@ func (c *Cursor) readRecord(ctx context.Context, kind Kind, due time.Time) (Reco
 }
 
 // wallDue names a period by its wall time, on which replicas agree even if their zone data differ.
-func (c Calendar) wallDue(due time.Time) time.Time { return c.spanOf(due).Add(c.Offset) }
+func (c Calendar) wallDue(due time.Time) time.Time { return c.wallDueIn(c.spanOf(due)) }
 
 // recordTTL lets a record outlast the late runs of its period.
 func (c *Cursor) recordTTL(due time.Time) time.Duration {
