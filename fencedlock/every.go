@@ -30,9 +30,10 @@ const pausesPerPeriod = 30
 // # Changing a schedule
 //
 // A job with a new schedule waits for its next period if its name has had a run in the same day, week
-// or month, under a schedule that this Locker does not run. No date is skipped, so a move from 23:00 to
-// 1:00 can run at once. After that, the two schedules are separate jobs. So both run until the replicas
-// with the old one have stopped, and a change back within 40 days repeats runs.
+// or month, under a schedule that this Locker does not run. A move skips no date, so a move from 23:00
+// to 1:00 can run at once. Dates that an outage has left open are run or logged, as described below.
+// After that, the two schedules are separate jobs. So both run until the replicas with the old one have
+// stopped, and a change back within 40 days repeats runs.
 //
 // # Failures
 //

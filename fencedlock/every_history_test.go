@@ -186,3 +186,33 @@ func TestEveryWarnsOnceOfAClockThatIsAhead(t *testing.T) {
 		})
 	}
 }
+
+func TestEveryRunsOrLogsTheDatesThatAMoveLeavesOpen(t *testing.T) {
+	t.Parallel()
+	inTokyo := Job{Name: "j", Period: day, Offset: 2 * time.Hour, Location: time.FixedZone("Tokyo", 9*60*60)}
+	for name, c := range map[string]struct {
+		from, to  Job
+		down      time.Duration // from 1 January, 22:30
+		runs, log []string
+	}{
+		"east":                     {dailyAt(22), inTokyo, 20 * time.Hour, []string{"02T02", "03T02"}, nil},
+		"after a day":              {dailyAt(1), dailyAt(2), day + 5*time.Hour, []string{"02T02", "03T02"}, nil},
+		"after days":               {dailyAt(1), dailyAt(2), 3*day + 5*time.Hour, []string{"04T02", "05T02"}, []string{"has skipped periods", "from=2000-01-02T02", "until=2000-01-04T02"}},
+		"from a date with success": {hourly, daily, 5 * time.Hour, []string{"02T00"}, nil},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			onEachFleet(t, c.from, func(f *fleet) {
+				stop := f.start()
+				pass(22*time.Hour + 30*time.Minute)
+				stop()
+				pass(c.down)
+				before := f.runs()
+				f.deploy(stop, c.to)
+				pass(time.Minute)
+				f.wantRuns(append(before, c.runs...)...)
+				f.wantLog(c.log...)
+			})
+		})
+	}
+}

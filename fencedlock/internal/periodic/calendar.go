@@ -39,8 +39,10 @@ func (c Calendar) PeriodAt(t time.Time) time.Time {
 func (c Calendar) previous(due time.Time) time.Time { return c.PeriodAt(due.Add(-time.Nanosecond)) }
 
 // Next returns the start of the period after the one that starts at due.
-func (c Calendar) Next(due time.Time) time.Time {
-	span := c.spanOf(due)
+func (c Calendar) Next(due time.Time) time.Time { return c.periodAfter(c.spanOf(due)) }
+
+// periodAfter returns the start of the first period in a later span than the given one.
+func (c Calendar) periodAfter(span time.Time) time.Time {
 	for {
 		span = c.addSpans(span, 1)
 		if next, ok := c.dueIn(span); ok {
@@ -83,6 +85,12 @@ func (c Calendar) spanOf(t time.Time) time.Time {
 	}
 	monthsIntoSpan := (wall.Month() - time.January) % time.Month(c.Months)
 	return time.Date(wall.Year(), wall.Month()-monthsIntoSpan, 1, 0, 0, 0, 0, time.UTC)
+}
+
+// spanOnDateOf returns the span that has the wall time of t, in t's own zone.
+func (c Calendar) spanOnDateOf(t time.Time) time.Time {
+	c.Location = t.Location()
+	return c.spanOf(t)
 }
 
 func (c Calendar) addSpans(span time.Time, n int) time.Time {

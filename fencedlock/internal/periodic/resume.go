@@ -42,20 +42,23 @@ func (c *Cursor) goBackTo(success time.Time) {
 }
 
 // beginSchedule starts a schedule that has no success. If the job has moved here from another schedule,
-// it may have had the current period's run.
+// it may have had the current period's run, or have missed an earlier period's.
 func (c *Cursor) beginSchedule(ctx context.Context, latest Latest) error {
 	begun, err := c.readRecord(ctx, Begun, c.Due)
 	if err != nil {
 		return err
 	}
 	// A name may be meant to have two schedules, which must not stand in for each other.
-	runsBoth := c.RunsToo(latest.Schedule)
+	hasMoved := latest.Schedule != "" && !c.RunsToo(latest.Schedule)
 	hasRun := !begun.Newest.IsZero()
 	isFromWrongClock := c.until(latest.Due) > maxClockSkew
-	if !runsBoth && !hasRun && !isFromWrongClock && latest.covers(c.Calendar, c.Due) {
+	if hasMoved && !hasRun && !isFromWrongClock && latest.covers(c.Calendar, c.Due) {
 		return c.takeOver(ctx, latest)
 	}
 	c.Logger().InfoContext(ctx, "fencedlock: Redis has no success of this job on its schedule, so its current period runs now", "due", c.Due, "next", c.End())
+	if open := latest.firstOpenPeriod(c.Calendar); hasMoved && open.Before(c.Due) {
+		c.moveTo(open)
+	}
 	return nil
 }
 
@@ -83,6 +86,16 @@ func (c *Cursor) takeOver(ctx context.Context, latest Latest) error {
 // covers reports whether the success can stand for a period of calendar. It never stands for a later
 // day, week or month than its own, because many jobs choose their work by the date of due.
 func (l Latest) covers(calendar Calendar, due time.Time) bool {
-	ownWallTime := Calendar{Location: l.Due.Location()}.wallTime(l.Due)
-	return !calendar.spanOf(due).After(ownWallTime) && l.Next.After(due)
+	return !calendar.spanOf(due).After(calendar.spanOnDateOf(l.Due)) && l.Next.After(due)
+}
+
+// firstOpenPeriod returns the period of calendar on the date of the run that was due next. If that day,
+// week or month is not after the one of the success, it returns the first that is.
+func (l Latest) firstOpenPeriod(calendar Calendar) time.Time {
+	succeeded := calendar.spanOnDateOf(l.Due)
+	beforeNext := calendar.addSpans(calendar.spanOnDateOf(l.Next), -1)
+	if beforeNext.After(succeeded) {
+		return calendar.periodAfter(beforeNext)
+	}
+	return calendar.periodAfter(succeeded)
 }
