@@ -25,7 +25,8 @@ const pausesPerPeriod = 30
 // fn returns nil before its context ends, and no store has refused its fence. Between runs, resource is
 // free, and a caller that queues for it waits for at most one run of the job.
 //
-// If Redis loses its data, a period that has succeeded can run again, and due can go back.
+// If Redis loses its data, a period that has succeeded can run again, and due can go back. If the period
+// is longer than an hour, a replica that keeps running restores its success within about 15 minutes.
 //
 // # Changing a schedule
 //
@@ -129,6 +130,7 @@ func (s *schedule) repeat(ctx context.Context) error {
 		if err := s.locker.sleep(ctx, pause); err != nil {
 			return joinErrors("every", s.resource, err)
 		}
+		s.cursor.Restore(ctx)
 	}
 	return joinErrors("every", s.resource, contextError(ctx))
 }
@@ -159,13 +161,9 @@ func (s *schedule) backOff(ctx context.Context, logger *slog.Logger, failures in
 // reportSuccess must follow the release of the lock, because a hook may call the Locker.
 func (s *schedule) reportSuccess(ctx context.Context) {
 	success, h := s.cursor.TakeSuccess(), s.locker.opts.Hooks.JobSucceeded
-	if success == nil || h == nil {
-		return
+	if success != nil && h != nil {
+		h(context.WithoutCancel(ctx), s.resource, s.job, success.Due, success.At)
 	}
-	if success.At.IsZero() || success.At.After(s.now()) { // Redis has evicted the counter, or a clock was ahead
-		success.At = s.now()
-	}
-	h(context.WithoutCancel(ctx), s.resource, s.job, success.Due, success.At)
 }
 
 func (s *schedule) runsToo(schedule string) bool {

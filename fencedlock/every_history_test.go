@@ -1,9 +1,13 @@
 package fencedlock
 
 import (
+	"context"
 	"log/slog"
+	"strings"
 	"testing"
 	"time"
+
+	"github.com/fenced-go/fenced/fencedlock/internal/backendtest"
 )
 
 func dailyAt(hour int) Job {
@@ -212,6 +216,70 @@ func TestEveryRunsOrLogsTheDatesThatAMoveLeavesOpen(t *testing.T) {
 				pass(time.Minute)
 				f.wantRuns(append(before, c.runs...)...)
 				f.wantLog(c.log...)
+			})
+		})
+	}
+}
+
+func (f *fleet) wipeRedis() { f.d.each((*backendtest.Memory).Wipe) }
+
+func TestEveryRestoresASuccessThatRedisHasLost(t *testing.T) {
+	t.Parallel()
+	onEachFleet(t, Job{Name: "j", Months: 1}, func(f *fleet) {
+		f.level = slog.LevelInfo
+		stop := f.start()
+		pass(time.Hour)
+		for range 2 { // the second time, no running replica has run the job itself
+			f.wipeRedis()
+			pass(16 * time.Minute)
+			f.wantJobs("j 01T00:00 01T00:00")
+			stop()
+			stop = f.startMany(2)
+			pass(time.Hour)
+			f.wantRuns("01T00")
+		}
+		f.wantLog("level=INFO", "is recorded again", "due=2000-01-01T00")
+	})
+}
+
+func TestEveryIsOnTimeIfRedisRefusesToRestoreASuccess(t *testing.T) {
+	t.Parallel()
+	onEachFleet(t, Job{Name: "j", Period: 2 * time.Hour}, func(f *fleet) {
+		f.ttl = 3 * time.Hour // a write tries for that long
+		f.start()
+		pass(time.Minute)
+		f.wipeRedis()
+		f.d.fault(func(_ context.Context, c *backendtest.Call) error {
+			if c.Op != backendtest.Inspect && strings.Contains(c.Keys.Lock, "/done/2000-01-01T00") {
+				return backendtest.ErrDown
+			}
+			return nil
+		})
+		pass(2*time.Hour - time.Minute + time.Second)
+		f.wantRuns("01T00", "01T02")
+	})
+}
+
+func TestWaitingJobSendsFewRequests(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		job   Job
+		wait  time.Duration
+		limit int64 // for each node
+	}{
+		"daily":  {daily, day, 200},
+		"hourly": {hourly, 59 * time.Minute, 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			onEachFleet(t, c.job, func(f *fleet) {
+				f.start()
+				pass(30 * time.Second)
+				requests := f.countRequests()
+				pass(c.wait)
+				if got := requests.Load() / int64(len(f.d)); got > c.limit {
+					f.t.Errorf("got %d requests, want at most %d", got, c.limit)
+				}
 			})
 		})
 	}

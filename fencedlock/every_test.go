@@ -37,6 +37,7 @@ type fleet struct {
 	resource string
 	opts     *AcquireOptions
 	hooks    *Hooks
+	ttl      time.Duration // of the Lockers
 	store    *memstore.Store
 	clock    *skewed
 	level    slog.Level
@@ -69,7 +70,7 @@ func (f *fleet) Write(p []byte) (int, error) {
 
 func (f *fleet) locker() *Locker {
 	logger := slog.New(slog.NewTextHandler(f, &slog.HandlerOptions{Level: f.level}))
-	opts := &Options{Stores: []fencedstore.Claimer{f.store}, Logger: logger, Hooks: f.hooks}
+	opts := &Options{Stores: []fencedstore.Claimer{f.store}, Logger: logger, Hooks: f.hooks, TTL: f.ttl}
 	if len(f.d) == 1 {
 		return testLocker(f.t, f.d[0], f.clock, opts)
 	}

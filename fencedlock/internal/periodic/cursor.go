@@ -21,8 +21,10 @@ type Cursor struct {
 	FailedRuns int       // this replica's, in that period
 	Setbacks   int       // that period's attempts that have failed before a run, as in an outage
 
-	warnedOfClock bool
+	known         Latest    // the newest success that this replica knows of
+	recheckAt     time.Time // when to look whether the ledger still has that success
 	unreported    *Success
+	warnedOfClock bool
 }
 
 // Success is a period that has succeeded on some replica.
@@ -44,8 +46,10 @@ func (c *Cursor) Advance(ctx context.Context) (isDue bool, _ error) {
 		case err != nil:
 			return false, err
 		case done.Exists:
-			c.unreported = &Success{c.Due, done.Newest}
-			c.MoveOn()
+			if !c.known.Due.Equal(c.Due) { // otherwise the record may be restored, and younger than the success
+				c.known = c.Calendar.success(c.Due, done.Newest, c.known.Took)
+			}
+			c.finishPeriod()
 		case c.Due.Equal(current):
 			return true, nil
 		case c.Due.Before(previous):
@@ -80,6 +84,15 @@ func (c *Cursor) skip(ctx context.Context, until time.Time) {
 	c.moveTo(until)
 }
 
+// finishPeriod leaves the period c.Due, whose success is c.known.
+func (c *Cursor) finishPeriod() {
+	if c.known.At.IsZero() || c.known.At.After(c.Now()) { // Redis has evicted the counter, or a clock was ahead
+		c.known.At = c.Now()
+	}
+	c.unreported = &Success{c.Due, c.known.At}
+	c.MoveOn()
+}
+
 // MoveOn leaves the period c.Due.
 func (c *Cursor) MoveOn() { c.moveTo(c.End()) }
 
@@ -87,6 +100,7 @@ func (c *Cursor) moveTo(due time.Time) {
 	c.Due = due
 	c.FailedRuns = 0
 	c.Setbacks = 0
+	c.recheckAt = time.Time{}
 }
 
 // End returns the end of the period c.Due.

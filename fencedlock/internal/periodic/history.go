@@ -2,8 +2,12 @@ package periodic
 
 import (
 	"context"
+	"math/rand/v2"
 	"time"
 )
+
+// recheckEvery is how often, on average, a waiting replica looks whether the ledger still has the success.
+const recheckEvery = 10 * time.Minute
 
 // Ledger keeps the history of one job, which all replicas share.
 type Ledger interface {
@@ -63,9 +67,9 @@ func (c *Cursor) ExpectRun(ctx context.Context) (took time.Duration, _ error) {
 
 // Succeeded notes the success of this replica's run, and moves on to the next period.
 func (c *Cursor) Succeeded(ctx context.Context, at time.Time, took time.Duration) {
-	c.unreported = &Success{c.Due, at}
-	c.writeLatest(ctx, c.Calendar.success(c.Due, at, took))
-	c.MoveOn()
+	c.known = c.Calendar.success(c.Due, at, took)
+	c.writeLatest(ctx, c.known)
+	c.finishPeriod()
 }
 
 // Failed notes how long a failed run has taken, because the next run may be on another replica.
@@ -75,6 +79,33 @@ func (c *Cursor) Failed(ctx context.Context, took time.Duration) {
 	if err == nil && took > latest.Took {
 		latest.Took = took
 		c.writeLatest(ctx, latest)
+	}
+}
+
+// Restore records the current period's success again if the ledger has lost it. Otherwise the next
+// replica that starts would repeat the period, even weeks later. Call it at least each minute while waiting.
+func (c *Cursor) Restore(ctx context.Context) {
+	due := c.known.Due
+	isFrequent := c.Due.Sub(due) <= time.Hour // such a job soon runs anyway
+	mayDelayRun := c.until(c.Due) < recheckEvery/2
+	if isFrequent || mayDelayRun || c.until(c.recheckAt) > 0 || !due.Equal(c.Calendar.PeriodAt(c.Now())) {
+		return
+	}
+	c.recheckAt = c.Now().Add(recheckEvery/2 + rand.N(recheckEvery))
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	done, err := c.readRecord(ctx, Done, due)
+	if err != nil || done.Exists {
+		return
+	}
+	if err := c.WriteRecord(ctx, Done, due); err != nil {
+		return
+	}
+	c.Logger().InfoContext(ctx, "fencedlock: Redis had lost a job's success, so it is recorded again", "due", due)
+	latest, err := c.Ledger.ReadLatest(ctx)
+	if err == nil && latest.At.Before(c.known.At) { // another schedule may have a newer success
+		c.known.Took = max(c.known.Took, latest.Took)
+		c.writeLatest(ctx, c.known)
 	}
 }
 

@@ -12,6 +12,7 @@ func (c *Cursor) Resume(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	c.known = latest
 	done, err := c.readRecord(ctx, Done, c.Due)
 	switch {
 	case err != nil:
