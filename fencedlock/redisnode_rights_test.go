@@ -1,15 +1,18 @@
 package fencedlock_test
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/redis/go-redis/v9"
 
 	"github.com/fenced-go/fenced/fencedlock"
+	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
@@ -110,6 +113,52 @@ func TestPrintedRightsCoverTheOptionsOfTheClient(t *testing.T) {
 		t.Parallel()
 		g := testenv.NewSentinels(t, 0, 1)
 		use(t, workerFailover(t, g), g.Master, g.Sentinels[0])
+	})
+}
+
+func TestListingNamesTheMissingScan(t *testing.T) {
+	t.Parallel()
+	// list returns the errors of List and InspectJobs, after a job has run.
+	list := func(t *testing.T, l *fencedlock.Locker) []error {
+		t.Helper()
+		ctx, stop := context.WithCancel(t.Context())
+		defer stop()
+		err := l.Every(ctx, "r", fencedlock.Job{Name: "billing", Months: 12}, nil, func(context.Context, fencedstore.Fence, time.Time) error {
+			stop()
+			return errors.New("a bad item")
+		})
+		if !errors.Is(err, context.Canceled) {
+			t.Fatalf("Every: got %v, want context.Canceled", err)
+		}
+		var listErr error
+		for _, err := range l.List(t.Context(), "") {
+			listErr = err
+		}
+		return []error{listErr, l.InspectJobs(t.Context(), "r", func(string, time.Time, time.Time) {})}
+	}
+	wantScanNamed := func(t *testing.T, errs []error) {
+		t.Helper()
+		for _, err := range errs {
+			config, ok := errors.AsType[*fencedlock.ConfigError](err)
+			if !ok || !strings.Contains(config.Need, "scan") || strings.Contains(config.Need, "evalsha") {
+				t.Errorf("got %v, want a ConfigError whose Need names scan, and not evalsha", err)
+			}
+		}
+	}
+	t.Run("denied", func(t *testing.T) {
+		t.Parallel()
+		srv := testenv.NewRedis(t)
+		l := locker(t, client(t, srv.Addr(), minimal(t, srv, "worker", "fenced:*")), nil)
+		wantScanNamed(t, list(t, l))
+		srv.Do(t, testenv.PrintedUser(t, "worker", "`List`, `InspectJobs`")...)
+		if err := errors.Join(list(t, l)...); err != nil {
+			t.Errorf("with the printed right: got %v, want no error", err)
+		}
+	})
+	t.Run("disabled", func(t *testing.T) {
+		t.Parallel()
+		srv := testenv.NewRedis(t, "--rename-command", "SCAN", "HIDDEN")
+		wantScanNamed(t, list(t, locker(t, client(t, srv.Addr()), nil)))
 	})
 }
 

@@ -100,7 +100,7 @@ func (l *lister) eachPage(ctx context.Context, show func([]lockView) error) erro
 	}
 	for status, err := range l.locker.List(ctx, l.prefix) {
 		if err != nil {
-			return errors.Join(flush(), explainScanDenied(err))
+			return errors.Join(flush(), err)
 		}
 		page = append(page, status)
 		if len(page) == pageSize {

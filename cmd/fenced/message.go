@@ -8,7 +8,6 @@ import (
 	"regexp"
 	"strings"
 
-	"github.com/redis/go-redis/v9"
 	"github.com/spf13/cobra"
 
 	"github.com/fenced-go/fenced/cmd/fenced/internal/explain"
@@ -75,15 +74,6 @@ func describe(err error) string {
 		text += "; " + remedy
 	}
 	return secrets.Redact(text)
-}
-
-// explainScanDenied replaces Redis' NOPERM error from listing keys with a message that names +scan,
-// the only extra permission that listing needs.
-func explainScanDenied(err error) error {
-	if refusal, ok := errors.AsType[redis.Error](err); ok && redis.HasErrorPrefix(refusal, "NOPERM") {
-		return errors.New("the Redis user may not list keys; on every server it needs +scan, and the rights that fenced check asks for")
-	}
-	return err
 }
 
 func pointToHelp(cmd *cobra.Command, err error) error {

@@ -94,7 +94,7 @@ func TestErrorsNameTheirCause(t *testing.T) {
 	s.want("FENCED_QUORUM=yes fenced list", 1, "^fenced: FENCED_QUORUM: write true or false\n$")
 	s.redis.Do(t, "ACL", "SETUSER", "worker", "on", ">pw", "~*", "&*", "+@all", "-scan")
 	s.want("fenced list --redis worker:pw@$FENCED_REDIS", 1, `\+scan`)
-	s.want("fenced runs --redis worker:pw@$FENCED_REDIS", 1, `\+scan`)
+	s.want("fenced runs --redis worker:pw@$FENCED_REDIS", 1, `'scan' command.*rights on every server`)
 	s.withRole("version")
 	for _, args := range []string{"status job", "forget --yes", "raise --yes", "run job -- true", "run job --once day -- true"} {
 		p := testenv.Start(t, s.command("! fenced "+args))

@@ -72,7 +72,7 @@ func (s *servers) jobs(ctx context.Context, prefix string) (jobs []runlog.Job, _
 	}
 	all, scanErr := s.runs(prefix).Scan(ctx)
 	if scanErr != nil {
-		scanErr = fmt.Errorf("cannot read the runs: %w", explainScanDenied(scanErr))
+		scanErr = fmt.Errorf("cannot read the runs: %w", scanErr)
 	}
 	for _, name := range slices.Sorted(maps.Keys(all)) {
 		if fencedstore.ValidateResource(name) != nil { // releases 0.3.0 and 0.4.0 also recorded runs with invalid names

@@ -45,7 +45,7 @@ func (s *servers) periodicJobs(ctx context.Context, name string) (jobs []jobView
 	err := s.locker.InspectJobs(ctx, name, func(job string, succeeded, next time.Time) {
 		jobs = append(jobs, jobView{Name: job, Succeeded: succeeded, Next: next, Open: time.Now().After(next)})
 	})
-	return jobs, explainScanDenied(err)
+	return jobs, err
 }
 
 func (j jobView) String() string {
