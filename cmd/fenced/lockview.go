@@ -48,28 +48,6 @@ func (ms milliseconds) String() string {
 	return (time.Duration(ms) * time.Millisecond).Round(100 * time.Millisecond).String()
 }
 
-// withDetails gathers what "fenced status" prints: the lock's state, its mark, its last run and its
-// periodic jobs. If the mark cannot be read, it returns the rest along with the error.
-func (s *servers) withDetails(ctx context.Context, status fencedlock.Status) (lockView, error) {
-	views, markErr := s.withMarks(ctx, []fencedlock.Status{status})
-	view := views[0]
-	var err error
-	if view.LastRun, err = s.runs(status.Resource).Last(ctx, status.FenceID); err != nil {
-		view.Notes = append(view.Notes, "The last run cannot be read: "+describe(err))
-	}
-	var jobsErr error
-	if view.Jobs, jobsErr = s.periodicJobs(ctx, status.Resource); jobsErr != nil {
-		view.Notes = append(view.Notes, "The periodic jobs cannot be read: "+describe(jobsErr))
-	}
-	wasClaimed := view.Mark != nil && !view.Mark.ClaimedAt.IsZero()
-	wasLocked := status.Held || status.Newest != 0
-	hasRun := view.LastRun != nil || len(view.Jobs) > 0
-	if !wasLocked && !wasClaimed && !hasRun && cmp.Or(err, jobsErr, markErr) == nil {
-		view.Notes = append(view.Notes, "No use of this name is on record: check its spelling, --prefix and --redis.")
-	}
-	return view, markErr
-}
-
 // withMarks returns a view of each lock with its mark. If the marks cannot be read, it returns the
 // views without marks, and the error.
 func (s *servers) withMarks(ctx context.Context, statuses []fencedlock.Status) ([]lockView, error) {
@@ -229,6 +207,10 @@ func (v lockView) details() []string {
 	if v.LastRun != nil {
 		lines = append(lines, runDetails(*v.LastRun)...)
 	}
+	return append(lines, v.jobsAndNotes()...)
+}
+
+func (v lockView) jobsAndNotes() (lines []string) {
 	for _, job := range v.Jobs {
 		lines = append(lines, field("job", job))
 	}

@@ -19,10 +19,16 @@ import (
 
 const within = time.Minute
 
+// jobSearchTimeoutVariable sets jobSearchTimeout in the test binary when it acts as "fenced".
+const jobSearchTimeoutVariable = "TEST_JOB_SEARCH_TIMEOUT"
+
 // TestMain lets the test binary act as "fenced" or "mysql-job" when it is run under that name.
 func TestMain(m *testing.M) {
 	child.Main()
 	if filepath.Base(os.Args[0]) == "fenced" {
+		if timeout, err := time.ParseDuration(os.Getenv(jobSearchTimeoutVariable)); err == nil {
+			jobSearchTimeout = timeout
+		}
 		main()
 	}
 	if filepath.Base(os.Args[0]) == "mysql-job" {

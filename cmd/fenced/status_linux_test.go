@@ -1,8 +1,11 @@
 package main
 
 import (
+	"bytes"
 	"context"
 	"errors"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -106,13 +109,58 @@ func TestStatusTellsWhenEachPeriodicJobHasSucceeded(t *testing.T) {
 	}
 }
 
-func TestStatusShowsTheLockIfItMayNotListTheJobs(t *testing.T) {
-	t.Parallel()
-	s := newShell(t)
+// withPeriodicJob records a success of the job "statements" on the lock "ledger".
+func (s *shell) withPeriodicJob() *shell {
+	s.t.Helper()
 	client := redis.NewClient(&redis.Options{Addr: s.redis.Addr()})
 	defer func() { _ = client.Close() }()
 	newLocker := func(opts *fencedlock.Options) (*fencedlock.Locker, error) { return fencedlock.New(client, opts) }
-	tryJobOnce(t, newLocker, fencedlock.Job{Name: "statements", Months: 1}, nil)
+	tryJobOnce(s.t, newLocker, fencedlock.Job{Name: "statements", Months: 1}, nil)
+	return s
+}
+
+// beforeEachScan sends the command's requests to Redis through a proxy, which calls fn before each SCAN.
+func (s *shell) beforeEachScan(fn func()) {
+	s.t.Helper()
+	proxy, err := testenv.NewProxy(s.redis.DirectAddr())
+	must(s.t, err)
+	s.t.Cleanup(func() { _ = proxy.Close() })
+	proxy.OnRequest(func(request []byte) {
+		if bytes.Contains(request, []byte("\r\nscan\r\n")) {
+			fn()
+		}
+	})
+	s.env = append(s.env, "FENCED_REDIS="+proxy.Addr())
+}
+
+func TestStatusPrintsTheLockBeforeItSearchesForJobs(t *testing.T) {
+	t.Parallel()
+	s := newShell(t).withPeriodicJob()
+	s.redis.Do(t, "SET", "fenced:run/ledger/started", "unreadable") // causes a note
+	s.beforeEachScan(func() {
+		printed, err := os.ReadFile(filepath.Join(s.dir, "out"))
+		if !bytes.Contains(printed, []byte("The last run cannot be read")) {
+			t.Errorf("when the search began, got the output %q, %v; want the lock and its note", printed, err)
+		}
+	})
+	s.want("fenced status ledger >out && cat out", 0, `^name +ledger\nstate +free\nwaiters +0\nnote [^\n]*\njob +"statements"[^\n]*\n$`)
+}
+
+func TestStatusNamesTheSearchForJobsIfItTakesTooLong(t *testing.T) {
+	t.Parallel()
+	s := newShell(t).withPeriodicJob()
+	// Redis answers each SCAN, but the search needs 50 of them.
+	s.redis.Do(t, "EVAL", "for i = 1, 50000 do redis.call('SET', 'foreign:' .. i, '') end return 0", "0")
+	s.beforeEachScan(func() { <-time.After(50 * time.Millisecond) })
+	s.env = append(s.env, jobSearchTimeoutVariable+"=300ms")
+	const note = "The periodic jobs cannot be read: the search for them through all keys of Redis takes longer than 300ms"
+	s.want("fenced status ledger", 0, `state +free.*\nnote +`+note+`\n$`)
+	s.want("fenced status ledger --json | jq -c '[.state, .notes]'", 0, `^\["free",\["`+note+`"\]\]\n$`)
+}
+
+func TestStatusShowsTheLockIfItMayNotListTheJobs(t *testing.T) {
+	t.Parallel()
+	s := newShell(t).withPeriodicJob()
 	s.redis.Do(t, "ACL", "SETUSER", "default", "-scan")
 	s.want("fenced status ledger", 0, `state +free.*The periodic jobs cannot be read: .*needs \+scan`)
 	s.want("fenced status other | grep -c periodic", 1, "^0\n$")
