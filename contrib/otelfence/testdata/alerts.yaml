@@ -1,3 +1,4 @@
+# Each process exports its own threshold, with the labels of its other series but for those named fenced_*.
 rule_files: [../alerts.yaml]
 tests:
   # All is well for 20 minutes. Then each alert fires, and later resolves.
@@ -94,14 +95,17 @@ tests:
   # Long holds and waits, with a job and a group for each case.
   - interval: 1m
     input_series:
-      - {series: 'fenced_lock_hold_threshold_seconds{job="waiters"}', values: 600x40}
-      - {series: 'fenced_lock_hold_threshold_seconds{job="turned away"}', values: 600x40}
-      - {series: 'fenced_lock_hold_threshold_seconds{job="elsewhere"}', values: 600x40}
-      - {series: 'fenced_lock_hold_threshold_seconds{job="alone"}', values: 600x40}
-      - {series: 'fenced_lock_hold_threshold_seconds{job="leader"}', values: 600x40}
-      - {series: 'fenced_lock_hold_threshold_seconds{job="blocks others"}', values: 600x40}
-      - {series: 'fenced_lock_hold_threshold_seconds{job="seldom asked"}', values: 600x40}
-      - {series: 'fenced_lock_hold_threshold_seconds{job="nightly"}', values: 7200x40}
+      - {series: 'fenced_lock_hold_threshold_seconds{job="waiters",instance="a"}', values: 600x40}
+      - {series: 'fenced_lock_hold_threshold_seconds{job="waiters",instance="b"}', values: 600x40}
+      - {series: 'fenced_lock_hold_threshold_seconds{job="turned away",instance="a"}', values: 600x40}
+      - {series: 'fenced_lock_hold_threshold_seconds{job="elsewhere",instance="b"}', values: 600x40}
+      - {series: 'fenced_lock_hold_threshold_seconds{job="alone",instance="a"}', values: 600x40}
+      - {series: 'fenced_lock_hold_threshold_seconds{job="leader",instance="a"}', values: 600x40}
+      - {series: 'fenced_lock_hold_threshold_seconds{job="leader",instance="b"}', values: 600x40}
+      - {series: 'fenced_lock_hold_threshold_seconds{job="blocks others",instance="a"}', values: 600x40}
+      - {series: 'fenced_lock_hold_threshold_seconds{job="seldom asked",instance="a"}', values: 600x40}
+      - {series: 'fenced_lock_hold_threshold_seconds{job="nightly",instance="a"}', values: 7200x40}
+      - {series: 'fenced_lock_hold_threshold_seconds{job="nightly",instance="b"}', values: 7200x40}
       - {series: 'fenced_lock_hold_age_seconds{job="waiters",instance="a",fenced_group="waiters",fenced_election="false"}', values: 0+60x20 0x20}
       - {series: 'fenced_lock_hold_age_seconds{job="turned away",instance="a",fenced_group="turned away",fenced_election="false"}', values: 0+60x20 0x20}
       - {series: 'fenced_lock_hold_age_seconds{job="alone",instance="a",fenced_group="alone",fenced_election="false"}', values: 0+60x20 0x20}
@@ -137,8 +141,8 @@ tests:
   # A holder and a waiter are killed in minute 15, and a Pushgateway keeps their last ages.
   - interval: 1m
     input_series:
-      - {series: 'fenced_lock_hold_threshold_seconds{job="holder"}', values: 600x40}
-      - {series: 'fenced_lock_hold_threshold_seconds{job="waiter"}', values: 600x40}
+      - {series: 'fenced_lock_hold_threshold_seconds{job="holder",instance="a"}', values: 600x40}
+      - {series: 'fenced_lock_hold_threshold_seconds{job="waiter",instance="a"}', values: 600x40}
       - {series: 'fenced_lock_hold_age_seconds{job="holder",instance="a",fenced_group="a",fenced_election="false"}', values: 0+60x15 900x25}
       - {series: 'fenced_lock_wait_age_seconds{job="waiter",instance="a",fenced_group="b",fenced_election="false"}', values: 0+60x15 900x25}
       - {series: 'fenced_last_event_time_seconds{job="holder",fenced_group="a",fenced_event="held"}', values: 0+60x40}
@@ -165,7 +169,8 @@ tests:
   # that hangs while another succeeds fires nothing.
   - interval: 1m
     input_series:
-      - {series: 'fenced_lock_hold_threshold_seconds{job="a"}', values: 600x40}
+      - {series: 'fenced_lock_hold_threshold_seconds{job="a",instance="1"}', values: 600x40}
+      - {series: 'fenced_lock_hold_threshold_seconds{job="a",instance="2"}', values: 600x40}
       - {series: 'fenced_job_overdue_seconds{job="a",instance="1",fenced_job="failing"}', values: 0x5 60+60x19 0x15}
       - {series: 'fenced_job_overdue_seconds{job="a",instance="2",fenced_job="failing"}', values: 0x5 60+60x30}
       - {series: 'fenced_job_overdue_seconds{job="a",instance="1",fenced_job="healthy"}', values: 0x40}
@@ -185,7 +190,9 @@ tests:
   # still count together, also if each has a label for its pod.
   - interval: 1m
     input_series:
-      - {series: 'fenced_lock_hold_threshold_seconds{job="a"}', values: 600x20}
+      - {series: 'fenced_lock_hold_threshold_seconds{job="a",namespace="production",instance="1",pod="p1"}', values: 600x20}
+      - {series: 'fenced_lock_hold_threshold_seconds{job="a",namespace="staging",instance="2",pod="s1"}', values: 600x20}
+      - {series: 'fenced_lock_hold_threshold_seconds{job="a",namespace="staging",instance="3",pod="s2"}', values: 600x20}
       - {series: 'fenced_job_overdue_seconds{job="a",namespace="production",instance="1",pod="p1",fenced_job="billing"}', values: 0+60x20}
       - {series: 'fenced_job_overdue_seconds{job="a",namespace="staging",instance="2",pod="s1",fenced_job="billing"}', values: 0x20}
       - {series: 'fenced_job_overdue_seconds{job="a",namespace="staging",instance="3",pod="s2",fenced_job="billing"}', values: 0+60x20}
@@ -194,3 +201,78 @@ tests:
         expr: count by (alertname, namespace) (ALERTS{alertstate="firing"})
         exp_samples:
           - {labels: '{alertname="FencedJobOverdue",namespace="production"}', value: 1}
+
+  # With Prometheus' Helm chart, all services share the label job, and a series has the labels of its pod.
+  # The LongHold of "reports" delays no alert of another service, and the others' LongHold fires none of "reports".
+  - interval: 1m
+    input_series:
+      - {series: 'fenced_lock_hold_threshold_seconds{job="pods",app="billing",instance="1"}', values: 600x20}
+      - {series: 'fenced_job_overdue_seconds{job="pods",app="billing",instance="1",fenced_group="g",fenced_job="billing"}', values: 0+60x20}
+      - {series: 'fenced_job_overdue_seconds{job="pods",app="billing",instance="1",fenced_job="billing"}', values: 0+60x20}
+      - {series: 'fenced_lock_hold_age_seconds{job="pods",app="billing",instance="1",fenced_group="billing holds",fenced_election="false"}', values: 0+60x20}
+      - {series: 'fenced_lock_wait_age_seconds{job="pods",app="billing",instance="1",fenced_group="billing waits",fenced_election="false"}', values: 0+60x20}
+      - {series: 'fenced_lock_hold_threshold_seconds{job="pods",app="reports",instance="2"}', values: 7200x20}
+      - {series: 'fenced_job_overdue_seconds{job="pods",app="reports",instance="2",fenced_group="g",fenced_job="reports"}', values: 0+60x20}
+      - {series: 'fenced_job_overdue_seconds{job="pods",app="reports",instance="2",fenced_job="reports"}', values: 0+60x20}
+      - {series: 'fenced_lock_hold_age_seconds{job="pods",app="reports",instance="2",fenced_group="reports holds",fenced_election="false"}', values: 0+60x20}
+      - {series: 'fenced_lock_wait_age_seconds{job="pods",app="reports",instance="2",fenced_group="reports waits",fenced_election="false"}', values: 0+60x20}
+    promql_expr_test:
+      - {eval_time: 10m, expr: ALERTS, exp_samples: []}
+      - eval_time: 20m
+        expr: count by (alertname, fenced_group, fenced_job) (ALERTS{alertstate="firing"})
+        exp_samples:
+          - {labels: '{alertname="FencedJobOverdue",fenced_job="billing"}', value: 1}
+          - {labels: '{alertname="FencedJobOverdue",fenced_group="g",fenced_job="billing"}', value: 1}
+          - {labels: '{alertname="FencedLongHold",fenced_group="billing holds"}', value: 1}
+          - {labels: '{alertname="FencedWaiterStuck",fenced_group="billing waits"}', value: 1}
+
+  # With that chart, replicas differ in their node, their revision, and their place in a StatefulSet.
+  # One hung replica fires nothing. If all fail, there is one alert, with the time of the least overdue.
+  - interval: 1m
+    input_series:
+      - {series: 'fenced_lock_hold_threshold_seconds{job="pods",app="web",instance="web:0",pod="web-0",node="n0",pod_template_hash="old"}', values: 600x30}
+      - {series: 'fenced_job_overdue_seconds{job="pods",app="web",instance="web:0",pod="web-0",node="n0",pod_template_hash="old",fenced_job="billing"}', values: 0+60x30}
+      - {series: 'fenced_lock_hold_threshold_seconds{job="pods",app="web",instance="web:1",pod="web-1",node="n1",pod_template_hash="new"}', values: 600x30}
+      - {series: 'fenced_job_overdue_seconds{job="pods",app="web",instance="web:1",pod="web-1",node="n1",pod_template_hash="new",fenced_job="billing"}', values: 0x15 60+60x14}
+      - {series: 'fenced_lock_hold_threshold_seconds{job="pods",app="db",instance="db:0",pod="db-0",node="n0",controller_revision_hash="old",statefulset_kubernetes_io_pod_name="db-0",apps_kubernetes_io_pod_index="0"}', values: 600x30}
+      - {series: 'fenced_job_overdue_seconds{job="pods",app="db",instance="db:0",pod="db-0",node="n0",controller_revision_hash="old",statefulset_kubernetes_io_pod_name="db-0",apps_kubernetes_io_pod_index="0",fenced_job="billing"}', values: 0+60x30}
+      - {series: 'fenced_lock_hold_threshold_seconds{job="pods",app="db",instance="db:1",pod="db-1",node="n1",controller_revision_hash="new",statefulset_kubernetes_io_pod_name="db-1",apps_kubernetes_io_pod_index="1"}', values: 600x30}
+      - {series: 'fenced_job_overdue_seconds{job="pods",app="db",instance="db:1",pod="db-1",node="n1",controller_revision_hash="new",statefulset_kubernetes_io_pod_name="db-1",apps_kubernetes_io_pod_index="1",fenced_job="billing"}', values: 0x15 60+60x14}
+    promql_expr_test:
+      - {eval_time: 25m, expr: ALERTS, exp_samples: []}
+    alert_rule_test:
+      - eval_time: 30m
+        alertname: FencedJobOverdue
+        exp_alerts:
+          - exp_labels: {job: pods, app: web, fenced_job: billing, severity: critical}
+            exp_annotations: &overdue
+              summary: The periodic job billing has stopped succeeding, and is overdue by 15m 0s.
+              runbook_url: https://github.com/fenced-go/fenced/blob/main/docs/runbook.md#a-periodic-job-does-not-succeed
+          - exp_labels: {job: pods, app: db, fenced_job: billing, severity: critical}
+            exp_annotations: *overdue
+
+  # With that chart, the quick acquires of "web" do not hide the slow ones of "billing". Nor do its answers
+  # hide that "billing" fails to reach Redis every 10 minutes. The replicas of "web" count together.
+  - interval: 1m
+    input_series:
+      - {series: 'fenced_lock_wait_duration_seconds_bucket{job="pods",app="billing",instance="1",pod="b",node="n1",fenced_outcome="acquired",le="10"}', values: 0x20}
+      - {series: 'fenced_lock_wait_duration_seconds_bucket{job="pods",app="billing",instance="1",pod="b",node="n1",fenced_outcome="acquired",le="30"}', values: 0+1x20}
+      - {series: 'fenced_lock_wait_duration_seconds_bucket{job="pods",app="billing",instance="1",pod="b",node="n1",fenced_outcome="acquired",le="+Inf"}', values: 0+1x20}
+      - {series: 'fenced_lock_wait_duration_seconds_bucket{job="pods",app="web",instance="2",pod="w1",node="n1",fenced_outcome="acquired",le="10"}', values: 0+100x20}
+      - {series: 'fenced_lock_wait_duration_seconds_bucket{job="pods",app="web",instance="2",pod="w1",node="n1",fenced_outcome="acquired",le="30"}', values: 0+100x20}
+      - {series: 'fenced_lock_wait_duration_seconds_bucket{job="pods",app="web",instance="2",pod="w1",node="n1",fenced_outcome="acquired",le="+Inf"}', values: 0+100x20}
+      - {series: 'fenced_lock_wait_duration_seconds_bucket{job="pods",app="web",instance="3",pod="w2",node="n2",fenced_outcome="error",error_type="unavailable",le="10"}', values: 0x20}
+      - {series: 'fenced_lock_wait_duration_seconds_bucket{job="pods",app="web",instance="3",pod="w2",node="n2",fenced_outcome="error",error_type="unavailable",le="30"}', values: 0+1x20}
+      - {series: 'fenced_lock_wait_duration_seconds_bucket{job="pods",app="web",instance="3",pod="w2",node="n2",fenced_outcome="error",error_type="unavailable",le="+Inf"}', values: 0+1x20}
+      - {series: 'fenced_last_event_time_seconds{job="pods",app="billing",instance="1",pod="b",node="n1",fenced_event="request_failures"}', values: _x5 300x9 900x5}
+      - {series: 'fenced_last_event_time_seconds{job="pods",app="web",instance="2",pod="w1",node="n1",fenced_event="answered"}', values: 1+60x20}
+      - {series: 'fenced_last_event_time_seconds{job="pods",app="web",instance="3",pod="w2",node="n2",fenced_group="g",fenced_event="request_failures"}', values: _x5 300x9 900x5}
+    promql_expr_test:
+      - eval_time: 20m
+        expr: count by (alertname, app) (ALERTS{alertstate="firing"})
+        exp_samples:
+          - {labels: '{alertname="FencedSlowAcquire",app="billing"}', value: 1}
+          - {labels: '{alertname="FencedRedisUnavailable"}', value: 1}
+      - eval_time: 20m
+        expr: count by (app) (fenced:redis_failure:time - fenced:redis_outage:start_time >= 180)
+        exp_samples: [{labels: '{app="billing"}', value: 1}]
