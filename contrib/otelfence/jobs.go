@@ -61,14 +61,28 @@ func (j *jobs) recordSuccess(key jobKey, due, at time.Time) {
 // clocks may go back.
 func periodAfter(job fencedlock.Job, t time.Time) time.Time {
 	zone := cmp.Or(job.Location, time.UTC)
-	_, zoneOffset := t.In(zone).Zone()
-	// Count the months from the date on which the period's calendar month began.
-	start := t.UTC().Add(time.Duration(zoneOffset)*time.Second - job.Offset)
-	length := start.AddDate(0, job.Months, 0).Sub(start) + job.Period
 	if zone != time.UTC {
-		length += time.Hour
+		t = t.Add(time.Hour)
 	}
-	return t.Add(length)
+	if job.Months == 0 {
+		return t.Add(job.Period)
+	}
+	// Months differ in length, so go back to the period that contains t. Count in local time, written as UTC.
+	_, zoneOffset := t.In(zone).Zone()
+	wall := t.UTC().Add(time.Duration(zoneOffset) * time.Second)
+	span := time.Date(wall.Year()+1, time.January, 1, 0, 0, 0, 0, time.UTC)
+	for dueIn(job, span).After(wall) {
+		span = span.AddDate(0, -job.Months, 0)
+	}
+	nextDue := dueIn(job, span.AddDate(0, job.Months, 0))
+	return t.Add(nextDue.Sub(dueIn(job, span)))
+}
+
+// dueIn returns when job is due in the job.Months months that begin at span. If these months are too
+// short for job.Offset, the job is due on their last day, at the same time of day.
+func dueIn(job fencedlock.Job, span time.Time) time.Time {
+	toLastDay := span.AddDate(0, job.Months, -1).Sub(span)
+	return span.Add(min(job.Offset, toLastDay+job.Offset%(24*time.Hour)))
 }
 
 // observeJobs reports the worst values of each name and group, because one job can run on many

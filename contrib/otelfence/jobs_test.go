@@ -78,6 +78,24 @@ func TestCalendarJobIsOverdueAfterItsOwnPeriod(t *testing.T) {
 		"local month": {fencedlock.Job{Months: 1, Location: berlin}, "2000-10-01T00:00:00+02:00", "2000-10-01T00:05:00+02:00", "2000-11-01T00:05:00+01:00"},
 		"long day":    {fencedlock.Job{Period: day, Location: berlin}, "2000-10-29T00:00:00+02:00", "2000-10-29T00:05:00+02:00", "2000-10-30T00:05:00+01:00"},
 		"moved job":   {fencedlock.Job{Period: day, Offset: 12 * time.Hour}, "2000-01-02T12:00:00Z", "2000-01-02T09:00:00Z", "2000-01-03T12:00:00Z"},
+
+		// A period that is too short for its Offset begins on its last day.
+		"end of January":          {fencedlock.Job{Months: 1, Offset: 30 * day}, "2001-01-31T00:00:00Z", "2001-01-31T00:05:00Z", "2001-02-28T00:05:00Z"},
+		"end of February":         {fencedlock.Job{Months: 1, Offset: 30 * day}, "2001-02-28T00:00:00Z", "2001-02-28T00:05:00Z", "2001-03-31T00:05:00Z"},
+		"end of December":         {fencedlock.Job{Months: 1, Offset: 30 * day}, "2000-12-31T00:00:00Z", "2001-01-01T00:05:00Z", "2001-02-01T00:05:00Z"},
+		"before a leap day":       {fencedlock.Job{Months: 1, Offset: 30 * day}, "2004-01-31T00:00:00Z", "2004-01-31T00:05:00Z", "2004-02-29T00:05:00Z"},
+		"leap day":                {fencedlock.Job{Months: 1, Offset: 30 * day}, "2004-02-29T00:00:00Z", "2004-02-29T00:05:00Z", "2004-03-31T00:05:00Z"},
+		"29th":                    {fencedlock.Job{Months: 1, Offset: 28 * day}, "2001-02-28T00:00:00Z", "2001-02-28T00:05:00Z", "2001-03-29T00:05:00Z"},
+		"29th in a leap year":     {fencedlock.Job{Months: 1, Offset: 28 * day}, "2004-02-29T00:00:00Z", "2004-02-29T00:05:00Z", "2004-03-29T00:05:00Z"},
+		"30th at noon":            {fencedlock.Job{Months: 1, Offset: 29*day + 12*time.Hour}, "2001-02-28T12:00:00Z", "2001-02-28T12:05:00Z", "2001-03-30T12:05:00Z"},
+		"end of a quarter":        {fencedlock.Job{Months: 3, Offset: 91 * day}, "2001-06-30T00:00:00Z", "2001-06-30T00:05:00Z", "2001-09-30T00:05:00Z"},
+		"end of a short quarter":  {fencedlock.Job{Months: 3, Offset: 91 * day}, "2001-03-31T00:00:00Z", "2001-03-31T00:05:00Z", "2001-06-30T00:05:00Z"},
+		"late in a quarter":       {fencedlock.Job{Months: 3, Offset: 91 * day}, "2001-03-31T00:00:00Z", "2001-05-10T00:05:00Z", "2001-08-09T00:05:00Z"},
+		"end of a year":           {fencedlock.Job{Months: 12, Offset: 365 * day}, "2003-12-31T00:00:00Z", "2003-12-31T00:05:00Z", "2004-12-31T00:05:00Z"},
+		"end of a leap year":      {fencedlock.Job{Months: 12, Offset: 365 * day}, "2004-12-31T00:00:00Z", "2004-12-31T00:05:00Z", "2005-12-31T00:05:00Z"},
+		"end of a local February": {fencedlock.Job{Months: 1, Offset: 30 * day, Location: berlin}, "2001-02-28T00:00:00+01:00", "2001-02-28T00:05:00+01:00", "2001-03-31T01:05:00+01:00"},
+		// The clocks go back during the run, so they show an earlier time at its end than at its start.
+		"30th in a repeated hour": {fencedlock.Job{Months: 1, Offset: 29*day + 150*time.Minute, Location: berlin}, "2005-10-30T02:30:00+02:00", "2005-10-30T02:10:00+01:00", "2005-11-30T03:10:00+01:00"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := newService(t)
