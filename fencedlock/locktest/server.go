@@ -151,13 +151,8 @@ var tagEscaper = strings.NewReplacer("%", "%25", "{", "%7B", "}", "%7D")
 // lockKeys returns the lock keys of resource under any prefix. Matching by suffix is safe, because
 // prefixes cannot contain braces.
 func (s *Server) lockKeys(resource string) []string {
-	var locks []string
-	for _, key := range s.keys() {
-		if strings.HasSuffix(key, "{"+tagEscaper.Replace(resource)+"}:lock") {
-			locks = append(locks, key)
-		}
-	}
-	return locks
+	suffix := "{" + tagEscaper.Replace(resource) + "}:lock"
+	return slices.DeleteFunc(s.keys(), func(key string) bool { return !strings.HasSuffix(key, suffix) })
 }
 
 // stealScript replaces a lock's holder atomically, so that no waiter gets the lock in between. KEYS
