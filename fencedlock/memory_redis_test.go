@@ -103,8 +103,8 @@ func (c *pooledContext) Value(key any) any           { return c.read().Value(key
 
 func TestNoTimerReadsAPooledContextAfterTheCall(t *testing.T) {
 	t.Parallel()
-	server := locktest.Start(t) // outside the bubble, whose clock the server's connections would block
 	synctest.Test(t, func(t *testing.T) {
+		server := locktest.Start(t)
 		l := server.Locker(t, nil)
 		ctx := &pooledContext{}
 		for range 2 {

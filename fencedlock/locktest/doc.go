@@ -36,15 +36,23 @@
 // It cannot show that the lock itself is correct.
 //
 // The server runs all commands under one mutex, so do not measure speed on it. If a test locks more
-// than 2,000 resources in one call, use a real Redis. TTLs expire in real time, by the clock of the
-// process.
+// than 2,000 resources in one call, use a real Redis.
 //
 // A test that waits for a lock must be a 64-bit program. Waiting increments the fence counter, and
 // miniredis counts in an int, which is too small for a fence in a 32-bit program. The acquire or
 // release then fails with "value is not an integer or out of range".
 //
-// Do not use the server inside testing/synctest, where the test hangs. [docs/testing.md] says why,
-// and shows tests with SQL mocks and with a database.
+// # Fake time
+//
+// Under testing/synctest, TTLs, delays and schedules follow the bubble's clock. Start the Server
+// inside the bubble, or the test panics. Connect with [Server.Locker] or [Server.Client], and wait
+// for your goroutines before the test ends. The clock stands still while a goroutine waits for a
+// socket or a mutex, so the test hangs if:
+//
+//   - it calls [Server.Addr], or uses a real database;
+//   - two goroutines release one lock at once, and a fault or a closed Server delays the first.
+//
+// [docs/testing.md] shows a month of a schedule, and tests with SQL mocks and with a database.
 //
 // # Errors
 //

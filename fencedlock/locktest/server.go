@@ -1,10 +1,11 @@
 package locktest
 
 import (
-	"crypto/fips140"
 	"fmt"
+	"net"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -17,11 +18,16 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 )
 
-// Server is an in-process Redis on a free port of 127.0.0.1. Its keys expire in real time. Start
-// three Servers to test a quorum.
+// Server is an in-process Redis. Its keys expire by the clock of package time, which is fake under
+// testing/synctest. Start three Servers to test a quorum.
 type Server struct {
-	mini  *miniredis.Miniredis
-	clock *expiryClock
+	mini      *miniredis.Miniredis
+	front     *server.Server // has the clients' connections, and passes their commands to mini
+	listener  net.Listener
+	accepting sync.Once
+
+	clockMu sync.Mutex
+	clock   time.Time // the time up to which the TTLs have run
 }
 
 // Start starts a Server that ends with the test. It is for tests; a program
@@ -38,47 +44,66 @@ func Start(tb testing.TB) *Server {
 
 // NewServer starts a Server. The caller must call Close.
 func NewServer() (*Server, error) {
-	mini := miniredis.NewMiniRedis()
-	var err error
-	// miniredis hashes scripts with SHA-1, which FIPS-only mode forbids. The server's goroutines
-	// inherit this exemption.
-	fips140.WithoutEnforcement(func() { err = mini.Start() })
+	listener, err := net.Listen("tcp", "127.0.0.1:0") //nolint:noctx // there is no name to look up
 	if err != nil {
 		return nil, fmt.Errorf("locktest: start a server: %w", err)
 	}
-	clock := &expiryClock{mini: mini, last: time.Now()}
-	answerInfo := serverInfoHook()
-	mini.Server().SetPreHook(func(peer *server.Peer, cmd string, args ...string) bool {
-		clock.beforeCommand(peer)
-		return answerInfo(peer, cmd, args...)
+	s := &Server{mini: miniredis.NewMiniRedis(), front: server.NewServerConn(), listener: listener, clock: time.Now()}
+	_, _ = s.mini.Dial() // starts mini without a port, which cannot fail
+	commands := s.mini.Server()
+	// A quorum needs its servers to be distinct, and up for long enough to vote.
+	info := "# Server\r\nrun_id:" + fencedstore.NewHolder() + "\r\nuptime_in_seconds:86400\r\n"
+	s.front.SetPreHook(func(peer *server.Peer, cmd string, args ...string) bool {
+		s.advanceClock() // the commands of a script bypass front, so no key expires during a script
+		if cmd == "INFO" && len(args) == 1 && strings.EqualFold(args[0], "server") {
+			peer.WriteBulk(info)
+		} else {
+			commands.Dispatch(peer, append([]string{cmd}, args...))
+		}
+		return true
 	})
-	return &Server{mini: mini, clock: clock}, nil
+	return s, nil
 }
 
-// serverInfoHook returns a hook that answers "INFO server" with a unique run_id and a day of
-// uptime. A quorum needs its servers to be distinct, and up for long enough to vote.
-func serverInfoHook() server.Hook {
-	text := "# Server\r\nrun_id:" + fencedstore.NewHolder() + "\r\nuptime_in_seconds:86400\r\n"
-	return func(c *server.Peer, cmd string, args ...string) bool {
-		if !strings.EqualFold(cmd, "INFO") || len(args) != 1 || !strings.EqualFold(args[0], "server") {
-			return false
-		}
-		c.WriteBulk(text)
-		return true
+// advanceClock shortens all TTLs by the time since its last call.
+//
+// The ClockTTL option of miniredis also expires keys between the commands of a script, unlike Redis.
+// A script could then read its lock, extend nothing, and report success.
+func (s *Server) advanceClock() {
+	s.clockMu.Lock()
+	defer s.clockMu.Unlock()
+	// Wait for a running script first. Otherwise the wait would count against a TTL that is set next.
+	s.mini.Lock()
+	now := time.Now()
+	s.mini.Unlock()
+	if now.After(s.clock) { // a synctest bubble is in the past of a Server that was started outside it
+		s.mini.FastForward(now.Sub(s.clock))
+		s.clock = now
 	}
 }
 
 // Close stops the server and cuts all connections.
-func (s *Server) Close() { s.mini.Close() }
+func (s *Server) Close() {
+	_ = s.listener.Close()
+	s.mini.Close() // before front, which must get no further connection, and waits for blocking commands
+	s.front.Close()
+}
 
-// Addr returns the server's host and port.
-func (s *Server) Addr() string { return s.mini.Addr() }
+// Addr returns the server's host and port, on 127.0.0.1. The port answers once Addr has been called.
+// Do not call Addr under testing/synctest: waiting for a socket stops the bubble's clock.
+func (s *Server) Addr() string {
+	s.accepting.Do(func() { go s.accept() })
+	return s.listener.Addr().String()
+}
 
-// Client returns a new client with hooks, such as [Faults]. It is closed when
-// the test ends.
+// Client returns a new client with hooks, such as [Faults]. It connects in memory, and is closed
+// when the test ends.
 func (s *Server) Client(tb testing.TB, hooks ...redis.Hook) *redis.Client {
 	tb.Helper()
-	rdb := redis.NewClient(&redis.Options{Addr: s.Addr()})
+	// Addr only names the server, as in a quorum's errors. go-redis would look up a host name, but not
+	// an IP address. The pool is large, because a wait for a connection takes a timer from a global
+	// cache of go-redis, and a timer of another synctest bubble ends the process.
+	rdb := redis.NewClient(&redis.Options{Addr: s.listener.Addr().String(), Dialer: s.dial, PoolSize: 1000})
 	for _, h := range hooks {
 		rdb.AddHook(h)
 	}
@@ -142,7 +167,7 @@ func (s *Server) hasReservedFences(key string) bool {
 
 // keys returns all keys that have not expired.
 func (s *Server) keys() []string {
-	s.clock.advance()
+	s.advanceClock()
 	return s.mini.Keys()
 }
 

@@ -242,8 +242,8 @@ func TestServerWorksWithOnlyFIPSAlgorithms(t *testing.T) {
 // as on Windows.
 func TestFencesRiseAfterWipeOnACoarseClock(t *testing.T) {
 	t.Parallel()
-	s := locktest.Start(t) // outside the bubble, whose clock the server's connections would block
 	synctest.Test(t, func(t *testing.T) {
+		s := locktest.Start(t)
 		first := acquire(t, s.Locker(t, nil), resource).Fence()
 		s.Wipe()
 		second := acquire(t, s.Locker(t, nil), resource).Fence()

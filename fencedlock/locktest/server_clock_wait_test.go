@@ -13,18 +13,18 @@ func TestCommandBehindAScriptGetsTheTimeAfterItsWait(t *testing.T) {
 	s := Start(t)
 	s.mini.Lock() // as a running script does
 	var command sync.WaitGroup
-	command.Go(s.clock.advance)
+	command.Go(s.advanceClock)
 	testenv.Eventually(t, time.Minute, "the command waits", func() bool {
-		idle := s.clock.mu.TryLock()
+		idle := s.clockMu.TryLock()
 		if idle {
-			s.clock.mu.Unlock()
+			s.clockMu.Unlock()
 		}
 		return !idle
 	})
 	scriptEnd := time.Now()
 	s.mini.Unlock()
 	command.Wait()
-	if s.clock.last.Before(scriptEnd) {
-		t.Errorf("the clock is %v behind the script's end, want it caught up", scriptEnd.Sub(s.clock.last))
+	if s.clock.Before(scriptEnd) {
+		t.Errorf("the clock is %v behind the script's end, want it caught up", scriptEnd.Sub(s.clock))
 	}
 }
