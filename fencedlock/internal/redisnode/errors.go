@@ -82,11 +82,8 @@ var transientCodes = []string{
 const needRights = "the Redis user needs the commands evalsha, eval, get, set, incr, incrby, del, pttl, pexpire, " +
 	"llen, lpop, lpos, lrem, lset, rpush, publish, subscribe and ping on the keys and channels <prefix>*, and what docs/redis.md adds for its client"
 
-// permanentCodes mark refusals that only a change of configuration cures. The first match counts,
-// and punctuation in the reply is ignored.
+// permanentCodes mark refusals that only a change of configuration cures.
 var permanentCodes = []struct{ code, need string }{
-	{"run the scan command", "the Redis user needs +scan on every server, to list keys"},
-	{"unknown command scan", "Redis needs the command scan, to list keys"},
 	{"NOPERM", needRights},
 	{"user executing the script", needRights},
 	{"WRONGTYPE", "a key of the lock must hold a string, it holds another type"},

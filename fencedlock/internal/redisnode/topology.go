@@ -135,6 +135,9 @@ func (n *Node) Scan(ctx context.Context, pattern string, yield func(keys []strin
 			step, cancel := context.WithTimeout(ctx, n.timeouts.Request())
 			keys, cursor, err = primary.Scan(step, cursor, pattern, scanCount).Result()
 			cancel()
+			if redis.HasErrorPrefix(err, "NOPERM") || redis.HasErrorPrefix(err, "unknown command") {
+				return &backend.ConfigError{Need: "to list keys, the Redis user needs +scan on every server", Err: err}
+			}
 			if err != nil {
 				return n.classify(err)
 			}
