@@ -89,12 +89,19 @@ func (l *Locker) release(ctx context.Context, locks ...*Lock) []lockRelease {
 	return all
 }
 
+// lockReleaseMu polls in the rare case of two releases at once. Under testing/synctest, a wait for
+// the mutex would stop the clock, on which the first release may be waiting.
+func (k *Lock) lockReleaseMu() {
+	for !k.releaseMu.TryLock() {
+		time.Sleep(time.Millisecond)
+	}
+}
+
 // releaseOnce releases the locks whose release is not done yet. The first lock's mutex guards the
 // whole set.
 func (l *Locker) releaseOnce(ctx context.Context, all []lockRelease) {
-	mu := &all[0].lock.releaseMu
-	mu.Lock()
-	defer mu.Unlock()
+	all[0].lock.lockReleaseMu()
+	defer all[0].lock.releaseMu.Unlock()
 	var inRedis []*lockRelease
 	for i := range all {
 		r := &all[i]

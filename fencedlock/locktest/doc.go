@@ -47,10 +47,7 @@
 // Under testing/synctest, TTLs, delays and schedules follow the bubble's clock. Start the Server
 // inside the bubble, or the test panics. Connect with [Server.Locker] or [Server.Client], and wait
 // for your goroutines before the test ends. The clock stands still while a goroutine waits for a
-// socket or a mutex, so the test hangs if:
-//
-//   - it calls [Server.Addr], or uses a real database;
-//   - two goroutines release one lock at once, and a fault or a closed Server delays the first.
+// socket, so the test hangs if it calls [Server.Addr], or uses a real database.
 //
 // [docs/testing.md] shows a month of a schedule, and tests with SQL mocks and with a database.
 //

@@ -223,3 +223,35 @@ func TestDailyJobRunsOnEachDayOfAMonth(t *testing.T) {
 		}
 	})
 }
+
+// With slow replies, Every's watchdog and Every itself release the job's turn at the same time.
+func TestEveryRunsOnASlowServerInABubble(t *testing.T) {
+	inBubble(t, func(t *testing.T, s *locktest.Server) {
+		faults := locktest.NewFaults()
+		l := s.Locker(t, nil, faults)
+		ctx, stop := context.WithCancel(t.Context())
+		time.AfterFunc(150*time.Minute, stop)
+		runs := 0
+		err := l.Every(ctx, resource, fencedlock.Job{Name: "j", Period: time.Hour}, nil, func(context.Context, fencedstore.Fence, time.Time) error {
+			faults.Delay(700 * time.Millisecond)
+			runs++
+			return nil
+		})
+		if !errors.Is(err, context.Canceled) || runs != 3 {
+			t.Errorf("got %v after %d runs, want context.Canceled after 3", err, runs)
+		}
+	})
+}
+
+func TestTwoSlowReleasesOfOneLockEndInABubble(t *testing.T) {
+	inBubble(t, func(t *testing.T, s *locktest.Server) {
+		faults := locktest.NewFaults()
+		k := acquire(t, s.Locker(t, nil, faults), resource)
+		faults.Delay(time.Second)
+		other := make(chan error)
+		go func() { other <- k.Release(t.Context()) }()
+		if err := errors.Join(k.Release(t.Context()), <-other); err != nil || s.Held(resource) {
+			t.Errorf("got %v, held %t, want the lock to be released", err, s.Held(resource))
+		}
+	})
+}
