@@ -32,6 +32,7 @@ type jobLedger struct {
 	latestFence int64 // the highest fence that the entry of the latest success is known to have had
 }
 
+// ReadRecord implements [periodic.Ledger].
 func (d *jobLedger) ReadRecord(ctx context.Context, kind periodic.Kind, wall time.Time) (periodic.Record, error) {
 	status, err := d.locker.inspect(ctx, d.resource, d.keys(string(kind), wall.Format(time.RFC3339Nano)))
 	// Nobody takes that lock for another reason, so one node of a quorum is proof.
@@ -43,6 +44,7 @@ func (d *jobLedger) ReadRecord(ctx context.Context, kind periodic.Kind, wall tim
 	return record, err
 }
 
+// WriteRecord implements [periodic.Ledger].
 func (d *jobLedger) WriteRecord(ctx context.Context, kind periodic.Kind, wall time.Time, ttl time.Duration) error {
 	req := d.newRequest(d.keys(string(kind), wall.Format(time.RFC3339Nano)), ttl)
 	req.Holder = fencedstore.NewHolder()
@@ -51,6 +53,7 @@ func (d *jobLedger) WriteRecord(ctx context.Context, kind periodic.Kind, wall ti
 	return err
 }
 
+// ReadLatest implements [periodic.Ledger].
 func (d *jobLedger) ReadLatest(ctx context.Context) (latest periodic.Latest, _ error) {
 	status, err := d.locker.inspect(ctx, d.resource, d.latestKeys())
 	for _, node := range status.Nodes { // some nodes of a quorum may have missed the last write
@@ -66,6 +69,7 @@ func (d *jobLedger) ReadLatest(ctx context.Context) (latest periodic.Latest, _ e
 	return latest, err
 }
 
+// WriteLatest implements [periodic.Ledger].
 func (d *jobLedger) WriteLatest(ctx context.Context, latest periodic.Latest, ttl time.Duration) {
 	label, _ := json.Marshal(latest) // fails only after the year 9999
 	req := d.newRequest(d.latestKeys(), ttl)

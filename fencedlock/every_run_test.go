@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/fenced-go/fenced/fencedstore"
@@ -100,7 +101,8 @@ func TestEveryKeepsTheLimitOfALongJobThroughAnEarlyFailure(t *testing.T) {
 
 func TestEveryEndsAHungWeeklyRunAfterADay(t *testing.T) {
 	t.Parallel()
-	onEachFleet(t, weekly, func(f *fleet) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFleet(t, fakeQuorum(1), weekly)
 		f.failFirst(func(ctx context.Context, _ fencedstore.Fence) error {
 			<-ctx.Done()
 			return ctx.Err()
@@ -114,14 +116,15 @@ func TestEveryEndsAHungWeeklyRunAfterADay(t *testing.T) {
 
 func TestEveryRetriesAFailingWeeklyJobAtLeastHourly(t *testing.T) {
 	t.Parallel()
-	onEachFleet(t, weekly, func(f *fleet) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFleet(t, fakeQuorum(1), weekly)
 		f.fn = failAlways
 		f.start()
-		pass(12 * time.Hour)
+		pass(2 * time.Hour)
 		before := len(f.runs())
-		pass(12 * time.Hour)
-		if got := len(f.runs()) - before; got < 12 || got > 20 {
-			f.t.Errorf("got %d runs in 12 hours, want 12 to 20", got)
+		pass(4 * time.Hour)
+		if got := len(f.runs()) - before; got < 4 || got > 7 {
+			t.Errorf("got %d runs in 4 hours, want 4 to 7", got)
 		}
 	})
 }

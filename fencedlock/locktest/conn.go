@@ -68,8 +68,8 @@ func (c *bufferedConn) Write(b []byte) (int, error) {
 // clientConn is the client's end of a pipe.
 type clientConn struct{ net.Conn }
 
-// SetWriteDeadline, which go-redis calls before each request, reports a closed pipe as a refused
-// dial. That error tells a Locker that the request was not sent.
+// SetWriteDeadline reports a closed pipe as a refused dial, which tells a Locker that the request was
+// not sent. go-redis calls this method before each request.
 func (c clientConn) SetWriteDeadline(t time.Time) error {
 	if err := c.Conn.SetWriteDeadline(t); err != nil {
 		// go-redis unwraps the error of a handshake once.

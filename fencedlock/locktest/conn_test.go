@@ -8,6 +8,7 @@ import (
 	"sync"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -19,7 +20,9 @@ import (
 )
 
 func TestLongPipelineGetsItsRepliesInOrder(t *testing.T) {
-	inBubble(t, func(t *testing.T, s *locktest.Server) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s := locktest.Start(t)
 		padding := strings.Repeat(" ", 1000)
 		pipeline := s.Client(t).Pipeline()
 		var replies []*redis.StringCmd
@@ -38,7 +41,9 @@ func TestLongPipelineGetsItsRepliesInOrder(t *testing.T) {
 }
 
 func TestSubscriberThatDoesNotReadBlocksNoPublisher(t *testing.T) {
-	inBubble(t, func(t *testing.T, s *locktest.Server) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s := locktest.Start(t)
 		rdb := s.Client(t)
 		sub := rdb.Subscribe(t.Context(), "news")
 		defer func() { _ = sub.Close() }()
@@ -111,7 +116,9 @@ func TestClosedServerRefusesAQuorumUnderItsAddr(t *testing.T) {
 }
 
 func TestAcquireAfterCloseHasACertainOutcome(t *testing.T) {
-	inBubble(t, func(t *testing.T, s *locktest.Server) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s := locktest.Start(t)
 		l := s.Locker(t, nil)
 		if err := acquire(t, l, resource).Release(t.Context()); err != nil { // leaves an idle connection
 			t.Fatal(err)
@@ -125,7 +132,9 @@ func TestAcquireAfterCloseHasACertainOutcome(t *testing.T) {
 }
 
 func TestCloseEndsABlockingCommand(t *testing.T) {
-	inBubble(t, func(t *testing.T, s *locktest.Server) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s := locktest.Start(t)
 		time.AfterFunc(time.Second, s.Close)
 		if err := s.Client(t).BLPop(t.Context(), 0, "empty").Err(); err == nil {
 			t.Error("got an element, want an error")
@@ -134,7 +143,8 @@ func TestCloseEndsABlockingCommand(t *testing.T) {
 }
 
 func TestCloseCutsConnectionsThatAreOpening(t *testing.T) {
-	inBubble(t, func(t *testing.T, _ *locktest.Server) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
 		for range 20 {
 			s := locktest.Start(t)
 			rdb := s.Client(t)

@@ -18,13 +18,6 @@ import (
 	"github.com/fenced-go/fenced/fencedstore/memstore"
 )
 
-// inBubble runs test in parallel, under testing/synctest, with a Server that is started in the bubble.
-func inBubble(t *testing.T, test func(*testing.T, *locktest.Server)) {
-	t.Helper()
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) { test(t, locktest.Start(t)) })
-}
-
 // startWaiter calls Acquire in a goroutine, and returns once that call waits. The channel gets its error.
 func startWaiter(t *testing.T, l *fencedlock.Locker) <-chan error {
 	t.Helper()
@@ -43,7 +36,9 @@ func startWaiter(t *testing.T, l *fencedlock.Locker) <-chan error {
 }
 
 func TestLeaseFollowsTheBubblesClock(t *testing.T) {
-	inBubble(t, func(t *testing.T, s *locktest.Server) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s := locktest.Start(t)
 		faults := locktest.NewFaults()
 		k := acquire(t, s.Locker(t, &fencedlock.Options{TTL: time.Minute}, faults), resource)
 		synctest.Sleep(10 * time.Minute)
@@ -59,7 +54,9 @@ func TestLeaseFollowsTheBubblesClock(t *testing.T) {
 }
 
 func TestDelayAndLostReplyInABubble(t *testing.T) {
-	inBubble(t, func(t *testing.T, s *locktest.Server) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s := locktest.Start(t)
 		faults := locktest.NewFaults()
 		rdb := s.Client(t, faults)
 		faults.Delay(time.Hour)
@@ -84,7 +81,9 @@ func TestHolderNoticesALossInABubble(t *testing.T) {
 		"Close":  func(_ *testing.T, s *locktest.Server) { s.Close() },
 	} {
 		t.Run(name, func(t *testing.T) {
-			inBubble(t, func(t *testing.T, s *locktest.Server) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				s := locktest.Start(t)
 				_, k, next := holderWithLocalWaiter(t, s)
 				t.Cleanup(func() { <-next })
 				end(t, s)
@@ -98,7 +97,9 @@ func TestHolderNoticesALossInABubble(t *testing.T) {
 }
 
 func TestReleaseWakesAWaiterWhileTheBubblesClockStandsStill(t *testing.T) {
-	inBubble(t, func(t *testing.T, s *locktest.Server) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s := locktest.Start(t)
 		k := acquire(t, s.Locker(t, nil), resource)
 		result := startWaiter(t, s.Locker(t, nil))
 		synctest.Sleep(time.Minute) // the subscription pings meanwhile
@@ -128,7 +129,9 @@ func TestBubbleEndsAtAnyTimeAfterClose(t *testing.T) {
 }
 
 func TestQuorumOutlivesOneOfThreeServersInABubble(t *testing.T) {
-	inBubble(t, func(t *testing.T, a *locktest.Server) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		a := locktest.Start(t)
 		b, c := locktest.Start(t), locktest.Start(t)
 		newLocker := func() *fencedlock.Locker {
 			l, err := fencedlock.NewQuorum([]redis.UniversalClient{a.Client(t), b.Client(t), c.Client(t)}, nil)
@@ -159,7 +162,7 @@ func TestReplicasRunEachDayOnceAcrossAClockChange(t *testing.T) {
 		t.Fatal(err)
 	}
 	synctest.Test(t, func(t *testing.T) {
-		time.Sleep(time.Until(time.Date(2000, time.March, 25, 12, 0, 0, 0, berlin)))
+		synctest.Sleep(time.Until(time.Date(2000, time.March, 25, 12, 0, 0, 0, berlin)))
 		s := locktest.Start(t)
 		ctx, stop := context.WithCancel(t.Context())
 		time.AfterFunc(48*time.Hour, stop)
@@ -226,7 +229,9 @@ func TestDailyJobRunsOnEachDayOfAMonth(t *testing.T) {
 
 // With slow replies, Every's watchdog and Every itself release the job's turn at the same time.
 func TestEveryRunsOnASlowServerInABubble(t *testing.T) {
-	inBubble(t, func(t *testing.T, s *locktest.Server) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s := locktest.Start(t)
 		faults := locktest.NewFaults()
 		l := s.Locker(t, nil, faults)
 		ctx, stop := context.WithCancel(t.Context())
@@ -244,7 +249,9 @@ func TestEveryRunsOnASlowServerInABubble(t *testing.T) {
 }
 
 func TestTwoSlowReleasesOfOneLockEndInABubble(t *testing.T) {
-	inBubble(t, func(t *testing.T, s *locktest.Server) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s := locktest.Start(t)
 		faults := locktest.NewFaults()
 		k := acquire(t, s.Locker(t, nil, faults), resource)
 		faults.Delay(time.Second)

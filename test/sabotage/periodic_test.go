@@ -51,4 +51,25 @@ var periodic = []sabotage{
 		by:     "c.readRecord(ctx, Done, current)",
 		caught: []catch{{lockPkg, "TestEveryRunsNoPeriodAfterANewerOneHasBegun"}},
 	},
+	{
+		name:   "a move leaves no date without a run or a log line",
+		file:   "fencedlock/internal/periodic/resume.go",
+		text:   "c.moveTo(open)",
+		by:     "_ = open",
+		caught: []catch{{periodicPkg, "TestMoveLeavesNoSpanWithoutARunOrALogLine"}},
+	},
+	{
+		name:   "a waiting replica restores a lost success",
+		file:   "fencedlock/every.go",
+		text:   "s.cursor.Restore(ctx)",
+		by:     "",
+		caught: []catch{{lockPkg, "TestEveryRestoresASuccessThatRedisHasLost"}},
+	},
+	{
+		name:   "a restored success does not replace a newer one",
+		file:   "fencedlock/internal/periodic/history.go",
+		text:   "err == nil && latest.At.Before(c.known.At)",
+		by:     "err == nil",
+		caught: []catch{{periodicPkg, "TestRestoreKeepsANewerSuccessOfAnotherSchedule"}},
+	},
 }

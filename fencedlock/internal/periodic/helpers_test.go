@@ -18,7 +18,9 @@ var (
 	errDown = errors.New("the ledger is down")
 )
 
-func dailyAt(hour time.Duration) Calendar { return Calendar{Period: day, Offset: hour * time.Hour} }
+func dailyAt(hour int) Calendar {
+	return Calendar{Period: day, Offset: time.Duration(hour) * time.Hour}
+}
 
 // jan returns a time in January 2027, in UTC.
 func jan(date, hour int) time.Time {
