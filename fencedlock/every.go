@@ -31,10 +31,10 @@ const pausesPerPeriod = 30
 // # Changing a schedule
 //
 // A job with a new schedule waits for its next period if its name has had a run in the same day, week
-// or month, under a schedule that this Locker does not run. A move skips no date, so a move from 23:00
-// to 1:00 can run at once. Dates that an outage has left open are run or logged, as described below.
-// After that, the two schedules are separate jobs. So both run until the replicas with the old one have
-// stopped, and a change back within 40 days repeats runs.
+// or month, under a schedule that this Locker does not run. That next period can be on the same date, if
+// the job moves later by half a period or more, as from 1:00 to 23:00. Each later date is run or logged,
+// so a move from 23:00 to 1:00 can run at once. After that, the two schedules are separate jobs. So both
+// run until the replicas with the old one have stopped, and a change back within 40 days repeats runs.
 //
 // # Failures
 //
@@ -103,8 +103,7 @@ func (s *schedule) validate(ctx context.Context) error {
 
 func (s *schedule) repeat(ctx context.Context) error {
 	calendar := s.job.calendar()
-	id := jobID{s.resource, s.job.Name, calendar.Name()}
-	unregister, err := s.locker.jobs.add(ctx, id)
+	unregister, err := s.locker.jobs.add(ctx, jobID{s.resource, s.job.Name, calendar.Name()})
 	if err != nil {
 		return err
 	}
@@ -114,7 +113,7 @@ func (s *schedule) repeat(ctx context.Context) error {
 			defer done()
 		}
 	}
-	s.ledger = &jobLedger{jobID: id, locker: s.locker}
+	s.ledger = &jobLedger{locker: s.locker, resource: s.resource, name: s.job.Name}
 	s.cursor = periodic.Cursor{Calendar: calendar, Ledger: s.ledger, Now: s.now, Logger: s.logger, RunsToo: s.runsToo, Due: calendar.PeriodAt(s.now())}
 	for ctx.Err() == nil {
 		var pause time.Duration

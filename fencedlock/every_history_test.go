@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/fenced-go/fenced/fencedlock/internal/backendtest"
@@ -283,4 +284,21 @@ func TestWaitingJobSendsFewRequests(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestEveryRestoresASuccessThatMostNodesHaveLost(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		f := newFleet(t, fakeQuorum(3), daily)
+		stop := f.start()
+		for _, node := range f.d[:2] {
+			pass(time.Hour)
+			node.Wipe()
+		}
+		pass(time.Hour)
+		f.d[2:].fault(func(context.Context, *backendtest.Call) error { return backendtest.ErrDown })
+		f.deploy(stop, daily)
+		pass(time.Minute)
+		f.wantRuns("01T00")
+	})
 }

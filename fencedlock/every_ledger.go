@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/url"
-	"slices"
 	"time"
 
 	"github.com/fenced-go/fenced/fencedlock/internal/backend"
@@ -27,17 +26,24 @@ const (
 // jobLedger keeps a job's history in Redis, as a [periodic.Ledger]. Each entry is a lock that nobody
 // releases, so the ledger works on every backend. The entries of a series share a fence counter.
 type jobLedger struct {
-	jobID
-	locker      *Locker
-	latestFence int64 // the highest fence that the entry of the latest success is known to have had
+	locker         *Locker
+	resource, name string
+	latestFence    int64 // the highest fence that the entry of the latest success is known to have had
 }
 
 // ReadRecord implements [periodic.Ledger].
-func (d *jobLedger) ReadRecord(ctx context.Context, kind periodic.Kind, wall time.Time) (periodic.Record, error) {
-	status, err := d.locker.inspect(ctx, d.resource, d.keys(string(kind), wall.Format(time.RFC3339Nano)))
-	// Nobody takes that lock for another reason, so one node of a quorum is proof.
-	exists := status.Held || slices.ContainsFunc(status.Nodes, func(n NodeStatus) bool { return n.Held })
-	record := periodic.Record{Exists: exists, TTL: status.TTL}
+func (d *jobLedger) ReadRecord(ctx context.Context, schedule string, kind periodic.Kind, wall time.Time) (periodic.Record, error) {
+	status, err := d.locker.inspect(ctx, d.resource, d.keys(schedule, string(kind), wall.Format(time.RFC3339Nano)))
+	record := periodic.Record{Exists: status.Held, TTL: status.TTL}
+	lacking := 0
+	for _, node := range status.Nodes {
+		if node.Held { // nobody takes that lock for another reason, so one node is proof
+			record.Exists = true
+		} else if node.Err == nil {
+			lacking++
+		}
+	}
+	record.AtRisk = lacking > len(status.Nodes)/2
 	if status.Newest != 0 {
 		record.Newest = fencedstore.Fence{ID: status.Newest}.Time().UTC()
 	}
@@ -45,8 +51,8 @@ func (d *jobLedger) ReadRecord(ctx context.Context, kind periodic.Kind, wall tim
 }
 
 // WriteRecord implements [periodic.Ledger].
-func (d *jobLedger) WriteRecord(ctx context.Context, kind periodic.Kind, wall time.Time, ttl time.Duration) error {
-	req := d.newRequest(d.keys(string(kind), wall.Format(time.RFC3339Nano)), ttl)
+func (d *jobLedger) WriteRecord(ctx context.Context, schedule string, kind periodic.Kind, wall time.Time, ttl time.Duration) error {
+	req := d.newRequest(d.keys(schedule, string(kind), wall.Format(time.RFC3339Nano)), ttl)
 	req.Holder = fencedstore.NewHolder()
 	req.Label = d.locker.opts.Label
 	_, err := d.write(ctx, req)
@@ -101,8 +107,8 @@ func (d *jobLedger) write(ctx context.Context, req backend.AcquireRequest) (fenc
 	}
 }
 
-func (d *jobLedger) keys(series, entry string) backend.Keys {
-	path := fmt.Sprintf("%s/%s/%s", url.PathEscape(d.name), d.schedule, series)
+func (d *jobLedger) keys(schedule, series, entry string) backend.Keys {
+	path := fmt.Sprintf("%s/%s/%s", url.PathEscape(d.name), schedule, series)
 	return backend.NewKeys(d.locker.opts.Prefix, d.resource).Record(path, entry)
 }
 

@@ -53,7 +53,7 @@ func (s *schedule) awaitTurn(ctx context.Context) (*Lock, error) {
 	// No operator can release the turn of a crashed replica, so it must not last for a long TTL.
 	ttl := min(t.TTL, DefaultTTL)
 	t = terms{TTL: ttl, RenewEvery: min(t.RenewEvery, ttl/3), label: t.label}
-	owner := backend.Owner{Keys: s.ledger.keys("turn", "now"), Holder: fencedstore.NewHolder()}
+	owner := backend.Owner{Keys: s.ledger.keys(s.cursor.Calendar.Name(), "turn", "now"), Holder: fencedstore.NewHolder()}
 	m := new(l.newMemberOf(owner, observer{ctx, &noHooks}, s.resource+", job "+s.job.Name, t, waitForPeriod))
 	err = m.try(ctx)
 	if m.isHeld(err) {

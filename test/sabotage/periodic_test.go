@@ -68,8 +68,8 @@ var periodic = []sabotage{
 	{
 		name:   "a restored success does not replace a newer one",
 		file:   "fencedlock/internal/periodic/history.go",
-		text:   "err == nil && latest.At.Before(c.known.At)",
-		by:     "err == nil",
+		text:   "latest.At.Before(c.known.At)",
+		by:     "true",
 		caught: []catch{{periodicPkg, "TestRestoreKeepsANewerSuccessOfAnotherSchedule"}},
 	},
 }

@@ -87,9 +87,12 @@ func (c Calendar) spanOf(t time.Time) time.Time {
 	return time.Date(wall.Year(), wall.Month()-monthsIntoSpan, 1, 0, 0, 0, 0, time.UTC)
 }
 
-// spanOnDateOf returns the span that has the wall time of t, in t's own zone.
+// spanOnDateOf returns the span that has the wall time of t, in t's own zone. A span of hours or
+// minutes stands for no date, so it is the one that has the instant t.
 func (c Calendar) spanOnDateOf(t time.Time) time.Time {
-	c.Location = t.Location()
+	if c.Period%day == 0 {
+		c.Location = t.Location()
+	}
 	return c.spanOf(t)
 }
 

@@ -37,7 +37,7 @@ type recordKey struct {
 	wall time.Time
 }
 
-// world has the clock, the history and the log that the replicas of one job share.
+// world has the clock, the history and the log that the replicas of one job share. It is their Ledger.
 type world struct {
 	t   *testing.T
 	now time.Time
@@ -46,8 +46,10 @@ type world struct {
 	expiry map[recordKey]time.Time
 	newest map[series]time.Time
 	latest Latest
-	reads  int
-	err    error // of each request
+
+	requests  int
+	failAfter int // the number of requests that err spares
+	err       error
 }
 
 func newWorld(t *testing.T, now time.Time) *world {
@@ -63,39 +65,39 @@ func (w *world) wipe() {
 	w.newest = map[series]time.Time{}
 }
 
-// ledger is the Ledger of one schedule in a world.
-type ledger struct {
-	*world
-	schedule string
-}
-
-func (l ledger) ReadRecord(_ context.Context, kind Kind, wall time.Time) (Record, error) {
-	l.reads++
-	if l.err != nil {
-		return Record{}, l.err
+// request counts a request, and returns its error.
+func (w *world) request() error {
+	w.requests++
+	if w.requests <= w.failAfter {
+		return nil
 	}
-	key := recordKey{series{l.schedule, kind}, wall}
-	ttl := max(l.expiry[key].Sub(l.now), 0)
-	return Record{Exists: ttl > 0, TTL: ttl, Newest: l.newest[key.series]}, nil
+	return w.err
 }
 
-func (l ledger) WriteRecord(_ context.Context, kind Kind, wall time.Time, ttl time.Duration) error {
-	key := recordKey{series{l.schedule, kind}, wall}
-	if l.err == nil && !l.expiry[key].After(l.now) {
-		l.expiry[key] = l.now.Add(ttl)
-		l.newest[key.series] = l.now
+func (w *world) ReadRecord(_ context.Context, schedule string, kind Kind, wall time.Time) (Record, error) {
+	if err := w.request(); err != nil {
+		return Record{}, err
 	}
-	return l.err
+	key := recordKey{series{schedule, kind}, wall}
+	ttl := max(w.expiry[key].Sub(w.now), 0)
+	return Record{Exists: ttl > 0, TTL: ttl, Newest: w.newest[key.series]}, nil
 }
 
-func (l ledger) ReadLatest(context.Context) (Latest, error) {
-	l.reads++
-	return l.latest, l.err
+func (w *world) WriteRecord(_ context.Context, schedule string, kind Kind, wall time.Time, ttl time.Duration) error {
+	err := w.request()
+	key := recordKey{series{schedule, kind}, wall}
+	if err == nil && !w.expiry[key].After(w.now) {
+		w.expiry[key] = w.now.Add(ttl)
+		w.newest[key.series] = w.now
+	}
+	return err
 }
 
-func (l ledger) WriteLatest(_ context.Context, latest Latest, _ time.Duration) {
-	if l.err == nil {
-		l.latest = latest
+func (w *world) ReadLatest(context.Context) (Latest, error) { return w.latest, w.request() }
+
+func (w *world) WriteLatest(_ context.Context, latest Latest, _ time.Duration) {
+	if w.request() == nil {
+		w.latest = latest
 	}
 }
 
@@ -104,7 +106,7 @@ func (w *world) cursor(calendar Calendar) *Cursor {
 	logger := slog.New(slog.NewTextHandler(&w.log, nil))
 	return &Cursor{
 		Calendar: calendar,
-		Ledger:   ledger{w, calendar.Name()},
+		Ledger:   w,
 		Now:      func() time.Time { return w.now },
 		Logger:   func() *slog.Logger { return logger },
 		RunsToo:  func(string) bool { return false },

@@ -11,10 +11,10 @@ const recheckEvery = 10 * time.Minute
 
 // Ledger keeps the history of one job, which all replicas share.
 type Ledger interface {
-	// ReadRecord returns the record of the period that is due at the wall time.
-	ReadRecord(ctx context.Context, kind Kind, wall time.Time) (Record, error)
+	// ReadRecord returns the record of the period that is due at the wall time. schedule is a calendar's name.
+	ReadRecord(ctx context.Context, schedule string, kind Kind, wall time.Time) (Record, error)
 	// WriteRecord adds that record for ttl, unless it exists.
-	WriteRecord(ctx context.Context, kind Kind, wall time.Time, ttl time.Duration) error
+	WriteRecord(ctx context.Context, schedule string, kind Kind, wall time.Time, ttl time.Duration) error
 	// ReadLatest returns the zero Latest if the job's name has no entry.
 	ReadLatest(ctx context.Context) (Latest, error)
 	// WriteLatest replaces that entry for at least ttl. It returns no error, because no period is lost
@@ -34,6 +34,7 @@ const (
 // Record is what a [Ledger] knows of one period's record.
 type Record struct {
 	Exists bool
+	AtRisk bool // most nodes of a quorum lack the record, so another reader may miss it
 	TTL    time.Duration
 	Newest time.Time // when the schedule's newest record of that kind was written, or zero
 }
@@ -95,27 +96,30 @@ func (c *Cursor) Restore(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
 	done, err := c.readRecord(ctx, Done, due)
-	if err != nil || done.Exists {
+	if err != nil || (done.Exists && !done.AtRisk) {
 		return
 	}
-	if err := c.WriteRecord(ctx, Done, due); err != nil {
-		return
-	}
-	c.Logger().InfoContext(ctx, "fencedlock: Redis had lost a job's success, so it is recorded again", "due", due)
+	// Write the record last, so that the next check repeats all after a failure.
 	latest, err := c.Ledger.ReadLatest(ctx)
-	if err == nil && latest.At.Before(c.known.At) { // another schedule may have a newer success
+	if err != nil {
+		return
+	}
+	if latest.At.Before(c.known.At) { // another schedule may have a newer success
 		c.known.Took = max(c.known.Took, latest.Took)
 		c.writeLatest(ctx, c.known)
+	}
+	if c.WriteRecord(ctx, Done, due) == nil {
+		c.Logger().InfoContext(ctx, "fencedlock: Redis had lost a job's success, so it is recorded again", "due", due)
 	}
 }
 
 // WriteRecord records that the period due has begun, or is done.
 func (c *Cursor) WriteRecord(ctx context.Context, kind Kind, due time.Time) error {
-	return c.Ledger.WriteRecord(ctx, kind, c.Calendar.wallDue(due), c.recordTTL(due))
+	return c.Ledger.WriteRecord(ctx, c.Calendar.Name(), kind, c.Calendar.wallDue(due), c.recordTTL(due))
 }
 
 func (c *Cursor) readRecord(ctx context.Context, kind Kind, due time.Time) (Record, error) {
-	return c.Ledger.ReadRecord(ctx, kind, c.Calendar.wallDue(due))
+	return c.Ledger.ReadRecord(ctx, c.Calendar.Name(), kind, c.Calendar.wallDue(due))
 }
 
 // wallDue names a period by its wall time, on which replicas agree even if their zone data differ.

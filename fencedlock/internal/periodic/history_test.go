@@ -113,9 +113,29 @@ func TestRestoreRestsBeforeARun(t *testing.T) {
 	c := w.start(daily)
 	w.runAll(c)
 	w.now = jan(2, 0).Add(-recheckEvery / 2)
-	w.reads = 0
+	w.requests = 0
 	w.wait(c, jan(2, 1))
-	if w.reads > 0 {
-		t.Errorf("got %d reads, want none", w.reads)
+	if w.requests > 0 {
+		t.Errorf("got %d requests, want none", w.requests)
+	}
+}
+
+func TestRestoreIsCompleteAfterAStallAtAnyRequest(t *testing.T) {
+	t.Parallel()
+	for requests := range 4 {
+		w := newWorld(t, jan(1, 0))
+		c := w.start(monthly)
+		w.runAll(c)
+		want := w.latest
+		w.wipe()
+		w.failAfter = w.requests + requests
+		w.err = errDown
+		w.wait(c, jan(1, 1))
+		w.err = nil
+		w.wait(c, jan(1, 2))
+		if w.latest != want {
+			t.Errorf("after a stall at request %d: got %+v, want %+v", requests, w.latest, want)
+		}
+		w.wantRuns(w.start(monthly))
 	}
 }

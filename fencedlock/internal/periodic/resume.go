@@ -58,7 +58,22 @@ func (c *Cursor) beginSchedule(ctx context.Context, latest Latest) error {
 	}
 	c.Logger().InfoContext(ctx, "fencedlock: Redis has no success of this job on its schedule, so its current period runs now", "due", c.Due, "next", c.End())
 	if open := latest.firstOpenPeriod(c.Calendar); hasMoved && open.Before(c.Due) {
-		c.moveTo(open)
+		return c.goBackAfterMove(ctx, latest, open)
+	}
+	return nil
+}
+
+// goBackAfterMove goes back to the first period that the old schedule has left open. If that schedule
+// has begun a run since its success, a late run could overwrite newer work, so the periods are only logged.
+func (c *Cursor) goBackAfterMove(ctx context.Context, latest Latest, open time.Time) error {
+	begun, err := c.Ledger.ReadRecord(ctx, latest.Schedule, Begun, time.Time{})
+	if err != nil {
+		return err
+	}
+	current := c.Due
+	c.moveTo(open)
+	if begun.Newest.Sub(latest.At) > maxClockSkew { // otherwise the record may be that of the success
+		c.skip(ctx, current)
 	}
 	return nil
 }

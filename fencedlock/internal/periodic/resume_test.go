@@ -19,6 +19,7 @@ func TestResumeGoesBackToTheLastSuccess(t *testing.T) {
 func TestResumeAfterAMove(t *testing.T) {
 	t.Parallel()
 	inTokyo := Calendar{Period: day, Offset: 2 * time.Hour, Location: tokyo}
+	inLosAngeles := Calendar{Period: day, Offset: 2 * time.Hour, Location: time.FixedZone("PST", -8*60*60)}
 	lastDay := Calendar{Months: 1, Offset: 30 * day}
 	for name, c := range map[string]struct {
 		from, to        Calendar
@@ -26,14 +27,16 @@ func TestResumeAfterAMove(t *testing.T) {
 		runs            []time.Time // at the deploy
 		next            time.Time
 	}{
-		"later on the same day": {dailyAt(1), dailyAt(2), jan(1, 1), jan(1, 15), nil, jan(2, 2)},
-		"between the two times": {dailyAt(1), dailyAt(3), jan(1, 1), jan(1, 2), nil, jan(2, 3)},
-		"over midnight":         {dailyAt(23), dailyAt(1), jan(1, 23), jan(2, 15), []time.Time{jan(2, 1)}, jan(3, 1)},
-		"east":                  {dailyAt(22), inTokyo, jan(1, 22), jan(2, 18), []time.Time{jan(1, 17), jan(2, 17)}, jan(3, 17)},
-		"west":                  {inTokyo, dailyAt(22), jan(1, 17), jan(1, 20), nil, jan(2, 22)},
-		"to a longer period":    {hourly, daily, jan(1, 14), jan(2, 10), []time.Time{jan(2, 0)}, jan(3, 0)},
-		"to a shorter period":   {monthly, daily, jan(1, 0), jan(20, 10), []time.Time{jan(20, 0)}, jan(21, 0)},
-		"from a month's end":    {lastDay, monthly, jan(0, 0), jan(20, 0), []time.Time{jan(1, 0)}, jan(32, 0)},
+		"later on the same day":  {dailyAt(1), dailyAt(2), jan(1, 1), jan(1, 15), nil, jan(2, 2)},
+		"between the two times":  {dailyAt(1), dailyAt(3), jan(1, 1), jan(1, 2), nil, jan(2, 3)},
+		"over midnight":          {dailyAt(23), dailyAt(1), jan(1, 23), jan(2, 15), []time.Time{jan(2, 1)}, jan(3, 1)},
+		"east":                   {dailyAt(22), inTokyo, jan(1, 22), jan(2, 18), []time.Time{jan(1, 17), jan(2, 17)}, jan(3, 17)},
+		"west":                   {inTokyo, dailyAt(22), jan(1, 17), jan(1, 20), nil, jan(2, 22)},
+		"to a longer period":     {hourly, daily, jan(1, 14), jan(2, 10), []time.Time{jan(2, 0)}, jan(3, 0)},
+		"to a shorter period":    {monthly, daily, jan(1, 0), jan(20, 10), []time.Time{jan(20, 0)}, jan(21, 0)},
+		"from the west to hours": {inLosAngeles, hourly, jan(1, 10), jan(2, 6), []time.Time{jan(2, 6)}, jan(2, 7)},
+		"from the east to hours": {inTokyo, hourly, jan(1, 17), jan(1, 20), []time.Time{jan(1, 20)}, jan(1, 21)},
+		"from a month's end":     {lastDay, monthly, jan(0, 0), jan(20, 0), []time.Time{jan(1, 0)}, jan(32, 0)},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -116,4 +119,17 @@ func TestMoveLeavesNoSpanWithoutARunOrALogLine(t *testing.T) {
 			}
 		}
 	}
+}
+
+func TestMoveRunsNoDateAfterTheOldScheduleHasBegunALaterOne(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, jan(1, 2))
+	w.runAll(w.start(dailyAt(2)))
+	w.now = jan(3, 2)
+	old := w.start(dailyAt(2))
+	old.moveTo(jan(3, 2)) // has given up the second day
+	w.begin(old)
+	w.now = jan(3, 3)
+	w.wantRuns(w.start(dailyAt(1)), jan(3, 1))
+	w.wantInLog(1, `skipped periods" from=2027-01-02T01:00:00.000Z until=2027-01-03T01`)
 }
