@@ -201,9 +201,26 @@ func (f *Faults) DialHook(next redis.DialHook) redis.DialHook { return next }
 
 // ProcessHook implements [redis.Hook].
 func (f *Faults) ProcessHook(next redis.ProcessHook) redis.ProcessHook {
+	return clientFaults{Faults: f}.ProcessHook(next)
+}
+
+// ProcessPipelineHook implements [redis.Hook].
+func (f *Faults) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.ProcessPipelineHook {
+	return clientFaults{Faults: f}.ProcessPipelineHook(next)
+}
+
+// clientFaults is a Faults on one client. Its delays end with that client, because synctest.Test
+// panics if a goroutine still sleeps.
+type clientFaults struct {
+	*Faults
+	closed <-chan struct{} // nil unless the client is from a Server
+}
+
+// ProcessHook implements [redis.Hook].
+func (f clientFaults) ProcessHook(next redis.ProcessHook) redis.ProcessHook {
 	return func(ctx context.Context, cmd redis.Cmder) error {
 		p := f.plan(cmd)
-		if err := wait(ctx, p.delay); err != nil {
+		if err := f.wait(ctx, p.delay); err != nil {
 			cmd.SetErr(err)
 			return err
 		}
@@ -220,7 +237,7 @@ func (f *Faults) ProcessHook(next redis.ProcessHook) redis.ProcessHook {
 }
 
 // ProcessPipelineHook implements [redis.Hook].
-func (f *Faults) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.ProcessPipelineHook {
+func (f clientFaults) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.ProcessPipelineHook {
 	return func(ctx context.Context, cmds []redis.Cmder) error {
 		plans := make([]plan, len(cmds))
 		var sent []redis.Cmder
@@ -232,7 +249,7 @@ func (f *Faults) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.Proce
 				sent = append(sent, cmd)
 			}
 		}
-		if err := wait(ctx, delay); err != nil {
+		if err := f.wait(ctx, delay); err != nil {
 			return failAll(cmds, err)
 		}
 		var err error
@@ -287,7 +304,7 @@ func (f *Faults) loseReply(cmd redis.Cmder, err error) error {
 // wait sleeps for d, or until ctx ends or its deadline passes. It checks the
 // deadline itself, because a Locker's contexts do not close Done at their
 // deadline: they rely on go-redis to put the deadline on the socket.
-func wait(ctx context.Context, d time.Duration) error {
+func (f clientFaults) wait(ctx context.Context, d time.Duration) error {
 	if d <= 0 {
 		return nil
 	}
@@ -303,5 +320,7 @@ func wait(ctx context.Context, d time.Duration) error {
 		return err
 	case <-ctx.Done():
 		return ctx.Err()
+	case <-f.closed:
+		return redis.ErrClosed
 	}
 }

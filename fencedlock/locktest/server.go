@@ -104,9 +104,14 @@ func (s *Server) Client(tb testing.TB, hooks ...redis.Hook) *redis.Client {
 	// an IP address. The pool is large, because a wait for a connection takes a timer from a global
 	// cache of go-redis, and a timer of another synctest bubble ends the process.
 	rdb := redis.NewClient(&redis.Options{Addr: s.listener.Addr().String(), Dialer: s.dial, PoolSize: 1000})
+	closed := make(chan struct{})
 	for _, h := range hooks {
+		if faults, ok := h.(*Faults); ok {
+			h = clientFaults{faults, closed}
+		}
 		rdb.AddHook(h)
 	}
+	tb.Cleanup(func() { close(closed) })
 	tb.Cleanup(func() { _ = rdb.Close() })
 	return rdb
 }
@@ -180,6 +185,9 @@ func (s *Server) lockKeys(resource string) []string {
 	return slices.DeleteFunc(s.keys(), func(key string) bool { return !strings.HasSuffix(key, suffix) })
 }
 
+// stolenFor outlasts a test, also on the fake clock of testing/synctest.
+const stolenFor = 100 * 365 * 24 * time.Hour
+
 // stealScript replaces a lock's holder atomically, so that no waiter gets the lock in between. KEYS
 // are the lock and the fence counter. ARGV are the new holder, the time in µs and the TTL in ms.
 const stealScript = `
@@ -218,7 +226,7 @@ func (s *Server) Steal(tb testing.TB, resource string) fencedstore.Fence {
 	keys := []string{lock, strings.TrimSuffix(lock, "lock") + "fence"}
 	var err error
 	s.endLocks([]string{lock}, func() {
-		f.ID, err = s.Client(tb).Eval(tb.Context(), stealScript, keys, f.Holder, time.Now().UnixMicro(), fencedlock.MaxTTL.Milliseconds()).Int64()
+		f.ID, err = s.Client(tb).Eval(tb.Context(), stealScript, keys, f.Holder, time.Now().UnixMicro(), stolenFor.Milliseconds()).Int64()
 	})
 	if err != nil {
 		tb.Fatalf("locktest: steal %q: %v", resource, err)

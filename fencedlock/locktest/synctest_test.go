@@ -75,7 +75,7 @@ func TestDelayAndLostReplyInABubble(t *testing.T) {
 func TestHolderNoticesALossInABubble(t *testing.T) {
 	t.Parallel()
 	for name, end := range map[string]func(*testing.T, *locktest.Server){
-		"Steal":  func(t *testing.T, s *locktest.Server) { s.Steal(t, resource) },
+		"Steal":  func(t *testing.T, s *locktest.Server) { s.Steal(t, resource) }, //nolint:thelper // it is a case of the test
 		"Expire": func(_ *testing.T, s *locktest.Server) { s.Expire(resource) },
 		"Wipe":   func(_ *testing.T, s *locktest.Server) { s.Wipe() },
 		"Close":  func(_ *testing.T, s *locktest.Server) { s.Close() },
@@ -259,6 +259,38 @@ func TestTwoSlowReleasesOfOneLockEndInABubble(t *testing.T) {
 		go func() { other <- k.Release(t.Context()) }()
 		if err := errors.Join(k.Release(t.Context()), <-other); err != nil || s.Held(resource) {
 			t.Errorf("got %v, held %t, want the lock to be released", err, s.Held(resource))
+		}
+	})
+}
+
+// A quorum's Close does not wait for a slow node, and synctest.Test panics if a request is still delayed.
+func TestBubbleEndsWhileANodeOfAQuorumIsSlow(t *testing.T) {
+	t.Parallel()
+	for _, delay := range []time.Duration{time.Second, time.Minute} {
+		synctest.Test(t, func(t *testing.T) {
+			faults := locktest.NewFaults()
+			faults.Delay(delay)
+			nodes := []redis.UniversalClient{locktest.Start(t).Client(t, faults), locktest.Start(t).Client(t), locktest.Start(t).Client(t)}
+			l, err := fencedlock.NewQuorum(nodes, nil)
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer func() { _ = l.Close() }()
+			if err := l.Do(t.Context(), resource, nil, func(context.Context, fencedstore.Fence) error { return nil }); err != nil {
+				t.Errorf("with a delay of %v: got %v, want the other two nodes to grant the lock", delay, err)
+			}
+		})
+	}
+}
+
+func TestStolenLockLastsForSimulatedYears(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s := locktest.Start(t)
+		s.Steal(t, resource)
+		synctest.Sleep(10 * 365 * 24 * time.Hour)
+		if _, err := s.Locker(t, nil).TryAcquire(t.Context(), resource, nil); !errors.Is(err, fencedlock.ErrHeld) {
+			t.Errorf("got %v, want ErrHeld", err)
 		}
 	})
 }
