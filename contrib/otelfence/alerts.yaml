@@ -2,10 +2,6 @@
 #
 # The rules need the label job, and a scrape at least once a minute.
 #
-# Services may share that label, as they do with Prometheus' Helm chart. So a rule that one service
-# could silence for another keeps all labels but those that tell replicas apart: instance, pod, node,
-# and those that Kubernetes gives to a pod. If your replicas differ in more, add them to each "without".
-#
 # An alert for a single event lasts 15 minutes. Its rule has two halves. The time of the last event
 # also shows what happened before a process's first scrape. increase() covers services with an older
 # otelfence, which do not export that time, and those whose clock is behind.
@@ -84,11 +80,7 @@ groups:
           summary: Holders keep failing to reach Redis.
           runbook_url: https://github.com/fenced-go/fenced/blob/main/docs/runbook.md#a-lock-is-lost
       - alert: FencedSlowAcquire
-        expr: |
-          histogram_quantile(0.9,
-            sum without (fenced_outcome, error_type, instance, pod, node, pod_template_hash, controller_revision_hash, statefulset_kubernetes_io_pod_name, apps_kubernetes_io_pod_index)
-            (rate(fenced_lock_wait_duration_seconds_bucket{fenced_election!="true"}[5m]))
-          ) > 10
+        expr: histogram_quantile(0.9, sum by (job, fenced_group, le) (rate(fenced_lock_wait_duration_seconds_bucket{fenced_election!="true"}[5m]))) > 10
         for: 10m
         labels: {severity: warning}
         annotations:
@@ -96,22 +88,15 @@ groups:
           runbook_url: https://github.com/fenced-go/fenced/blob/main/docs/runbook.md#a-name-is-overloaded
 
       # An outage is a run of failed requests without an answer between them. It is followed for each
-      # job, whose runs may be short processes, for each service of a job, and for each instance, which
-      # may be cut off alone.
+      # job, whose runs may be short processes, and for each instance, which may be cut off alone.
       - record: fenced:redis_failure:time
         expr: |
           max by (job) (max_over_time(fenced_last_event_time_seconds{fenced_event="request_failures"}[15m]))
-          or
-          max without (fenced_event, fenced_group, instance, pod, node, pod_template_hash, controller_revision_hash, statefulset_kubernetes_io_pod_name, apps_kubernetes_io_pod_index)
-          (max_over_time(fenced_last_event_time_seconds{fenced_event="request_failures"}[15m]))
           or
           max by (job, instance) (fenced_last_event_time_seconds{fenced_event="request_failures"}) > time() - 300
       - record: fenced:redis_answer:time
         expr: |
           max by (job) (max_over_time(fenced_last_event_time_seconds{fenced_event="answered"}[15m]))
-          or
-          max without (fenced_event, fenced_group, instance, pod, node, pod_template_hash, controller_revision_hash, statefulset_kubernetes_io_pod_name, apps_kubernetes_io_pod_index)
-          (max_over_time(fenced_last_event_time_seconds{fenced_event="answered"}[15m]))
           or
           max by (job, instance) (fenced_last_event_time_seconds{fenced_event="answered"})
       # The first failure since the last answer. The rule keeps its own last result.
@@ -181,6 +166,7 @@ groups:
           runbook_url: https://github.com/fenced-go/fenced/blob/main/docs/runbook.md#a-job-does-not-start
       # No replica knows of a success within a period plus Options.LongHold. A job without any known
       # success gets only LongHold. The windows bridge the restarts of replicas that the job keeps crashing.
+      # Labels other than those of a replica stay, or a healthy job in another namespace or service would hide this one.
       # A replica counts as 0 until it is overdue by more than its own LongHold. Comparing within each
       # process keeps both sides matched, whichever labels "without" lists.
       - alert: FencedJobOverdue

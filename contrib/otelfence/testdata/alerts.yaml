@@ -250,29 +250,3 @@ tests:
               runbook_url: https://github.com/fenced-go/fenced/blob/main/docs/runbook.md#a-periodic-job-does-not-succeed
           - exp_labels: {job: pods, app: db, fenced_job: billing, severity: critical}
             exp_annotations: *overdue
-
-  # With that chart, the quick acquires of "web" do not hide the slow ones of "billing". Nor do its answers
-  # hide that "billing" fails to reach Redis every 10 minutes. The replicas of "web" count together.
-  - interval: 1m
-    input_series:
-      - {series: 'fenced_lock_wait_duration_seconds_bucket{job="pods",app="billing",instance="1",pod="b",node="n1",fenced_outcome="acquired",le="10"}', values: 0x20}
-      - {series: 'fenced_lock_wait_duration_seconds_bucket{job="pods",app="billing",instance="1",pod="b",node="n1",fenced_outcome="acquired",le="30"}', values: 0+1x20}
-      - {series: 'fenced_lock_wait_duration_seconds_bucket{job="pods",app="billing",instance="1",pod="b",node="n1",fenced_outcome="acquired",le="+Inf"}', values: 0+1x20}
-      - {series: 'fenced_lock_wait_duration_seconds_bucket{job="pods",app="web",instance="2",pod="w1",node="n1",fenced_outcome="acquired",le="10"}', values: 0+100x20}
-      - {series: 'fenced_lock_wait_duration_seconds_bucket{job="pods",app="web",instance="2",pod="w1",node="n1",fenced_outcome="acquired",le="30"}', values: 0+100x20}
-      - {series: 'fenced_lock_wait_duration_seconds_bucket{job="pods",app="web",instance="2",pod="w1",node="n1",fenced_outcome="acquired",le="+Inf"}', values: 0+100x20}
-      - {series: 'fenced_lock_wait_duration_seconds_bucket{job="pods",app="web",instance="3",pod="w2",node="n2",fenced_outcome="error",error_type="unavailable",le="10"}', values: 0x20}
-      - {series: 'fenced_lock_wait_duration_seconds_bucket{job="pods",app="web",instance="3",pod="w2",node="n2",fenced_outcome="error",error_type="unavailable",le="30"}', values: 0+1x20}
-      - {series: 'fenced_lock_wait_duration_seconds_bucket{job="pods",app="web",instance="3",pod="w2",node="n2",fenced_outcome="error",error_type="unavailable",le="+Inf"}', values: 0+1x20}
-      - {series: 'fenced_last_event_time_seconds{job="pods",app="billing",instance="1",pod="b",node="n1",fenced_event="request_failures"}', values: _x5 300x9 900x5}
-      - {series: 'fenced_last_event_time_seconds{job="pods",app="web",instance="2",pod="w1",node="n1",fenced_event="answered"}', values: 1+60x20}
-      - {series: 'fenced_last_event_time_seconds{job="pods",app="web",instance="3",pod="w2",node="n2",fenced_group="g",fenced_event="request_failures"}', values: _x5 300x9 900x5}
-    promql_expr_test:
-      - eval_time: 20m
-        expr: count by (alertname, app) (ALERTS{alertstate="firing"})
-        exp_samples:
-          - {labels: '{alertname="FencedSlowAcquire",app="billing"}', value: 1}
-          - {labels: '{alertname="FencedRedisUnavailable"}', value: 1}
-      - eval_time: 20m
-        expr: count by (app) (fenced:redis_failure:time - fenced:redis_outage:start_time >= 180)
-        exp_samples: [{labels: '{app="billing"}', value: 1}]
