@@ -50,7 +50,7 @@ const pausesPerPeriod = 30
 // gets twice as long as the one before, so give fn timeouts, or set MaxHold. If fn ignores its context,
 // only other replicas can go on. MaxWait is ignored, and KeepFor is refused.
 //
-// For these limits of the pause and of MaxHold, a longer period counts as a day.
+// For these limits of the pause and of MaxHold, a period of more than a day counts as one day.
 //
 // # Errors
 //

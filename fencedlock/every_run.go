@@ -24,7 +24,7 @@ func (s *schedule) prepareRun(ctx context.Context) (*acquisition, error) {
 	return s.locker.newAcquisition(ctx, []string{s.resource}, &opts, waitForPeriod)
 }
 
-// runIfDue runs the job under k if s.cursor.Due still needs a run, and releases k. It returns the pause after a
+// runIfDue runs the job under k if a period still needs a run, and releases k. It returns the pause after a
 // failed run.
 func (s *schedule) runIfDue(ctx context.Context, k *Lock) (pause time.Duration, _ error) {
 	defer func() {

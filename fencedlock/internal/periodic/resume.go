@@ -66,7 +66,7 @@ func (c *Cursor) beginSchedule(ctx context.Context, latest Latest) error {
 // goBackAfterMove goes back to the first period that the old schedule has left open. If that schedule
 // has begun a run since its success, a late run could overwrite newer work, so the periods are only logged.
 func (c *Cursor) goBackAfterMove(ctx context.Context, latest Latest, open time.Time) error {
-	begun, err := c.Ledger.ReadRecord(ctx, latest.Schedule, Begun, time.Time{})
+	begun, err := c.Ledger.ReadRecord(ctx, latest.Schedule, Begun, time.Time{}) // any period will do, because only Newest is used
 	if err != nil {
 		return err
 	}
