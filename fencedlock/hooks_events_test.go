@@ -179,7 +179,9 @@ func eventually(t *testing.T, ok func() bool) {
 func TestLabelNamesHostAndProcessByDefault(t *testing.T) {
 	t.Parallel()
 	l := locktest.Start(t).Locker(t, nil)
-	acquire(t, l, "r")
+	if _, err := l.Acquire(t.Context(), "r", nil); err != nil {
+		t.Fatal(err)
+	}
 	s, err := l.Inspect(t.Context(), "r")
 	if want := fmt.Sprint("/", os.Getpid()); err != nil || !strings.HasSuffix(s.Label, want) || len(s.Label) == len(want) {
 		t.Errorf("label %q, %v", s.Label, err)

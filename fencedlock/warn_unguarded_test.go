@@ -12,12 +12,11 @@ import (
 	"github.com/fenced-go/fenced/fencedlock"
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/memstore"
+	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-func (l *loginLog) linesWith(text string) (lines []string) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	for line := range strings.Lines(l.text.String()) {
+func linesWith(log *testenv.Log, text string) (lines []string) {
+	for line := range strings.Lines(log.String()) {
 		if strings.Contains(line, text) {
 			lines = append(lines, line)
 		}
@@ -44,7 +43,7 @@ func runProgramOn(t *testing.T, store fencedstore.Claimer, run func(program)) []
 	t.Helper()
 	rdb, disconnect := connect()
 	defer disconnect()
-	log, lost := &loginLog{}, make(chan struct{}, 1)
+	log, lost := new(testenv.Log), make(chan struct{}, 1)
 	locker, err := fencedlock.New(rdb, &fencedlock.Options{
 		CommandTimeout: patience,
 		Stores:         []fencedstore.Claimer{store},
@@ -63,7 +62,7 @@ func runProgramOn(t *testing.T, store fencedstore.Claimer, run func(program)) []
 	p := program{t, locker, lost}
 	run(p)
 	p.want(locker.Close(), nil)
-	return log.linesWith("Lock.Context")
+	return linesWith(log, "Lock.Context")
 }
 
 func (p program) want(got, want error) {
