@@ -16,10 +16,14 @@ LINT := bin/golangci-lint-$(LINT_VERSION)
 GOVULNCHECK_VERSION := v1.11.0
 GOTESTSUM_VERSION := v1.13.0
 GOTESTSUM := bin/gotestsum-$(GOTESTSUM_VERSION)
-# Tools and tests are built with the flags of .ci/run and internal/testenv/install.sh, so that all
-# share the build cache, as do all clones. Nobody debugs these builds, and the linter vets the code.
-BUILD_FLAGS := -trimpath -gcflags=all=-dwarf=false -vet=off
-INSTALL_TOOL := GOBIN="$(CURDIR)/bin" GOFLAGS='$(BUILD_FLAGS)' go install
+# The tools, the linter, the tests and internal/testenv/install.sh build the standard library with the same
+# flags, so they share the build cache, as do all clones. Nobody debugs these builds, and the linter vets the code.
+BUILD_FLAGS := -trimpath -vet=off -gcflags=all=-dwarf=false
+# Most libraries take longer to compile than the tests spend in them, so only these are optimized. Leave
+# go-redis out: each package that imports it would inline its commands into thousands of method wrappers.
+OPTIMIZED := std github.com/fenced-go/... github.com/aws/... github.com/jackc/... github.com/yuin/... github.com/anishathalye/...
+TEST_FLAGS := $(BUILD_FLAGS) '-gcflags=all=-dwarf=false -N -l' $(foreach pattern,$(OPTIMIZED),-gcflags=$(pattern)=-dwarf=false)
+INSTALL_TOOL := GOBIN="$(CURDIR)/bin" GOFLAGS="$(BUILD_FLAGS) '-gcflags=github.com/...=-dwarf=false -N -l'" go install
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "%-16s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -31,7 +35,7 @@ check: $(LINT) $(GOTESTSUM) ## lint and test, with the race detector, what has c
 	@LINTER="$(CURDIR)/$(LINT)" $(MAKE) -s test RACE=1 SUITES=changed
 
 test: $(GOTESTSUM) ## test every package on real servers, without the slow tests; installs the servers where possible; RACE=1, SUITES=...
-	@GOFLAGS="$$(go env GOFLAGS) $(BUILD_FLAGS)" GOTESTSUM="$(CURDIR)/$(GOTESTSUM)" test/run.sh $(SUITES)
+	@GOFLAGS="$$(go env GOFLAGS) $(TEST_FLAGS)" GOTESTSUM="$(CURDIR)/$(GOTESTSUM)" test/run.sh $(SUITES)
 
 test-full: export FENCED_TEST_REQUIRE = all
 test-full: export FENCED_TEST_FULL = 1
@@ -57,6 +61,8 @@ faults: ## harm the whole system at random for FAULTS=60s a stack, from SEED if 
 sabotage: ## remove each piece that protects, and see that a test fails
 	FENCED_TEST_SABOTAGE=1 go test -C test -count=1 -parallel 2 -timeout 60m -v -run '$(SABOTAGE)' ./sabotage
 
+# The linter compiles the packages that it checks. With the flags of RACE=1, it shares those builds with the tests.
+lint: export GOFLAGS := $(shell go env GOFLAGS) $(TEST_FLAGS) -race
 lint: $(LINT) ## run the linters, pinned; the first time builds them (3 min)
 	$(LINT) run --allow-parallel-runners ./...
 	$(LINT) fmt --diff ./...
