@@ -6,7 +6,7 @@ require (
 	github.com/aws/aws-sdk-go-v2 v1.52.2
 	github.com/aws/aws-sdk-go-v2/service/s3 v1.119.10
 	github.com/bsm/redislock v0.10.0
-	github.com/fenced-go/fenced v0.0.0
+	github.com/fenced-go/fenced v0.0.0-20270109031131-a6b5e4d09f87
 	github.com/go-redsync/redsync/v4 v4.18.1
 	github.com/jackc/pgx/v5 v5.14.1
 	github.com/lib/pq v1.12.3

@@ -4,7 +4,7 @@ module github.com/fenced-go/fenced/examples/gocron
 go 1.27.0
 
 require (
-	github.com/fenced-go/fenced v0.0.0
+	github.com/fenced-go/fenced v0.0.0-20270109031131-a6b5e4d09f87
 	github.com/go-co-op/gocron/v2 v2.23.2
 	github.com/go-sql-driver/mysql v1.11.0
 	github.com/google/uuid v1.6.0

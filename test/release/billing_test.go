@@ -28,7 +28,7 @@ func copyBillingService(t *testing.T) (program string) {
 	check(t, os.CopyFS(dir, os.DirFS(filepath.Join(root, folder))))
 	writeFile(t, dir, mainFile, strings.Replace(readPage(t, folder+"/"+mainFile), module+"/"+folder, "example.com/service", 1))
 	run(t, dir, "go", "mod", "init", "example.com/service")
-	run(t, dir, "go", "mod", "edit", "-require="+module+"@v0.0.0", "-replace="+module+"="+absRoot(t))
+	run(t, dir, "go", "mod", "edit", "-replace="+module+"="+absRoot(t))
 	run(t, dir, "go", "mod", "tidy")
 	if deps := run(t, dir, "go", "list", "-deps", "-test", "./..."); strings.Contains(deps, module+"/examples") {
 		t.Errorf("the copy still imports the example:\n%s", deps)

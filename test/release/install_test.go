@@ -38,7 +38,7 @@ func TestServiceKeepsItsVersions(t *testing.T) {
 			}
 
 			writeFile(t, dir, "fenced.go", "package main\n\nimport _ \""+module+"/"+pkg+"\"\n")
-			run(t, dir, "go", "mod", "edit", "-require="+module+"@v0.0.0", "-replace="+module+"="+absRoot(t))
+			run(t, dir, "go", "mod", "edit", "-replace="+module+"="+absRoot(t))
 			run(t, dir, "go", "mod", "tidy")
 			build(t, dir, "service")
 
@@ -78,7 +78,7 @@ func TestServiceKeepsItsVersionsWithContrib(t *testing.T) {
 			}
 
 			writeFile(t, dir, "fenced.go", "package main\n\nimport _ \""+path+"\"\n")
-			run(t, dir, "go", "mod", "edit", "-require="+path+"@v0.0.0", "-replace="+path+"="+absRoot(t)+"/contrib/"+name, "-replace="+module+"="+absRoot(t))
+			run(t, dir, "go", "mod", "edit", "-replace="+path+"="+absRoot(t)+"/contrib/"+name, "-replace="+module+"="+absRoot(t))
 			run(t, dir, "go", "mod", "tidy")
 			build(t, dir, "service")
 
