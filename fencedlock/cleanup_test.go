@@ -331,10 +331,14 @@ func (w *lateWire) between(m *backendtest.Memory) {
 func TestNothingIsLeftByQuestionsThatArriveLate(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)
+	seeds := uint64(15)
+	if testenv.Full() {
+		seeds = 50
+	}
 	for _, n := range []int{1, 3, 5} {
 		t.Run(fmt.Sprint(n), func(t *testing.T) {
 			t.Parallel()
-			for seed := range uint64(50) {
+			for seed := range seeds {
 				synctest.Test(t, func(t *testing.T) { leaveNothing(t, n, seed) })
 			}
 		})

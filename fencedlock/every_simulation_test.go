@@ -11,6 +11,7 @@ import (
 
 	"github.com/fenced-go/fenced/fencedlock/internal/backendtest"
 	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/internal/testenv"
 )
 
 type simulatedFault string
@@ -189,9 +190,9 @@ func (s *simulation) play(due time.Time, fault simulatedFault, random *rand.Rand
 
 func TestEveryLeavesNoPeriodWithoutASuccessOrALogLine(t *testing.T) {
 	t.Parallel()
-	count := 1000
-	if testing.Short() {
-		count = 200
+	count := 200
+	if testenv.Full() {
+		count = 1000
 	}
 	onEachBackend(t, func(t *testing.T, d deployment) { //nolint:thelper // it is the test
 		random := rand.New(rand.NewPCG(1, 2))

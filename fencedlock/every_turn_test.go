@@ -194,8 +194,9 @@ func TestEveryDoesNotPauseIntoTheNextPeriod(t *testing.T) {
 			}
 			return errBadItem
 		}
+		pass(day - 3*time.Hour) // an hour of failures makes the pause long
 		f.startMany(3)
-		pass(day + 2*time.Minute)
+		pass(3*time.Hour + 2*time.Minute)
 		if runs := f.runs(); runs[len(runs)-1] != "02T00" {
 			f.t.Errorf("got runs for %v, want one for the next day", runs)
 		}

@@ -624,7 +624,11 @@ func TestRepeatedReleaseDoesNotTakeItsOwnWithdrawalForALoss(t *testing.T) {
 // Requests and replies are randomly delayed or lost. Afterwards, no node may still have a lock.
 func TestNothingIsLeftAfterRandomFaults(t *testing.T) {
 	testenv.SkipIfShort(t)
-	for seed := range uint64(100) {
+	seeds := uint64(30)
+	if testenv.Full() {
+		seeds = 100
+	}
+	for seed := range seeds {
 		synctest.Test(t, func(t *testing.T) { faultsLeaveNothing(t, seed) })
 	}
 }

@@ -138,6 +138,9 @@ func (f *fleet) testStoppedMover(t *testing.T) {
 				if i > 0 {
 					testenv.SkipIfShort(t)
 				}
+				if i > 0 && fate == "dies" { // a mover that resumes can do more harm to its rivals
+					testenv.SkipUnlessFull(t)
+				}
 				forEachStep(t, func(t *testing.T, stop *stop) {
 					t.Helper()
 					tenant := f.newTenant(t, "A")

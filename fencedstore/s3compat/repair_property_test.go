@@ -150,7 +150,11 @@ func (w *world) repairAndCollect() {
 func TestRepairAndGCKeepEveryIntactValue(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)
-	for seed := range uint64(24) {
+	seeds := uint64(6)
+	if testenv.Full() {
+		seeds = 24
+	}
+	for seed := range seeds {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			t.Parallel()
 			w := &world{t: t, srv: s3test.NewFake(t), rnd: rand.New(rand.NewPCG(seed, 1)), live: map[string]string{}, removed: map[string][]byte{}}

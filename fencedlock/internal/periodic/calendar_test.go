@@ -2,6 +2,7 @@ package periodic
 
 import (
 	"archive/zip"
+	"fmt"
 	"io/fs"
 	"math/rand/v2"
 	"os/exec"
@@ -9,6 +10,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/fenced-go/fenced/internal/testenv"
 )
 
 // allZones returns the zones of Go's copy of the tz database.
@@ -35,6 +38,18 @@ func allZones(t *testing.T) (zones []*time.Location) {
 		zones = append(zones, zone)
 	}
 	return zones
+}
+
+// rulesAround describes a zone's offsets, and when they change, in the year and the years beside it.
+func rulesAround(zone *time.Location, year int) string {
+	var rules []int64
+	from := time.Date(year-1, 1, 1, 0, 0, 0, 0, time.UTC).In(zone)
+	for at := from; at.Year() <= year+1; at = at.Add(7 * day) {
+		_, offset := at.Zone()
+		since, _ := at.ZoneBounds()
+		rules = append(rules, int64(offset), max(since.Unix(), from.Unix()))
+	}
+	return fmt.Sprint(rules)
 }
 
 // calendarUnit numbers the job's local day, week or months at t, without the code under test.
@@ -107,6 +122,7 @@ func TestEachLocalDayWeekAndMonthHasOnePeriodInEveryZone(t *testing.T) {
 	random := rand.New(rand.NewPCG(23, 1))
 	zones := allZones(t)
 	periods := 0
+	tested := make(map[string]bool)
 	for _, zone := range zones {
 		calendars := []Calendar{{Period: day}, {Period: day, Offset: 150 * time.Minute}, {Period: day, Offset: day - 30*time.Minute}, {Months: 1}}
 		calendars = append(calendars, Calendar{Months: 1, Offset: 30 * day}, Calendar{Months: 1, Offset: 31*day - 30*time.Minute}, Calendar{Months: 3, Offset: 91 * day})
@@ -114,9 +130,14 @@ func TestEachLocalDayWeekAndMonthHasOnePeriodInEveryZone(t *testing.T) {
 			calendar.Offset = time.Duration(random.Int64N(int64(calendar.LongestSpan()))).Truncate(time.Minute)
 			calendars = append(calendars, calendar)
 		}
-		for _, calendar := range calendars {
-			calendar.Location = zone
-			for _, year := range years {
+		for _, year := range years {
+			rules := rulesAround(zone, year)
+			if tested[rules] && !testenv.Full() {
+				continue // most zones have the rules of another zone
+			}
+			tested[rules] = true
+			for _, calendar := range calendars {
+				calendar.Location = zone
 				for due := calendar.PeriodAt(time.Date(year, 1, 1, 0, 0, 0, 0, zone)); due.Year() <= year; periods++ {
 					next := calendar.Next(due)
 					checkPeriod(t, calendar, due, next, random)
