@@ -19,10 +19,13 @@ GOTESTSUM := bin/gotestsum-$(GOTESTSUM_VERSION)
 # The tools, the linter, the tests and internal/testenv/install.sh build the standard library with the same
 # flags, so they share the build cache, as do all clones. Nobody debugs these builds, and the linter vets the code.
 BUILD_FLAGS := -trimpath -vet=off -gcflags=all=-dwarf=false
-# Most libraries take longer to compile than the tests spend in them, so only these are optimized. Leave
-# go-redis out: each package that imports it would inline its commands into thousands of method wrappers.
-OPTIMIZED := std github.com/fenced-go/... github.com/aws/... github.com/jackc/... github.com/yuin/... github.com/anishathalye/...
-TEST_FLAGS := $(BUILD_FLAGS) '-gcflags=all=-dwarf=false -N -l' $(foreach pattern,$(OPTIMIZED),-gcflags=$(pattern)=-dwarf=false)
+# Most libraries take longer to compile than the tests spend in them, so they are not optimized. That matters
+# most for go-redis: each package that imports it would inline its commands into thousands of method wrappers.
+# The patterns all and std cannot replace these lists, because std misses the packages that only tests import.
+UNOPTIMIZED := github.com/... k8s.io/... go.etcd.io/... google.golang.org/... ariga.io/...
+OPTIMIZED := github.com/fenced-go/... github.com/aws/... github.com/jackc/... github.com/yuin/... github.com/anishathalye/...
+TEST_FLAGS := $(BUILD_FLAGS) $(foreach pattern,$(UNOPTIMIZED),'-gcflags=$(pattern)=-dwarf=false -N -l')
+TEST_FLAGS += $(foreach pattern,$(OPTIMIZED),-gcflags=$(pattern)=-dwarf=false)
 INSTALL_TOOL := GOBIN="$(CURDIR)/bin" GOFLAGS="$(BUILD_FLAGS) '-gcflags=github.com/...=-dwarf=false -N -l'" go install
 
 help: ## list the targets
