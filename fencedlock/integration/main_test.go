@@ -3,20 +3,15 @@
 package integration_test
 
 import (
-	"context"
 	"testing"
 
-	"github.com/redis/go-redis/v9"
+	"github.com/redis/go-redis/v9/logging"
 
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
 func TestMain(m *testing.M) {
-	redis.SetLogger(quiet{}) // it reports every connection that a test refuses
+	logging.Disable() // go-redis logs every connection that a test refuses
 	holderRole.RunIfChild()
 	testenv.MainWaiting(m)
 }
-
-type quiet struct{}
-
-func (quiet) Printf(context.Context, string, ...any) {}
