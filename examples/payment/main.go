@@ -58,7 +58,7 @@ func demonstrate(ctx context.Context, out io.Writer, w wallet, hasKeys bool) err
 	var faultErr error
 	api := &provider{
 		hasKeys:  hasKeys,
-		fault:    func() { faultErr = takeLockAway(ctx, w.locker, "account/"+p.account) },
+		fault:    func() { faultErr = takeLockAway(ctx, w.locker, fmt.Sprint("account/", p.account)) },
 		payments: map[string]int{},
 	}
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"database/sql"
 	"errors"
+	"fmt"
 
 	"github.com/fenced-go/fenced/fencedlock"
 	"github.com/fenced-go/fenced/fencedstore"
@@ -54,7 +55,7 @@ func (w mysqlWallet) reserve(ctx context.Context, p payout) (isNew, isPaid bool,
 // PayOut is wallet.PayOut, with its UPDATE adapted to MySQL. To port
 // PayOutAtMostOnce, make the same change.
 func (w mysqlWallet) PayOut(ctx context.Context, p payout, pay payFunc) error {
-	return w.locker.Do(ctx, "account/"+p.account, nil, func(ctx context.Context, _ fencedstore.Fence) error {
+	return w.locker.Do(ctx, fmt.Sprint("account/", p.account), nil, func(ctx context.Context, _ fencedstore.Fence) error {
 		_, isPaid, err := w.reserve(ctx, p)
 		if err != nil || isPaid {
 			return err
@@ -69,7 +70,7 @@ func (w mysqlWallet) PayOut(ctx context.Context, p payout, pay payFunc) error {
 
 // Refund undoes a payout that the provider has declined for good. It is safe to repeat.
 func (w mysqlWallet) Refund(ctx context.Context, p payout) error {
-	return w.locker.Do(ctx, "account/"+p.account, nil, func(ctx context.Context, _ fencedstore.Fence) error {
+	return w.locker.Do(ctx, fmt.Sprint("account/", p.account), nil, func(ctx context.Context, _ fencedstore.Fence) error {
 		tx, err := w.db.BeginTx(ctx, nil)
 		if err != nil {
 			return err

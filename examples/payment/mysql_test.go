@@ -106,10 +106,10 @@ func TestMySQLPaymentIsReservedOnceForEachKey(t *testing.T) {
 			t.Errorf("got %v, %v, %v, want %v, false and no error", isNew, isPaid, err, want)
 		}
 	}
-	s.want("another amount", s.first.PayOut(ctx, payout{rent.key, "7", 5}, s.api.pay), &mysql.MySQLError{Number: 1062})
-	s.want("an unknown account", s.first.PayOut(ctx, payout{"car", "8", 5}, s.api.pay), &mysql.MySQLError{Number: 1452})
+	s.want("another amount", s.first.PayOut(ctx, payout{rent.key, 7, 5}, s.api.pay), &mysql.MySQLError{Number: 1062})
+	s.want("an unknown account", s.first.PayOut(ctx, payout{"car", 8, 5}, s.api.pay), &mysql.MySQLError{Number: 1452})
 
-	err := s.first.PayOut(ctx, payout{"car", "7", 71}, s.api.pay)
+	err := s.first.PayOut(ctx, payout{"car", 7, 71}, s.api.pay)
 	onMariaDB := errors.Is(err, &mysql.MySQLError{Number: 4025})
 	onMySQL := errors.Is(err, &mysql.MySQLError{Number: 3819})
 	if !onMariaDB && !onMySQL {

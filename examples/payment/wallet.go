@@ -4,6 +4,7 @@ import (
 	"context"
 	"database/sql"
 	"errors"
+	"fmt"
 	"time"
 
 	"github.com/fenced-go/fenced/fencedlock"
@@ -18,7 +19,7 @@ type wallet struct {
 
 type payout struct {
 	key     string // from the client, and the same in each retry
-	account string
+	account int64  // parsed, so that 7 and 007 lock one name
 	amount  int64
 }
 
@@ -39,7 +40,7 @@ func (w wallet) reserve(ctx context.Context, p payout) (isNew, isPaid bool, err 
 // PayOut pays through a provider that has idempotency keys. It is safe to repeat for as long as the
 // provider remembers the key.
 func (w wallet) PayOut(ctx context.Context, p payout, pay payFunc) error {
-	return w.locker.Do(ctx, "account/"+p.account, nil, func(ctx context.Context, _ fencedstore.Fence) error {
+	return w.locker.Do(ctx, fmt.Sprint("account/", p.account), nil, func(ctx context.Context, _ fencedstore.Fence) error {
 		_, isPaid, err := w.reserve(ctx, p)
 		if err != nil || isPaid {
 			return err
@@ -54,7 +55,7 @@ func (w wallet) PayOut(ctx context.Context, p payout, pay payFunc) error {
 
 // Refund undoes a payout that the provider has declined for good. It is safe to repeat.
 func (w wallet) Refund(ctx context.Context, p payout) error {
-	return w.locker.Do(ctx, "account/"+p.account, nil, func(ctx context.Context, _ fencedstore.Fence) error {
+	return w.locker.Do(ctx, fmt.Sprint("account/", p.account), nil, func(ctx context.Context, _ fencedstore.Fence) error {
 		_, err := w.db.ExecContext(ctx, `
 			WITH declined AS (DELETE FROM payout WHERE key = $1 AND NOT paid RETURNING *)
 			UPDATE account SET balance = balance + declined.amount FROM declined WHERE id = declined.account`, p.key)
@@ -67,7 +68,7 @@ var errInDoubt = errors.New("an earlier attempt may have paid")
 // PayOutAtMostOnce pays through a provider that has no idempotency keys, and so never calls pay
 // twice for one key. If an earlier attempt has recorded no result, it returns errInDoubt.
 func (w wallet) PayOutAtMostOnce(ctx context.Context, p payout, pay payFunc) error {
-	return w.locker.Do(ctx, "account/"+p.account, nil, func(ctx context.Context, _ fencedstore.Fence) error {
+	return w.locker.Do(ctx, fmt.Sprint("account/", p.account), nil, func(ctx context.Context, _ fencedstore.Fence) error {
 		isNew, isPaid, err := w.reserve(ctx, p)
 		if err != nil || isPaid {
 			return err

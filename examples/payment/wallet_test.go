@@ -4,6 +4,7 @@ import (
 	"context"
 	"database/sql"
 	"errors"
+	"fmt"
 	"runtime"
 	"sync"
 	"testing"
@@ -21,7 +22,7 @@ import (
 
 const payoutExpiry = 3 * time.Second
 
-var rent = payout{key: "rent", account: "7", amount: 30}
+var rent = payout{key: "rent", account: 7, amount: 30}
 
 type payoutService func(s *scene, ctx context.Context, p payout, pay payFunc) error
 
@@ -88,7 +89,7 @@ func (s *scene) payThenRecord(ctx context.Context, p payout, pay payFunc) error 
 }
 
 func (s *scene) payThenRecordOnSetNX(ctx context.Context, p payout, pay payFunc) error {
-	key := "account/" + p.account
+	key := fmt.Sprint("account/", p.account)
 	ok, err := s.rdb.SetNX(ctx, key, "1", payoutExpiry).Result()
 	if err != nil {
 		return err
@@ -101,7 +102,7 @@ func (s *scene) payThenRecordOnSetNX(ctx context.Context, p payout, pay payFunc)
 }
 
 func (s *scene) payThenRecordOnFenced(ctx context.Context, p payout, pay payFunc) error {
-	return s.locker.Do(ctx, "account/"+p.account, nil, func(ctx context.Context, _ fencedstore.Fence) error {
+	return s.locker.Do(ctx, fmt.Sprint("account/", p.account), nil, func(ctx context.Context, _ fencedstore.Fence) error {
 		return s.payThenRecord(ctx, p, pay)
 	})
 }
@@ -215,9 +216,9 @@ func TestPayoutRefusesAReusedKeyAndAnOverdraft(t *testing.T) {
 	ctx, s := newPayoutScene(t)
 	api := &provider{fault: func() {}, payments: map[string]int{}}
 	must(t, s.PayOut(ctx, rent, api.pay))
-	s.want("another amount", s.PayOut(ctx, payout{rent.key, "7", 5}, api.pay), sql.ErrNoRows)
+	s.want("another amount", s.PayOut(ctx, payout{rent.key, 7, 5}, api.pay), sql.ErrNoRows)
 
-	err := s.PayOut(ctx, payout{"car", "7", 71}, api.pay)
+	err := s.PayOut(ctx, payout{"car", 7, 71}, api.pay)
 	refusal, ok := errors.AsType[*pgconn.PgError](err)
 	if !ok || refusal.Code != "23514" || api.payments["car"] > 0 {
 		t.Errorf("got %v and %d payments, want a check violation and none", err, api.payments["car"])
