@@ -1,10 +1,10 @@
 // Package postgres makes a Postgres database refuse a lock holder that was paused for too long.
-// Install the schema of package migrations, and import this package as fencedpg. Then open the
-// database, make a store, and give the store to the Locker:
+// Install the schema of package migrations. Then open the database, make a store, and give the store
+// to the Locker:
 //
-//	db, err := fencedpg.OpenSQL("pgx", url, nil) // was sql.Open("pgx", url)
+//	db, err := postgres.OpenSQL("pgx", url, nil) // was sql.Open("pgx", url)
 //	...
-//	store, err := fencedpg.NewSQL(db, nil)
+//	store, err := postgres.NewSQL(db, nil)
 //	...
 //	locker, err := fencedlock.New(rdb, &fencedlock.Options{Stores: []fencedstore.Claimer{store}})
 //
@@ -24,7 +24,7 @@
 // With pgx, give your own repository type a [Repo] in place of the pool. AllowUnfenced lets calls
 // outside a lock run unguarded, as they do with OpenSQL:
 //
-//	repo := &InvoiceRepo{db: store.RepoWith(&fencedpg.RepoOptions{AllowUnfenced: true})}
+//	repo := &InvoiceRepo{db: store.RepoWith(&postgres.RepoOptions{AllowUnfenced: true})}
 //
 // # Lock for one transaction
 //

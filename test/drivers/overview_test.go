@@ -9,7 +9,7 @@ import (
 
 	"github.com/fenced-go/fenced/fencedlock"
 	"github.com/fenced-go/fenced/fencedstore"
-	fencedpg "github.com/fenced-go/fenced/fencedstore/postgres"
+	"github.com/fenced-go/fenced/fencedstore/postgres"
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
@@ -18,9 +18,9 @@ import (
 func TestOverviewOfOpenSQLRuns(t *testing.T) {
 	t.Parallel()
 	ctx, url, rdb := t.Context(), database(t), redis.NewClient(&redis.Options{Addr: testenv.NewRedis(t).Addr()})
-	db, err := fencedpg.OpenSQL("pgx", url, nil)
+	db, err := postgres.OpenSQL("pgx", url, nil)
 	check(t, err)
-	store, err := fencedpg.NewSQL(db, nil)
+	store, err := postgres.NewSQL(db, nil)
 	check(t, err)
 	locker, err := fencedlock.New(rdb, &fencedlock.Options{Stores: []fencedstore.Claimer{store}})
 	check(t, err)
@@ -42,8 +42,8 @@ func TestOverviewOfRepoWithRuns(t *testing.T) {
 	t.Parallel()
 	pool := openPool(t, database(t))
 	check(t, errorOf(pool.Exec(t.Context(), "CREATE TABLE invoice (id bigint, amount bigint); SELECT fencedstore.protect('invoice', 'account 7')")))
-	store, err := fencedpg.New(pool, nil)
+	store, err := postgres.New(pool, nil)
 	check(t, err)
-	repo := &InvoiceRepo{db: store.RepoWith(&fencedpg.RepoOptions{AllowUnfenced: true})}
+	repo := &InvoiceRepo{db: store.RepoWith(&postgres.RepoOptions{AllowUnfenced: true})}
 	check(t, repo.Save(fencedstore.NewContext(t.Context(), claimed(t, store, 5)), 1, 10))
 }
