@@ -26,7 +26,8 @@
 //
 // # One service, three calls
 //
-// Do runs slow work, here through an unchanged repository on the wrapped handle:
+// Do runs slow work, or code that begins its own transactions. Here it calls an unchanged repository
+// on the wrapped handle:
 //
 //	func (s *Service) Recalculate(ctx context.Context, id int64) error {
 //		ctx, cancel := context.WithTimeout(ctx, time.Hour) // limits the wait and the work
@@ -60,7 +61,7 @@
 //	}
 //
 // Every runs a periodic job on one of the replicas that call it, and repeats a run that fails.
-// This job has a lock of its own, and calls the handler's use case for each account:
+// This job has a lock of its own. Its work, Bill, calls Pay for each account:
 //
 //	func (s *Service) BillNightly(ctx context.Context, zone *time.Location) error {
 //		job := fencedlock.Job{Name: "fees", Period: 24 * time.Hour, Offset: 2 * time.Hour, Location: zone}
@@ -69,23 +70,7 @@
 //		})
 //	}
 //
-//	func (s *Service) Bill(ctx context.Context, due time.Time) error {
-//		day := due.Format(time.DateOnly)
-//		key := "fee/" + day // a repeated run bills nobody twice; clients' keys need another prefix
-//		ids, failed := s.accounts.Unbilled(ctx, day, key)
-//		for _, i := range rand.Perm(len(ids)) { // in random order, so that a stuck account starves no other
-//			if ctx.Err() != nil {
-//				return context.Cause(ctx)
-//			}
-//			if err := s.Pay(ctx, ids[i], key, 1); err != nil {
-//				slog.ErrorContext(ctx, "billing has failed", "account", ids[i], "err", err)
-//				failed = err // fails the run, after the other accounts
-//			}
-//		}
-//		return failed
-//	}
-//
-// After an error, DoTx has stored nothing, unless the error is an
+// If your function leaves the commit to DoTx, nothing is stored after an error, except after an
 // [github.com/fenced-go/fenced/fencedstore.ErrUnknownOutcome]. Do keeps its earlier commits.
 //
 // Other stores check fences for S3, files, data in Redis, and HTTP services.

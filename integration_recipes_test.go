@@ -3,14 +3,9 @@ package fenced_test
 import (
 	"context"
 	"errors"
-	"fmt"
-	"log"
-	"log/slog"
-	"strings"
 	"testing"
 	"time"
 
-	"github.com/fenced-go/fenced/fencedlock/locktest"
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/postgres"
 	"github.com/fenced-go/fenced/internal/testenv"
@@ -69,85 +64,5 @@ func TestRecipeForAStaleHolderIsRefused(t *testing.T) {
 	})
 	if errors.Is(err, fencedstore.ErrStale) {
 		t.Errorf("after Raise, the recipe passes for a job that drops its fence: %v", err)
-	}
-}
-
-// billAll goes on after a bad account, but not after the end of the lock. docs/errors.md shows its loop.
-func billAll(ctx context.Context, accounts []int64, bill func(context.Context, int64) error) error {
-	var failed error // keeps only the last error: in an outage, a list of all would be huge
-	for _, account := range accounts {
-		if ctx.Err() != nil {
-			return errors.Join(failed, context.Cause(ctx))
-		}
-		err := bill(ctx, account)
-		if err == nil {
-			continue
-		}
-		slog.WarnContext(ctx, "billing an account has failed", "account", account, "err", err)
-		failed = err
-		if fencedstore.IsRefused(err) {
-			break
-		}
-	}
-	return failed
-}
-
-func TestBillAllStopsAsTheGuideSays(t *testing.T) {
-	t.Parallel()
-	for cause, want := range map[error]int{
-		errors.New("bad account"): 3, fencedstore.ErrStale: 1, fencedstore.ErrFenceReused: 1, fencedstore.ErrNotClaimed: 1,
-	} {
-		calls := 0
-		err := billAll(t.Context(), []int64{1, 2, 3}, func(context.Context, int64) error {
-			calls++
-			return fmt.Errorf("bill: %w", cause) // the loop must recognize a wrapped refusal
-		})
-		if !errors.Is(err, cause) || calls != want {
-			t.Errorf("got %v after %d calls, want %v after %d", err, calls, cause, want)
-		}
-	}
-	ctx, cancel := context.WithCancel(t.Context())
-	defer cancel()
-	if err := billAll(ctx, []int64{1, 2}, func(context.Context, int64) error { cancel(); return nil }); !errors.Is(err, context.Canceled) {
-		t.Errorf("an unfinished job got %v, want Canceled", err)
-	}
-}
-
-func TestBillAllStopsAfterAnUnknownOutcome(t *testing.T) {
-	t.Parallel()
-	locker := locktest.Start(t).Locker(t, nil)
-	calls := 0
-	var loopErr error
-	err := locker.Do(t.Context(), "billing", nil, func(ctx context.Context, f fencedstore.Fence) error {
-		loopErr = billAll(ctx, []int64{1, 2, 3}, func(ctx context.Context, _ int64) error {
-			calls++
-			return fmt.Errorf("bill: %w", fencedstore.ReportWrite(ctx, &fencedstore.UnknownOutcomeError{Op: "write", Fence: f}))
-		})
-		return loopErr
-	})
-	if calls != 1 || !errors.Is(loopErr, fencedstore.ErrUnknownOutcome) {
-		t.Errorf("the loop got %v after %d calls, want an unknown outcome after 1", loopErr, calls)
-	}
-	if !errors.Is(err, fencedstore.ErrUnknownOutcome) {
-		t.Errorf("Do got %v, want an unknown outcome", err)
-	}
-}
-
-// This test replaces the output of the default logger, so it is not parallel.
-func TestBillAllLogsEachBadAccountAndReturnsAShortError(t *testing.T) {
-	var logged strings.Builder
-	defer log.SetOutput(log.Writer())
-	log.SetOutput(&logged)
-	accounts := make([]int64, 1000)
-	for i := range accounts {
-		accounts[i] = int64(i)
-	}
-	errDown := errors.New("the database is down")
-	err := billAll(t.Context(), accounts, func(context.Context, int64) error { return errDown })
-	if !errors.Is(err, errDown) || len(err.Error()) > 1000 {
-		t.Errorf("got %.100v, want a short error with the cause", err)
-	}
-	if got := strings.Count(logged.String(), " account="); got != len(accounts) {
-		t.Errorf("the log names %d accounts, want %d", got, len(accounts))
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strconv"
 	"time"
 
 	"github.com/fenced-go/fenced/fencedlock"
@@ -40,8 +41,8 @@ type orderService struct {
 
 // ship drops the error of unlock after a success. So setState must return nil only if its write has
 // committed.
-func (s orderService) ship(ctx context.Context, id string, pack func()) (err error) {
-	ctx, unlock, err := s.locks.Lock(ctx, "order/"+id) // was unlock, err := …
+func (s orderService) ship(ctx context.Context, id int64, pack func()) (err error) {
+	ctx, unlock, err := s.locks.Lock(ctx, fmt.Sprint("order/", id)) // was unlock, err := …
 	if err != nil {
 		return err
 	}
@@ -59,10 +60,10 @@ func (s orderService) ship(ctx context.Context, id string, pack func()) (err err
 // each query's context.
 type orderTable struct{ store *memstore.Store }
 
-func (t orderTable) setState(ctx context.Context, id, state string) error {
+func (t orderTable) setState(ctx context.Context, id int64, state string) error {
 	f, _ := fencedstore.FromContext(ctx)
 	ctx = context.WithoutCancel(ctx) // as if the holder had not noticed the loss yet
-	return t.store.Write(ctx, f, id, []byte(state))
+	return t.store.Write(ctx, f, strconv.FormatInt(id, 10), []byte(state))
 }
 
 // A service that calls Lock and Unlock keeps that shape. Its Lock also returns the context from
@@ -81,14 +82,14 @@ func Example_lockAndUnlock() {
 	s := orderService{Locks{locker}, orderTable{store}}
 	ctx := context.Background()
 
-	fmt.Println(s.ship(ctx, "7", func() {}))
+	fmt.Println(s.ship(ctx, 7, func() {}))
 
-	err = s.ship(ctx, "8", func() {
+	err = s.ship(ctx, 8, func() {
 		rdb.FlushAll(ctx) // the holder is paused, and its lock expires
 		other, _ := fencedlock.New(rdb, &fencedlock.Options{Stores: []fencedstore.Claimer{store}})
 		defer func() { _ = other.Close() }()
 		fmt.Println(other.Do(ctx, "order/8", nil, func(ctx context.Context, _ fencedstore.Fence) error {
-			return s.orders.setState(ctx, "8", "cancelled")
+			return s.orders.setState(ctx, 8, "cancelled")
 		}))
 	})
 	state, _ := store.Read(ctx, "8")

@@ -111,14 +111,14 @@ func TestShipSampleSucceedsIfOnlyItsUnlockFails(t *testing.T) {
 	server, store := locktest.Start(t), memstore.New()
 	locker := server.Locker(t, &fencedlock.Options{Stores: []fencedstore.Claimer{store}})
 	s := orderService{Locks{locker}, orderTable{store}}
-	err := s.ship(t.Context(), "7", func() { server.Expire("order/7") })
+	err := s.ship(t.Context(), 7, func() { server.Expire("order/7") })
 	state, _ := store.Read(t.Context(), "7")
 	if err != nil || string(state) != "shipped" {
 		t.Errorf("got %v and the state %q, want nil and shipped", err, state)
 	}
 }
 
-// NamedLocks is a service's own lock type that unlocks by name. docs/moving.md shows it.
+// NamedLocks is a service's own lock type that unlocks by name. docs/internals/rare-locks.md shows it.
 type NamedLocks struct{ locks Locks }
 
 var errNotLocked = errors.New("the context has no such lock")

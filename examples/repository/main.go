@@ -1,6 +1,6 @@
 // Command repository fences an ordinary pgx repository. A holder pauses before its write, a successor
 // takes over, and Postgres refuses the late write. It then protects the table, which refuses a write
-// without a lock. README.md has the steps for your own repository.
+// without a lock. docs/postgres.md has the steps for your own repository.
 //
 //	go run ./examples/repository -redis redis://127.0.0.1:6379 -postgres postgres://postgres@127.0.0.1:5432/postgres
 package main

@@ -12,6 +12,8 @@ import (
 	entsql "entgo.io/ent/dialect/sql"
 	"github.com/jmoiron/sqlx"
 	"github.com/jmoiron/sqlx/reflectx"
+	"github.com/uptrace/bun"
+	"github.com/uptrace/bun/dialect/pgdialect"
 	"gorm.io/gorm"
 
 	"github.com/fenced-go/fenced/fencedlock"
@@ -26,16 +28,6 @@ func gormInTx(ctx context.Context, gormDB *gorm.DB, tx *sql.Tx) *gorm.DB {
 	g := gormDB.WithContext(ctx)
 	g.Statement.ConnPool = tx
 	return g
-}
-
-// txDriver keeps the transactions that ent begins by itself inside the transaction of DoTx.
-type txDriver struct{ dialect.Driver }
-
-func (d txDriver) Tx(context.Context) (dialect.Tx, error) { return dialect.NopTx(d), nil }
-
-func entInTx(dialectName string, tx *sql.Tx) *ent.Client {
-	driver := entsql.NewDriver(dialectName, entsql.Conn{ExecQuerier: tx})
-	return ent.NewClient(ent.Driver(txDriver{driver}))
 }
 
 func payEnt(ctx context.Context, client *ent.Client) error {
@@ -187,34 +179,48 @@ func TestBeginOfGORMInsideDoTxCommitsTheWorkSoFar(t *testing.T) {
 	s.wantBalance("the Commit of g.Begin", 70)
 }
 
-func TestEntWorksInsideDoTx(t *testing.T) {
+func payWithBun(ctx context.Context, bunDB *bun.DB, tx *sql.Tx) error {
+	return errorOf(bunDB.NewUpdate().Conn(tx).Table("account").Set("balance = balance - 1").Where("id = 7").Exec(ctx))
+}
+
+func TestBunWorksInsideDoTx(t *testing.T) {
 	t.Parallel()
 	forDrivers(t, func(t *testing.T, driver string) {
 		t.Helper()
-		newTxService(t, driver).wantOneTransaction(func(ctx context.Context, tx *sql.Tx) error {
-			return payEnt(ctx, entInTx(dialect.Postgres, tx))
-		})
+		s := newTxService(t, driver)
+		bunDB := bun.NewDB(s.db, pgdialect.New())
+		s.wantOneTransaction(func(ctx context.Context, tx *sql.Tx) error { return payWithBun(ctx, bunDB, tx) })
 	})
 }
 
-// The Commit and Rollback of ent's own transaction do nothing inside DoTx.
-func TestOnlyTheErrorOfDoTxRollsEntBack(t *testing.T) {
+// ent cannot run its own transactions inside another, so the manual sends its users to Do.
+func TestEntEndsItsOwnTransactionsUnderDo(t *testing.T) {
 	t.Parallel()
 	s := newTxService(t, "pgx")
-	payAndEnd := func(end func(*ent.Tx) error, result error) error {
-		return s.doTx(func(ctx context.Context, tx *sql.Tx) error {
-			inner, err := entInTx(dialect.Postgres, tx).Tx(ctx)
+	client := ent.NewClient(ent.Driver(entsql.OpenDB(dialect.Postgres, s.db)))
+	payAndEnd := func(end func(*ent.Tx) error) error {
+		return s.locker.Do(t.Context(), "account/7", nil, func(ctx context.Context, _ fencedstore.Fence) error {
+			tx, err := client.BeginTx(ctx, nil)
 			check(t, err)
-			check(t, errors.Join(payEnt(ctx, inner.Client()), end(inner)))
-			return result
+			tx.OnCommit(func(next ent.Committer) ent.Committer {
+				return ent.CommitFunc(func(ctx context.Context, tx *ent.Tx) error {
+					defer s.wantBalance("the commit, as its hook sees it", 99)
+					return next.Commit(ctx, tx)
+				})
+			})
+			check(t, payEnt(ctx, tx.Client()))
+			return end(tx)
 		})
 	}
-	if err := payAndEnd((*ent.Tx).Commit, errUndo); !errors.Is(err, errUndo) {
-		t.Errorf("got %v, want the function's error", err)
+	check(t, payAndEnd((*ent.Tx).Rollback))
+	s.wantBalance("ent's Rollback", 100)
+	check(t, payAndEnd((*ent.Tx).Commit))
+
+	err := s.doTx(func(ctx context.Context, _ *sql.Tx) error { return payEnt(ctx, client) })
+	if !errors.Is(err, fencedstore.ErrInvalidArgument) {
+		t.Errorf("the client inside DoTx got %v, want ErrInvalidArgument", err)
 	}
-	s.wantBalance("ent's Commit and an error", 100)
-	check(t, payAndEnd((*ent.Tx).Rollback, nil))
-	s.wantBalance("ent's Rollback and nil", 99)
+	s.wantBalance("one commit", 99)
 }
 
 // payment has "col" tags, which sqlx reads only with a custom mapper. The queries below fail if the

@@ -11,7 +11,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/stdlib"
-	"gorm.io/driver/postgres"
+	gormpg "gorm.io/driver/postgres"
 	"gorm.io/gorm"
 	"gorm.io/gorm/logger"
 
@@ -51,12 +51,12 @@ func TestRecipeForGORMChangesNothing(t *testing.T) {
 	comparison[*gorm.DB]{
 		usual: func(t *testing.T, url string) *gorm.DB {
 			t.Helper()
-			return openUsualGORM(t, postgres.Open(url))
+			return openUsualGORM(t, gormpg.Open(url))
 		},
 		recipe: func(t *testing.T, url string) (*gorm.DB, *sql.DB) {
 			t.Helper()
 			db := openWrapped(t, "pgx", url)
-			g, err := gorm.Open(postgres.New(postgres.Config{Conn: db}))
+			g, err := gorm.Open(gormpg.New(gormpg.Config{Conn: db}))
 			check(t, err)
 			return g, db
 		},
@@ -81,7 +81,7 @@ var nameShop = stdlib.OptionBeforeConnect(func(_ context.Context, config *pgx.Co
 // gormSetUps lists settings that GORM ignores when it is given an existing sql.DB. If a setting
 // takes effect, the query results contain the text in the want field.
 var gormSetUps = map[string]struct {
-	config   postgres.Config
+	config   gormpg.Config
 	param    string
 	keywords bool
 	want     string
@@ -90,16 +90,16 @@ var gormSetUps = map[string]struct {
 	"TimeZone in a URL":    {param: shanghai, want: " 0s]"},
 	"TimeZone as keyword":  {param: shanghai, keywords: true, want: " 0s]"},
 	"timezone, not last":   {param: "timezone=Asia/Shanghai&connect_timeout=30", want: " 0s]"},
-	"PreferSimpleProtocol": {config: postgres.Config{PreferSimpleProtocol: true}, param: shanghai, want: "'1'"},
-	"OptionOpenDB":         {config: postgres.Config{OptionOpenDB: []stdlib.OptionOpenDB{nameShop}}, param: shanghai, want: "option: [shop]"},
-	"DriverName of lib/pq": {config: postgres.Config{DriverName: "postgres"}, param: shanghai, want: "*pq.Error"},
-	"DriverName of pgx":    {config: postgres.Config{DriverName: "pgx"}, param: shanghai, want: " 8h0m0s]"},
+	"PreferSimpleProtocol": {config: gormpg.Config{PreferSimpleProtocol: true}, param: shanghai, want: "'1'"},
+	"OptionOpenDB":         {config: gormpg.Config{OptionOpenDB: []stdlib.OptionOpenDB{nameShop}}, param: shanghai, want: "option: [shop]"},
+	"DriverName of lib/pq": {config: gormpg.Config{DriverName: "postgres"}, param: shanghai, want: "*pq.Error"},
+	"DriverName of pgx":    {config: gormpg.Config{DriverName: "pgx"}, param: shanghai, want: " 8h0m0s]"},
 }
 
 func TestExampleForGORMChangesNothing(t *testing.T) {
 	t.Parallel()
 	for name, setUp := range gormSetUps {
-		configFor := func(t *testing.T, url string) postgres.Config {
+		configFor := func(t *testing.T, url string) gormpg.Config {
 			t.Helper()
 			config := setUp.config
 			config.DSN = withParam(url, setUp.param)
@@ -113,7 +113,7 @@ func TestExampleForGORMChangesNothing(t *testing.T) {
 			comparison[*gorm.DB]{
 				usual: func(t *testing.T, url string) *gorm.DB {
 					t.Helper()
-					return openUsualGORM(t, postgres.New(configFor(t, url)))
+					return openUsualGORM(t, gormpg.New(configFor(t, url)))
 				},
 				recipe: func(t *testing.T, url string) (*gorm.DB, *sql.DB) {
 					t.Helper()

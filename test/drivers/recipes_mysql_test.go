@@ -6,9 +6,10 @@ import (
 	"errors"
 	"testing"
 
-	"entgo.io/ent/dialect"
 	"github.com/jmoiron/sqlx"
-	"gorm.io/driver/mysql"
+	"github.com/uptrace/bun"
+	"github.com/uptrace/bun/dialect/mysqldialect"
+	gormmysql "gorm.io/driver/mysql"
 	"gorm.io/gorm"
 	"gorm.io/gorm/logger"
 
@@ -81,15 +82,35 @@ func TestRecipeForGORMChangesNothingOnMySQL(t *testing.T) {
 	t.Parallel()
 	usual := func(t *testing.T, dsn string) *gorm.DB {
 		t.Helper()
-		return openUsualGORM(t, mysql.Open(dsn))
+		return openUsualGORM(t, gormmysql.Open(dsn))
 	}
 	recipe := func(s *mysqlService, dsn string) *gorm.DB {
 		db := s.db
-		g, err := gorm.Open(mysql.New(mysql.Config{Conn: db, DSN: dsn}))
+		g, err := gorm.Open(gormmysql.New(gormmysql.Config{Conn: db, DSN: dsn}))
 		check(s.t, err)
 		return g
 	}
 	compareOnMySQL(t, usual, recipe, runMySQLGORM)
+}
+
+func runMySQLBun(ctx context.Context, b *bun.DB) (seen transcript) {
+	seen.note("insert", errorOf(b.NewInsert().Model(&Event{1, noon, noon}).Exec(ctx)))
+	var event Event
+	err := b.NewSelect().Model(&event).Scan(ctx)
+	seen.note("select", err, event)
+	seen.note("pay", b.RunInTx(ctx, nil, func(ctx context.Context, tx bun.Tx) error { return payBun(ctx, tx, 1) }))
+	seen.note("duplicate", errorOf(b.NewInsert().Model(&event).Exec(ctx)))
+	return seen
+}
+
+func TestRecipeForBunChangesNothingOnMySQL(t *testing.T) {
+	t.Parallel()
+	open := func(db *sql.DB) *bun.DB { return bun.NewDB(db, mysqldialect.New()) }
+	usual := func(t *testing.T, dsn string) *bun.DB {
+		t.Helper()
+		return open(openSQL(t, "mysql", dsn))
+	}
+	compareOnMySQL(t, usual, func(s *mysqlService, _ string) *bun.DB { return open(s.db) }, runMySQLBun)
 }
 
 func TestLibrariesWorkInsideDoTxOnMySQL(t *testing.T) {
@@ -105,8 +126,8 @@ func TestLibrariesWorkInsideDoTxOnMySQL(t *testing.T) {
 		"GORM":                          withGORM("default transaction", false),
 		"GORM with PrepareStmt":         withGORM("default transaction", true),
 		"GORM with nested transactions": withGORM("nested transactions", false),
-		"ent": func(ctx context.Context, _ *mysqlService, tx *sql.Tx) error {
-			return payEnt(ctx, entInTx(dialect.MySQL, tx))
+		"bun": func(ctx context.Context, s *mysqlService, tx *sql.Tx) error {
+			return payWithBun(ctx, bun.NewDB(s.db, mysqldialect.New()), tx)
 		},
 		"sqlx": func(ctx context.Context, s *mysqlService, tx *sql.Tx) error {
 			x := &sqlx.Tx{Tx: tx, Mapper: sqlx.NewDb(s.db, "mysql").Mapper}

@@ -20,7 +20,7 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv"
 )
 
-// This file has a job with two stores, and the advice of locks.md for a leader with items.
+// This file has a job with two stores, and the advice of docs/internals/rare-locks.md for a leader with items.
 
 func leadAndSettle(ctx context.Context, locker *fencedlock.Locker, accounts []string, settle func(context.Context, fencedstore.Fence) error) error {
 	var due []string // outlives a term, so that an account that ends each term starves no other

@@ -26,7 +26,7 @@ func TestGracePeriodBeginsWithTheShutdown(t *testing.T) {
 	b := newBank(t)
 	ctx, shutDown := context.WithCancel(t.Context())
 	defer shutDown()
-	err := runAndClose(ctx, b.locker, b.rdb, b.db, func(ctx context.Context) error {
+	err := saveWithGrace(ctx, b.locker, func(ctx context.Context) error {
 		<-time.After(grace / 10)
 		signalled := time.Now()
 		shutDown()

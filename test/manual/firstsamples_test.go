@@ -8,6 +8,7 @@ import (
 	"sync"
 	"testing"
 	"time"
+	_ "time/tzdata"
 
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/redis/go-redis/v9"
@@ -118,19 +119,43 @@ func TestBillingGoesOnAfterABadAccountAndChargesOnce(t *testing.T) {
 	t.Parallel()
 	b, s := newBankWithPayments(t)
 	must(t, s.Pay(t.Context(), 7, "all", 50))
-	wantBrokenConstraint(t, billByHand(t.Context(), s, "2026-12-31", time.UTC))
+	wantBrokenConstraint(t, billByHand(t.Context(), s, "2026-12-31"))
 	b.wantBalances(t, "50 99")
 
 	must(t, s.Pay(t.Context(), 7, "refund", -10))
-	must(t, billByHand(t.Context(), s, "2026-12-31", time.UTC))
+	must(t, billByHand(t.Context(), s, "2026-12-31"))
 	b.wantBalances(t, "59 99")
+}
+
+// This test is not parallel, because it replaces the default logger.
+func TestBillingLogsEachBadAccountAndReturnsOneError(t *testing.T) {
+	b, s := newBankWithPayments(t)
+	must(t, errors.Join(s.Pay(t.Context(), 7, "all", 50), s.Pay(t.Context(), 8, "all", 50)))
+	log := testenv.CaptureDefaultLog(t)
+	err := billByHand(t.Context(), s, "2026-12-31")
+	wantBrokenConstraint(t, err)
+	if strings.Count(log.String(), " account=") != 2 || strings.Count(err.Error(), "SQLSTATE") != 1 {
+		t.Errorf("got %q and the log %q, want one cause, and both accounts in the log", err, log)
+	}
+	b.wantBalances(t, "50 50")
 }
 
 func TestBillingSparesAnAccountThatWasOpenedLater(t *testing.T) {
 	t.Parallel()
 	b, s := newBankWithPayments(t)
-	must(t, billByHand(t.Context(), s, "2020-01-01", time.UTC))
+	must(t, billByHand(t.Context(), s, "2020-01-01"))
 	b.wantBalances(t, "100 100")
+}
+
+// On this day, the clocks of Santiago skip midnight.
+func TestRunByHandUsesTheKeyOfTheScheduledRun(t *testing.T) {
+	t.Parallel()
+	b, s := newBankWithPayments(t)
+	santiago, err := time.LoadLocation("America/Santiago")
+	must(t, err)
+	must(t, billByHand(t.Context(), s, "2027-09-05"))
+	must(t, s.Bill(t.Context(), time.Date(2027, time.September, 5, 2, 0, 0, 0, santiago)))
+	b.wantPayments(t, "fee/2027-09-05")
 }
 
 // An unknown outcome ends the lock of the whole run, and not only that of its account.
@@ -144,12 +169,27 @@ func TestBillingGetsPastAnAccountWhoseOutcomeIsAlwaysUnknown(t *testing.T) {
 			FOR EACH ROW WHEN (NEW.account = 7) EXECUTE FUNCTION hang_up()`)
 	must(t, err)
 	testenv.Eventually(t, time.Minute, "the other account is billed", func() bool {
-		if err := billByHand(t.Context(), s, "2026-12-31", time.UTC); !errors.Is(err, fencedstore.ErrUnknownOutcome) {
+		if err := billByHand(t.Context(), s, "2026-12-31"); !errors.Is(err, fencedstore.ErrUnknownOutcome) {
 			t.Fatalf("got %v, want ErrUnknownOutcome", err)
 		}
 		return b.payments(t, 8) != ""
 	})
 	b.wantBalances(t, "100 99")
+}
+
+func TestBillingFailsIfItsContextEndsBeforeTheLastAccount(t *testing.T) {
+	t.Parallel()
+	b, s := newBankWithPayments(t)
+	ctx, shutDown := context.WithCancel(t.Context())
+	defer shutDown()
+	hooks := &fencedlock.Hooks{Released: func(context.Context, fencedstore.Fence, time.Duration) { shutDown() }}
+	s.locker = locktest.Start(t).Locker(t, &fencedlock.Options{Stores: []fencedstore.Claimer{b.store}, Hooks: hooks})
+	if err := s.Bill(ctx, time.Now()); !errors.Is(err, context.Canceled) {
+		t.Errorf("got %v, want context.Canceled", err)
+	}
+	if first, second := b.payments(t, 7), b.payments(t, 8); (first == "") == (second == "") {
+		t.Errorf("got the payments %q and %q, want exactly one", first, second)
+	}
 }
 
 func TestRecipeForTestsRunsTheNightlyJob(t *testing.T) {
@@ -192,7 +232,7 @@ func TestReplicasBillANightOnceBehindARecalculation(t *testing.T) {
 	must(t, s.Recalculate(t.Context(), 7))
 	testenv.Eventually(t, time.Minute, "the other account is billed", func() bool { return b.payments(t, 7) != "" })
 
-	must(t, billByHand(t.Context(), s, today, zone))
+	must(t, billByHand(t.Context(), s, today))
 	b.wantPayments(t, "fee/"+today)
 	b.wantBalances(t, "99 99")
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"database/sql"
 	"errors"
+	"fmt"
 	"log/slog"
 	"sync"
 	"testing"
@@ -16,11 +17,13 @@ import (
 
 // This file has the recipes that a ported service needs, from docs/moving.md, locks.md and periodic.md.
 
-func billByHand(ctx context.Context, s *Service, day string, zone *time.Location) error {
-	due, err := time.ParseInLocation(time.DateOnly, day, zone)
+func billByHand(ctx context.Context, s *Service, day string) error {
+	due, err := time.Parse(time.DateOnly, day) // in UTC, because a local midnight may not exist
 	if err != nil {
 		return err
 	}
+	ctx, cancel := context.WithTimeout(ctx, time.Hour)
+	defer cancel()
 	return s.locker.Do(ctx, "billing", nil, func(ctx context.Context, _ fencedstore.Fence) error {
 		return s.Bill(ctx, due)
 	})
@@ -72,30 +75,37 @@ func TestLateJobIsStoppedOrLeftOut(t *testing.T) {
 	}
 }
 
-func withdraw(ctx context.Context, tx *sql.Tx) error {
-	_, err := tx.ExecContext(ctx, payOne)
+func debit(ctx context.Context, tx *sql.Tx, id int64) error {
+	_, err := tx.ExecContext(ctx, "UPDATE account SET balance = balance - 1 WHERE id = $1", id)
 	return err
 }
 
-func withdrawAsHolder(ctx context.Context, locker *fencedlock.Locker, db *sql.DB) error {
-	return locker.Do(ctx, "account/7", nil, func(ctx context.Context, _ fencedstore.Fence) error {
-		tx, err := db.BeginTx(ctx, nil)
+func withdrawWithDo(ctx context.Context, locker *fencedlock.Locker, db *sql.DB, id int64) error {
+	return locker.Do(ctx, fmt.Sprint("account/", id), nil, func(ctx context.Context, _ fencedstore.Fence) error {
+		tx, err := db.BeginTx(ctx, nil) // db is a wrapped handle
 		if err != nil {
 			return err
 		}
 		defer func() { _ = tx.Rollback() }()
-		if err := withdraw(ctx, tx); err != nil { // the function that the handler calls in DoTx
+		if err := debit(ctx, tx, id); err != nil {
 			return err
 		}
 		return tx.Commit()
 	})
 }
 
+func withdrawWithDoTx(ctx context.Context, locker *fencedlock.Locker, store fencedstore.TxStore[*sql.Tx], id int64) error {
+	names := []string{fmt.Sprint("account/", id)}
+	return fencedlock.DoTx(ctx, locker, store, names, nil, func(ctx context.Context, tx *sql.Tx) error {
+		return debit(ctx, tx, id)
+	})
+}
+
 func TestHandlerAndHolderShareCodeThatTakesATransaction(t *testing.T) {
 	t.Parallel()
 	b, s := newBankWithPayments(t)
-	must(t, fencedlock.DoTx(t.Context(), b.locker, b.store, []string{"account/7"}, nil, withdraw))
-	must(t, withdrawAsHolder(t.Context(), b.locker, b.db))
+	must(t, withdrawWithDoTx(t.Context(), b.locker, b.store, 7))
+	must(t, withdrawWithDo(t.Context(), b.locker, b.db, 7))
 	err := b.locker.Do(t.Context(), "account/7", nil, func(ctx context.Context, _ fencedstore.Fence) error {
 		return s.Pay(ctx, 7, "again", 1)
 	})

@@ -59,7 +59,11 @@ func (s *Service) BillNightly(ctx context.Context, zone *time.Location) error {
 func (s *Service) Bill(ctx context.Context, due time.Time) error {
 	day := due.Format(time.DateOnly)
 	key := "fee/" + day // a repeated run bills nobody twice; clients' keys need another prefix
-	ids, failed := s.accounts.Unbilled(ctx, day, key)
+	ids, err := s.accounts.Unbilled(ctx, day, key)
+	if err != nil {
+		return err
+	}
+	var failed error
 	for _, i := range rand.Perm(len(ids)) { // in random order, so that a stuck account starves no other
 		if ctx.Err() != nil {
 			return context.Cause(ctx)

@@ -189,11 +189,10 @@ func (n newcomer) runExamples(t *testing.T) {
 	)+readPage(t, "examples/payment/README.md")+readPage(t, "examples/nightly/README.md"))
 }
 
-// followRepository follows examples/repository/README.md. Its Go blocks are only excerpts, so the
-// test copies the example's files instead.
+// followRepository runs examples/repository. It then copies the example's repository into a module of
+// its own, and runs it as a role that cannot migrate.
 func (n newcomer) followRepository(t *testing.T) {
-	steps, demo := cutPage(t, readPage(t, "examples/repository/README.md"), "\n## See a refusal\n")
-	n.follow(t, demo)
+	n.follow(t, readPage(t, "examples/repository/README.md"))
 
 	n.postgres.Do(t, "postgres", "CREATE ROLE app LOGIN PASSWORD 'secret'")
 	n.postgres.Do(t, "postgres", "CREATE DATABASE shop")
@@ -201,7 +200,8 @@ func (n newcomer) followRepository(t *testing.T) {
 	n.postgres.Do(t, "shop", "GRANT SELECT, UPDATE ON demo_account TO app")
 	n.env = append(slices.Clone(n.env), "OWNER_URL="+n.postgres.DirectURL("shop"))
 
-	inClone, inModule := cutPage(t, steps, "\nIn the same shell, change to the folder of your module")
+	install := readInstallPage(t)
+	_, roles := cutPage(t, readPage(t, "docs/production.md"), "\n### Roles\n")
 	enterService := shellBlock(
 		"cp -R test/release/testdata/repository ../shop",
 		"cp examples/repository/accounts.go examples/repository/fencing.go ../shop",
@@ -209,11 +209,12 @@ func (n newcomer) followRepository(t *testing.T) {
 		"go mod init example.com/shop",
 	)
 	runService := shellBlock(
+		`psql "$OWNER_URL" -c "SELECT fencedstore.protect_by('demo_account', 'id', 'account/')"`,
 		"go run . postgres://app:secret@"+postgresAddr+"/shop "+redisAddr,
 		`psql "$OWNER_URL" -Atc "SELECT 'the balance is ' || balance FROM demo_account"`,
 		"# the balance is 42",
 		`psql "$OWNER_URL" -c "UPDATE demo_account SET balance = 0" 2>&1 || true`,
 		"# UPDATE on public.demo_account is refused",
 	)
-	n.follow(t, inClone+enterService+inModule+runService)
+	n.follow(t, install.inClone+enterService+install.inModule+roles+runService)
 }

@@ -6,9 +6,9 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"net/http/httptest"
 	"net/url"
 	"runtime"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -22,10 +22,10 @@ import (
 	"github.com/fenced-go/fenced/internal/testenv/wrappertest"
 )
 
-// These tests run the two DoTx samples, Withdraw and serveWithdrawal, under the five conditions in
+// These tests run DoTx, and the request handler around DoTx and Do, under the five conditions in
 // CONTRIBUTING.md: a second replica, a crash, a retry, a slow run and a busy inner lock.
 
-// outcome is an expected result: the error of Withdraw, and the HTTP status of serveWithdrawal.
+// outcome is an expected result: the error of DoTx, and the HTTP status of serveWithdrawal.
 type outcome struct {
 	err    error
 	status int
@@ -39,13 +39,13 @@ var (
 
 func notCommitted(err error) outcome { return outcome{err, http.StatusServiceUnavailable} }
 
-// teller runs Withdraw or serveWithdrawal on account 42, which starts with a balance of 100.
+// teller runs one of the samples on account 42, which starts with a balance of 100.
 type teller struct {
 	*scene
 
-	isHandler bool
-	postgres  *testenv.Proxy
-	legacy    *fencedlock.Legacy
+	sample   string
+	postgres *testenv.Proxy
+	legacy   *fencedlock.Legacy
 }
 
 func (s teller) restartWithTTL(ttl time.Duration) {
@@ -61,7 +61,7 @@ func (s teller) restartWithTTL(ttl time.Duration) {
 
 func forEachSample(t *testing.T, test func(context.Context, teller)) {
 	t.Helper()
-	for _, sample := range []string{"Withdraw", "Withdraw with Legacy", "the handler"} {
+	for _, sample := range []string{"DoTx", "DoTx with Legacy", "handler around DoTx", "handler around Do", "handler around Do with Legacy"} {
 		t.Run(sample, func(t *testing.T) {
 			t.Parallel()
 			address, err := url.Parse(wrappertest.Database(t))
@@ -74,8 +74,8 @@ func forEachSample(t *testing.T, test func(context.Context, teller)) {
 			ctx, s := newSceneOn(t, address.String())
 			_, err = s.db.ExecContext(ctx, "UPDATE account SET id = 42")
 			must(t, err)
-			teller := teller{scene: s, isHandler: sample == "the handler", postgres: proxy}
-			if sample == "Withdraw with Legacy" {
+			teller := teller{scene: s, sample: sample, postgres: proxy}
+			if strings.HasSuffix(sample, "with Legacy") {
 				teller.legacy = &fencedlock.Legacy{Servers: []redis.UniversalClient{s.rdb}}
 				teller.restartWithTTL(8 * time.Second)
 			}
@@ -84,19 +84,22 @@ func forEachSample(t *testing.T, test func(context.Context, teller)) {
 	}
 }
 
-// withdraw calls serveWithdrawal or Withdraw, and makes it run work in its transaction.
+// withdraw calls the sample, and makes it run work in its transaction.
 func (s teller) withdraw(ctx context.Context, want outcome, work txWork) {
 	s.t.Helper()
-	if s.isHandler {
-		response := httptest.NewRecorder()
-		serveWithdrawal(ctx, response, withdrawalFrom("42"), s.locker, s.store, work)
-		if response.Code != want.status {
-			s.t.Errorf("got %d %q, want %d", response.Code, response.Body, want.status)
+	ctx = withWork(ctx, work)
+	withdraw := s.Withdraw
+	if strings.Contains(s.sample, "DoTx") {
+		withdraw = s.withdrawWithDoTx
+	}
+	if strings.HasPrefix(s.sample, "handler") {
+		if got := post(ctx, "42", patience, withdraw); got != want.status {
+			s.t.Errorf("got %d, want %d", got, want.status)
 		}
 		return
 	}
-	err := s.Withdraw(context.WithValue(ctx, workKey{}, work), "42", 30)
-	s.want("Withdraw", err, want.err)
+	err := withdraw(ctx, 42, 30)
+	s.want("DoTx", err, want.err)
 	if want != inDoubt && errors.Is(err, fencedstore.ErrUnknownOutcome) {
 		s.t.Errorf("got %v, want a certain outcome", err)
 	}
@@ -114,13 +117,13 @@ func (s teller) wantOneDebitAfterRetry(ctx context.Context) {
 
 func (s teller) expireLock() { s.server.Do(s.t, "DEL", "account/42", "fenced:{account/42}:lock") }
 
-func debit30(ctx context.Context, tx querier) error { return readAndDebit(ctx, tx, "42", 30) }
+func debit30(ctx context.Context, tx querier) error { return readAndDebit(ctx, tx, 42, 30) }
 
 func TestWithdrawalPassesARefusalOn(t *testing.T) {
 	t.Parallel()
 	forEachSample(t, func(ctx context.Context, s teller) {
 		s.withdraw(ctx, outcome{errInsufficient, http.StatusUnprocessableEntity}, func(ctx context.Context, tx querier) error {
-			return readAndDebit(ctx, tx, "42", 101)
+			return readAndDebit(ctx, tx, 42, 101)
 		})
 		s.wantBalance(ctx, 100)
 	})

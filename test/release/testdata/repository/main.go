@@ -1,4 +1,4 @@
-// This service runs the code of examples/repository/README.md with a role that cannot migrate.
+// This service runs the code of examples/repository with a role that cannot migrate.
 package main
 
 import (
