@@ -4,10 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"testing"
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/jackc/pgx/v5/stdlib"
 	"github.com/redis/go-redis/v9"
@@ -61,7 +63,7 @@ func (w *Wallet) InvoiceMonthly(ctx context.Context, zone *time.Location) error 
 	return w.locker.Every(ctx, "invoicing", job, nil, func(ctx context.Context, _ fencedstore.Fence, due time.Time) error {
 		// A repeated run selects the same accounts, and skips those that have their invoice.
 		_, err := w.repo.Exec(ctx, `INSERT INTO invoice (account, month) SELECT id, $1 FROM account WHERE opened < $2
-			ON CONFLICT (account, month) DO NOTHING`, due.Format("2006-01"), due.Format(time.DateOnly))
+			ON CONFLICT (account, month) DO NOTHING`, due.Format("2006-01"), due)
 		return err
 	})
 }
@@ -75,7 +77,7 @@ func debit(ctx context.Context, db postgres.DBTX, id, amount int64) error {
 	return errorOf(db.Exec(ctx, "UPDATE account SET balance = $1 WHERE id = $2", balance-amount, id))
 }
 
-const walletTables = `CREATE TABLE account (id bigint PRIMARY KEY, balance bigint, opened date);
+const walletTables = `CREATE TABLE account (id bigint PRIMARY KEY, balance bigint, opened timestamptz);
 	CREATE TABLE invoice (account bigint, month text, PRIMARY KEY (account, month));
 	INSERT INTO account VALUES (7, 100, '2020-01-01')`
 
@@ -83,7 +85,11 @@ const walletTables = `CREATE TABLE account (id bigint PRIMARY KEY, balance bigin
 // connection, so no sample may need two.
 func startWallet(t *testing.T) (*Wallet, *locktest.Server) {
 	t.Helper()
-	pool := openPool(t, withParam(testenv.Database(t), "pool_max_conns=1"))
+	return startWalletOn(t, openPool(t, withParam(testenv.Database(t), "pool_max_conns=1")))
+}
+
+func startWalletOn(t *testing.T, pool *pgxpool.Pool) (*Wallet, *locktest.Server) {
+	t.Helper()
 	check(t, errorOf(pool.Exec(t.Context(), walletTables)))
 	server := locktest.Start(t)
 	w, err := NewWallet(t.Context(), pool, server.Client(t))
@@ -104,10 +110,30 @@ func (w *Wallet) wantBalance(t *testing.T, want int64) {
 func TestWalletWritesAProtectedTableWithBothCalls(t *testing.T) {
 	t.Parallel()
 	w, _ := startWallet(t)
-	check(t, errorOf(w.repo.Exec(t.Context(), "SELECT fencedstore.protect_by('account', 'id', 'account/')")))
-	check(t, w.Withdraw(t.Context(), 7, 30))
+	const protect = "SELECT fencedstore.protect_by('account', 'id', 'account/')"
+	if _, err := w.repo.Exec(t.Context(), protect); err != nil {
+		t.Fatal(err)
+	}
+	if err := w.Withdraw(t.Context(), 7, 30); err != nil {
+		t.Errorf("a write has no fence, or has failed: %v", err)
+	}
 	check(t, w.WithdrawWithDoTx(t.Context(), 7, 30))
 	w.wantBalance(t, 40)
+}
+
+// The manual's test relies on this refusal. A stale holder would not show it, because its read fails first.
+func TestProtectedTableFindsAWriteOnThePoolAfterAGuardedRead(t *testing.T) {
+	t.Parallel()
+	pool := openPool(t, testenv.Database(t))
+	w, _ := startWalletOn(t, pool)
+	check(t, errorOf(pool.Exec(t.Context(), "SELECT fencedstore.protect_by('account', 'id', 'account/')")))
+	err := w.locker.Do(t.Context(), "account/7", nil, func(ctx context.Context, _ fencedstore.Fence) error {
+		check(t, errorOf(w.repo.Exec(ctx, "SELECT FROM account")))
+		return debit(ctx, pool, 7, 30)
+	})
+	if refusal, ok := errors.AsType[*pgconn.PgError](err); !ok || refusal.Code != "ZF004" {
+		t.Errorf("got %v, want SQLSTATE ZF004", err)
+	}
 }
 
 func TestWalletRefusesAStaleHolder(t *testing.T) {
@@ -118,7 +144,7 @@ func TestWalletRefusesAStaleHolder(t *testing.T) {
 		if err := w.store.Claim(t.Context(), successor); err != nil {
 			t.Fatal(err)
 		}
-		return debit(ctx, w.repo, 7, 30) // your repository
+		return debit(ctx, w.repo, 7, 30)
 	})
 	if !errors.Is(err, fencedstore.ErrStale) {
 		t.Errorf("a stale holder got %v, want ErrStale", err)
@@ -126,28 +152,34 @@ func TestWalletRefusesAStaleHolder(t *testing.T) {
 	w.wantBalance(t, 100)
 }
 
-func TestRepeatedMonthlyRunSparesALaterAccount(t *testing.T) {
+func TestRepeatedMonthlyRunInvoicesTheAccountsFromBeforeItsPeriod(t *testing.T) {
 	t.Parallel()
-	w, _ := startWallet(t)
-	runOnAnEmptyRedis := func() {
-		ctx, stop := context.WithTimeout(t.Context(), time.Minute)
-		defer stop()
-		hooks := &fencedlock.Hooks{JobSucceeded: func(context.Context, string, fencedlock.Job, time.Time, time.Time) { stop() }}
-		w.locker = locktest.Start(t).Locker(t, &fencedlock.Options{Stores: []fencedstore.Claimer{w.store}, Hooks: hooks})
-		if err := w.InvoiceMonthly(ctx, time.UTC); !errors.Is(err, context.Canceled) {
-			t.Fatalf("no run has succeeded: %v", err)
+	for _, hours := range []int{-8, 1} {
+		w, _ := startWallet(t)
+		runOnAnEmptyRedis := func() (due time.Time) {
+			ctx, stop := context.WithTimeout(t.Context(), time.Minute)
+			defer stop()
+			hooks := &fencedlock.Hooks{JobSucceeded: func(_ context.Context, _ string, _ fencedlock.Job, start, _ time.Time) {
+				due = start
+				stop()
+			}}
+			w.locker = locktest.Start(t).Locker(t, &fencedlock.Options{Stores: []fencedstore.Claimer{w.store}, Hooks: hooks})
+			if err := w.InvoiceMonthly(ctx, time.FixedZone("local", hours*60*60)); !errors.Is(err, context.Canceled) {
+				t.Fatalf("no run has succeeded: %v", err)
+			}
+			return due
 		}
-	}
-	runOnAnEmptyRedis()
-	var month string
-	check(t, w.repo.QueryRow(t.Context(), "SELECT month FROM invoice").Scan(&month))
-	check(t, errorOf(w.repo.Exec(t.Context(), "INSERT INTO account VALUES (8, 100, $1)", month+"-02")))
-	runOnAnEmptyRedis()
+		due := runOnAnEmptyRedis()
+		const open = "INSERT INTO account VALUES (8, 100, $1), (9, 100, $2)"
+		check(t, errorOf(w.repo.Exec(t.Context(), open, due.Add(-time.Minute), due.Add(time.Minute))))
+		runOnAnEmptyRedis()
 
-	var invoices int
-	check(t, w.repo.QueryRow(t.Context(), "SELECT count(*) FROM invoice WHERE month = $1", month).Scan(&invoices))
-	if invoices != 1 {
-		t.Errorf("got %d invoices for %s, want one", invoices, month)
+		var got []int64
+		const invoiced = "SELECT array_agg(account ORDER BY account) FROM invoice WHERE month = $1"
+		check(t, w.repo.QueryRow(t.Context(), invoiced, due.Format("2006-01")).Scan(&got))
+		if want := []int64{7, 8}; !slices.Equal(got, want) {
+			t.Errorf("at UTC%+d: got invoices for %v, want %v", hours, got, want)
+		}
 	}
 }
 

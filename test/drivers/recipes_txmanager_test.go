@@ -9,9 +9,9 @@ import (
 
 	trmpgx "github.com/avito-tech/go-transaction-manager/drivers/pgxv5/v2"
 	"github.com/avito-tech/go-transaction-manager/trm/v2/manager"
+	"github.com/jackc/pgx/v5"
 
 	"github.com/fenced-go/fenced/fencedlock"
-	"github.com/fenced-go/fenced/fencedlock/locktest"
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/postgres"
 	"github.com/fenced-go/fenced/internal/testenv"
@@ -42,6 +42,9 @@ func TestManagerCommitsAndRollsBackUnderDo(t *testing.T) {
 	if !errors.Is(err, errUndo) {
 		t.Errorf("got %v, want the function's error", err)
 	}
+	if err := withdrawWithManager(t.Context(), w, 8, 1, debit); !errors.Is(err, pgx.ErrNoRows) {
+		t.Errorf("a missing account: got %v, want ErrNoRows", err)
+	}
 	w.wantBalance(t, 70)
 }
 
@@ -63,12 +66,8 @@ func TestManagerIsRefusedAfterATakeover(t *testing.T) {
 func TestManagerPassesAnUnknownOutcomeOn(t *testing.T) {
 	t.Parallel()
 	server := testenv.NewPostgres(t)
-	pool := openPool(t, server.URL("postgres"))
-	check(t, errorOf(pool.Exec(t.Context(), walletTables)))
-	w, err := NewWallet(t.Context(), pool, locktest.Start(t).Client(t))
-	check(t, err)
-	closeAtEnd(t, w.locker)
-	err = withdrawWithManager(t.Context(), w, 7, 30, func(ctx context.Context, db postgres.DBTX, id, amount int64) error {
+	w, _ := startWalletOn(t, openPool(t, server.URL("postgres")))
+	err := withdrawWithManager(t.Context(), w, 7, 30, func(ctx context.Context, db postgres.DBTX, id, amount int64) error {
 		defer server.Proxy.LoseReply("commit")
 		return debit(ctx, db, id, amount)
 	})

@@ -119,11 +119,11 @@ func TestBillingGoesOnAfterABadAccountAndChargesOnce(t *testing.T) {
 	t.Parallel()
 	b, s := newBankWithPayments(t)
 	must(t, s.Pay(t.Context(), 7, "all", 50))
-	wantBrokenConstraint(t, billByHand(t.Context(), s, "2026-12-31"))
+	wantBrokenConstraint(t, billByHand(t.Context(), s, "2026-12-31T02:00:00Z"))
 	b.wantBalances(t, "50 99")
 
 	must(t, s.Pay(t.Context(), 7, "refund", -10))
-	must(t, billByHand(t.Context(), s, "2026-12-31"))
+	must(t, billByHand(t.Context(), s, "2026-12-31T02:00:00Z"))
 	b.wantBalances(t, "59 99")
 }
 
@@ -132,7 +132,7 @@ func TestBillingLogsEachBadAccountAndReturnsOneError(t *testing.T) {
 	b, s := newBankWithPayments(t)
 	must(t, errors.Join(s.Pay(t.Context(), 7, "all", 50), s.Pay(t.Context(), 8, "all", 50)))
 	log := testenv.CaptureDefaultLog(t)
-	err := billByHand(t.Context(), s, "2026-12-31")
+	err := billByHand(t.Context(), s, "2026-12-31T02:00:00Z")
 	wantBrokenConstraint(t, err)
 	if strings.Count(log.String(), " account=") != 2 || strings.Count(err.Error(), "SQLSTATE") != 1 {
 		t.Errorf("got %q and the log %q, want one cause, and both accounts in the log", err, log)
@@ -143,7 +143,7 @@ func TestBillingLogsEachBadAccountAndReturnsOneError(t *testing.T) {
 func TestBillingSparesAnAccountThatWasOpenedLater(t *testing.T) {
 	t.Parallel()
 	b, s := newBankWithPayments(t)
-	must(t, billByHand(t.Context(), s, "2020-01-01"))
+	must(t, billByHand(t.Context(), s, "2020-01-01T02:00:00Z"))
 	b.wantBalances(t, "100 100")
 }
 
@@ -153,7 +153,7 @@ func TestRunByHandUsesTheKeyOfTheScheduledRun(t *testing.T) {
 	b, s := newBankWithPayments(t)
 	santiago, err := time.LoadLocation("America/Santiago")
 	must(t, err)
-	must(t, billByHand(t.Context(), s, "2027-09-05"))
+	must(t, billByHand(t.Context(), s, "2027-09-05T02:00:00-03:00"))
 	must(t, s.Bill(t.Context(), time.Date(2027, time.September, 5, 2, 0, 0, 0, santiago)))
 	b.wantPayments(t, "fee/2027-09-05")
 }
@@ -169,7 +169,7 @@ func TestBillingGetsPastAnAccountWhoseOutcomeIsAlwaysUnknown(t *testing.T) {
 			FOR EACH ROW WHEN (NEW.account = 7) EXECUTE FUNCTION hang_up()`)
 	must(t, err)
 	testenv.Eventually(t, time.Minute, "the other account is billed", func() bool {
-		if err := billByHand(t.Context(), s, "2026-12-31"); !errors.Is(err, fencedstore.ErrUnknownOutcome) {
+		if err := billByHand(t.Context(), s, "2026-12-31T02:00:00Z"); !errors.Is(err, fencedstore.ErrUnknownOutcome) {
 			t.Fatalf("got %v, want ErrUnknownOutcome", err)
 		}
 		return b.payments(t, 8) != ""
@@ -232,7 +232,7 @@ func TestReplicasBillANightOnceBehindARecalculation(t *testing.T) {
 	must(t, s.Recalculate(t.Context(), 7))
 	testenv.Eventually(t, time.Minute, "the other account is billed", func() bool { return b.payments(t, 7) != "" })
 
-	must(t, billByHand(t.Context(), s, today))
+	must(t, billByHand(t.Context(), s, today+"T02:00:00"+time.Now().In(zone).Format("Z07:00")))
 	b.wantPayments(t, "fee/"+today)
 	b.wantBalances(t, "99 99")
 }

@@ -17,8 +17,8 @@ import (
 
 // This file has the recipes that a ported service needs, from docs/moving.md, locks.md and periodic.md.
 
-func billByHand(ctx context.Context, s *Service, day string) error {
-	due, err := time.Parse(time.DateOnly, day) // in UTC, because a local midnight may not exist
+func billByHand(ctx context.Context, s *Service, start string) error {
+	due, err := time.Parse(time.RFC3339, start) // keeps the date and the offset that were typed
 	if err != nil {
 		return err
 	}
