@@ -3,7 +3,10 @@ package integration_test
 import (
 	"context"
 	"errors"
+	"net"
+	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
@@ -85,6 +88,40 @@ func testLateReadOfAWrite(t *testing.T, open pgtest.OpenFunc) {
 			if pgtest.Value(t, plain, key) != "v" {
 				t.Errorf("%s: nothing was committed", key)
 			}
+			select {
+			case <-graceEnded: // pgx can watch the ended context again, and the next call must not take that for its own grace
+			default:
+			}
 		}
+	}
+}
+
+// The store repeats its cancel request until the grace ends, so the last one can outlast the grace.
+func TestLateReadWaitsForTheLastCancelRequest(t *testing.T) {
+	t.Parallel()
+	graceEnded := make(chan struct{}, 2)
+	delivered := make(chan struct{})
+	var isSent atomic.Bool
+	pool := pgtest.OpenPool(t, pgtest.Database(t), func(c *pgxpool.Config) {
+		c.ConnConfig.BuildContextWatcherHandler = func(conn *pgconn.PgConn) ctxwatch.Handler {
+			silent := &pgconn.CancelRequestContextWatcherHandler{Conn: conn, CancelRequestDelay: pgtest.Within, DeadlineDelay: pgtest.Within}
+			return cancelingHandler{silent, graceEnded}
+		}
+		c.ConnConfig.DialFunc = func(ctx context.Context, network, addr string) (net.Conn, error) {
+			if isSent.Load() { // each further dial is that of a cancel request
+				<-delivered
+			}
+			return new(net.Dialer).DialContext(ctx, network, addr)
+		}
+	})
+	store := pgtest.NewStore(t, pool, nil)
+	ctx, cancel := context.WithCancel(fencedstore.NewContext(t.Context(), pgtest.Claim(t, store, "r", 1)))
+	row := store.RepoWith(nil).QueryRow(ctx, pgtest.UpsertSQL+" returning 1", []byte("k"), []byte("v"))
+	isSent.Store(true)
+	cancel()
+	<-graceEnded
+	time.AfterFunc(50*time.Millisecond, func() { close(delivered) })
+	if err := row.Scan(new(int)); err != nil {
+		t.Errorf("got %v, want a success", err)
 	}
 }
