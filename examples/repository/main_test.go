@@ -39,6 +39,17 @@ func TestEachRunPrintsWhatThePageShows(t *testing.T) {
 	}
 }
 
+func TestSetUpFindsAMissingSchema(t *testing.T) {
+	pool, err := pgxpool.New(t.Context(), testenv.Database(t))
+	check(t, err)
+	defer pool.Close()
+	rdb := redis.NewClient(&redis.Options{Addr: testenv.NewRedis(t).Addr()})
+	defer func() { _ = rdb.Close() }()
+	if _, _, err := setUp(t.Context(), pool, rdb); !errors.Is(err, postgres.ErrSchema) {
+		t.Errorf("got %v, want ErrSchema", err)
+	}
+}
+
 func TestRepositoryOnThePoolAndOnARepo(t *testing.T) {
 	pool, err := pgxpool.New(t.Context(), testenv.Database(t))
 	check(t, err)

@@ -93,16 +93,6 @@ func TestRecipeForGORMChangesNothingOnMySQL(t *testing.T) {
 	compareOnMySQL(t, usual, recipe, runMySQLGORM)
 }
 
-func runMySQLBun(ctx context.Context, b *bun.DB) (seen transcript) {
-	seen.note("insert", errorOf(b.NewInsert().Model(&Event{1, noon, noon}).Exec(ctx)))
-	var event Event
-	err := b.NewSelect().Model(&event).Scan(ctx)
-	seen.note("select", err, event)
-	seen.note("pay", b.RunInTx(ctx, nil, func(ctx context.Context, tx bun.Tx) error { return payBun(ctx, tx, 1) }))
-	seen.note("duplicate", errorOf(b.NewInsert().Model(&event).Exec(ctx)))
-	return seen
-}
-
 func TestRecipeForBunChangesNothingOnMySQL(t *testing.T) {
 	t.Parallel()
 	open := func(db *sql.DB) *bun.DB { return bun.NewDB(db, mysqldialect.New()) }
@@ -110,7 +100,7 @@ func TestRecipeForBunChangesNothingOnMySQL(t *testing.T) {
 		t.Helper()
 		return open(openSQL(t, "mysql", dsn))
 	}
-	compareOnMySQL(t, usual, func(s *mysqlService, _ string) *bun.DB { return open(s.db) }, runMySQLBun)
+	compareOnMySQL(t, usual, func(s *mysqlService, _ string) *bun.DB { return open(s.db) }, runBun)
 }
 
 func TestLibrariesWorkInsideDoTxOnMySQL(t *testing.T) {

@@ -218,10 +218,16 @@ func runBun(ctx context.Context, b *bun.DB) (seen transcript) {
 	err := b.NewSelect().Model(&event).Scan(ctx)
 	seen.note("select", err, event)
 	seen.note("pay", b.RunInTx(ctx, nil, func(ctx context.Context, tx bun.Tx) error { return payBun(ctx, tx, 1) }))
-	var name string
-	err = b.NewRaw("SHOW application_name").Scan(ctx, &name)
-	seen.note("option", err, name)
 	seen.note("duplicate", errorOf(b.NewInsert().Model(&event).Exec(ctx)))
+	return seen
+}
+
+// runBunOnPostgres also reads an option of the connector.
+func runBunOnPostgres(ctx context.Context, b *bun.DB) transcript {
+	seen := runBun(ctx, b)
+	var name string
+	err := b.NewRaw("SHOW application_name").Scan(ctx, &name)
+	seen.note("option", err, name)
 	return seen
 }
 
@@ -245,7 +251,7 @@ func TestRecipeForBunChangesNothing(t *testing.T) {
 			closeAtEnd(t, db)
 			return bun.NewDB(db, pgdialect.New()), db
 		},
-		program: runBun,
+		program: runBunOnPostgres,
 		want:    []string{"select: [{1 2030-06-01", "pay: [], <nil>", "option: [shop]", "duplicate key"},
 	}.run(t)
 }

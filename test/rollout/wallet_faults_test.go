@@ -8,7 +8,6 @@ import (
 	"net/http"
 	"net/url"
 	"runtime"
-	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -39,11 +38,26 @@ var (
 
 func notCommitted(err error) outcome { return outcome{err, http.StatusServiceUnavailable} }
 
+// sample is a way to withdraw.
+type sample struct {
+	withDoTx   bool // otherwise with Do, around a transaction of its own
+	inHandler  bool
+	withLegacy bool
+}
+
+var samples = map[string]sample{
+	"DoTx":                          {withDoTx: true},
+	"DoTx with Legacy":              {withDoTx: true, withLegacy: true},
+	"handler around DoTx":           {withDoTx: true, inHandler: true},
+	"handler around Do":             {inHandler: true},
+	"handler around Do with Legacy": {inHandler: true, withLegacy: true},
+}
+
 // teller runs one of the samples on account 42, which starts with a balance of 100.
 type teller struct {
 	*scene
 
-	sample   string
+	sample   sample
 	postgres *testenv.Proxy
 	legacy   *fencedlock.Legacy
 }
@@ -61,8 +75,8 @@ func (s teller) restartWithTTL(ttl time.Duration) {
 
 func forEachSample(t *testing.T, test func(context.Context, teller)) {
 	t.Helper()
-	for _, sample := range []string{"DoTx", "DoTx with Legacy", "handler around DoTx", "handler around Do", "handler around Do with Legacy"} {
-		t.Run(sample, func(t *testing.T) {
+	for sampleName, sample := range samples {
+		t.Run(sampleName, func(t *testing.T) {
 			t.Parallel()
 			address, err := url.Parse(wrappertest.Database(t))
 			must(t, err)
@@ -75,7 +89,7 @@ func forEachSample(t *testing.T, test func(context.Context, teller)) {
 			_, err = s.db.ExecContext(ctx, "UPDATE account SET id = 42")
 			must(t, err)
 			teller := teller{scene: s, sample: sample, postgres: proxy}
-			if strings.HasSuffix(sample, "with Legacy") {
+			if sample.withLegacy {
 				teller.legacy = &fencedlock.Legacy{Servers: []redis.UniversalClient{s.rdb}}
 				teller.restartWithTTL(8 * time.Second)
 			}
@@ -89,10 +103,10 @@ func (s teller) withdraw(ctx context.Context, want outcome, work txWork) {
 	s.t.Helper()
 	ctx = withWork(ctx, work)
 	withdraw := s.Withdraw
-	if strings.Contains(s.sample, "DoTx") {
+	if s.sample.withDoTx {
 		withdraw = s.withdrawWithDoTx
 	}
-	if strings.HasPrefix(s.sample, "handler") {
+	if s.sample.inHandler {
 		if got := post(ctx, "42", patience, withdraw); got != want.status {
 			s.t.Errorf("got %d, want %d", got, want.status)
 		}
