@@ -479,8 +479,8 @@ func storedVersion(t *testing.T, srv s3test.Server, prefix string) string {
 	return fmt.Sprint(r.Seq, " ", r.Write)
 }
 
-// With bucket versioning on, Ceph 16 and versitygw can answer 412 although the condition holds. The
-// error must point to versioning.
+// With bucket versioning on, Ceph 16 and versitygw 1.8 can answer 412 although the condition holds.
+// The error must point to versioning.
 func TestConditionThatFailsOnAnUnchangedRegisterNamesVersioning(t *testing.T) {
 	t.Parallel()
 	var refusing atomic.Bool

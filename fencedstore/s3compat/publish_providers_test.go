@@ -99,8 +99,8 @@ func TestClaimFailsUntilAWithdrawnUploadIsAborted(t *testing.T) {
 	}
 }
 
-// versitygw answers 500 to every CompleteMultipartUpload if the key is a directory. A Publish that
-// is canceled during these retries must not block claims forever.
+// versitygw 1.8 answers 500 to every CompleteMultipartUpload if the key is a directory. A Publish
+// that is canceled during these retries must not block claims forever.
 func TestWriterThatIsCancelledWhileTheStoreFailsBlocksNoClaimForGood(t *testing.T) {
 	t.Parallel()
 	s := fakeSite(t)

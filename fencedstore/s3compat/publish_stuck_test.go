@@ -32,8 +32,8 @@ func asksToComplete(r *http.Request) bool {
 	return r.Method == http.MethodPost && r.URL.Query().Has("uploadId")
 }
 
-// versitygw answers 500 to every CompleteMultipartUpload if the key is a directory. The next claim
-// must still succeed eventually.
+// versitygw 1.8 answers 500 to every CompleteMultipartUpload if the key is a directory. The next
+// claim must still succeed eventually.
 func TestCompletionThatAlwaysFailsBlocksNoClaimForGood(t *testing.T) {
 	t.Parallel()
 	testenv.SkipIfShort(t)
@@ -58,7 +58,7 @@ func TestCompletionThatAlwaysFailsBlocksNoClaimForGood(t *testing.T) {
 	})
 }
 
-// The S3 server versitygw fails If-None-Match for a key with a delete marker. Publish must then
+// The S3 server versitygw 1.8 fails If-None-Match for a key with a delete marker. Publish must then
 // retry without that header.
 func TestPublishCreatesAKeyThatHasADeleteMarker(t *testing.T) {
 	t.Parallel()

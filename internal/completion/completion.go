@@ -23,7 +23,7 @@ type Facts struct {
 	Replaced      bool // an unfenced program has changed or deleted the previous object
 
 	// DeleteMarker says that If-None-Match failed although the key has no object. The S3 gateway
-	// versitygw mistakes a delete marker for an object.
+	// versitygw 1.8 mistakes a delete marker for an object.
 	DeleteMarker bool
 	// Alone says that it is safe to abort the upload after a failure: the caller is the original
 	// writer, and none of its requests seems to be still running in the store.

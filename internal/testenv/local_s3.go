@@ -8,7 +8,7 @@ import (
 )
 
 // GatewayVersion is the version of the S3 server that install.sh builds.
-const GatewayVersion = "v1.8.0"
+const GatewayVersion = "v1.12.0"
 
 // gatewayBinary is FENCED_TEST_S3_SERVER, versitygw on the PATH, or the one
 // that install.sh has built into the user's cache folder.
