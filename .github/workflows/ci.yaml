@@ -19,16 +19,16 @@ jobs:
       matrix:
         part: ${{ fromJSON(github.event_name == 'schedule' && '["clients"]' || '["packages", "system"]') }}
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           fetch-depth: 0 # the release checks build the released commits
           persist-credentials: false
-      - uses: actions/setup-go@v6
+      - uses: actions/setup-go@v7
         id: go
         with:
           go-version: "1.27.x"
           cache: false # it would keep the runner's caches, and the tests run as root
-      - uses: actions/cache@v4
+      - uses: actions/cache@v6
         with:
           path: |
             bin
@@ -61,10 +61,10 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 15
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
-      - uses: actions/setup-go@v6
+      - uses: actions/setup-go@v7
         with:
           go-version: "1.27.x"
           check-latest: true # an older patch has advisories of its own
