@@ -36,7 +36,7 @@ func (s *Server) accept() {
 
 // serve starts to answer the commands on conn. If the server is closed, serve closes conn.
 func (s *Server) serve(conn net.Conn) {
-	s.mini.Lock() // mini.Close cancels mini.Ctx under this lock
+	s.mini.Lock() // Close cancels mini.Ctx under this lock
 	defer s.mini.Unlock()
 	if s.mini.Ctx.Err() != nil {
 		_ = conn.Close()

@@ -1,7 +1,9 @@
 package locktest_test
 
 import (
+	"context"
 	"errors"
+	"log/slog"
 	"net"
 	"strconv"
 	"strings"
@@ -157,6 +159,72 @@ func TestCloseCutsConnectionsThatAreOpening(t *testing.T) {
 			if err := rdb.Ping(t.Context()).Err(); err == nil {
 				t.Fatal("the server answers after Close")
 			}
+		}
+	})
+}
+
+func TestCloseCutsCommandsThatAreUnderWay(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		for range 50 {
+			s := locktest.Start(t)
+			rdb := s.Client(t)
+			var answered, commands sync.WaitGroup
+			for _, args := range [][]any{{"info"}, {"eval", "return redis.call('incr', 'n')", 0}, {"eval", "return redis.call('ping')", 0}} {
+				answered.Add(1)
+				commands.Go(func() {
+					err := rdb.Do(t.Context(), args...).Err()
+					answered.Done()
+					for err == nil {
+						err = rdb.Do(t.Context(), args...).Err()
+					}
+					if _, isReply := errors.AsType[redis.Error](err); isReply {
+						t.Errorf("got the reply %v, want a broken connection", err)
+					}
+				})
+			}
+			answered.Wait()
+			s.Close()
+			commands.Wait()
+		}
+	})
+}
+
+func TestCloseDuringACallIsAnOutage(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		for range 20 {
+			s := locktest.Start(t)
+			l := s.Locker(t, &fencedlock.Options{MaxOutage: time.Second, Logger: slog.New(slog.DiscardHandler)})
+			var answered, calls sync.WaitGroup
+			for name, call := range map[string]func() error{
+				"Check": func() error {
+					_, err := l.Check(t.Context())
+					return err
+				},
+				"Do": func() error {
+					return l.Do(t.Context(), resource, nil, func(context.Context, fencedstore.Fence) error { return nil })
+				},
+				"Inspect": func() error {
+					_, err := l.Inspect(t.Context(), resource)
+					return err
+				},
+			} {
+				answered.Add(1)
+				calls.Go(func() {
+					err := call()
+					answered.Done()
+					for err == nil {
+						err = call()
+					}
+					if !errors.Is(err, fencedlock.ErrUnavailable) || errors.Is(err, fencedlock.ErrConfig) {
+						t.Errorf("%s: got %v, want ErrUnavailable", name, err)
+					}
+				})
+			}
+			answered.Wait()
+			s.Close()
+			calls.Wait()
 		}
 	})
 }

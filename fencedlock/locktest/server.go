@@ -85,8 +85,11 @@ func (s *Server) advanceClock() {
 // Close stops the server and cuts all connections.
 func (s *Server) Close() {
 	_ = s.listener.Close()
-	s.mini.Close() // before front, which must get no further connection, and waits for blocking commands
+	s.mini.Lock()
+	s.mini.CtxCancel() // front must get no further connection, and waits for blocking commands
+	s.mini.Unlock()
 	s.front.Close()
+	s.mini.Close() // last, because a script or INFO panics in a closed miniredis
 }
 
 // Addr returns the server's host and port, on 127.0.0.1. The port answers once Addr has been called.
