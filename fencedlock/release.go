@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/fenced-go/fenced/fencedlock/internal/backend"
@@ -89,19 +90,40 @@ func (l *Locker) release(ctx context.Context, locks ...*Lock) []lockRelease {
 	return all
 }
 
-// lockReleaseMu polls in the rare case of two releases at once. Under testing/synctest, a wait for
-// the mutex would stop the clock, on which the first release may be waiting.
-func (k *Lock) lockReleaseMu() {
-	for !k.releaseMu.TryLock() {
-		time.Sleep(time.Millisecond)
+// releaseMutex lets a second release wait for the first. Under testing/synctest, a wait for a
+// sync.Mutex would stop the clock, on which the first release may be waiting.
+type releaseMutex struct {
+	mu     sync.Mutex
+	isHeld bool
+	freed  *sync.Cond // made by the first waiter, to save each lock an allocation
+}
+
+func (m *releaseMutex) lock() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for m.isHeld {
+		if m.freed == nil {
+			m.freed = sync.NewCond(&m.mu)
+		}
+		m.freed.Wait()
+	}
+	m.isHeld = true
+}
+
+func (m *releaseMutex) unlock() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.isHeld = false
+	if m.freed != nil {
+		m.freed.Signal()
 	}
 }
 
 // releaseOnce releases the locks whose release is not done yet. The first lock's mutex guards the
 // whole set.
 func (l *Locker) releaseOnce(ctx context.Context, all []lockRelease) {
-	all[0].lock.lockReleaseMu()
-	defer all[0].lock.releaseMu.Unlock()
+	all[0].lock.releaseMu.lock()
+	defer all[0].lock.releaseMu.unlock()
 	var inRedis []*lockRelease
 	for i := range all {
 		r := &all[i]

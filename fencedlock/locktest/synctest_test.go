@@ -248,17 +248,24 @@ func TestEveryRunsOnASlowServerInABubble(t *testing.T) {
 	})
 }
 
-func TestTwoSlowReleasesOfOneLockEndInABubble(t *testing.T) {
+func TestSlowReleasesOfOneLockEndTogetherInABubble(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := locktest.Start(t)
 		faults := locktest.NewFaults()
 		k := acquire(t, s.Locker(t, nil, faults), resource)
-		faults.Delay(time.Second)
-		other := make(chan error)
-		go func() { other <- k.Release(t.Context()) }()
-		if err := errors.Join(k.Release(t.Context()), <-other); err != nil || s.Held(resource) {
-			t.Errorf("got %v, held %t, want the lock to be released", err, s.Held(resource))
+		faults.Delay(time.Second + time.Microsecond) // so that a poll would end later
+		ends := make(chan time.Time)
+		for range 3 {
+			go func() {
+				if err := k.Release(t.Context()); err != nil {
+					t.Error(err)
+				}
+				ends <- time.Now()
+			}()
+		}
+		if first, _, last := <-ends, <-ends, <-ends; !last.Equal(first) || s.Held(resource) {
+			t.Errorf("the releases ended %v apart, held %t; want the lock to be released", last.Sub(first), s.Held(resource))
 		}
 	})
 }
