@@ -39,7 +39,7 @@ func (t *Tracker) Adopt(ctx context.Context, text sqltext.Text) context.Context 
 var ErrSetUp = errors.New("the database cannot run a guard")
 
 var errAdopted = errors.New("this write has no fence in its context, so the lock of the calling function guards it: " +
-	"if it needs no lock, send it with fencedstore.WithoutFences, or give a library that takes no context a handle from sql.Open")
+	"if it needs no lock, send it with fencedstore.WithoutFences")
 
 // ExplainAdopted adds the remedy to err, if a lock has adopted the write of ctx and err is the refusal
 // of that write. It also logs the refusal, because programs often ignore the error of such a write.
@@ -53,6 +53,9 @@ func ExplainAdopted(ctx context.Context, err error) error {
 		return err
 	}
 	err = fmt.Errorf("%w; %w", err, errAdopted)
+	if cannotGuard { // after a stale write, this advice would remove the guard that has just worked
+		err = fmt.Errorf("%w, or give a library that takes no context a handle from sql.Open", err)
+	}
 	// A leader's term and a service's request have no logger, so the line goes to the default one.
 	if droppedLines.allow() {
 		// The log's handler may write to this database, and even be the caller.
