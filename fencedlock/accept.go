@@ -78,7 +78,7 @@ func (l *Locker) AcceptDo(ctx context.Context, t Ticket, opts *AcquireOptions, f
 	if err != nil {
 		return notRun(ctx, err)
 	}
-	return k.work(ctx, fn).err(ctx)
+	return k.work(ctx, fn).errOfDo(ctx, waitForLock)
 }
 
 // AcceptDoMany is like [Locker.DoMany], but takes the locks as [Locker.AcceptMany] does.
@@ -90,7 +90,7 @@ func (l *Locker) AcceptDoMany(ctx context.Context, t Ticket, opts *AcquireOption
 	if err != nil {
 		return notRun(ctx, err)
 	}
-	return set.work(ctx, fn).err(ctx)
+	return set.work(ctx, fn).errOfDo(ctx, waitForLock)
 }
 
 // Discard cancels a hand-over and unlocks its resources. It does not contact the stores, and works

@@ -88,7 +88,7 @@ func (l *Locker) doAny(ctx context.Context, resources []string, opts *AcquireOpt
 	if err != nil {
 		return notRun(ctx, err)
 	}
-	return k.work(ctx, fn).errInMode(ctx, mode)
+	return k.work(ctx, fn).errOfDo(ctx, mode)
 }
 
 // acquireAny implements AcquireAny and its variants.

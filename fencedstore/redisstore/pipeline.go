@@ -9,6 +9,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/fenced-go/fenced/fencedstore"
+	"github.com/fenced-go/fenced/fencedstore/internal/txguard"
 )
 
 // ErrCommand says that the fence was accepted and a command failed. For details, use errors.As with
@@ -84,7 +85,7 @@ func (s *Store) Pipelined(ctx context.Context, f fencedstore.Fence, fn func(p re
 		return failAll(cmds, err)
 	}
 	replies, err := s.exec(ctx, fences, b)
-	if err := fencedstore.ReportWrite(ctx, err); err != nil {
+	if err := fencedstore.ReportWrite(txguard.WithFences(ctx, fences.All), err); err != nil {
 		return failAll(cmds, err)
 	}
 	return b.setResults(replies)

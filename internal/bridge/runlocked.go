@@ -9,13 +9,15 @@ import (
 
 // RunLocked calls fn, the function of a lock that was taken with parent, and has claimed at stores. If
 // one of them is an SQL store, wrapped handles also guard the writes that fn sends without ctx, the
-// lock's context.
-func RunLocked(parent, ctx context.Context, stores []fencedstore.Claimer, fn func()) {
+// lock's context. RunLocked returns a context with the fences of all locks under which fn has run.
+func RunLocked(parent, ctx context.Context, stores []fencedstore.Claimer, fn func()) context.Context {
 	if !AnyReportsGuards(stores) {
 		fn()
-		return
+		return ctx
 	}
-	lockedcall.Run(withEnclosingLocks(parent, ctx), fn)
+	locked := withEnclosingLocks(parent, ctx)
+	lockedcall.Run(locked, fn)
+	return locked
 }
 
 // withEnclosingLocks returns the fences of ctx together with those of the function that has taken the

@@ -1,5 +1,5 @@
 // Package owners finds the lock, or the leader's term, to which a fence of this process belongs. Stores
-// tell that owner when they have checked, refused or spent its fence.
+// tell that owner when they have checked, refused or spent its fence, or have committed a write with it.
 //
 // A fence is identified by its Holder, which an owner chooses at random for each fence.
 package owners
@@ -37,4 +37,11 @@ func Of(holder string) Owner {
 	mu.RLock()
 	defer mu.RUnlock()
 	return byHolder[holder]
+}
+
+// NoteCommit tells the lock of the fence that has this holder, if any, that a write has been committed.
+func NoteCommit(holder string) {
+	if lock, ok := Of(holder).(interface{ NoteCommit() }); ok {
+		lock.NoteCommit()
+	}
 }

@@ -4,11 +4,10 @@ import (
 	"context"
 
 	"github.com/fenced-go/fenced/fencedstore"
-	"github.com/fenced-go/fenced/internal/spent"
 )
 
 // WithFences returns ctx with all of the fences, also those that a call got only as arguments. Report
-// an unknown outcome with the result, so that the write spends each of them.
+// a commit or an unknown outcome with the result, so that the lock of each fence learns of it.
 func WithFences(ctx context.Context, fences []fencedstore.Fence) context.Context {
 	var missing []fencedstore.Tenure
 	for _, f := range fences {
@@ -28,11 +27,9 @@ func (t *Tracker) WithFences(ctx context.Context) context.Context {
 	return WithFences(ctx, t.fences())
 }
 
-// NoteCommit tells the service's request, if the transaction belongs to one, that a commit may write.
-func (t *Tracker) NoteCommit(onlyReads func() bool) {
-	if spent.InRequest(t.fencedCtx) && !onlyReads() {
-		spent.NoteWritten(t.fencedCtx)
-	}
+// ReportCommit reports the successful commit of a transaction that may have written.
+func (t *Tracker) ReportCommit() {
+	_ = fencedstore.ReportWrite(WithFences(t.fencedCtx, t.fences()), nil)
 }
 
 // checkSpent refuses the commit if another write has spent one of the transaction's fences. The

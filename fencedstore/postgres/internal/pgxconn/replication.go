@@ -8,7 +8,6 @@ import (
 
 	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 	"github.com/fenced-go/fenced/fencedstore/postgres/internal/pgerr"
-	"github.com/fenced-go/fenced/internal/spent"
 )
 
 const (
@@ -55,7 +54,6 @@ func CheckReplicated(ctx context.Context, conn *pgx.Conn) error {
 // See the function [CheckReplicated].
 func (c *Conn) CheckReplicated(ctx context.Context) error {
 	if c.write != nil {
-		spent.NoteWritten(ctx)
 		if c.write.end() {
 			return c.confirmCanceled(ctx)
 		}
