@@ -36,6 +36,14 @@ var stops = map[string]stop{
 		},
 		classes: []error{errJob}, putsInDoubt: true,
 	},
+	"timeout of one step": {
+		happen: func(ctx context.Context, _ deployment, _ func()) error {
+			ctx, cancel := context.WithTimeout(ctx, time.Second)
+			defer cancel()
+			return awaitEnd(ctx)
+		},
+		classes: []error{context.DeadlineExceeded}, putsInDoubt: true,
+	},
 	"loss": {
 		happen: func(ctx context.Context, d deployment, _ func()) error {
 			d.wipe()

@@ -9,6 +9,7 @@ import (
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 	"github.com/fenced-go/fenced/internal/refusals"
+	"github.com/fenced-go/fenced/internal/spent"
 )
 
 var processID = sync.OnceValue(rand.Text)
@@ -32,6 +33,9 @@ func Report(ctx context.Context, err error, process string) error {
 		return &fencedstore.UnknownOutcomeError{Op: "request", Fence: f, Err: storekit.RefusedRetry(err)}
 	}
 	writeStateOf(ctx).observe(err)
+	if errors.Is(err, spent.ErrAfterWrite) {
+		_ = fencedstore.ReportWrite(ctx, nil)
+	}
 	if process == ProcessID() {
 		return ReportUnknown(ctx, err)
 	}

@@ -1,6 +1,7 @@
 package nesting_test
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	"errors"
@@ -12,6 +13,7 @@ import (
 	"github.com/fenced-go/fenced/fencedlock"
 	"github.com/fenced-go/fenced/fencedstore"
 	"github.com/fenced-go/fenced/fencedstore/postgres"
+	"github.com/fenced-go/fenced/internal/spent"
 )
 
 var errStopped = errors.New("the function was stopped")
@@ -154,6 +156,34 @@ func TestLossAfterARequestThatMayHaveWrittenIsAnUnknownOutcome(t *testing.T) {
 					return nil
 				})
 				wantLoss(t, name, err, mayHaveWritten)
+			}
+		}
+	})
+}
+
+// The handler tells only its request of its write, as if the caller's lock were in another process.
+func TestRefusalAfterACommitInAServiceIsAnUnknownOutcome(t *testing.T) {
+	forEach(t, []string{"redis", "pgxpool", "pgx", "mysql"}, func(t *testing.T, s *site) {
+		t.Helper()
+		for _, commits := range []bool{false, true} {
+			var handler innerCall = func(ctx context.Context) error {
+				if commits {
+					spent.NoteWritten(ctx)
+				}
+				f, err := fencedstore.FromContext(ctx)
+				return cmp.Or(err, s.calls[0].write(ctx, f, lastID.Add(1)))
+			}
+			for name, call := range map[string]innerCall{
+				"HTTP": handler.overHTTP(t), "gRPC": handler.overGRPC(t), "a gateway": handler.overGRPC(t).overHTTP(t),
+			} {
+				err := s.loseAfter(t.Context(), func(ctx context.Context, f fencedstore.Fence) error {
+					overtake(t, s.store, f)
+					return call(ctx)
+				})
+				wantLoss(t, name, err, commits)
+				if !errors.Is(err, fencedstore.ErrStale) || !fencedstore.IsRefused(err) {
+					t.Errorf("%s: got %v, want a refusal", name, err)
+				}
 			}
 		}
 	})
