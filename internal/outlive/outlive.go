@@ -1,4 +1,4 @@
-// Package outlive lets a request wait for its answer after its context has ended.
+// Package outlive tells when a context has ended, and lets a request wait for its answer beyond that.
 package outlive
 
 import (
@@ -61,3 +61,12 @@ func (c *graceContext) Value(key any) any { return c.parent.Value(key) }
 
 // AfterFunc lets the package context watch c without a goroutine.
 func (c *graceContext) AfterFunc(f func()) (stop func() bool) { return context.AfterFunc(c.life, f) }
+
+// Ended returns ctx.Err(), or DeadlineExceeded if the deadline has passed but the context's timer
+// has not fired yet. A socket can time out in that gap.
+func Ended(ctx context.Context) error {
+	if deadline, ok := ctx.Deadline(); ok && ctx.Err() == nil && !time.Now().Before(deadline) {
+		return context.DeadlineExceeded
+	}
+	return ctx.Err()
+}

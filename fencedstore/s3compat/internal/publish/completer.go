@@ -8,11 +8,11 @@ import (
 	"strings"
 	"time"
 
-	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/bucket"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/s3err"
 	"github.com/fenced-go/fenced/internal/completion"
+	"github.com/fenced-go/fenced/internal/outlive"
 )
 
 // visibilityMargin is added to the deadline for an uploaded object to appear, to allow for clock
@@ -129,7 +129,7 @@ func (c *completer) attempt(ctx context.Context) error {
 		}
 		return nil
 	})
-	if storekit.Ended(ctx) != nil {
+	if outlive.Ended(ctx) != nil {
 		return cmp.Or(tryErr, err)
 	}
 	c.facts.OutOfRetries = err != nil

@@ -9,7 +9,6 @@ import (
 	"io"
 
 	"github.com/fenced-go/fenced/fencedstore"
-	"github.com/fenced-go/fenced/fencedstore/internal/storekit"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/bucket"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/register"
 	"github.com/fenced-go/fenced/fencedstore/s3compat/internal/s3err"
@@ -190,7 +189,7 @@ func (w *write) complete(ctx context.Context) error {
 	c := &completer{Publisher: w.Publisher, target: w.target, record: &w.record, maxWait: w.Bucket.SettleTimeout}
 	c.facts.Alone = true
 	err := c.run(ctx)
-	if err != nil && storekit.Ended(ctx) != nil {
+	if err != nil && outlive.Ended(ctx) != nil {
 		c.giveUp(ctx)
 	}
 	err = c.withAdvice(err)
