@@ -118,12 +118,17 @@ func TestSocketThatTimesOutBeforeItsContextCountsAsTheDeadline(t *testing.T) {
 	})
 }
 
+func lockerWithStore(t *testing.T, d deployment) (*Locker, *memstore.Store) {
+	t.Helper()
+	store := memstore.New()
+	return d.locker(t, Options{Stores: []fencedstore.Claimer{store}}), store
+}
+
 func TestCommitWithAnyFenceOfASetCounts(t *testing.T) {
 	t.Parallel()
 	onEachBackend(t, func(t *testing.T, d deployment) {
 		t.Helper()
-		store := memstore.New()
-		l := d.locker(t, Options{Stores: []fencedstore.Claimer{store}})
+		l, store := lockerWithStore(t, d)
 		for i := range 2 {
 			err := l.DoMany(expiringIn(t, time.Minute), []string{"r", "s"}, nil, func(ctx context.Context, fences []fencedstore.Fence) error {
 				err := store.Write(t.Context(), fences[i], "key", []byte("value"))
@@ -138,8 +143,7 @@ func TestCommitAfterTheLossCounts(t *testing.T) {
 	t.Parallel()
 	onEachBackend(t, func(t *testing.T, d deployment) {
 		t.Helper()
-		store := memstore.New()
-		l := d.locker(t, Options{Stores: []fencedstore.Claimer{store}})
+		l, store := lockerWithStore(t, d)
 		err := l.Do(t.Context(), "r", nil, func(ctx context.Context, f fencedstore.Fence) error {
 			d.wipe()
 			pass(time.Hour)
@@ -168,8 +172,7 @@ func TestBatchThatIsRefusedHalfwayIsRefusedAndUnknown(t *testing.T) {
 	t.Parallel()
 	onEachBackend(t, func(t *testing.T, d deployment) {
 		t.Helper()
-		store := memstore.New()
-		l := d.locker(t, Options{Stores: []fencedstore.Claimer{store}})
+		l, store := lockerWithStore(t, d)
 		err := l.Do(t.Context(), "r", nil, func(ctx context.Context, f fencedstore.Fence) error {
 			first := store.Write(ctx, f, "first", []byte("value"))
 			d.wipe()

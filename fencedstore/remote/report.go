@@ -33,7 +33,7 @@ func Report(ctx context.Context, err error, process string) error {
 		return &fencedstore.UnknownOutcomeError{Op: "request", Fence: f, Err: storekit.RefusedRetry(err)}
 	}
 	writeStateOf(ctx).observe(err)
-	if errors.Is(err, spent.ErrAfterWrite) {
+	if errors.Is(err, spent.ErrAfterWrite) { // the service has committed before the refusal
 		_ = fencedstore.ReportWrite(ctx, nil)
 	}
 	if process == ProcessID() {
